@@ -100,10 +100,13 @@ impl CacheStore {
         let missing =
             Space::at(&self.directory).map_or(0, |space| (2 * space.reserve()).saturating_sub(space.free));
         let total = copies.iter().fold(0, |sum, copy| copy.bytes.saturating_add(sum));
-        let mut room = Some(self.bytes_max.min(total.saturating_sub(missing)));
+        let budget = self.bytes_max.min(total.saturating_sub(missing));
+        // `None` from the first copy on that exceeds the budget.
+        let mut room = Some(budget);
         for (number, copy) in copies.iter().enumerate() {
             room = room.and_then(|room| room.checked_sub(copy.bytes));
-            if room.is_none() || copy.returned_at.is_none() || number >= COPIES_MAX {
+            let is_of_earlier_boot = copy.returned_at.is_none();
+            if room.is_none() || is_of_earlier_boot || number >= COPIES_MAX {
                 // Another try may have taken it.
                 let _ = fs::rename(&copy.path, trash.join(format!("evicted-{number}")));
             }
@@ -124,7 +127,7 @@ impl CacheStore {
         Ok(())
     }
 
-    /// The newest first.
+    /// Lists the copies of all caches, the newest first.
     fn copies(&self) -> io::Result<Vec<CacheCopy>> {
         DirBuilder::new().recursive(true).mode(0o700).create(&self.directory)?;
         let this_boot = boot_id()?;
@@ -134,7 +137,7 @@ impl CacheStore {
             else {
                 return None;
             };
-            let returned_at = time.parse().ok().filter(|_| boot == this_boot).map(BootTime);
+            let returned_at = if boot == this_boot { time.parse().ok().map(BootTime) } else { None };
             let (condition, request) = condition.split_once('-').unwrap_or((condition, ""));
             Some(CacheCopy {
                 path: entry.path(),

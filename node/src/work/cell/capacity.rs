@@ -15,7 +15,7 @@ const MIB: u64 = 1024 * 1024;
 
 const MEMINFO: &str = "/proc/meminfo";
 
-/// Settings win over the values of the machine. The disk is that of `data`.
+/// Finds the capacity of a cell. Settings win over the values of the machine. The disk is that of `data`.
 ///
 /// # Errors
 /// The size of the memory or the disk cannot be read.

@@ -74,7 +74,7 @@ impl CellTools {
             .map_err(CaptureError::Failed)
     }
 
-    /// A repeat only polls.
+    /// Starts a capture, and returns its state. A repeated request only polls.
     pub async fn begin_capture(&self, request: CaptureRequest) -> Result<CaptureState, CaptureError> {
         let readers = self.readers.clone().ok_or(CaptureError::NoCell)?;
         let number = request.session;
@@ -113,6 +113,7 @@ impl CellTools {
         Ok(capture.state.borrow().clone())
     }
 
+    /// Prepares the archives of a capture. In the mode `Pause`, that copies the volumes while their writers are frozen.
     async fn take(
         &self,
         capture: &Capture,
@@ -130,7 +131,8 @@ impl CellTools {
         Ok(CaptureState::Ready { offset: offsets.first().copied().unwrap_or_default(), pause })
     }
 
-    /// Returns the length of the pause; `None` if nothing had to be frozen.
+    /// Copies the volumes while their writers are frozen. Returns the length of the pause; `None` if nothing had to
+    /// be frozen.
     async fn copy_in_pause(
         &self,
         capture: &Capture,
@@ -160,15 +162,20 @@ impl CellTools {
         let has_held = readers.thaw().await || mutant!("early-thaw-ignored");
         let too_slow = if has_writers { CaptureError::Overrun } else { CaptureError::Written };
         copied.map_err(|_| too_slow.clone())??;
-        has_held.then(|| has_writers.then(|| began_at.elapsed())).ok_or(too_slow)
+        if !has_held {
+            return Err(too_slow);
+        }
+        Ok(has_writers.then(|| began_at.elapsed()))
     }
 
+    /// Whether a step has started with one of the volumes since shortly before the capture began.
     fn has_step(&self, capture: &Capture) -> bool {
         let since = capture.began_at.checked_sub(CALL_DELAY_MAX).unwrap_or(capture.began_at);
         self.pauses.has_step_since(&capture.request.volumes, since)
     }
 
-    /// A restarted node does not know the volumes of what its guardian has kept, until it has continued or ended that.
+    /// Whether the cell knows the volumes of all running instances and tasks. A restarted node does not know those of
+    /// the ones that its guardian has kept, until it has continued or ended them.
     fn knows_all_writers(&self) -> bool {
         self.running().iter().all(|unit| unit.name != UnitName::Kept)
     }

@@ -58,7 +58,7 @@ impl<'a> UnitDefinition<'a> {
         Self { publish: &[], ..self }
     }
 
-    /// Has no private ports yet. `address` is that of the cell.
+    /// Builds the contents for a driver, still without private ports. `address` is that of the cell.
     pub(super) fn contents(&self, address: IpAddr) -> Result<Contents, DriverError> {
         let Self { guid, rootfs, action, sandbox, publish, egress_rules, disk_mb } = *self;
         let image = Image::from_rootfs(rootfs).transpose();
@@ -73,7 +73,8 @@ impl<'a> UnitDefinition<'a> {
             udp: publish.is_udp,
         };
         let socket = |(name, number): (&String, &u16)| {
-            Some((name.clone(), port(publish.iter().find(|it| it.host_port == *number)?).listen))
+            let published = publish.iter().find(|published| published.host_port == *number)?;
+            Some((name.clone(), port(published).listen))
         };
         let container = image.map(|image| ContainerContents {
             image,

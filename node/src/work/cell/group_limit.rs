@@ -60,7 +60,8 @@ impl Mount {
 impl Version {
     /// The group in a line of `/proc/self/cgroup`, if that is about memory in this version.
     fn group_in(self, line: &str) -> Option<&Path> {
-        let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
+        let (_hierarchy_id, rest) = line.split_once(':')?;
+        let (controllers, path) = rest.split_once(':')?;
         let is_meant = match self {
             Self::One => controllers.split(',').any(|name| name == "memory"),
             Self::Two => controllers.is_empty(),
@@ -76,7 +77,7 @@ impl Version {
     }
 }
 
-/// `max` means no limit. Version 1 writes a number instead that is larger than any machine.
+/// Parses a limit. `max` means no limit. Version 1 writes a number instead that is larger than any machine.
 fn limit_bytes(text: &str) -> Option<u64> {
     text.trim().parse().ok()
 }

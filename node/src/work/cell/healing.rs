@@ -53,11 +53,13 @@ impl Healer {
         let mut crash: Option<Crash> = None;
         let end = loop {
             let (end, healthy_for) = self.run_once(&run, clearance.clone().boxed(), crash.as_ref()).await;
-            let (Observation::Crashed { reason }, Some(known), Some(Ok(_))) =
-                (&end, self.committed_count(), clearance.peek())
-            else {
+            let was_cleared = matches!(clearance.peek(), Some(Ok(_)));
+            let (Observation::Crashed { reason }, Some(known)) = (&end, self.committed_count()) else {
                 break end;
             };
+            if !was_cleared {
+                break end;
+            }
             let earlier = crash.as_ref().map_or(known, |crash| crash.count);
             let count = if healthy_for > FORGOTTEN_AFTER { 1 } else { earlier.saturating_add(1) };
             mutant!("cell-never-heals", break end);
@@ -78,7 +80,9 @@ impl Healer {
                 "restarting a crashed instance here, because the servers do not respond"
             );
             run.driver = self.drivers.renew(self.subject.instance.instance_guid, run.driver);
-            run.driver.keep_crash(crash.insert(Crash { count, reason: reason.clone() }).clone());
+            let latest = Crash { count, reason: reason.clone() };
+            run.driver.keep_crash(latest.clone());
+            crash = Some(latest);
             run.continues = false;
             run.was_healthy = false;
         };
@@ -91,7 +95,8 @@ impl Healer {
         run.driver
     }
 
-    /// `None` if the cluster no longer wants the instance, or could not count its restarts.
+    /// The crash count that the cluster has committed. `None` if it no longer wants the instance, or could not count
+    /// its restarts.
     fn committed_count(&self) -> Option<u32> {
         self.reporter.link.assignment().instances.get(&self.subject.instance.instance_guid)?.crash_count
     }
@@ -122,7 +127,8 @@ impl Healer {
                 never = give_up, if after.is_some() => never,
             };
             if let Some(Crash { count, reason }) = after {
-                if stop.is_cancelled() && !run.stop.is_cancelled() {
+                let has_given_up = stop.is_cancelled() && !run.stop.is_cancelled();
+                if has_given_up {
                     return (Observation::Crashed { reason: reason.clone() }, Duration::ZERO);
                 }
                 let _ =
@@ -133,11 +139,11 @@ impl Healer {
                 healthy = Some(uptime().await);
                 next = seen.recv().await;
             }
-            (
-                next.expect("each run reports its end"),
-                healthy.map(|(before, since)| before + since.elapsed()).unwrap_or_default(),
-            )
+            let end = next.expect("each run reports its end");
+            let healthy_for = healthy.map(|(uptime, read_at)| uptime + read_at.elapsed());
+            (end, healthy_for.unwrap_or_default())
         };
-        futures::join!(once, follow).1
+        let (_, (end, healthy_for)) = futures::join!(once, follow);
+        (end, healthy_for)
     }
 }

@@ -128,7 +128,7 @@ pub fn tools(config: &CellSettings, machine: CellMachine, kept: Vec<KeptInstance
     let directories = work.as_ref().map_or_else(|| in_data.clone(), |work| in_data.with_work_in(work));
     let address = resolve(&address)?;
     let networks = if config.netns { Networks::own(address) } else { Networks::Machine };
-    let schemes = images.iter().map(|_| IMAGE_SCHEME.into()).collect();
+    let schemes = if images.is_some() { vec![IMAGE_SCHEME.into()] } else { Vec::new() };
     let cell = HostCell::new(host.clone(), directories.clone(), config.allow_root, networks, volumes, images);
     let kept = continuable(&host, &directories, kept)?;
     let remove = |directory: &Path| Handle::current().block_on(cell.remove(directory.to_owned()));
@@ -349,18 +349,22 @@ impl Drivers for HostDrivers {
     }
 
     fn evict(&self, directory: &Path, reason: &str) -> bool {
-        let is_it = |guid: &u128| {
+        let may_evict = |guid: &u128| {
             self.cell.directories.instance(InstanceId(*guid)) == directory
                 && !self.irreplaceable.contains(guid)
         };
-        let guid = self.drivers().keys().copied().find(is_it);
+        let guid = self.drivers().keys().copied().find(may_evict);
         guid.and_then(|guid| self.find(guid)).is_some_and(|driver| driver.evict(reason))
     }
 
     fn disk_limits(&self) -> Vec<(PathBuf, u32)> {
-        let all = Vec::from_iter(self.drivers().iter().filter_map(|(guid, it)| Some((*guid, it.upgrade()?))));
-        let mut limited = all.into_iter().filter(|(_, driver)| driver.contents.disk_mb > 0).peekable();
-        let policy = limited.peek().and_then(|_| self.link.get()?.network_policy()).unwrap_or_default();
+        let running =
+            Vec::from_iter(self.drivers().iter().filter_map(|(guid, it)| Some((*guid, it.upgrade()?))));
+        let mut limited = running.into_iter().filter(|(_, driver)| driver.contents.disk_mb > 0).peekable();
+        if limited.peek().is_none() {
+            return Vec::new();
+        }
+        let policy = self.link.get().and_then(|link| link.network_policy()).unwrap_or_default();
         let is_enforced = |name: &str| {
             let scope = policy.units.get(name).and_then(|unit| policy.scopes.get(&unit.project));
             scope.is_some_and(|scope| scope.enforces_diego_fields)
@@ -439,7 +443,7 @@ impl Drivers for HostDrivers {
     }
 }
 
-/// `host` is a name or an address.
+/// The first IP address of `host`, which is a name or an address.
 fn resolve(host: &str) -> io::Result<IpAddr> {
     let wrapped =
         |error: io::Error| io::Error::new(error.kind(), format!("cell.address = \"{host}\": {error}"));
@@ -508,8 +512,8 @@ impl HostDrivers {
             Environment { identity, env, address: self.address, ports: ports.ports().to_vec(), inside: None };
         match &mut contents.container {
             Some(container) => {
-                let is_refused =
-                    |device: &&String| last_number.is_none() && !self.devices.contains(&device.into());
+                let is_kept = last_number.is_some();
+                let is_refused = |device: &&String| !is_kept && !self.devices.contains(&device.into());
                 if let Some(device) = container.extras.devices.values().find(is_refused) {
                     return Err(DriverError::DeviceForbidden(device.clone()));
                 }
@@ -559,7 +563,9 @@ fn bind_fixed_ports(environment: &mut Environment, publish: &[Publish]) {
             mapping.host = mapping.container;
         }
     }
-    if let Some(first) = publish.first().filter(|_| environment.ports.is_empty()) {
+    if environment.ports.is_empty()
+        && let Some(first) = publish.first()
+    {
         environment.env.insert(0, EnvVar { name: "PORT".into(), value: first.port.to_string().into() });
     }
 }

@@ -81,7 +81,8 @@ struct AssignedUnit {
     guid: u128,
 }
 
-/// `kept` has the guids of the units that the guardian has kept and that do not run here yet.
+/// Lists the actions that bring the units `held` on this cell in line with the assignment. `kept` has the guids of the
+/// units that the guardian has kept and that do not run here yet.
 pub(crate) fn plan(
     assignment: &Assignment,
     me: Incarnation,

@@ -51,7 +51,7 @@ impl Preparations {
         due
     }
 
-    /// A preparation that was cancelled and begun again continues.
+    /// Forgets a preparation that has ended. A cancelled one is forgotten already, and a new one may have its id.
     pub(crate) fn finish(&mut self, ended: &Preparation) {
         if !ended.stop.is_cancelled() {
             self.0.remove(&ended.id);
@@ -67,9 +67,14 @@ impl Preparation {
         let attempt = || drivers.prepare(&key, version, &definition, stop.clone());
         let mut result = attempt().await;
         for _ in 1..ATTEMPTS_MAX {
-            if result.is_err() && stop.run_until_cancelled(sleep(TRY_AGAIN)).await.is_some() {
-                result = attempt().await;
+            if result.is_ok() {
+                break;
             }
+            let is_stopped = stop.run_until_cancelled(sleep(TRY_AGAIN)).await.is_none();
+            if is_stopped {
+                break;
+            }
+            result = attempt().await;
         }
         let error = result.err().map(|error| error.to_string().into());
         reporter

@@ -66,8 +66,8 @@ impl Reporter {
                 self.counted.observe(seen);
             }
             // After an outage, only the last restart matters.
-            let outdated = batch.iter().rposition(|seen| matches!(seen, Observation::Restarted { .. }));
-            for seen in batch.drain(..).skip(outdated.unwrap_or(0)) {
+            let last_restart = batch.iter().rposition(|seen| matches!(seen, Observation::Restarted { .. }));
+            for seen in batch.drain(..).skip(last_restart.unwrap_or(0)) {
                 if seen != Observation::Running {
                     failpoint!("instance: ended, not reported");
                 }
@@ -119,12 +119,14 @@ impl Reporter {
     /// Reports the end of a task while it is assigned. In a cluster of an older version, apply would take a later
     /// report for that of the next task with the same guid.
     pub(crate) async fn task_ended(&self, guid: &Guid, created_at: Timestamp, outcome: TaskResult) {
-        if outcome.failed { &self.counted.tasks_failed } else { &self.counted.tasks_done }.increment(1);
+        let counter = if outcome.failed { &self.counted.tasks_failed } else { &self.counted.tasks_done };
+        counter.increment(1);
         let runs =
             || self.link.assignment().tasks.get(guid).is_some_and(|task| task.created_at == created_at);
         self.commit(HostReport::TaskEnded { guid: guid.clone(), created_at, outcome }, runs).await;
     }
 
+    /// Sends a report until it is committed or refused, or until `is_current` returns false.
     pub(crate) async fn commit(&self, report: HostReport, is_current: impl Fn() -> bool) {
         // The last record of an index keeps its volumes from moving, also for an overlapping copy that is still stopping.
         if let HostReport::Stopped { key, instance_guid } | HostReport::Crashed { key, instance_guid, .. } =

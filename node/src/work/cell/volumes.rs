@@ -63,7 +63,8 @@ pub(crate) async fn provide(
     if !was_used {
         drivers.create_volume(name.as_str()).await.map_err(failed)?;
         reporter.commit(HostReport::VolumeUsed { name: name.clone(), revision }, || true).await;
-        return record()?.was_used.then_some(()).ok_or_else(|| failed(DriverError::UseNotRecorded));
+        let is_recorded = record()?.was_used;
+        return if is_recorded { Ok(()) } else { Err(failed(DriverError::UseNotRecorded)) };
     }
     if drivers.has_volume(name.as_str()).await.map_err(failed)? {
         return Ok(());
@@ -98,8 +99,14 @@ impl VolumeWork {
             }
             None => volume.is_removing && !is_in_use(name),
         });
-        let new = due.filter(|(name, _)| self.running.insert((*name).clone()));
-        new.map(|(name, volume)| (name.clone(), *volume)).collect()
+        let mut starting = Vec::new();
+        for (name, volume) in due {
+            let is_new = self.running.insert(name.clone());
+            if is_new {
+                starting.push((name.clone(), *volume));
+            }
+        }
+        starting
     }
 
     pub(crate) fn finish(&mut self, name: &VolumeName) {

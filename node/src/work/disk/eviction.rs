@@ -36,20 +36,28 @@ impl Measurement {
         // A tree that was too large to count is the first suspect when inodes run out.
         let is_known = |size: &TreeSize| !size.is_partial || inode_bytes > 0;
         let grown = self.sizes.iter().filter_map(|(path, size)| {
-            let earlier = before.sizes.get(path).map_or(Some(0), |size| size.filter(is_known).map(weight))?;
-            Some((weight((*size)?).saturating_sub(earlier), path, (*size)?))
+            let size = (*size)?;
+            let earlier_weight = match before.sizes.get(path) {
+                Some(earlier) => weight(earlier.filter(is_known)?),
+                None => 0,
+            };
+            let growth = weight(size).saturating_sub(earlier_weight);
+            Some((growth, path, size))
         });
         let mut grown: Vec<_> = grown.collect();
         grown.sort_by_key(|(growth, ..)| std::cmp::Reverse(*growth));
-        let total: u64 = grown.iter().map(|(growth, ..)| growth).sum();
+        let total_growth: u64 = grown.iter().map(|(growth, ..)| growth).sum();
         // The earlier free space ignores inodes if they were not scarce yet.
         let of_inodes =
             if inode_bytes > 0 { before.free_inodes.saturating_mul(inode_bytes) } else { u64::MAX };
         let taken = before.space.free.min(of_inodes).saturating_sub(self.space.free);
-        let most = grown.first().map_or(0, |it| it.0);
-        let is_cause = total >= taken.max(self.space.reserve() / 20) / 2;
+        let is_work_the_cause = total_growth >= taken.max(self.space.reserve() / 20) / 2;
+        if !is_work_the_cause {
+            return Vec::new();
+        }
+        let largest_growth = grown.first().map_or(0, |(growth, ..)| *growth);
         grown.retain(|(growth, _, size)| {
-            is_cause && *growth > most / 2 && weight(*size) >= self.space.reserve() / 10
+            *growth > largest_growth / 2 && weight(*size) >= self.space.reserve() / 10
         });
         grown.into_iter().map(|(_, path, size)| (path, size)).collect()
     }
@@ -57,11 +65,13 @@ impl Measurement {
 
 fn poll_wait(space: Space) -> Duration {
     let wait_ms = space.free.saturating_sub(space.reserve()) / WRITE_BYTES_PER_MS;
-    Duration::from_millis(wait_ms.clamp(POLL_MS.0, POLL_MS.1))
+    let (shortest_ms, longest_ms) = POLL_MS;
+    Duration::from_millis(wait_ms.clamp(shortest_ms, longest_ms))
 }
 
 impl DiskKeeper {
-    /// Never returns.
+    /// Polls the disk, measures running work when the free space has moved, and ends work that takes the reserve. Never
+    /// returns.
     pub(super) async fn guard_reserve(&self, drivers: Option<&dyn Drivers>) {
         let mut last = None::<Measurement>;
         let mut measured_at = None::<Instant>;
@@ -97,7 +107,8 @@ impl DiskKeeper {
         }
     }
 
-    /// Returns the new measurement; `None` if the disk has reached its reserve meanwhile.
+    /// Measures running work, and ends a culprit if the disk is low. Returns the new measurement; `None` if the disk
+    /// has reached its reserve meanwhile.
     async fn measure_and_evict(
         &self,
         space: Space,
@@ -194,10 +205,10 @@ impl DiskKeeper {
         let running = self.running();
         let free_inodes = self.free_inodes();
         let sizes = self.measure_with_deleted(&running, within).await;
-        let mut sizes = sizes
-            .inspect_err(|error| tracing::warn!(%error, "cannot measure the files of running work"))
-            .into_iter()
-            .flatten();
+        let sizes =
+            sizes.inspect_err(|error| tracing::warn!(%error, "cannot measure the files of running work"));
+        // After an error, all sizes are unknown.
+        let mut sizes = sizes.unwrap_or_default().into_iter();
         Measurement {
             space,
             free_inodes,
@@ -205,7 +216,7 @@ impl DiskKeeper {
         }
     }
 
-    /// Returns the directory of the work that it has ended.
+    /// Ends the first culprit that can be ended, and returns its directory.
     fn evict(
         &self,
         now: &Measurement,
@@ -219,9 +230,9 @@ impl DiskKeeper {
                  (size: {}, files: {files})",
                 words::size(bytes)
             );
-            if drivers.is_some_and(|drivers| drivers.evict(path, &reason))
-                || self.executor.evict(path, &reason)
-            {
+            let is_evicted = drivers.is_some_and(|drivers| drivers.evict(path, &reason))
+                || self.executor.evict(path, &reason);
+            if is_evicted {
                 tracing::warn!(directory = %path.display(), bytes, files, "ending work that fills the disk");
                 return Some(path.clone());
             }

@@ -65,12 +65,15 @@ impl DiskKeeper {
         Ok(serde_json::from_str(last_line(&output))?)
     }
 
+    /// Runs a task in the helper process, and returns its output.
     pub(super) async fn delegate(&self, task: DiskTask) -> io::Result<String> {
         let mut user = self.user.clone();
         // Under root, host processes may run as any user.
         let is_root =
             geteuid().is_root() && matches!(task, DiskTask::Measure { .. } | DiskTask::MeasureVolumes { .. });
-        user.name.take_if(|_| is_root);
+        if is_root {
+            user.name = None;
+        }
         let serves_containers = self.images.is_some() && !is_root;
         let invocation =
             Invocation { serves_containers, ..Invocation::of_host(Subcommand::Disk.args(), Vec::new()) };
@@ -102,6 +105,7 @@ fn execute(has_containers: bool, task: DiskTask) -> io::Result<()> {
             let lacks_room = || Space::at(&caches.directory).is_ok_and(|space| space.free < free_bytes);
             let of_images =
                 images.filter(Store::exists).map(|store| store.free(&needed, unused_for, lacks_room));
+            // An error of the images is returned only after the caches are freed.
             caches.free(lacks_room)?;
             of_images.transpose()?;
         }

@@ -14,7 +14,7 @@ const MEASURE_MAX: Duration = Duration::from_secs(30);
 const PAUSE_FACTOR: u32 = 10;
 
 impl DiskKeeper {
-    /// Never returns on a cell.
+    /// Keeps ending the instances and tasks that exceed their `disk_mb`. Never returns on a cell.
     pub(super) async fn enforce_limits(&self, drivers: Option<&dyn Drivers>) {
         let Some(drivers) = drivers else { return };
         loop {

@@ -55,7 +55,7 @@ pub(super) fn disk_at(path: &Path) -> Option<DiskSpace> {
     })
 }
 
-/// Takes at most one and a half times `within`, however many directories are large.
+/// Measures each directory. Takes at most one and a half times `within`, however many directories are large.
 pub(super) fn sizes_of(directories: &[PathBuf], within: Duration) -> Vec<TreeSize> {
     let began = Instant::now();
     let count = directories.len();
@@ -68,7 +68,9 @@ pub(super) fn sizes_of(directories: &[PathBuf], within: Duration) -> Vec<TreeSiz
 /// The time for directory number `at`. It leaves half of the remaining time to the next ones, and a late one still gets a little.
 fn time_share(within: Duration, elapsed: Duration, at: usize, count: usize) -> Duration {
     let least = within / 2 / count.max(10) as u32;
-    (within.saturating_sub(elapsed) / (count - at).min(2) as u32).max(least)
+    let remaining = within.saturating_sub(elapsed);
+    let shares = (count - at).min(2) as u32;
+    (remaining / shares).max(least)
 }
 
 /// The largest volumes in a directory, and then the sum of the others on its disk.
@@ -86,7 +88,7 @@ pub(super) fn volume_sizes(directory: &Path, within: Duration) -> Vec<VolumeSize
         let is_here = device == rest.device;
         let named = if is_here { &mut here } else { &mut elsewhere };
         if named.len() < VOLUMES_NAMED && !name.starts_with('.') {
-            let other_disk = disk_at(path).filter(|_| !is_here);
+            let other_disk = if is_here { None } else { disk_at(path) };
             named.push(VolumeSize { name: Some(name.into_owned()), size, device, other_disk });
         } else if is_here {
             rest.size.bytes += size.bytes;
@@ -101,19 +103,24 @@ pub(super) fn volume_sizes(directory: &Path, within: Duration) -> Vec<VolumeSize
 pub(super) fn size_of(top: &Path, within: Duration) -> TreeSize {
     let mut size = TreeSize::default();
     let mut pending = vec![top.to_owned()];
-    let own = device(top);
+    let top_device = device(top);
     let began = Instant::now();
     while let Some(directory) = pending.pop() {
         for path in entries(&directory) {
             if began.elapsed() > within {
                 return TreeSize { is_partial: true, ..size };
             }
-            let Some(found) = path.symlink_metadata().ok().filter(|it| Some(it.dev()) == own) else {
+            let Ok(metadata) = path.symlink_metadata() else { continue };
+            if Some(metadata.dev()) != top_device {
                 continue;
-            };
-            size.bytes += found.blocks() * 512 / if found.is_dir() { 1 } else { found.nlink().max(1) };
+            }
+            // Each hard link of a file counts for its share.
+            let links = if metadata.is_dir() { 1 } else { metadata.nlink().max(1) };
+            size.bytes += metadata.blocks() * 512 / links;
             size.files += 1;
-            pending.extend(found.is_dir().then_some(path));
+            if metadata.is_dir() {
+                pending.push(path);
+            }
         }
     }
     size

@@ -48,7 +48,8 @@ struct SpaceShortage {
 }
 
 impl SpaceShortage {
-    /// `lacking`: the bytes for whose lack a store has refused a write.
+    /// The shortage of a disk; `None` if it has enough room. `lacking` is the number of bytes for whose lack a store
+    /// has refused a write.
     fn of(space: Space, lacking: u64) -> Option<Self> {
         let level = |tenths| space.reserve() / 10 * tenths;
         let demand = space.free.saturating_add(lacking);
@@ -64,6 +65,8 @@ impl SpaceShortage {
 }
 
 impl DiskKeeper {
+    /// Polls the disks, and sweeps them. The pause between sweeps doubles until the level of a disk changes, or a blob
+    /// is refused. Never returns.
     pub(super) async fn keep_sweeping(
         &self,
         is_cell: impl Fn() -> bool,
@@ -80,16 +83,18 @@ impl DiskKeeper {
                 Some(bytes) = next_refusal(refused.as_mut()) => bytes,
                 () = sleep(POLL_EVERY) => 0,
             };
-            if !expired_at.elapsed().is_ok_and(|passed| passed < OUTPUT_AGE_MIN) {
+            let has_expired_lately = expired_at.elapsed().is_ok_and(|passed| passed < OUTPUT_AGE_MIN);
+            if !has_expired_lately {
                 expired_at = SystemTime::now();
                 report(expire_output(drivers, Bounds::default().age_max).await);
             }
             let spaces = [space_at(self.data.clone()).await, space_at(self.work.clone()).await];
-            let now =
-                spaces.map(|space| space.and_then(|space| space.free.checked_div(space.reserve() / 10)));
-            if std::mem::replace(&mut levels, now) != now || lacking > 0 {
+            let level_of = |space: Space| space.free.checked_div(space.reserve() / 10);
+            let new_levels = spaces.map(|space| space.and_then(level_of));
+            if new_levels != levels || lacking > 0 {
                 pause = Duration::ZERO;
             }
+            levels = new_levels;
             if cell_since.is_none() && is_cell() {
                 cell_since = Some(Instant::now());
             }
@@ -103,7 +108,7 @@ impl DiskKeeper {
         }
     }
 
-    /// Each pull deletes the files of killed ones, but a machine may never pull again.
+    /// Deletes the files of killed pulls every hour. Each pull does that too, but a machine may never pull again.
     pub(super) async fn keep_deleting_garbage(&self) {
         let Some(images) = &self.images else { return };
         let mut due = interval_at(Instant::now() + GARBAGE_AFTER, GARBAGE_EVERY);
@@ -163,17 +168,9 @@ impl DiskKeeper {
             report(delete_oldest(self.directories.cached_downloads(), UNUSED_MIN, free_bytes).await);
             let images = self.images.clone();
             let caches = self.caches.clone();
-            report(
-                self.delegate(DiskTask::Free {
-                    images,
-                    needed: drivers.map(|it| it.needed_images()).unwrap_or_default(),
-                    unused_for,
-                    caches,
-                    free_bytes,
-                })
-                .await
-                .map(drop),
-            );
+            let needed = drivers.map(|it| it.needed_images()).unwrap_or_default();
+            let task = DiskTask::Free { images, needed, unused_for, caches, free_bytes };
+            report(self.delegate(task).await.map(drop));
         }
         if let Some(free_bytes) = of_data.and_then(|shortage| shortage.urgent_bytes) {
             report(self.delete_output(drivers, free_bytes).await);
@@ -185,10 +182,12 @@ impl DiskKeeper {
         let helps = async |directory: &Path| {
             let directory = directory.to_owned();
             let matters = move |space: Space| {
-                space.free < free_bytes
-                    && size_of(&directory, POLL_EVERY).bytes
-                        > (space.reserve() / 10)
-                            .max(free_bytes.saturating_sub(space.free + space.reserve() / 10 * URGENT_AT))
+                if space.free >= free_bytes {
+                    return false;
+                }
+                let tenth = space.reserve() / 10;
+                let missing_for_blob = free_bytes.saturating_sub(space.free + tenth * URGENT_AT);
+                size_of(&directory, POLL_EVERY).bytes > tenth.max(missing_for_blob)
             };
             let space = space_at(self.data.clone()).await;
             spawn_blocking(move || space.is_some_and(matters)).await
@@ -251,7 +250,7 @@ async fn delete_oldest(
     .await?
 }
 
-/// The failure of one store must not keep the others from making room.
+/// Logs an error. The failure of one store must not keep the others from making room.
 fn report(result: io::Result<()>) {
     if let Err(error) = result {
         tracing::warn!(%error, "cannot delete unused files");

@@ -17,14 +17,18 @@ const MEASURE_MAX: Duration = Duration::from_secs(3);
 impl DiskKeeper {
     /// Each file system once, that of the data directory first.
     pub(crate) fn disks(&self) -> Vec<DiskSpace> {
-        let all = [&self.data, &self.work, &self.volumes];
-        let distinct = all
-            .iter()
-            .enumerate()
-            .filter(|(at, path)| all[..*at].iter().all(|other| device(other) != device(path)));
-        distinct.filter_map(|(_, path)| disk_at(path)).collect()
+        let paths = [&self.data, &self.work, &self.volumes];
+        let mut disks = Vec::new();
+        for (index, path) in paths.iter().enumerate() {
+            let is_listed = paths[..index].iter().any(|earlier| device(earlier) == device(path));
+            if !is_listed && let Some(disk) = disk_at(path) {
+                disks.push(disk);
+            }
+        }
+        disks
     }
 
+    /// Measures what fills each file system, by the kind of the files.
     pub(crate) async fn usage(&self) -> io::Result<Vec<DiskUsage>> {
         let _turn = self.measuring.lock().await;
         let mut of_work = vec![("caches", self.caches.directory.clone())];

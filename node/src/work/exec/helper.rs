@@ -84,10 +84,11 @@ fn run(invitation: &Invitation, command: &[String]) -> io::Result<u8> {
     Ok(code)
 }
 
-/// A node that is not root ignores the users that manifests name.
+/// Whether this process runs as `user`, a name or a uid. A node that is not root ignores the users that manifests name.
 fn runs_as(user: &str) -> bool {
     let named = || User::from_name(user).ok().flatten().map(|user| user.uid.as_raw());
-    user.parse().ok().or_else(named) == Some(geteuid().as_raw())
+    let uid = user.parse().ok().or_else(named);
+    uid == Some(geteuid().as_raw())
 }
 
 fn pipes() -> io::Result<StreamEnds> {
@@ -103,7 +104,8 @@ fn pipes() -> io::Result<StreamEnds> {
     Ok((vec![stdin_writer, stdout_reader, stderr_reader], [stdin_reader, stdout_writer, stderr_writer]))
 }
 
-/// A container has a terminal of its own. This one must then be `raw` before the first input arrives.
+/// Opens a pseudoterminal. A container has a terminal of its own, and this one must then be `raw` before the first
+/// input arrives.
 fn terminal(size: TerminalSize, raw: bool) -> io::Result<StreamEnds> {
     let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC;
     let master = pty::openpt(flags)?;

@@ -130,7 +130,8 @@ impl Invitation {
         Ok(listening)
     }
 
-    /// The path of a socket has at most 107 bytes, so it leads through a descriptor of the directory.
+    /// Calls `open` with a short path to the socket. Such a path has at most 107 bytes, so it leads through a
+    /// descriptor of the directory.
     fn at_socket<T>(&self, open: impl FnOnce(&Path) -> io::Result<T>) -> io::Result<T> {
         let directory = rustix::fs::open(&self.directory, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
         open(&path_of(&directory).join(&self.socket))
@@ -138,7 +139,8 @@ impl Invitation {
 }
 
 impl ExecSocket {
-    /// Ignores processes without the token.
+    /// Waits for the helper, and returns its connection and the descriptors that it sends. Ignores processes without
+    /// the token.
     async fn accept(self, token: Token) -> io::Result<(UnixStream, Vec<OwnedFd>)> {
         loop {
             let (mut peer, _) = self.listener.accept().await?;

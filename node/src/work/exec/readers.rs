@@ -69,7 +69,13 @@ impl VolumeReader for Session {
     }
 
     fn release(&self) -> BoxFuture<'_, Result<u64, String>> {
-        self.unless_closed(async { send_byte(&*self.started().await?, 1).await.map(|()| 2) }).boxed()
+        let release = async {
+            let streams = self.started().await?;
+            send_byte(&streams, 1).await?;
+            // The archive follows the two bytes that `prepare` and `copy` have awaited.
+            Ok(2)
+        };
+        self.unless_closed(release).boxed()
     }
 
     fn closed(&self) -> BoxFuture<'_, ()> {
@@ -93,6 +99,8 @@ async fn send_byte(streams: &ExecStreams, offset: u64) -> Result<(), String> {
     streams.write(&input, Instant::now() + EXEC_WAIT_MAX).await.map(drop).map_err(|error| error.to_string())
 }
 
+/// Waits for the helper's output at `offset`. If the helper prints an error, this waits for its end and returns the
+/// error.
 async fn await_byte(streams: &ExecStreams, mut offset: u64) -> Result<(), String> {
     let mut errors = Vec::new();
     loop {

@@ -112,11 +112,15 @@ impl Sessions {
         read.unwrap_or(Ok(nothing))
     }
 
+    /// Returns a session that the caller may use, and resets its idle timeout.
     fn find(&self, key: &SessionKey) -> Result<Arc<Session>, ExecError> {
-        let session = self.table.open().get(&key.number).cloned();
-        let session =
-            session.filter(|session| session.owner.as_ref().is_none_or(|owner| *owner == key.caller));
-        session.inspect(|session| session.called.notify_one()).ok_or(ExecError::NoSession)
+        let session = self.table.open().get(&key.number).cloned().ok_or(ExecError::NoSession)?;
+        let may_use = session.owner.as_ref().is_none_or(|owner| *owner == key.caller);
+        if !may_use {
+            return Err(ExecError::NoSession);
+        }
+        session.called.notify_one();
+        Ok(session)
     }
 }
 
@@ -144,7 +148,7 @@ impl SessionTable {
         self.close(number);
     }
 
-    /// Also ends the calls that wait, so that nothing holds the session.
+    /// Removes a session. Also ends the calls that wait, so that nothing holds the session.
     fn close(&self, number: u128) {
         if let Some(session) = self.open().remove(&number) {
             session.closed.cancel();

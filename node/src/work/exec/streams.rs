@@ -108,7 +108,7 @@ impl ExecStreams {
             // The streams may never close: a process in a container can outlive the command. So the output is
             // complete when they are empty after the end.
             if count > 0 || end.is_some() {
-                let end = end.filter(|_| count == 0);
+                let end = if count == 0 { end } else { None };
                 output.last = ExecOutput { stdout, stderr, offset: offset + count, end };
                 return Ok(output.last.clone());
             }
@@ -125,8 +125,9 @@ impl Input {
     /// Writes the part of the data that is new. Also returns the stream if it is too full for all of it.
     fn write(&mut self, input: &ExecInput) -> Result<(ExecAccepted, Option<Arc<Sender>>), ExecError> {
         let gap = ExecError::Offset { given: input.offset, expected: self.offset };
-        let known = self.offset.checked_sub(input.offset).ok_or(gap)?;
-        let mut rest = usize::try_from(known).ok().and_then(|known| input.data.0.get(known..)).unwrap_or(&[]);
+        let already_written = self.offset.checked_sub(input.offset).ok_or(gap)?;
+        let already_written = usize::try_from(already_written).unwrap_or(usize::MAX);
+        let mut rest = input.data.0.get(already_written..).unwrap_or(&[]);
         while !rest.is_empty()
             && let Some(stream) = self.stream.clone()
         {
@@ -152,7 +153,9 @@ impl Input {
 /// The bytes that a stream has now.
 fn take(stream: &mut Option<Receiver>) -> ExecBytes {
     let mut bytes = Vec::with_capacity(EXEC_BYTES_MAX);
-    while let Some(open) = stream.as_ref().filter(|_| bytes.len() < EXEC_BYTES_MAX) {
+    while bytes.len() < EXEC_BYTES_MAX
+        && let Some(open) = stream.as_ref()
+    {
         match rustix::io::read(open, spare_capacity(&mut bytes)) {
             Ok(1..) => {}
             Err(Errno::AGAIN) => break,
@@ -163,12 +166,13 @@ fn take(stream: &mut Option<Receiver>) -> ExecBytes {
     ExecBytes(bytes)
 }
 
-/// Read the stream afterwards: the next call waits for newer bytes.
+/// Waits until a stream is readable. Read it afterwards: the next call waits for newer bytes.
 async fn readable(stream: Option<&Receiver>) {
     let Some(stream) = stream else { return pending().await };
     let _ = stream.readable().await.and_then(|()| stream.try_io(clear_readiness));
 }
 
+/// Makes `try_io` clear Tokio's readiness of a stream, so that the next wait blocks.
 fn clear_readiness() -> io::Result<()> {
     Err(io::ErrorKind::WouldBlock.into())
 }

@@ -61,7 +61,9 @@ impl HostTransfers {
     /// The user of the helper. Only root can copy the files of all users.
     pub(super) fn user(&self) -> WorkUser {
         let mut user = self.volumes.user.clone();
-        user.name.take_if(|_| geteuid().is_root());
+        if geteuid().is_root() {
+            user.name = None;
+        }
         user
     }
 
@@ -75,7 +77,7 @@ impl HostTransfers {
         self.open_session(&request, transfer.number(), None, staged)
     }
 
-    /// `staged` is the directory to create first.
+    /// Opens a session that runs the helper with this request. `staged` is the directory to create first.
     pub(super) fn open_session(
         &self,
         request: &TransferRequest,

@@ -42,6 +42,7 @@ pub(super) fn inputs_directory(jobs_in: &Path, key: TryKey) -> PathBuf {
     scratch::directory(jobs_in, &ProcessKey::Try(key)).with_added_extension("inputs")
 }
 
+/// Writes the archive of an artifact into the directory of inputs, unless it is there already. Returns its path.
 pub(super) async fn stage(
     directory: PathBuf,
     blob: BlobId,
@@ -63,10 +64,9 @@ pub(super) async fn stage(
     let mut left = blob.bytes;
     while let Some(chunk) = chunks.try_next().await? {
         // The Raft log may be on this disk, and other tries write to it too.
-        if space_at(directory.clone())
-            .await
-            .is_some_and(|space| space.free.saturating_sub(left) < space.reserve())
-        {
+        let space = space_at(directory.clone()).await;
+        let would_take_reserve = space.is_some_and(|space| space.free.saturating_sub(left) < space.reserve());
+        if would_take_reserve {
             return Err(ArtifactError::NoRoom);
         }
         file.write_all(&chunk).await?;
