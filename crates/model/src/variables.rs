@@ -88,7 +88,8 @@ impl Variables {
             .take_while(|(name, _)| name.as_str().starts_with(prefix))
             .filter(|(name, _)| is_wanted(name.as_str()));
         let variables: Vec<_> = matching.by_ref().take(limit).collect();
-        let next = matching.next().and_then(|_| variables.last().map(|(name, _)| *name));
+        let has_more = matching.next().is_some();
+        let next = if has_more { variables.last().map(|(name, _)| *name) } else { None };
         Page { variables, next }
     }
 

@@ -9,7 +9,7 @@ pub use capstan_base::STREAM_BYTES_MAX;
 use flate2::{Compression, read::DeflateDecoder, write::DeflateEncoder};
 use serde::{Deserialize, Serialize};
 
-/// The same, once the request holds [`REQUEST_OUTPUT_BYTES_MAX`].
+/// Replaces [`STREAM_BYTES_MAX`] once the request holds [`REQUEST_OUTPUT_BYTES_MAX`].
 pub const STREAM_BYTES_LEFT: usize = 1024;
 /// From this many stored bytes of output on, a request's tries keep only [`STREAM_BYTES_LEFT`] of each
 /// stream.
@@ -67,9 +67,9 @@ impl Output {
     /// Keeps at most the last `bytes_max` bytes, with a mark where it was cut. Bytes that are not UTF-8
     /// become U+FFFD.
     pub fn new(tail: Tail<'_>, bytes_max: usize) -> Self {
-        let cut = tail.bytes.len().saturating_sub(bytes_max);
-        let is_cut = cut > 0 || tail.dropped > 0;
-        let cut = if is_cut { cut + cut_character_bytes(&tail.bytes[cut..]) } else { 0 };
+        let excess = tail.bytes.len().saturating_sub(bytes_max);
+        let is_cut = excess > 0 || tail.dropped > 0;
+        let cut = if is_cut { excess + cut_character_bytes(&tail.bytes[excess..]) } else { 0 };
         let dropped = tail.dropped + cut as u64;
         let kept = String::from_utf8_lossy(&tail.bytes[cut..]);
         let text = match dropped {
@@ -84,7 +84,7 @@ impl Output {
         Self::Deflated(encoder.finish().expect("a vector takes every write").into())
     }
 
-    /// Empty if it cannot be expanded.
+    /// Returns the output as text. Of damaged data, returns the part that can be decompressed.
     pub fn text(&self) -> String {
         match self {
             Self::Plain(bytes) => String::from_utf8_lossy(bytes).into_owned(),
@@ -124,7 +124,8 @@ impl Output {
             let at = text.len().saturating_sub(bytes_max);
             let (cut, rest) = text.split_at(at + cut_character_bytes(&text.as_bytes()[at..]));
             // The count is an offset in the stream, where a replaced byte took one byte instead of three.
-            let dropped = dropped + (cut.len() - 2 * cut.matches(char::REPLACEMENT_CHARACTER).count()) as u64;
+            let replaced_bytes = cut.matches(char::REPLACEMENT_CHARACTER).count();
+            let dropped = dropped + (cut.len() - 2 * replaced_bytes) as u64;
             *self = Self::new(Tail { bytes: rest.as_bytes(), dropped }, bytes_max);
         }
     }

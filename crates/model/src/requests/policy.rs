@@ -149,14 +149,17 @@ impl RequestPolicy {
         *self == Self::default()
     }
 
+    /// Returns the row to store; `None` for an empty policy, which has none.
     pub(super) fn row(&self) -> Option<&Self> {
         (!self.is_empty()).then_some(self)
     }
 
     /// The time limit in its spec. With `finally`, that is the limit of the child with all other steps.
     pub fn request_timeout(&self) -> Option<&Wait> {
-        let guarded = self.frame.as_ref().filter(|frame| frame.shape == FrameShape::Guarded);
-        guarded.map_or(self.timeout.as_ref(), |frame| frame.steps[0].timeout.as_ref())
+        match &self.frame {
+            Some(frame) if frame.shape == FrameShape::Guarded => frame.steps[0].timeout.as_ref(),
+            _ => self.timeout.as_ref(),
+        }
     }
 
     /// The value of `request.scheduled_at`, for a request that was created at this time.
@@ -194,7 +197,7 @@ impl RequestPolicy {
         self.retry_of.as_ref().is_some_and(|retry_of| retry_of.kept.contains(&job))
     }
 
-    /// Checks that they fit a chain.
+    /// Checks that the policy fits a chain.
     pub fn check(&self, chain: &ValidChain) -> Result<(), InvalidTerms> {
         let is_job = |place: &JobPlace| place.at() < chain.len();
         let kept = self.retry_of.iter().flat_map(|retry_of| &retry_of.kept);
@@ -211,6 +214,7 @@ impl RequestPolicy {
         if let Some(frame) = &self.frame {
             let step_count = chain.places().filter(|job| frame.step(*job).is_some()).count();
             let is_last_free = chain.places().last().is_some_and(|last| frame.step(last).is_none());
+            // The chain has a `noop` before the steps, and one behind them.
             if step_count + 2 != chain.len() || !is_last_free {
                 return Err(InvalidTerms::Place);
             }
@@ -228,13 +232,13 @@ impl RetryOf {
         if self.kept.len() == chain.len() {
             return Err(InvalidTerms::NothingLeft);
         }
-        let mut parents = vec![0; chain.len()];
+        let mut kept_parents = vec![0; chain.len()];
         for place in &self.kept {
             for next in &chain.job(*place).successors {
-                parents[next.at()] += 1;
+                kept_parents[next.at()] += 1;
             }
         }
-        let reached = |place: &&JobPlace| parents[place.at()] == chain.parents(**place);
+        let reached = |place: &&JobPlace| kept_parents[place.at()] == chain.parents(**place);
         if let Some(place) = self.kept.iter().find(|place| !reached(place)) {
             return Err(InvalidTerms::NotReached { job: chain.job(*place).name.clone() });
         }
@@ -253,14 +257,15 @@ impl RetryOf {
         &'a self,
         chain: &'a ValidChain,
     ) -> impl Iterator<Item = (ParallelPlace, u32, u32)> + 'a {
-        let of_chain =
+        let reached_loops =
             chain.parallel_places().filter(|place| self.kept.contains(&chain.parallel(*place).begin));
-        of_chain.map(|place| {
+        reached_loops.map(|place| {
             let expansions = &chain.parallel(place).expansions;
-            let begun = expansions.iter().rposition(|expansion| self.kept.contains(&expansion.first));
+            let last_begun = expansions.iter().rposition(|expansion| self.kept.contains(&expansion.first));
+            let begun = last_begun.map_or(0, |index| index + 1);
             let complete = expansions.iter().filter(|expansion| self.kept.contains(&expansion.last)).count();
-            let count = |count: usize| u32::try_from(count).expect("a chain is bounded");
-            (place, begun.map_or(0, |last| count(last + 1)), count(complete))
+            let to_u32 = |count: usize| u32::try_from(count).expect("a chain is bounded");
+            (place, to_u32(begun), to_u32(complete))
         })
     }
 }
@@ -269,8 +274,11 @@ impl LiveRequest {
     /// When the request times out; `None` if it has no timeout, or its time does not run now.
     pub fn deadline(&self) -> Option<Timestamp> {
         let timeout = self.policy.timeout.as_ref()?.duration();
-        let counts = self.progress.owner.is_some() && self.progress.stopped_at.is_none();
-        let started_at = self.progress.started_at.filter(|_| counts)?;
+        let is_counting = self.progress.owner.is_some() && self.progress.stopped_at.is_none();
+        if !is_counting {
+            return None;
+        }
+        let started_at = self.progress.started_at?;
         mutant!("time-without-owner-counts", return Some(started_at.after(timeout)));
         Some(started_at.after(timeout).after(self.control.unowned))
     }

@@ -229,7 +229,7 @@ impl LiveRequest {
 
     pub(super) fn set_policy(&mut self, policy: Arc<RequestPolicy>) {
         self.owner_types = policy.owner_types(self.chain());
-        self.child_bytes = policy.parent.map_or(0, |_| policy.bytes_with(self.chain()));
+        self.child_bytes = if policy.parent.is_some() { policy.bytes_with(self.chain()) } else { 0 };
         self.policy = policy;
     }
 
@@ -302,7 +302,8 @@ impl LiveRequest {
 
     /// Whether no job is left to run: none is active, and none waits for the end of a pause or for an owner.
     pub(super) fn is_over(&self) -> bool {
-        self.tally.active == 0 && !(self.waits() && self.frontier().next().is_some())
+        let has_waiting_job = || self.waits() && self.frontier().next().is_some();
+        self.tally.active == 0 && !has_waiting_job()
     }
 
     /// Whether jobs that could start wait for the end of a pause, or for an owner.

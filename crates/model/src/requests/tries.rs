@@ -78,16 +78,23 @@ pub(super) fn write(
     sink.archive(&try_key(Table::Try, live.id(), spec.id, ended.try_no), &row);
 }
 
+/// Returns the outputs of a step by their names without `STEP.`, with long values cut. Leaves out the built-in ones.
 fn outputs(data: &JsonMap) -> JsonMap {
-    let named = data.iter().filter_map(|(key, value)| Some((key.split_once('.')?.1, value)));
-    let cut = |value: &JsonText| match value.as_str().chars().nth(ERROR_CHARS_MAX) {
-        Some(_) => JsonText::string(&format!("{}…", shortened(&value.to_plain().into()))),
-        None => value.clone(),
-    };
-    named
-        .filter(|(name, _)| ![STATE, ARTIFACT].contains(name))
-        .map(|(name, value)| (name.into(), cut(value)))
-        .collect()
+    let mut outputs = JsonMap::new();
+    for (key, value) in data {
+        let Some((_, name)) = key.split_once('.') else { continue };
+        if [STATE, ARTIFACT].contains(&name) {
+            continue;
+        }
+        let is_too_long = value.as_str().chars().nth(ERROR_CHARS_MAX).is_some();
+        let value = if is_too_long {
+            JsonText::string(&format!("{}…", shortened(&value.to_plain().into())))
+        } else {
+            value.clone()
+        };
+        outputs.insert(name.into(), value);
+    }
+    outputs
 }
 
 /// The beginning of an error.

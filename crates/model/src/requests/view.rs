@@ -143,7 +143,7 @@ impl LiveRequest {
         self.chain()
             .places()
             .zip(&self.jobs)
-            .filter(|(at, job)| job.phase.is_between_tries() || job.phase.runs() && !self.is_placed(*at))
+            .filter(|(at, job)| job.phase.is_between_tries() || (job.phase.runs() && !self.is_placed(*at)))
             .map(|(at, _)| at)
             .collect()
     }
@@ -156,11 +156,14 @@ impl LiveRequest {
             (is_work(then.phase) || is_work(now.phase))
                 && (then.phase, then.try_no) != (now.phase, now.try_no)
         };
-        let is_own = |job: &JobPlace| {
+        let is_owners_work = |job: &JobPlace| {
             !self.is_placed(*job)
                 || [before, self].iter().any(|live| live.job_at(*job).phase.is_between_tries())
         };
-        is_same.then(|| self.changed_jobs(before, differs).into_iter().filter(is_own).collect())
+        if !is_same {
+            return None;
+        }
+        Some(self.changed_jobs(before, differs).into_iter().filter(is_owners_work).collect())
     }
 }
 
@@ -225,7 +228,7 @@ impl State {
     /// The placed ones among the tries of [`Self::running_under`].
     pub fn placed_under(&self, host: Incarnation) -> impl Iterator<Item = RunningTry<'_>> {
         let hands_over = self.hands_over(host);
-        let placed = self.requests.placed_on(host.node).filter(move |(of, ..)| *of == host);
+        let placed = self.requests.placed_on(host.node).filter(move |(runner, ..)| *runner == host);
         placed.map(move |job| self.running(job, hands_over))
     }
 
@@ -248,7 +251,9 @@ impl State {
     fn running_from(&self, owner: Incarnation, first: RequestId) -> impl Iterator<Item = RunningTry<'_>> {
         let hands_over = self.hands_over(owner);
         let running = self.requests.indexes.running.range((owner, first, FIRST_JOB)..);
-        running.take_while(move |(of, ..)| *of == owner).map(move |job| self.running(*job, hands_over))
+        running
+            .take_while(move |(runner, ..)| *runner == owner)
+            .map(move |job| self.running(*job, hands_over))
     }
 
     fn running(&self, (owner, request, job): OwnedJob, hands_over: bool) -> RunningTry<'_> {
@@ -289,7 +294,7 @@ impl LiveRequests {
     /// The jobs of an incarnation's requests that wait between two tries, the earliest first.
     pub fn retries_under(&self, owner: Incarnation) -> impl Iterator<Item = RetryWait> {
         let retries = self.indexes.retries.range((owner, Timestamp::ZERO, FIRST_REQUEST, FIRST_JOB)..);
-        retries.take_while(move |(of, ..)| *of == owner).map(move |(_, _, request, job)| {
+        retries.take_while(move |(runner, ..)| *runner == owner).map(move |(_, _, request, job)| {
             self.retry_wait(owner, *request, *job).expect("the index names jobs that wait for a retry")
         })
     }

@@ -92,7 +92,10 @@ pub(crate) fn handle(
             if keys.earlier.len() >= EARLIER_KEYS_MAX {
                 return Err(Rejection::too_many("rotations in a day", EARLIER_KEYS_MAX));
             }
-            keys.earlier.extend(keys.current.replace(*key).map(|earlier| (earlier, None)));
+            if let Some(replaced) = keys.current {
+                keys.earlier.insert(replaced, None);
+            }
+            keys.current = Some(*key);
             Some(SecretsEvent::KeysChanged(Arc::new(keys)))
         }
         SecretsCommand::Reseal { name, before, key, sealed } => {
@@ -103,14 +106,13 @@ pub(crate) fn handle(
             })
         }
         SecretsCommand::RetireKeys => {
-            for (key, unused) in keys.earlier.iter_mut().filter(|(_, unused)| unused.is_none()) {
-                *unused = secrets.iter().all(|(_, secret)| secret.key != *key).then_some(at);
+            for (key, unused_since) in &mut keys.earlier {
+                if unused_since.is_none() && secrets.iter().all(|(_, secret)| secret.key != *key) {
+                    *unused_since = Some(at);
+                }
             }
-            secrets
-                .keys
-                .as_ref()
-                .filter(|before| ***before != keys)
-                .map(|_| SecretsEvent::KeysChanged(Arc::new(keys)))
+            let has_changed = secrets.keys.as_deref().is_some_and(|before| *before != keys);
+            if has_changed { Some(SecretsEvent::KeysChanged(Arc::new(keys))) } else { None }
         }
     })
 }

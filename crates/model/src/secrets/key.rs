@@ -27,7 +27,7 @@ impl Key {
         KeyId(u64::from_be_bytes(*sha256::of(self.0).first_chunk().expect("a hash has 32 bytes")))
     }
 
-    /// `nonce` must be random.
+    /// Encrypts a value. Returns the nonce, the ciphertext and the tag. `nonce` must be random.
     pub fn seal(&self, name: &SecretName, revision: u64, value: &[u8], nonce: [u8; NONCE_LEN]) -> Bytes {
         let mut sealed = value.to_vec();
         self.cipher()

@@ -105,10 +105,10 @@ pub struct Secrets {
 impl Secrets {
     /// A secret of a user.
     pub fn get(&self, name: &str) -> Option<&Arc<Secret>> {
-        self.by_name.get(name).filter(|_| !is_managed(name))
+        if is_managed(name) { None } else { self.by_name.get(name) }
     }
 
-    /// Also a managed secret.
+    /// Finds any secret. Unlike [`Self::get`], it also finds a managed one.
     pub fn stored(&self, name: &SecretName) -> Option<&Arc<Secret>> {
         self.by_name.get(name)
     }
@@ -183,7 +183,7 @@ impl Secrets {
         sink.replace(&rows::Key::new(Table::SecretKeys), None, self.keys.as_ref());
     }
 
-    /// Returns a secret whose key members may drop.
+    /// Checks that the key of each secret is the current one, or an earlier one that is not marked as unused.
     pub(crate) fn check(&self) -> Result<(), Violation> {
         let is_kept = |key| {
             self.keys

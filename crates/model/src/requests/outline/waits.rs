@@ -63,10 +63,13 @@ impl Outline {
         waits
     }
 
+    /// Names the incomplete steps that come directly before this one; `None` if all are complete.
     fn steps_before(&self, step: &Step, live: &LiveRequest) -> Option<Waits> {
-        let is_left = |before: &usize| live.job_at(self.steps[*before].last).phase != JobPhase::Complete;
-        let left: Vec<usize> = step.after.iter().copied().filter(is_left).take(STEPS_MAX).collect();
-        (!left.is_empty()).then_some(Waits::Steps(left))
+        let is_incomplete =
+            |before: &usize| live.job_at(self.steps[*before].last).phase != JobPhase::Complete;
+        let incomplete: Vec<usize> =
+            step.after.iter().copied().filter(is_incomplete).take(STEPS_MAX).collect();
+        if incomplete.is_empty() { None } else { Some(Waits::Steps(incomplete)) }
     }
 }
 

@@ -75,7 +75,7 @@ impl NodeRecord {
         self.guardian.is_some_and(|guardian| guardian.served != self.incarnation)
     }
 
-    /// It has none before its adoption, which may fill them.
+    /// Returns its job slots, or zero until the adoption, because the adopted tries may fill them.
     pub fn usable_slots(&self) -> u32 {
         if self.awaits_adoption() { 0 } else { self.slots }
     }
@@ -84,17 +84,17 @@ impl NodeRecord {
 impl LiveRequest {
     /// How long the try of a job may run after its host has ended, or has lost its lease.
     pub fn grace(&self, job: JobPlace) -> Duration {
-        let mut step = self.host(job).filter(|host| host.survives).and_then(|_| self.step(job));
+        let survives = self.host(job).is_some_and(|host| host.survives);
+        let mut step = if survives { self.step(job) } else { None };
         mutant!("idempotent-ignores-grace", step.take_if(|step| step.idempotent));
-        step.map_or(Duration::ZERO, |step| {
-            let default = if step.idempotent { Duration::ZERO } else { GRACE_DEFAULT };
-            step.grace.as_deref().map_or(default, Wait::duration)
-        })
+        let Some(step) = step else { return Duration::ZERO };
+        let default = if step.idempotent { Duration::ZERO } else { GRACE_DEFAULT };
+        step.grace.as_deref().map_or(default, Wait::duration)
     }
 }
 
 impl State {
-    /// `None` if the cluster takes no such report from this incarnation.
+    /// Whether an incarnation has to report its guardian; `None` if the cluster takes no such report from it.
     pub fn adoption(&self, me: Incarnation) -> Option<Adoption> {
         let record = self.record(me.node).filter(|record| record.incarnation == me && !record.lost)?;
         match record.guardian {
@@ -108,17 +108,19 @@ impl State {
 
     /// Whether a host restarts or has ended, and the next incarnation may adopt its work.
     pub(crate) fn awaits_successor(&self, host: Incarnation) -> bool {
-        self.record(host.node).is_some_and(|record| {
-            record.guardian.filter(|guardian| guardian.served == host).is_some_and(|guardian| {
-                record.incarnation != host || if record.leaving { guardian.restarts } else { record.lost }
-            })
-        })
+        let Some(record) = self.record(host.node) else { return false };
+        let Some(guardian) = record.guardian.filter(|guardian| guardian.served == host) else { return false };
+        let is_replaced = record.incarnation != host;
+        let may_return = if record.leaving { guardian.restarts } else { record.lost };
+        is_replaced || may_return
     }
 
     /// The work that expires unless it is adopted.
     pub fn detached(&self) -> BTreeSet<DetachedWork> {
         let indexes = &self.requests.indexes;
-        let hosts = indexes.placed.keys().map(|job| job.0).chain(indexes.workspaces.iter().map(|it| it.0));
+        let try_hosts = indexes.placed.keys().map(|(host, ..)| *host);
+        let workspace_hosts = indexes.workspaces.iter().map(|(host, _)| *host);
+        let hosts = try_hosts.chain(workspace_hosts);
         let ended: BTreeSet<_> = hosts.filter(|host| !ownership::is_current(self, *host)).collect();
         let of_host =
             |host| self.survivors(host).into_values().map(move |grace| DetachedWork { host, grace });
@@ -135,7 +137,11 @@ impl State {
         if !live.job_at(job).phase.runs() {
             return Some(format!("{name} has the workspace, and is restarting or unreachable"));
         }
-        let grace = words::duration(Some(live.grace(job)).filter(|grace| !grace.is_zero())?);
+        let grace = live.grace(job);
+        if grace.is_zero() {
+            return None;
+        }
+        let grace = words::duration(grace);
         Some(format!(
             "{name} is restarting or unreachable, and may still run the step for its grace of {grace}"
         ))
@@ -148,15 +154,18 @@ impl State {
             row.is_some_and(|row| row.survives)
         };
         let workspaces = self.workspaces_of(host).filter(survives);
-        let mut all: BTreeMap<_, _> = workspaces.map(|id| ((id, HostOf::Workspace), GRACE_DEFAULT)).collect();
+        let mut graces: BTreeMap<_, _> =
+            workspaces.map(|id| ((id, HostOf::Workspace), GRACE_DEFAULT)).collect();
         for running in self.placed_under(host) {
             let grace = running.live.grace(running.place);
-            if let Some(longest) = running.live.shared_host(running.place).and_then(|key| all.get_mut(&key)) {
+            if let Some(workspace) = running.live.shared_host(running.place)
+                && let Some(longest) = graces.get_mut(&workspace)
+            {
                 *longest = grace.max(*longest);
             }
-            all.insert((running.id.request, HostOf::Job(running.place)), grace);
+            graces.insert((running.id.request, HostOf::Job(running.place)), grace);
         }
-        all
+        graces
     }
 }
 
@@ -166,14 +175,19 @@ pub(crate) fn handle(state: &State, at: Timestamp, command: AdoptionCommand) -> 
         AdoptionCommand::Restart { incarnation } => {
             let record =
                 state.record(incarnation.node).filter(|it| it.incarnation == incarnation && !it.leaving);
-            let known = record.and_then(|record| record.guardian).filter(|known| !known.restarts);
-            let now = known.map(|known| NodeGuardian { restarts: true, ..known });
-            Vec::from_iter(now.is_some().then_some(Event::GuardianChanged { node: incarnation.node, now }))
+            match record.and_then(|record| record.guardian) {
+                Some(guardian) if !guardian.restarts => {
+                    let now = Some(NodeGuardian { restarts: true, ..guardian });
+                    vec![Event::GuardianChanged { node: incarnation.node, now }]
+                }
+                _ => vec![],
+            }
         }
         AdoptionCommand::Expire(detached) => expire(state, at, detached),
     }
 }
 
+/// Records the guardian of an incarnation, and gives it the detached work if the guardian is the same as before.
 /// Another guardian has killed everything that the earlier one left, so those tries are lost at once.
 fn adopt(state: &State, at: Timestamp, incarnation: Incarnation, guardian: Option<GuardianId>) -> Vec<Event> {
     if matches!(state.adoption(incarnation), None | Some(Adoption::Done)) {
@@ -190,7 +204,8 @@ fn adopt(state: &State, at: Timestamp, incarnation: Incarnation, guardian: Optio
             sometimes!("detached work is lost with its guardian", !is_same);
             let is_missed =
                 mutant!("idle-workspace-not-adopted") && state.placed_under(known.served).next().is_none();
-            draft.reattach(part, (is_same && !is_missed).then_some(incarnation));
+            let successor = if is_same && !is_missed { Some(incarnation) } else { None };
+            draft.reattach(part, successor);
         }
     }
     let restarts = known.is_some_and(|known| known.restarts);
@@ -205,8 +220,8 @@ fn expire(state: &State, at: Timestamp, DetachedWork { host, mut grace }: Detach
         return vec![];
     }
     let mut draft = RequestDraft::new(state, at);
-    for (part, own) in state.survivors(host) {
-        if own <= grace {
+    for (part, part_grace) in state.survivors(host) {
+        if part_grace <= grace {
             sometimes!("detached work expires");
             draft.reattach(part, None);
         }

@@ -94,19 +94,20 @@ impl HostNeeds {
 impl LiveRequests {
     /// The roots of the requests with a try or a workspace on a machine that mounts a volume.
     pub(crate) fn mounting(&self, node: NodeId, name: &VolumeName) -> BTreeSet<RequestId> {
-        let of_tries = self.placed_on(node).filter_map(|(_, request, job)| {
+        let try_demands = self.placed_on(node).filter_map(|(_, request, job)| {
             let live = self.get(&request)?;
-            Some((live, live.policy.part(live.chain().place(job)?)?.needs.demand.as_ref()?))
+            let part = live.policy.part(live.chain().place(job)?)?;
+            Some((live, part.needs.demand.as_ref()?))
         });
         mutant!("step-is-no-user", return Default::default());
         let workspaces =
             self.indexes.workspaces.range((Incarnation { node, boot: 0, nonce: 0 }, FIRST_REQUEST)..);
-        let of_workspaces =
+        let workspace_demands =
             workspaces.take_while(|(host, _)| host.node == node).filter_map(|(_, request)| {
                 let live = self.get(request)?;
                 Some((live, live.policy.frame.as_ref()?.workspace_demand.as_ref()?))
             });
-        let users = of_tries.chain(of_workspaces);
-        users.filter(|(_, demand)| demand.volumes.contains(name)).map(|(live, _)| live.root()).collect()
+        let demands = try_demands.chain(workspace_demands);
+        demands.filter(|(_, demand)| demand.volumes.contains(name)).map(|(live, _)| live.root()).collect()
     }
 }

@@ -99,7 +99,7 @@ impl LiveRequest {
             HostOf::Job(job) if self.job_at(*job).phase.runs() => Some(host.incarnation),
             _ => None,
         });
-        let owner = self.progress.owner.filter(|_| self.tally.running_on_owner() > 0);
+        let owner = if self.tally.running_on_owner() > 0 { self.progress.owner } else { None };
         hosts.chain(owner).map(|incarnation| incarnation.node)
     }
 }
@@ -107,7 +107,7 @@ impl LiveRequest {
 impl LiveRequests {
     /// Whether placed jobs run on an incarnation, or wait there.
     pub fn is_host(&self, host: Incarnation) -> bool {
-        self.placed_on(host.node).chain(self.assigned_to(host.node)).any(|(of, ..)| of == host)
+        self.placed_on(host.node).chain(self.assigned_to(host.node)).any(|(runner, ..)| runner == host)
     }
 
     /// The incarnations whose placed tries, stops of those, or workspaces may differ from an earlier state.
@@ -115,11 +115,11 @@ impl LiveRequests {
         let then = &before.indexes;
         let now = &self.indexes;
         let tries = then.placed.diff(&now.placed).map(|item| match item {
-            ordmap::DiffItem::Add(job, _) | ordmap::DiffItem::Remove(job, _) => job.0,
-            ordmap::DiffItem::Update { new: (job, _), .. } => job.0,
+            ordmap::DiffItem::Add((host, ..), _) | ordmap::DiffItem::Remove((host, ..), _) => *host,
+            ordmap::DiffItem::Update { new: ((host, ..), _), .. } => *host,
         });
         let workspaces = then.workspaces.diff(&now.workspaces).map(|item| match item {
-            ordset::DiffItem::Add(workspace) | ordset::DiffItem::Remove(workspace) => workspace.0,
+            ordset::DiffItem::Add((host, _)) | ordset::DiffItem::Remove((host, _)) => *host,
         });
         tries.chain(workspaces).collect()
     }
@@ -175,11 +175,12 @@ impl State {
     /// The requests whose workspaces an incarnation has to keep, by id.
     pub fn workspaces_of(&self, host: Incarnation) -> impl Iterator<Item = RequestId> {
         let from = self.requests.indexes.workspaces.range((host, FIRST_REQUEST)..);
-        from.take_while(move |(of, _)| *of == host).map(|(_, request)| *request)
+        from.take_while(move |(keeper, _)| *keeper == host).map(|(_, request)| *request)
     }
 }
 
 impl RequestDraft<'_> {
+    /// Finds out whether a job must run on the host of the earlier jobs of its part.
     pub(super) fn binding(&self, request: RequestId, job: JobPlace) -> Binding {
         let live = self.request(request);
         let Some((part, host)) = live.policy.part(job).zip(self.shared_host(request, job)) else {
@@ -217,10 +218,13 @@ impl RequestDraft<'_> {
     /// and finds other hosts for the jobs that may no longer wait there.
     pub(crate) fn vacate(&mut self, node: NodeId) {
         let mut changed = BTreeSet::from_iter(self.withdraw_offers(node));
-        for (at, request, job) in self.live.assigned_to(node).collect::<Vec<_>>() {
+        for (assigned_host, request, job) in self.live.assigned_to(node).collect::<Vec<_>>() {
             let job = self.place_of(request, job);
-            if !matches!(self.binding(request, job), Binding::To(host) | Binding::Awaited(host) if host.incarnation == at)
-            {
+            let keeps_host = match self.binding(request, job) {
+                Binding::To(host) | Binding::Awaited(host) => host.incarnation == assigned_host,
+                Binding::Free | Binding::Lost => false,
+            };
+            if !keeps_host {
                 sometimes!("a waiting job loses its host");
                 self.assign(request, job, None);
                 self.make_runnable(request, job);

@@ -107,7 +107,7 @@ impl LockRule {
 }
 
 impl Claim {
-    /// `None` for a limit.
+    /// The position of its job in the order in which jobs get slots; `None` for a limit.
     pub(crate) fn turn(self) -> Option<SlotOrder> {
         Some((self.rank, self.request, self.job?))
     }
@@ -129,6 +129,7 @@ impl Queues {
         });
     }
 
+    /// Changes the queue of a lock, and updates the sets `contested` and `open`.
     fn change(&mut self, lock: &Lock, change: impl FnOnce(&mut Queue)) {
         let queue = self.by_name.entry(lock.name.clone()).or_default();
         let count = |queue: &Queue| queue.holders.len() + queue.waiters.len();
@@ -142,7 +143,8 @@ impl Queues {
         } else {
             self.contested.remove(&lock.name);
         }
-        if queue.waiters.get_min().is_some_and(|(_, max)| queue.holders.len() < *max as usize) {
+        let has_room = queue.waiters.get_min().is_some_and(|(_, max)| queue.holders.len() < *max as usize);
+        if has_room {
             self.open.insert(lock.name.clone());
         } else {
             self.open.remove(&lock.name);
@@ -154,7 +156,8 @@ impl Queues {
 
     /// The first waiter of each lock that has room for it.
     pub(crate) fn next(&self) -> impl Iterator<Item = Claim> {
-        self.open.iter().filter_map(|name| Some(self.by_name.get(name)?.waiters.get_min()?.0))
+        let queues = self.open.iter().filter_map(|name| self.by_name.get(name));
+        queues.filter_map(|queue| queue.waiters.get_min()).map(|(claim, _)| *claim)
     }
 
     /// For each lock with room: the number of its holders, and its waiters.
@@ -197,12 +200,13 @@ impl LiveRequest {
 
     /// The time for which it waits.
     pub fn starts_at(&self) -> Option<Timestamp> {
-        self.policy.not_before.filter(|_| !self.control.is_due)
+        if self.control.is_due { None } else { self.policy.not_before }
     }
 
     /// The limit for which it waits, once its time has come.
     pub fn awaited_limit(&self) -> Option<&Lock> {
-        self.policy.limit.as_ref().filter(|_| !self.control.is_admitted && self.starts_at().is_none())
+        let awaits_admission = !self.control.is_admitted && self.starts_at().is_none();
+        if awaits_admission { self.policy.limit.as_ref() } else { None }
     }
 
     /// Whether it may get an owner.
@@ -224,8 +228,8 @@ impl LiveRequests {
 
     /// Whether a request or one of its ancestors has this limit. Its child would wait for it for ever.
     pub fn is_held_around(&self, live: &LiveRequest, limit: &Lock) -> bool {
-        let mut around = iter::successors(Some(live), |live| self.get(&live.policy.parent?.request));
-        around.any(|live| live.policy.limit.as_ref().is_some_and(|held| held.name == limit.name))
+        let mut lineage = iter::successors(Some(live), |live| self.get(&live.policy.parent?.request));
+        lineage.any(|live| live.policy.limit.as_ref().is_some_and(|held| held.name == limit.name))
     }
 
     /// The jobs whose locks are free, and whose owners or hosts can start them now.
@@ -233,10 +237,10 @@ impl LiveRequests {
         &'a self,
         machines: &'a State,
     ) -> impl Iterator<Item = (Claim, Incarnation)> {
-        self.indexes
-            .locks
-            .next()
-            .filter_map(|claim| Some((claim, self.free_runner(machines, claim.turn()?)?)))
+        self.indexes.locks.next().filter_map(|claim| {
+            let runner = self.free_runner(machines, claim.turn()?)?;
+            Some((claim, runner))
+        })
     }
 
     /// The owner or the host of a waiting job, if it can start the job now.
@@ -250,7 +254,8 @@ impl LiveRequests {
         let runner = live.runs_on(job).filter(|runner| ownership::may_run(machines, live, *runner))?;
         let has_slot =
             !takes_slot(&live.chain().job(job).job_type) || ownership::slots_left(machines, self, runner) > 0;
-        (has_slot && self.has_memory(machines, runner, turn, live.memory_mb(job))).then_some(runner)
+        let can_start = has_slot && self.has_memory(machines, runner, turn, live.memory_mb(job));
+        can_start.then_some(runner)
     }
 }
 

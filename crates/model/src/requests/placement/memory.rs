@@ -43,10 +43,11 @@ impl LiveRequests {
             .first_by_memory(machines, host)
             .map(|(_, turn)| turn)
             .chain(self.first_waiters(machines, host.node));
-        let mut earlier =
-            others.filter(|other| *other < turn).filter_map(|other| self.awaited_mb(machines, host, other));
-        u64::from(memory_mb) <= free
-            && !earlier.any(|awaited| (free + 1..=spare).contains(&u64::from(awaited)))
+        let earlier = others.filter(|other| *other < turn);
+        let mut earlier_needs = earlier.filter_map(|other| self.awaited_mb(machines, host, other));
+        // An earlier job goes first if it will fit once running tries have freed their memory.
+        let fits_later = |awaited_mb: u32| (free + 1..=spare).contains(&u64::from(awaited_mb));
+        u64::from(memory_mb) <= free && !earlier_needs.any(fits_later)
     }
 
     /// The free memory with which a waiting job could start on a host; `None` if it cannot run there.
@@ -58,7 +59,7 @@ impl LiveRequests {
         }
     }
 
-    /// Of the jobs that wait on a host: the first one of each size.
+    /// Returns each memory size (in MiB) for which jobs wait on a host, with the first of them that may run there.
     fn first_by_memory(&self, machines: &State, host: Incarnation) -> impl Iterator<Item = (u32, SlotOrder)> {
         let may_run = move |(_, request, _): &SlotOrder| {
             self.get(request).is_some_and(|live| ownership::may_run(machines, live, host))

@@ -124,9 +124,9 @@ impl RequestDraft<'_> {
     /// Replaces the host of an offered job's part, if the offer covers the whole part.
     fn close_shared_offer(&mut self, request: RequestId, job: JobPlace, host: Option<Host>) {
         let live = self.request(request);
-        if let Some((holder, of)) =
-            live.shared_host(job).filter(|_| self.shared_host(request, job) == live.host(job))
-        {
+        let Some((holder, of)) = live.shared_host(job) else { return };
+        let covers_part = self.shared_host(request, job) == live.host(job);
+        if covers_part {
             self.record(WorkflowEvent::HostChanged { request: holder, of, host });
         }
     }

@@ -48,7 +48,8 @@ pub(crate) fn may_run(machines: &State, live: &LiveRequest, owner: Incarnation) 
     may_start(machines, owner) || (lingers(machines, owner) && has_workspace_on(machines, live, owner.node))
 }
 
-/// Before version 5, any workspace counts: also one that is elsewhere, or has no host yet.
+/// Whether the workspace of a request is on this node. Before version 5, any workspace counts: also one that is
+/// elsewhere, or has no host yet.
 fn has_workspace_on(machines: &State, live: &LiveRequest, node: NodeId) -> bool {
     mutant!("drain-waits-for-any-workspace", return live.workspace_holder().is_some());
     let Some(holder) = live.workspace_holder() else { return false };
@@ -83,8 +84,14 @@ fn choose(machines: &State, live: &LiveRequests, request: &LiveRequest) -> Optio
         .min_by_key(|record| {
             let incarnation = record.incarnation;
             let is_unreachable = avoids_unreachable && machines.is_unreachable(incarnation.node);
-            let taken = u32::MAX - free_slots(machines, live, incarnation);
-            (is_unreachable, record.is_impaired, taken, live.owned_count(incarnation), incarnation.node)
+            let most_slots_first = u32::MAX - free_slots(machines, live, incarnation);
+            (
+                is_unreachable,
+                record.is_impaired,
+                most_slots_first,
+                live.owned_count(incarnation),
+                incarnation.node,
+            )
         })
         .map(|record| record.incarnation)
 }
@@ -163,18 +170,17 @@ impl RequestDraft<'_> {
         if !live.may_begin() {
             return;
         }
-        let shares = live
+        let shares_workspace = live
             .policy
             .frame
             .as_ref()
             .is_some_and(|frame| matches!(frame.workspace, Workspace::Of(_) | Workspace::IfAlive(_)));
-        let of_parent = live
-            .policy
-            .parent
-            .filter(|_| shares)
-            .and_then(|parent| self.request(parent.request).progress.owner);
-        let of_parent = of_parent.filter(|owner| may_run(self.machines, live, *owner));
-        let owner = of_parent.or_else(|| choose(self.machines, &self.live, live));
+        let parent_owner = match live.policy.parent {
+            Some(parent) if shares_workspace => self.request(parent.request).progress.owner,
+            _ => None,
+        };
+        let inherited = parent_owner.filter(|owner| may_run(self.machines, live, *owner));
+        let owner = inherited.or_else(|| choose(self.machines, &self.live, live));
         sometimes!("no node can run a request", owner.is_none());
         if let Some(owner) = owner {
             self.own(request, owner);
@@ -239,8 +245,10 @@ impl RequestDraft<'_> {
     /// Ends a try that ran on a lost node.
     pub(super) fn lose_try(&mut self, request: RequestId, job: JobPlace, lost: NodeId) {
         let current = self.request(request).job_at(job);
-        let (Some((since, cause)), try_no) = (lost_try(current.phase), current.try_no) else { return };
-        let has_run_nothing = cause == Cause::Lost && is_child(&self.job(request, job).0.job_type);
+        let Some((since, cause)) = lost_try(current.phase) else { return };
+        let try_no = current.try_no;
+        let (spec, _) = self.job(request, job);
+        let has_run_nothing = cause == Cause::Lost && is_child(&spec.job_type);
         let (end, cause, when) = if has_run_nothing && self.machines.allows(versions::V5) {
             (TryEnd::Stopped, Cause::Drained, "before it started the job")
         } else {

@@ -137,8 +137,8 @@ impl fmt::Display for Obstacle<'_> {
 
 impl HostNeeds {
     pub(crate) fn new(selector: Selector, job_types: Vec<Arc<str>>) -> Self {
-        let names = selector.terms().find(|(key, names)| ***key == *NAME && names.len() == 1);
-        let name = names.map(|(_, names)| names[0].clone());
+        let single_name_term = selector.terms().find(|(key, names)| ***key == *NAME && names.len() == 1);
+        let name = single_name_term.map(|(_, names)| names[0].clone());
         Self { name, selector, job_types, demand: None }
     }
 
@@ -148,6 +148,7 @@ impl HostNeeds {
         state.matches(record.incarnation.node, &self.selector) && self.unmet(state, record).is_none()
     }
 
+    /// Returns the first job type or feature that a machine lacks; `None` if it has all. Ignores labels.
     fn unmet(&self, state: &State, record: &NodeRecord) -> Option<Obstacle<'_>> {
         if let Some(missing) = self.job_types.iter().find(|job_type| !ownership::offers(record, job_type)) {
             return Some(Obstacle::NoJobType(missing));
@@ -157,17 +158,23 @@ impl HostNeeds {
             return Some(Obstacle::NoFilter);
         }
         let version = if demand.needs_v6 { versions::V6 } else { versions::V5 };
-        (!state.allows_on(record.incarnation.node, version)).then_some(Obstacle::TooOld)
+        if state.allows_on(record.incarnation.node, version) { None } else { Some(Obstacle::TooOld) }
     }
 }
 
 impl PartList {
+    /// Returns the index of a part with these needs. Reuses an equal part, unless its jobs share a host of their own.
     pub(crate) fn add(&mut self, needs: HostNeeds, sharing: HostSharing) -> PartPlace {
         let part = Part { needs: Arc::new(needs), sharing };
-        let next = PartPlace(u32::try_from(self.parts.len()).expect("parts are fewer than jobs"));
-        let place =
-            if sharing == HostSharing::Part { next } else { *self.known.entry(part.clone()).or_insert(next) };
-        self.parts.extend((place == next).then_some(part));
+        let new_place = PartPlace(u32::try_from(self.parts.len()).expect("parts are fewer than jobs"));
+        let place = if sharing == HostSharing::Part {
+            new_place
+        } else {
+            *self.known.entry(part.clone()).or_insert(new_place)
+        };
+        if place == new_place {
+            self.parts.push(part);
+        }
         place
     }
 
@@ -183,7 +190,8 @@ impl PartList {
 impl RequestPolicy {
     /// `None` for a job that runs on the owner.
     pub fn part(&self, job: JobPlace) -> Option<&Part> {
-        self.parts.get(self.jobs.get(&job)?.part?.0 as usize)
+        let PartPlace(index) = self.jobs.get(&job)?.part?;
+        self.parts.get(index as usize)
     }
 
     /// The job types that a node must offer to own the request, sorted.
@@ -191,8 +199,9 @@ impl RequestPolicy {
         if self.parts.is_empty() {
             return chain.shared_job_types().clone();
         }
-        let own = chain.places().filter(|job| self.part(*job).is_none()).map(|job| &chain.job(job).job_type);
-        let mut types: Vec<Arc<str>> = own.filter(|job_type| !is_noop(job_type)).cloned().collect();
+        let unplaced = chain.places().filter(|job| self.part(*job).is_none());
+        let job_types = unplaced.map(|job| &chain.job(job).job_type);
+        let mut types: Vec<Arc<str>> = job_types.filter(|job_type| !is_noop(job_type)).cloned().collect();
         types.sort();
         types.dedup();
         types.into()
@@ -287,14 +296,18 @@ impl State {
 
     /// Lists the matching machines that cannot run jobs with these needs; `None` if there are none.
     fn obstacles(&self, selector: &Selector, needs: Option<&HostNeeds>) -> Option<String> {
-        let mut all = self.matching(selector).filter_map(|node| Some((node, self.obstacle(node, needs)?)));
-        let mut named: Vec<String> = all
+        let mut obstacles =
+            self.matching(selector).filter_map(|node| Some((node, self.obstacle(node, needs)?)));
+        let mut named: Vec<String> = obstacles
             .by_ref()
             .take(NAMED)
             .map(|(node, obstacle)| format!("{} {obstacle}", self.name(node)))
             .collect();
-        named.extend(Some(all.count()).filter(|more| *more > 0).map(|more| format!("and {more} more")));
-        (!named.is_empty()).then(|| named.join(", "))
+        let more = obstacles.count();
+        if more > 0 {
+            named.push(format!("and {more} more"));
+        }
+        if named.is_empty() { None } else { Some(named.join(", ")) }
     }
 
     fn obstacle<'a>(&self, node: NodeId, needs: Option<&'a HostNeeds>) -> Option<Obstacle<'a>> {

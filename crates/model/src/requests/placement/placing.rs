@@ -115,7 +115,8 @@ impl LiveRequests {
             Some(lock) => self.indexes.locks.admits(lock, claim, overtakes),
             None => live.awaited_host(place).is_some(),
         };
-        Some((self.waiter((claim.rank, request, job)).filter(|_| has_turn)?, place))
+        let waiter = self.waiter((claim.rank, request, job))?;
+        if has_turn { Some((waiter, place)) } else { None }
     }
 
     /// The shapes of the frames of a request and of its ancestors.
@@ -128,10 +129,12 @@ impl LiveRequests {
     pub(super) fn first_waiters(&self, machines: &State, node: NodeId) -> impl Iterator<Item = SlotOrder> {
         let queues = &self.indexes.unplaced;
         let name = Some(machines.name(node));
-        let of_any = queues.iter().take_while(|(needs, _)| needs.name.is_none()).take(QUEUES_COMPARED);
-        let first_own = Arc::new(HostNeeds { name: name.clone(), ..HostNeeds::default() });
-        let own = queues.range(first_own..).take_while(move |(needs, _)| needs.name == name);
-        let firsts = of_any.chain(own).filter_map(|(_, turns)| turns.get_min().copied());
+        let for_any_machine =
+            queues.iter().take_while(|(needs, _)| needs.name.is_none()).take(QUEUES_COMPARED);
+        let first_key = Arc::new(HostNeeds { name: name.clone(), ..HostNeeds::default() });
+        let for_this_machine = queues.range(first_key..).take_while(move |(needs, _)| needs.name == name);
+        let firsts =
+            for_any_machine.chain(for_this_machine).filter_map(|(_, turns)| turns.get_min().copied());
         firsts.chain(self.indexes.locks.next().filter_map(Claim::turn))
     }
 
@@ -175,16 +178,19 @@ pub(crate) fn fail_unmatched(state: &State, at: Timestamp, fail: &FailUnmatched)
         return Err(Rejection::MayWait { request: first.request });
     }
     let mut draft = RequestDraft::new(state, at);
-    // A reason costs a search of the machines, and neighbours have the same needs.
-    let mut last: Option<(Arc<HostNeeds>, Option<String>)> = None;
+    // The needs of the previous job, and why no machine meets them. A reason costs a search of the machines, and
+    // neighbours have the same needs.
+    let mut cache: Option<(Arc<HostNeeds>, Option<String>)> = None;
     for &WaitingTry { request, job, after } in &fail.jobs {
         let Some((live, job)) = draft.live.find(request, job) else { continue };
         let Some(needs) = live.awaited_host(job).cloned() else { continue };
-        if live.job_at(job).try_no != after {
+        let is_stale = live.job_at(job).try_no != after;
+        if is_stale {
             continue;
         }
-        last.take_if(|(known, _)| *known != needs);
-        if let (_, Some(reason)) = last.get_or_insert_with(|| (needs.clone(), state.why_no_host(&needs))) {
+        cache.take_if(|(cached_needs, _)| *cached_needs != needs);
+        let (_, why_no_host) = cache.get_or_insert_with(|| (needs.clone(), state.why_no_host(&needs)));
+        if let Some(reason) = why_no_host {
             sometimes!("a part fails because no machine matches");
             draft.refuse(
                 request,
@@ -204,7 +210,9 @@ impl RequestDraft<'_> {
         let phase = live.job_at(job).phase;
         let has_lock = live.policy.lock(job).is_some();
         let waits = matches!(phase, JobPhase::Pending | JobPhase::Ready | JobPhase::RetryWait { .. });
-        if !(waits && live.progress.owner.is_some() && may_start_jobs(live) && live.may_launch(job)) {
+        let may_start =
+            waits && live.progress.owner.is_some() && may_start_jobs(live) && live.may_launch(job);
+        if !may_start {
             return;
         }
         match self.binding(request, job) {
@@ -219,7 +227,8 @@ impl RequestDraft<'_> {
                 self.assign(request, job, Some(host));
             }
             Binding::Free => {
-                if let Some(Err(rejection)) = live.policy.part(job).map(|part| part.needs.pin(self.machines))
+                if let Some(part) = live.policy.part(job)
+                    && let Err(rejection) = part.needs.pin(self.machines)
                 {
                     return self.refuse(request, job, &rejection.message(&self.machines.names_to_store()));
                 }
@@ -255,7 +264,7 @@ impl RequestDraft<'_> {
         };
         // Owners are servers, and a list should use all machines.
         let is_item = self.live.shapes_around(request).any(|shape| matches!(shape, FrameShape::Each { .. }));
-        if let Some(owner) = live.progress.owner.filter(|_| !is_item) {
+        if !is_item && let Some(owner) = live.progress.owner {
             self.hand_out_slots(owner, true);
         }
     }
@@ -303,6 +312,7 @@ impl RequestDraft<'_> {
             && ownership::slots_left(self.machines, &self.live, host) > 0
     }
 
+    /// Whether a host meets the needs of a job, and has the memory for it now.
     fn fits(&self, turn: SlotOrder, needs: &HostNeeds, host: Incarnation) -> bool {
         self.machines.record(host.node).is_some_and(|record| needs.fit(self.machines, record))
             && needs.demand.as_ref().is_none_or(|demand| {
@@ -317,7 +327,8 @@ impl RequestDraft<'_> {
         let earlier = self.shared_host(request, job);
         // A workspace never moves.
         let moves = earlier.is_none_or(|host| !host.has_workspace);
-        let shared = live.shared_host(job).filter(|(holder, _)| moves && self.live.get(holder).is_some());
+        let shared = if moves { live.shared_host(job) } else { None };
+        let shared = shared.filter(|(holder, _)| self.live.get(holder).is_some());
         let offer = self.new_offer(request, incarnation);
         let survives = live.policy.frame.is_some()
             && self.machines.record(incarnation.node).is_some_and(|it| it.guardian.is_some());
@@ -352,6 +363,7 @@ impl RequestDraft<'_> {
         self.start(request, job);
         let report =
             TryReport::without_output(TryEnd::Failed, reason.into(), Timestamp::ZERO, Timestamp::ZERO);
-        self.end_try(request, job, self.job(request, job).1.try_no, EndOfTry::reported(report));
+        let try_no = self.request(request).job_at(job).try_no;
+        self.end_try(request, job, try_no, EndOfTry::reported(report));
     }
 }

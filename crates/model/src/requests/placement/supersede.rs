@@ -26,7 +26,8 @@ pub enum Supersede {
 }
 
 impl RequestDraft<'_> {
-    /// Runs after each command, because an older request may reach its approval at any time.
+    /// Stops the superseded requests. Runs after each command, because an older request may reach its approval at
+    /// any time.
     pub(super) fn supersede(&mut self) {
         mutant!("supersede-ignored", return);
         let contested = self.live.indexes.limits.contested();
@@ -43,7 +44,8 @@ impl RequestDraft<'_> {
 }
 
 impl LiveRequests {
-    /// Each with the root of the request that supersedes it.
+    /// Returns the superseded ones among requests with the same limit, each with the root of the request that
+    /// supersedes it.
     fn superseded(&self, rivals: impl Iterator<Item = RequestId>) -> Vec<(RequestId, RequestId)> {
         let age = |live: &LiveRequest| {
             let root = self.get(&live.root()).unwrap_or(live);
@@ -51,20 +53,22 @@ impl LiveRequests {
         };
         let is_stopped = |live: &LiveRequest| live.progress.stopped_at.is_some() || live.control.is_closing;
         let rivals = Vec::from_iter(rivals.filter_map(|id| self.get(&id)).filter(|live| !is_stopped(live)));
-        let superseding =
-            rivals.iter().filter_map(|live| Some((age(live), live.policy.limit.as_ref()?.supersede?)));
-        let Some((newest @ (_, _, by), mode)) = superseding.max_by_key(|(age, _)| *age) else {
-            return Vec::new();
-        };
+        let superseding = rivals.iter().filter_map(|live| {
+            let mode = live.policy.limit.as_ref()?.supersede?;
+            Some((age(live), mode))
+        });
+        let Some((newest, mode)) = superseding.max_by_key(|(age, _)| *age) else { return Vec::new() };
+        let (_, _, newest_root) = newest;
         let is_in_finally =
             |live: &LiveRequest| live.is_guarded() && live.job_at(GUARDED_JOB).phase == JobPhase::Complete;
         let older = rivals.into_iter().filter(|live| age(live) < newest && !is_in_finally(live));
         older
             .filter(|live| mode == Supersede::Running || self.only_waits(live))
-            .map(|live| (live.id(), by))
+            .map(|live| (live.id(), newest_root))
             .collect()
     }
 
+    /// Whether a request has not started, or runs no job and waits for an approval.
     fn only_waits(&self, live: &LiveRequest) -> bool {
         let family = || self.family(live.id());
         if live.progress.started_at.is_none() {

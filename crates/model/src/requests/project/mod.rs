@@ -35,7 +35,8 @@ pub(crate) fn footprint<'a>(state: &'a State, command: &'a Command) -> Option<Fo
             Some(within(ObjectKind::SpecFile.named(format!("{project}/")), Some(project)))
         }
         _ => {
-            let root = state.requests.get(&state.requests.get(&changed_request(command)?)?.root())?;
+            let live = state.requests.get(&changed_request(command)?)?;
+            let root = state.requests.get(&live.root())?;
             Some(within(ObjectKind::Request.named(root.id().to_string()), root.policy.project.as_deref()))
         }
     }

@@ -18,7 +18,7 @@ pub fn qualified(project: &str, name: &str) -> Arc<str> {
     if has_prefix { name.into() } else { format!("{project}-{name}").into() }
 }
 
-/// Ends the subject of an `after` trigger, which then matches only the events of that project.
+/// Returns the suffix with which the subject of an `after` trigger matches only the events of that project.
 pub(crate) fn subject_suffix(project: &str) -> String {
     format!(" in project {project}")
 }
@@ -56,7 +56,8 @@ impl Prefix<'_> {
         *name = qualified(self.0, name);
     }
 
-    /// A name that would get too long stays outside the project, and is refused later.
+    /// Puts a name without `/` into the project. A name that would get too long stays outside the project, and is
+    /// refused later.
     fn secret(&self, name: &mut SecretName) {
         if !name.as_str().contains('/')
             && let Ok(full) = format!("{}/{name}", self.0).parse()
@@ -135,7 +136,7 @@ impl Prefix<'_> {
         }
     }
 
-    /// Leaves a name with an expression as it is.
+    /// Adds the prefix to the secrets in the manifest of an `apply` step. Leaves a name with an expression as it is.
     fn manifest(&self, args: &mut Data) {
         let manifest = values(args, |key| key == "lrp");
         let secrets =
@@ -153,6 +154,7 @@ impl Prefix<'_> {
     }
 }
 
+/// Returns the values of those fields of a mapping whose keys match; none if it is not a mapping.
 fn values(mapping: &mut Data, has_key: fn(&str) -> bool) -> impl Iterator<Item = &mut Data> {
     let fields: &mut [_] = if let Data::Mapping(fields) = mapping { fields } else { &mut [] };
     fields.iter_mut().filter(move |(key, _)| has_key(key)).map(|(_, value)| value)

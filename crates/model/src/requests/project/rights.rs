@@ -34,14 +34,17 @@ impl Sequence {
     /// It belongs to a project, and names something that the project may not use.
     pub fn check_rights(&self, state: &State) -> Result<(), BuildError> {
         let Some(project) = &self.project else {
-            let is_foreign = |when: &TriggerSource| matches!(when, TriggerSource::After { subject, .. } if subject.starts_with("request/") && subject.contains('@'));
-            let text = |name| {
-                format!(
-                    "{name}: only the spec of a project can follow request/TYPE@PROJECT; push it with --project"
-                )
-            };
-            let foreign = self.options.triggers.iter().find(|trigger| is_foreign(&trigger.when));
-            return foreign.map_or(Ok(()), |trigger| Err(BuildError::Invalid(text(&trigger.name))));
+            for trigger in &self.options.triggers {
+                let TriggerSource::After { subject, .. } = &trigger.when else { continue };
+                let follows_project = subject.starts_with("request/") && subject.contains('@');
+                if follows_project {
+                    let name = &trigger.name;
+                    return Err(BuildError::Invalid(format!(
+                        "{name}: only the spec of a project can follow request/TYPE@PROJECT; push it with --project"
+                    )));
+                }
+            }
+            return Ok(());
         };
         let checked = Rights { state, project, scope: None }.sequence(self);
         checked.map_err(|error| BuildError::Invalid(format!("{}: {error}", self.name)))
@@ -90,12 +93,15 @@ impl Rights<'_> {
             }
         }
         for Node { lock, work, .. } in &sequence.nodes {
-            lock.iter().try_for_each(|lock| self.object(ObjectKind::Lock, &lock.name))?;
+            if let Some(lock) = lock {
+                self.object(ObjectKind::Lock, &lock.name)?;
+            }
             if let NodeWork::Job(job_type) = work {
                 self.job(job_type, &Data::Mapping(Vec::new()))?;
             }
         }
-        sequence.frame.iter().try_for_each(|frame| self.steps(&frame.steps, &frame.environment))
+        let Some(frame) = &sequence.frame else { return Ok(()) };
+        self.steps(&frame.steps, &frame.environment)
     }
 
     fn steps(&self, steps: &[Step], defaults: &Environment) -> RightsCheck {
@@ -141,7 +147,9 @@ impl Rights<'_> {
             self.object(ObjectKind::Lock, &lock.name)?;
         }
         for mount in resources.iter().flat_map(|resources| &resources.volumes) {
-            Object::of_mount(&mount.source).iter().try_for_each(|it| self.object(it.kind, &it.name))?;
+            if let Some(object) = Object::of_mount(&mount.source) {
+                self.object(object.kind, &object.name)?;
+            }
         }
         services.iter().try_for_each(|service| self.image(Some(&Data::Text(service.image.clone()))))?;
         match action {
@@ -167,7 +175,7 @@ impl Rights<'_> {
         }
     }
 
-    /// A job type that both formats have. Any that is not listed runs a program on the host.
+    /// Checks a job of a type that both formats have. Any that is not listed runs a program on the host.
     fn job(&self, job_type: &str, args: &Data) -> RightsCheck {
         match job_type {
             "noop" | "sleep" | "approval" | "http-request" => Ok(()),
@@ -201,7 +209,7 @@ impl Rights<'_> {
         self.text(name)?.map_or(Ok(()), |name| self.object(kind, &name))
     }
 
-    /// `None` if the value is missing, or not known yet.
+    /// Renders a value as a string; `None` if it is missing, null, empty, or not known yet.
     fn text(&self, value: Option<&Data>) -> Result<Option<String>, StepError> {
         let Some(value) = value else { return Ok(None) };
         let value = match &self.scope {
@@ -209,7 +217,11 @@ impl Rights<'_> {
             None if value.expressions().is_empty() => value.render(&Scope::default())?,
             None => return Ok(None),
         };
-        Ok((value.as_str() != "null").then(|| value.to_plain()).filter(|text| !text.is_empty()))
+        if value.as_str() == "null" {
+            return Ok(None);
+        }
+        let text = value.to_plain();
+        Ok(if text.is_empty() { None } else { Some(text) })
     }
 
     fn object(&self, kind: ObjectKind, name: &str) -> RightsCheck {

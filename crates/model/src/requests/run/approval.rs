@@ -125,7 +125,7 @@ impl RequestDraft<'_> {
     /// Ends the open approvals among some jobs, since they no longer need a decision.
     pub(super) fn end_approvals(&mut self, request: RequestId, among: &[JobPlace], why: &str) {
         for place in among {
-            let job = self.job(request, *place).1;
+            let (_, job) = self.job(request, *place);
             let JobPhase::Awaiting { since } = job.phase else { continue };
             let try_no = job.try_no;
             let report = TryReport::without_output(TryEnd::Stopped, why.into(), since, self.at);

@@ -63,23 +63,26 @@ impl LiveRequest {
             && self.jobs.iter().any(|job| job.mark == Some(Mark::Failed))
     }
 
-    /// Whether a rejected approval rules out a retry of its step. Since version 5, one that may fail does not.
+    /// Whether a rejected approval rules out a retry of its step. Since version 5, one with `continue_on_error` does not.
     fn is_rejected(&self, is_v5: bool) -> bool {
         self.control.rejected.iter().any(|job| !(is_v5 && self.tolerates_failure(*job)))
     }
 
     /// Why it has failed.
     fn error(&self) -> Arc<str> {
-        match self.policy.timeout.as_ref().filter(|_| self.control.timed_out_at.is_some()) {
-            Some(timeout) => format!("timed out after {timeout}").into(),
-            None => self.control.error.clone().unwrap_or_else(|| "its steps did not complete".into()),
+        match &self.policy.timeout {
+            Some(timeout) if self.control.timed_out_at.is_some() => {
+                format!("timed out after {timeout}").into()
+            }
+            _ => self.control.error.clone().unwrap_or_else(|| "its steps did not complete".into()),
         }
     }
 
     /// The report for the try of its parent, once it has ended.
     fn report(&self, state: RequestState, at: Timestamp, is_v5: bool) -> TryReport {
-        let (job_data, too_large) =
-            self.outputs(is_v5).map_or_else(|| (JsonMap::new(), true), |outputs| (outputs, false));
+        let outputs = self.outputs(is_v5);
+        let too_large = outputs.is_none();
+        let job_data = outputs.unwrap_or_default();
         let (end, error) = match state {
             RequestState::Stopped => (TryEnd::Stopped, Arc::default()),
             RequestState::Complete if too_large => (
@@ -116,8 +119,10 @@ impl LiveRequest {
                     }
                     _ => self.job_at(place).data.get(&key).cloned(),
                 };
-                bytes += value.as_ref().map_or(0, |value| key.len() + value.as_str().len());
-                outputs.extend(value.map(|value| (key, value)));
+                if let Some(value) = value {
+                    bytes += key.len() + value.as_str().len();
+                    outputs.insert(key, value);
+                }
                 if bytes > JOB_DATA_BYTES_MAX {
                     return None;
                 }
@@ -126,6 +131,7 @@ impl LiveRequest {
         Some(outputs)
     }
 
+    /// Returns one output of all items as a JSON list, with null for a missing one; `None` if the list is too large.
     fn list_of(&self, key: &str, items: usize) -> Option<JsonText> {
         let values: Vec<&str> = self
             .jobs
@@ -135,7 +141,11 @@ impl LiveRequest {
             .map(|job| job.data.get(key).map_or("null", JsonText::as_str))
             .collect();
         let fits = values.iter().map(|value| value.len() + 1).sum::<usize>() <= JOB_DATA_BYTES_MAX;
-        JsonText::try_from(Arc::from(fits.then(|| format!("[{}]", values.join(",")))?)).ok()
+        if !fits {
+            return None;
+        }
+        let list = format!("[{}]", values.join(","));
+        JsonText::try_from(Arc::from(list)).ok()
     }
 }
 
@@ -143,7 +153,7 @@ impl LiveRequests {
     /// The live children of a request.
     pub fn children(&self, parent: RequestId) -> impl Iterator<Item = &LiveRequest> {
         let children = self.indexes.children.range((parent, RequestId([0; 12]))..);
-        children.take_while(move |(of, _)| *of == parent).filter_map(|(_, child)| self.get(child))
+        children.take_while(move |(id, _)| *id == parent).filter_map(|(_, child)| self.get(child))
     }
 
     /// The size of the live descendants of a root, and of the outputs of all its steps.
@@ -158,8 +168,12 @@ impl LiveRequests {
 
     /// A request and its live descendants, each before its children.
     pub fn family(&self, request: RequestId) -> impl Iterator<Item = &LiveRequest> {
-        let mut left: Vec<&LiveRequest> = self.get(&request).into_iter().collect();
-        std::iter::from_fn(move || left.pop().inspect(|live| left.extend(self.children(live.id()))))
+        let mut stack: Vec<&LiveRequest> = self.get(&request).into_iter().collect();
+        std::iter::from_fn(move || {
+            let live = stack.pop()?;
+            stack.extend(self.children(live.id()));
+            Some(live)
+        })
     }
 }
 

@@ -53,6 +53,7 @@ pub struct Pause {
 }
 
 impl Control {
+    /// Returns the row to store; `None` while nothing is recorded.
     pub(crate) fn row(&self) -> Option<&Self> {
         (*self != Self::default()).then_some(self)
     }

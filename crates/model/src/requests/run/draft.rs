@@ -127,8 +127,9 @@ impl<'a> RequestDraft<'a> {
         let then = retry::after_try(live, job, &mut report, cause, self.at);
         let then = live.conclude_step(job, &mut report, then);
         let held_slot = takes_slot(&live.chain().job(job).job_type);
-        let freed = if held_slot { live.runs_on(job) } else { None };
-        self.vacancies.extend(freed.map(|runner| (runner, true)));
+        if held_slot && let Some(runner) = live.runs_on(job) {
+            self.vacancies.push((runner, true));
+        }
         let error = match report.end {
             TryEnd::Complete => None,
             _ if self.machines.allows(versions::V5) => Some(report.reason()),
@@ -239,9 +240,11 @@ impl<'a> RequestDraft<'a> {
         }
         let owner = live.progress.owner.filter(|owner| ownership::may_run(self.machines, live, *owner));
         let may_start = may_start_jobs(live) || self.only_ends_step(live, job);
-        let Some(owner) = owner.filter(|_| may_start && live.may_launch(job)) else {
-            return; // After a stop it never starts; in a pause or without an owner it starts later.
-        };
+        // After a stop it never starts; in a pause or without an owner it starts later.
+        let Some(owner) = owner else { return };
+        if !may_start || !live.may_launch(job) {
+            return;
+        }
         let (spec, current) = self.job(request, job);
         let needs_slot = takes_slot(&spec.job_type);
         let needs_lock = live.policy.lock(job).is_some();
@@ -255,7 +258,7 @@ impl<'a> RequestDraft<'a> {
                 self.end_try(request, job, try_no, EndOfTry::reported(report));
             }
             JobPhase::Pending | JobPhase::RetryWait { .. }
-                if needs_lock || needs_slot && !self.has_slot(owner) =>
+                if needs_lock || (needs_slot && !self.has_slot(owner)) =>
             {
                 self.record(WorkflowEvent::JobReady { request, job });
             }
@@ -281,7 +284,8 @@ impl<'a> RequestDraft<'a> {
     /// Starts the next try of a job on the owner, or on its host.
     pub(crate) fn start(&mut self, request: RequestId, job: JobPlace) {
         self.offer(request, job);
-        let try_no = TryNo(self.job(request, job).1.try_no.0 + 1);
+        let (_, current) = self.job(request, job);
+        let try_no = TryNo(current.try_no.0 + 1);
         self.record(WorkflowEvent::TryStarted { request, job, try_no, at: self.at });
     }
 
@@ -291,10 +295,9 @@ impl<'a> RequestDraft<'a> {
         mutant!("slot-not-handed-out", return);
         while ownership::slots_left(self.machines, &self.live, runner) > 0 {
             let unplaced = if takes_part { self.next_unplaced(runner) } else { None };
-            let Some(turn @ (_, request, job)) = self.next_ready(runner).into_iter().chain(unplaced).min()
-            else {
-                return;
-            };
+            let candidates = [self.next_ready(runner), unplaced];
+            let Some(turn) = candidates.into_iter().flatten().min() else { return };
+            let (_, request, job) = turn;
             let job = self.place_of(request, job);
             if unplaced == Some(turn) {
                 takes_part = false;
@@ -309,12 +312,13 @@ impl<'a> RequestDraft<'a> {
     fn next_ready(&self, runner: Incarnation) -> Option<SlotOrder> {
         let may_run =
             |(_, request, _): &SlotOrder| ownership::may_run(self.machines, self.request(*request), runner);
-        let first = self.live.ready(runner).find(may_run);
-        let first = first.into_iter().chain(self.live.next_with_memory(self.machines, runner)).min();
+        let without_memory = self.live.ready(runner).find(may_run);
+        let with_memory = self.live.next_with_memory(self.machines, runner);
+        let first = [without_memory, with_memory].into_iter().flatten().min();
         if !self.live.indexes.locks.has_next() {
             return first;
         }
-        let takers = self.live.lock_takers(self.machines).filter(|(_, of)| *of == runner);
+        let takers = self.live.lock_takers(self.machines).filter(|(_, incarnation)| *incarnation == runner);
         takers.filter_map(|(claim, _)| claim.turn()).chain(first).min()
     }
 }

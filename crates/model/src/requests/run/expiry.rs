@@ -62,7 +62,7 @@ impl RequestDraft<'_> {
 
     /// Ends an approval at once. Other tries are stopped by their owner, which reports the end.
     fn expire_try(&mut self, request: RequestId, job: JobPlace, try_no: TryNo) {
-        match self.job(request, job).1.phase {
+        match self.request(request).job_at(job).phase {
             JobPhase::Awaiting { since } => {
                 sometimes!("an approval times out");
                 self.expire_approval(request, job, try_no, since);
@@ -96,7 +96,10 @@ impl LiveRequests {
             let live = self.get(request)?;
             let try_of = match job {
                 None => None,
-                Some(job) => Some((*job, live.job(*job)?.1.try_no)),
+                Some(job) => {
+                    let (_, current) = live.job(*job)?;
+                    Some((*job, current.try_no))
+                }
             };
             Some(Expire { request: *request, try_of })
         })

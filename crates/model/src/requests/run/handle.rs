@@ -64,7 +64,7 @@ pub(crate) fn check_policy(
 }
 
 pub(super) fn check_unused(state: &State, request: RequestId) -> Result<(), Rejection> {
-    state.requests.get(&request).map_or(Ok(()), |_| Err(Rejection::RequestExists { request }))
+    if state.requests.get(&request).is_some() { Err(Rejection::RequestExists { request }) } else { Ok(()) }
 }
 
 fn create_with(
@@ -104,11 +104,12 @@ pub(crate) fn finish_try(state: &State, at: Timestamp, finish: &FinishTry) -> Re
         report.error = TryReport::cut_off_error(names.node(node)).into();
     }
     let is_cut_short = matches!(report.end, TryEnd::Stopped | TryEnd::KilledStopping) && !stopped;
+    // A try that was stopped before its start has not run, so it can move.
+    let has_not_run = is_cut_short && report.started_at == report.finished_at;
     let cause = match report.end {
         _ if was_overdue(phase) => Cause::Overdue,
         TryEnd::CutOff => Cause::Lost,
-        // A try that was stopped before its start has not run, so it can move.
-        _ if live.is_unrepeatable(place) && !(is_cut_short && report.started_at == report.finished_at) => {
+        _ if live.is_unrepeatable(place) && !has_not_run => {
             if is_cut_short {
                 sometimes!("a node shuts down under a step");
                 let error = format!("node {} shut down while the step ran", names.node(node));
@@ -233,8 +234,10 @@ pub(crate) fn find_try<'a>(state: &'a State, id: &TryId) -> Result<(&'a LiveRequ
 }
 
 fn check_owner(state: &State, live: &LiveRequest, id: &TryId) -> Result<(), Rejection> {
-    let running = live.chain().place(id.job).filter(|job| live.job_at(*job).phase.runs());
-    let (runner, epoch) = running.map_or((live.progress.owner, live.progress.epoch), |job| live.runner(job));
+    let (runner, epoch) = match live.chain().place(id.job) {
+        Some(job) if live.job_at(job).phase.runs() => live.runner(job),
+        _ => (live.progress.owner, live.progress.epoch),
+    };
     if epoch != id.epoch {
         sometimes!("a report from before a takeover is refused");
         return Err(Rejection::StaleEpoch { request: id.request, current: epoch, named: id.epoch });

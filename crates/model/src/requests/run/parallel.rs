@@ -55,6 +55,7 @@ pub(crate) struct Parallels {
 }
 
 impl Parallels {
+    /// Checks and indexes the loops of a chain. `parents` has the number of parents of each job.
     pub(crate) fn new(
         specs: Vec<ParallelSpec>,
         jobs: &[JobSpec],

@@ -19,7 +19,7 @@ use crate::{
     time::Timestamp,
 };
 
-/// A repeat changes nothing.
+/// Pauses a request. A repeat changes nothing.
 pub(crate) fn pause(state: &State, at: Timestamp, pause: &PauseRequest) -> RequestDecision {
     handle::check_caller(&pause.by)?;
     let live = find(state, pause.request)?;
@@ -35,7 +35,7 @@ pub(crate) fn pause(state: &State, at: Timestamp, pause: &PauseRequest) -> Reque
     Ok((CommandOutput::Done, draft.into_events()))
 }
 
-/// A request that is not paused stays as it is.
+/// Resumes a request. One that is not paused stays as it is.
 pub(crate) fn resume(state: &State, at: Timestamp, resume: &ResumeRequest) -> RequestDecision {
     handle::check_caller(&resume.by)?;
     find(state, resume.request)?;
@@ -75,7 +75,7 @@ impl RequestDraft<'_> {
     }
 }
 
-/// A request that can be paused. One that is being stopped starts no jobs anyway.
+/// Finds a request that can be paused. Refuses one that is being stopped, which starts no jobs anyway.
 fn find(state: &State, request: RequestId) -> Result<&LiveRequest, Rejection> {
     let live = handle::find(state, request)?;
     if live.progress.stopped_at.is_some() {

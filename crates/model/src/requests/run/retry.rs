@@ -126,10 +126,11 @@ fn runs_again(spec: &JobSpec, current: &Job) -> bool {
     let has_budget = current.tries_lost < RUNS_AGAIN_MAX;
     mutant!("lost-try-run-again", return has_budget);
     // A job that was lost before its child began has run nothing. `finally` must not fail for that.
-    has_budget && spec.idempotent || is_child(&spec.job_type)
+    let has_run_nothing = is_child(&spec.job_type);
+    has_run_nothing || (has_budget && spec.idempotent)
 }
 
-/// A try that timed out cannot be complete, even if it reports so.
+/// Corrects the report of a try that timed out. Such a try cannot be complete, even if it reports so.
 fn fail_overdue(live: &LiveRequest, job: JobPlace, report: &mut TryReport) {
     let not_begun = report.started_at == Timestamp::ZERO && report.end == TryEnd::Failed;
     if live.progress.stopped_at.is_none() || report.end == TryEnd::Complete {
@@ -183,12 +184,12 @@ pub(super) fn wait_after(wait: Option<&Wait>, backoff: Option<&Backoff>, waits: 
 
 /// Fails a try that would give its job, or a job after it, more data than the bound, or State more than it can hold.
 pub(super) fn bound_data(state: &State, live: &LiveRequest, job: JobPlace, report: &mut TryReport) {
-    let own = &*live.job_at(job).data;
-    if own.is_empty() && report.job_data.is_empty() {
+    let stored = &*live.job_at(job).data;
+    if stored.is_empty() && report.job_data.is_empty() {
         return;
     }
     let merged: JsonMap =
-        own.iter().chain(&report.job_data).map(|(name, value)| (name.clone(), value.clone())).collect();
+        stored.iter().chain(&report.job_data).map(|(name, value)| (name.clone(), value.clone())).collect();
     let bytes = json::size(&merged);
     let passes_on = report.end == TryEnd::Complete && !live.policy.data_stays;
     let successors = if passes_on { &live.chain().job(job).successors[..] } else { &[] };

@@ -92,21 +92,21 @@ impl RequestDraft<'_> {
         // A `noop` fails only because of its data, which a reset keeps: it would fail again in the same
         // entry.
         let is_noop = is_noop(&live.chain().job(job).job_type);
-        match live.sequence_to_retry(job).filter(|_| !is_noop) {
-            Some(sequence) => {
+        match live.sequence_to_retry(job) {
+            Some(sequence) if !is_noop => {
                 let members = live.chain().members(sequence).to_vec();
                 self.record(WorkflowEvent::SequenceFailed { request, sequence });
                 self.end_approvals(request, &members, "its sequence is tried again");
             }
-            None => self.close_parallels(request, job),
+            _ => self.close_parallels(request, job),
         }
     }
 
     /// Resets the failed sequence around a job, if none of its jobs runs.
     pub(super) fn reset_failed_sequence(&mut self, request: RequestId, job: JobPlace) {
         let live = self.request(request);
-        let Some((sequence, 0)) = live.outermost_failing(job) else { return };
-        if live.progress.stopped_at.is_some() {
+        let Some((sequence, running_jobs)) = live.outermost_failing(job) else { return };
+        if running_jobs > 0 || live.progress.stopped_at.is_some() {
             return;
         }
         let spec = live.chain().sequence(sequence);
@@ -114,7 +114,7 @@ impl RequestDraft<'_> {
         let backoff = live.policy.sequences.get(&sequence);
         let waits = live.sequence_progress(sequence).tries_failed;
         let wait = retry::wait_after(spec.retry_wait.as_ref(), backoff, waits);
-        let retry_at = (!wait.is_zero()).then(|| self.at.after(wait));
+        let retry_at = if wait.is_zero() { None } else { Some(self.at.after(wait)) };
         self.record(WorkflowEvent::SequenceReset { request, sequence, retry_at });
         if retry_at.is_none() {
             self.make_runnable(request, begin);
@@ -208,7 +208,7 @@ pub(crate) fn note_end(chain: &ValidChain, failing: &mut OrdMap<SequencePlace, u
     }
 }
 
-/// Finds the failing sequences of a request again.
+/// Recomputes the failing sequences of a request, each with the number of its jobs that still run.
 pub(crate) fn failing(live: &LiveRequest) -> OrdMap<SequencePlace, u32> {
     let failing = live.sequences.iter().filter(|(_, progress)| progress.failing);
     failing.map(|(sequence, _)| (*sequence, running_in(live, *sequence))).collect()

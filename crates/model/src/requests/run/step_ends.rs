@@ -140,12 +140,12 @@ impl RequestDraft<'_> {
     /// the retry of a sequence undoes earlier ones. Before version 5, only children record one, and always the first.
     pub(super) fn note_failure(&mut self, request: RequestId, job: JobPlace, error: &str) {
         let live = self.request(request);
-        let is_open = if self.machines.allows(versions::V5) {
+        let may_record = if self.machines.allows(versions::V5) {
             live.control.error.is_none() || live.policy.frame.is_none()
         } else {
             live.control.error.is_none() && live.policy.parent.is_some()
         };
-        if let Some(error) = live.failure(job, error).filter(|_| is_open) {
+        if may_record && let Some(error) = live.failure(job, error) {
             self.record(WorkflowEvent::FailureNoted { request, error });
         }
     }

@@ -42,7 +42,7 @@ impl LiveRequests {
     }
 }
 
-/// Waiting jobs are withdrawn, and the owner stops the running ones. A repeat changes nothing.
+/// Stops a request. Waiting jobs are withdrawn, and the owner stops the running ones. A repeat changes nothing.
 pub(crate) fn stop_request(state: &State, at: Timestamp, stop: &StopRequest) -> RequestDecision {
     let is_repeat = handle::find(state, stop.request)?.progress.stopped_at.is_some();
     let mut draft = RequestDraft::new(state, at);
@@ -55,7 +55,7 @@ pub(crate) fn stop_request(state: &State, at: Timestamp, stop: &StopRequest) -> 
 }
 
 impl RequestDraft<'_> {
-    /// With `force`, no steps of `finally` run.
+    /// Stops a request and its descendants. With `force`, no steps of `finally` run.
     pub(crate) fn stop(&mut self, request: RequestId, force: bool) {
         let Some(live) = self.live.get(&request) else { return };
         if live.progress.stopped_at.is_some() {

@@ -87,13 +87,14 @@ impl fmt::Display for Factor {
 
 /// Reads a decimal number as thousandths.
 fn parse(text: &str) -> Option<u32> {
-    let (whole, decimals) = text.split_once('.').map_or((text, None), |(whole, rest)| (whole, Some(rest)));
+    let (whole, decimals) = text.split_once('.').unwrap_or((text, "0"));
     let is_number = |digits: &str| !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
-    if !is_number(whole) || !decimals.is_none_or(|digits| is_number(digits) && digits.len() <= 3) {
+    if !is_number(whole) || !is_number(decimals) || decimals.len() > 3 {
         return None;
     }
-    let decimals = format!("{:0<3}", decimals.unwrap_or(""));
-    whole.parse::<u32>().ok()?.checked_mul(1_000)?.checked_add(decimals.parse().ok()?)
+    let whole: u32 = whole.parse().ok()?;
+    let thousandths: u32 = format!("{decimals:0<3}").parse().ok()?;
+    whole.checked_mul(1_000)?.checked_add(thousandths)
 }
 
 #[cfg(test)]

@@ -91,7 +91,7 @@ fn parse(text: &str) -> Option<Duration> {
     Some(if text.starts_with('-') { Duration::ZERO } else { Duration::from_nanos(nanos) })
 }
 
-/// Takes one number with its unit from the front.
+/// Takes one number with its unit from the front. Returns it in nanoseconds, and the rest of the string.
 fn parse_part(text: &str) -> Option<(u64, &str)> {
     let digits = |text: &str| text.bytes().take_while(u8::is_ascii_digit).count();
     let (whole, rest) = text.split_at(digits(text));
@@ -106,10 +106,12 @@ fn parse_part(text: &str) -> Option<(u64, &str)> {
     let whole_nanos =
         if whole.is_empty() { 0 } else { whole.parse::<u64>().ok()?.checked_mul(nanos_per_unit)? };
     // Digits below one nanosecond add nothing.
-    let (fraction_nanos, _) = fraction.bytes().fold((0_u64, nanos_per_unit), |(sum, place), digit| {
-        let place = place / 10;
-        (sum + u64::from(digit - b'0') * place, place)
-    });
+    let mut fraction_nanos = 0_u64;
+    let mut place_value = nanos_per_unit;
+    for digit in fraction.bytes() {
+        place_value /= 10;
+        fraction_nanos += u64::from(digit - b'0') * place_value;
+    }
     Some((whole_nanos.checked_add(fraction_nanos)?, &rest[unit.len()..]))
 }
 

@@ -68,8 +68,8 @@ impl Specs {
     /// Only the sequences of one project, or of none.
     #[must_use]
     pub fn of_project(&self, project: Option<&str>) -> Self {
-        let own = self.sequences().filter(|sequence| sequence.project.as_deref() == project);
-        Self::new(own.map(|sequence| (sequence.name.clone(), sequence.clone())).collect(), Vec::new())
+        let matching = self.sequences().filter(|sequence| sequence.project.as_deref() == project);
+        Self::new(matching.map(|sequence| (sequence.name.clone(), sequence.clone())).collect(), Vec::new())
     }
 
     /// By name.

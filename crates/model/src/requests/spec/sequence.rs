@@ -94,7 +94,9 @@ impl Sequence {
         let secrets = fields
             .filter(|(key, _)| matches!(&**key, "secrets" | "secret_files"))
             .flat_map(|(_, it)| it.fields());
-        secrets.filter_map(|(_, name)| name.render(&Scope::default()).ok()?.to_text()?.parse().ok()).collect()
+        // Skip the names that cannot be rendered without args or outputs.
+        let literals = secrets.filter_map(|(_, name)| name.render(&Scope::default()).ok());
+        literals.filter_map(|name| name.to_text()?.parse().ok()).collect()
     }
 
     /// Whether it uses anything that clusters before [`crate::machine::versions::V4`] would ignore.
@@ -109,8 +111,12 @@ impl Sequence {
 
     /// The nodes on which a node depends directly or through others, by position, descending.
     pub fn ancestors(&self, node: &Node) -> impl Iterator<Item = usize> {
-        let mut left: BTreeSet<usize> = node.deps.iter().copied().collect();
-        iter::from_fn(move || left.pop_last().inspect(|place| left.extend(&self.nodes[*place].deps)))
+        let mut pending: BTreeSet<usize> = node.deps.iter().copied().collect();
+        iter::from_fn(move || {
+            let position = pending.pop_last()?;
+            pending.extend(&self.nodes[position].deps);
+            Some(position)
+        })
     }
 }
 

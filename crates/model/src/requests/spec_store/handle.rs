@@ -25,10 +25,15 @@ pub(crate) fn push(state: &State, at: Timestamp, push: &PushSpecs) -> Decision {
     check_files(&push.files)?;
     let store = &state.specs;
     let project = push.project.as_deref();
-    if push.checked.is_none() || !has_only_foreign_changes(store, push.expected, project) {
+    let is_unaffected = push.checked.is_some() && has_only_foreign_changes(store, push.expected, project);
+    if !is_unaffected {
         require(store, push.expected)?;
     }
-    if push.checked.map_or(store.has_projects(), |checked| checked != store.newest()) {
+    let needs_new_check = match push.checked {
+        Some(checked) => checked != store.newest(),
+        None => store.has_projects(),
+    };
+    if needs_new_check {
         return Err(Rejection::BuiltFromOtherSpecs { current: store.current_id() });
     }
     let files = with_other_files(store, &push.files, project);
@@ -44,7 +49,8 @@ pub(crate) fn push(state: &State, at: Timestamp, push: &PushSpecs) -> Decision {
 /// Whether the files that a push replaces are still those that its sender saw.
 fn has_only_foreign_changes(store: &SpecStore, expected: Option<SpecsId>, project: Option<&str>) -> bool {
     let seen = expected.and_then(|id| store.version(id)).map(|seen| &**seen);
-    seen.is_some() == expected.is_some() && store.current().is_some_and(|now| now.agrees_with(seen, project))
+    let is_dropped = expected.is_some() && seen.is_none();
+    !is_dropped && store.current().is_some_and(|now| now.agrees_with(seen, project))
 }
 
 /// All files after a push, sorted by path.
@@ -82,12 +88,14 @@ pub(crate) fn require_current(state: &State, seen: Option<SpecsId>) -> Result<()
     if seen.is_none() || seen == current { Ok(()) } else { Err(Rejection::BuiltFromOtherSpecs { current }) }
 }
 
+/// Refuses a change unless the current version is the expected one.
 fn require(store: &SpecStore, expected: Option<SpecsId>) -> Result<(), Rejection> {
     mutant!("specs-cas-ignored", return Ok(()));
     let current = store.current_id();
     if current == expected { Ok(()) } else { Err(Rejection::OtherSpecs { current }) }
 }
 
+/// Stores these files as the newest version unless they are current, and drops old versions beyond the bounds.
 fn append(
     state: &State,
     at: Timestamp,
@@ -129,6 +137,7 @@ fn trim(state: &State, mut store: SpecStore) -> Result<Vec<VersionNumber>, Rejec
     needed.extend(store.current_id());
     let mut oldest_first: Vec<_> = store.versions().cloned().collect();
     let spared = before_last_pushes(&store);
+    // The sort is stable, so it only moves the spared versions to the end.
     oldest_first.sort_by_key(|version| spared.contains(&version.number));
     let mut scratch = RowSink::new(state.index());
     for version in oldest_first {
@@ -136,7 +145,8 @@ fn trim(state: &State, mut store: SpecStore) -> Result<Vec<VersionNumber>, Rejec
             break;
         }
         let newest = store.version(version.id).map(|newest| newest.number);
-        if !needed.contains(&version.id) || newest != Some(version.number) {
+        let has_newer_copy = newest != Some(version.number);
+        if !needed.contains(&version.id) || has_newer_copy {
             sometimes!("an old version of the specs is dropped");
             store.evolve_dropped(version.number, &mut scratch);
             dropped.push(version.number);

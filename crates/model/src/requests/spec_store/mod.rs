@@ -89,14 +89,16 @@ impl SpecStore {
         version.files.iter().map(move |file| (&file.path, text(&file.text)))
     }
 
-    /// Those of one project, or of none, with the paths that were pushed.
+    /// The files of one project, or of none: each path as it was pushed, and the text.
     pub fn files_of<'a>(
         &'a self,
         version: &'a VersionRecord,
         project: Option<&'a str>,
     ) -> impl Iterator<Item = (&'a str, &'a Arc<str>)> {
-        let files = self.files(version).map(|(path, text)| (split_path(path), text));
-        files.filter_map(move |((of, path), text)| (of == project).then_some((path, text)))
+        self.files(version).filter_map(move |(stored_path, text)| {
+            let (file_project, path) = split_path(stored_path);
+            if file_project == project { Some((path, text)) } else { None }
+        })
     }
 
     pub fn has_files_of(&self, project: &str) -> bool {
@@ -125,12 +127,17 @@ impl SpecStore {
     /// The texts of these files that are not stored yet, once each.
     fn new_texts(&self, files: &[(FileRecord, Arc<str>)]) -> Vec<(TextHash, Arc<str>)> {
         let mut seen = BTreeSet::new();
-        let is_new = |hash: &TextHash| !self.texts.contains_key(hash);
-        let files = files.iter().filter(|(file, _)| is_new(&file.text));
-        files
-            .filter(|(file, _)| seen.insert(file.text))
-            .map(|(file, text)| (file.text, text.clone()))
-            .collect()
+        let mut new_texts = Vec::new();
+        for (file, text) in files {
+            if self.texts.contains_key(&file.text) {
+                continue;
+            }
+            let is_first_use = seen.insert(file.text);
+            if is_first_use {
+                new_texts.push((file.text, text.clone()));
+            }
+        }
+        new_texts
     }
 
     pub(crate) fn evolve_pushed(

@@ -59,7 +59,8 @@ impl ArgType {
             | (Self::List, Value::Array(_)) => Some(value.clone()),
             (_, Value::String(text)) => {
                 let inner = JsonText::try_from(Arc::from(text.trim())).ok()?;
-                self.convert(Some(&inner).filter(|inner| inner.to_text().is_none())?)
+                let is_string_again = inner.to_text().is_some();
+                if is_string_again { None } else { self.convert(&inner) }
             }
             _ => None,
         }
@@ -67,12 +68,15 @@ impl ArgType {
 }
 
 impl ArgRules {
+    /// Compiles a pattern so that it matches only whole values.
+    ///
     /// # Errors
     /// The pattern is not a regular expression.
     pub fn matcher(pattern: &str) -> Result<regex_lite::Regex, regex_lite::Error> {
         let build = |pattern: &str| RegexBuilder::new(pattern).size_limit(64 * 1024).build();
-        // Alone first, because `a)|(b` would be valid inside the group.
-        build(pattern).and_then(|_| build(&format!("^(?:{pattern})$")))
+        // Check it alone first, because `a)|(b` would be valid inside the group.
+        build(pattern)?;
+        build(&format!("^(?:{pattern})$"))
     }
 }
 
@@ -150,7 +154,7 @@ pub(super) fn record(sequence: &Sequence, given: &JsonMap) -> Result<Vec<Request
                 desc: arg.desc.clone(),
                 kind: arg.kind,
                 given: value.is_some(),
-                default: arg.default.clone().filter(|_| arg.kind == ArgKind::Optional),
+                default: if arg.kind == ArgKind::Optional { arg.default.clone() } else { None },
                 value: checked,
             }),
         }

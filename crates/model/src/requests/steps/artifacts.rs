@@ -51,7 +51,7 @@ impl ArtifactPath {
         checked.map_err(|error| StepError::Artifacts(text, error))
     }
 
-    /// The value of an expression is text, and has no wildcards.
+    /// Evaluates the expressions, and parses the pattern. Wildcards in the value of an expression are escaped.
     ///
     /// # Errors
     /// An expression fails, or the result is not a pattern.
@@ -79,7 +79,7 @@ impl Step {
     /// Passes the artifact of its last try to the steps that need it, however that try has ended.
     pub(crate) fn pass_on_artifact(&self, report: &mut TryReport) {
         let is_read = self.outputs.contains(ARTIFACT);
-        if let Some(blob) = report.artifact.as_ref().filter(|_| is_read) {
+        if is_read && let Some(blob) = &report.artifact {
             report.job_data.insert(self.output_key(ARTIFACT), JsonText::string(&blob.to_string()));
         }
     }
@@ -88,14 +88,15 @@ impl Step {
 impl StepRun {
     /// Each step of `inputs` with its archives, in the order of its items. A step that has not run has none.
     pub fn inputs(&self) -> impl Iterator<Item = (&Arc<str>, Vec<BlobId>)> {
-        self.step.inputs().iter().filter(|_| self.skipped == Ok(false)).map(|step| {
+        let inputs: &[Arc<str>] = if self.skipped == Ok(false) { self.step.inputs() } else { &[] };
+        inputs.iter().map(|step| {
             let output = self.scope.outputs.get(&*format!("{step}.{ARTIFACT}"));
             (step, output.map(blobs_in).unwrap_or_default())
         })
     }
 }
 
-/// Each `each` around a step makes a list of its output.
+/// Returns the blob ids in an output. It may be a nested list, because each `each` around a step adds a level.
 fn blobs_in(output: &JsonText) -> Vec<BlobId> {
     match output.elements() {
         Ok(items) => items.iter().flat_map(blobs_in).collect(),

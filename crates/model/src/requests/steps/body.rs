@@ -27,7 +27,7 @@ impl Data {
 }
 
 impl Template {
-    /// `args` has the headers of the call.
+    /// Renders an HTTP body, and escapes the values if it is JSON or a form. `args` has the headers of the call.
     ///
     /// # Errors
     /// An expression fails, or a value does not fit its place in JSON.
@@ -47,6 +47,7 @@ impl Template {
     }
 }
 
+/// Evaluates an expression for its place in a JSON body: escaped inside a string, and as JSON outside of one.
 fn in_json(part: &Expression, scope: &Scope, is_in_string: bool) -> Result<String, StepError> {
     if !is_in_string {
         let value = part.evaluate(scope)?.to_plain();
@@ -62,7 +63,7 @@ fn in_json(part: &Expression, scope: &Scope, is_in_string: bool) -> Result<Strin
     Ok(if is_escaped_by_author { value } else { quoted[1..quoted.len() - 1].to_owned() })
 }
 
-/// Also true of JSON Lines.
+/// Whether a string is JSON, or JSON Lines.
 fn is_json(text: &str) -> bool {
     serde_json::Deserializer::from_str(text).into_iter::<IgnoredAny>().all(|value| value.is_ok())
 }
@@ -75,6 +76,7 @@ struct Quotes {
 }
 
 impl Quotes {
+    /// Whether `json` ends inside a string. It must continue the text of the previous call.
     fn are_open_after(&mut self, json: &str) -> bool {
         while let Some(byte) = json.as_bytes().get(self.read) {
             self.are_open ^= *byte == b'"';

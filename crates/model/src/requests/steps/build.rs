@@ -56,7 +56,10 @@ impl StepsBuilder {
         for CreateResponse { job, result } in created {
             let Some((job_type, name)) = self.creating.remove(&job) else { continue };
             match result {
-                Ok(output) => self.idempotent.extend(output.idempotent.then_some(job_type)),
+                Ok(output) if output.idempotent => {
+                    self.idempotent.insert(job_type);
+                }
+                Ok(_) => {}
                 Err(error) => {
                     return Err(BuildError::NotCreated { path: NodePath::default(), job_type, name, error });
                 }
@@ -68,8 +71,9 @@ impl StepsBuilder {
         let mut frame = self.frame.clone();
         for step in &mut frame.steps {
             step.change_all(&mut |step| {
-                let is_of = |job_type| self.idempotent.contains(job_type);
-                step.idempotent |= matches!(&step.action, Action::Job { job_type, .. } if is_of(job_type));
+                if let Action::Job { job_type, .. } = &step.action {
+                    step.idempotent |= self.idempotent.contains(job_type);
+                }
             });
         }
         let title = frame.title.take().map_or(Ok(None), |text| title::render(&text, &self.scope))?;
@@ -82,14 +86,16 @@ impl StepsBuilder {
 
     fn check_all(&mut self, steps: &[Step]) -> Result<(), BuildError> {
         for step in steps {
-            if self.check(step).map_err(StepError::in_step(step))? {
+            let is_sure_to_run = self.check(step).map_err(StepError::in_step(step))?;
+            if is_sure_to_run {
                 self.check_all(step.inner())?;
             }
         }
         Ok(())
     }
 
-    /// Returns whether the step is sure to run. Others may have values that are wrong for this request.
+    /// Evaluates the values of a step that are known already, and returns whether it is sure to run. Other steps are
+    /// not checked, because they may have values that are wrong for this request.
     fn check(&mut self, step: &Step) -> Result<bool, StepError> {
         let scope = &self.scope;
         let is_known = |expression: &Expression| self.frame.knows(expression, scope);

@@ -21,7 +21,9 @@ pub struct CacheUser {
 }
 
 impl CacheUser {
-    /// Tools such as make compare times. They would take the later results of another commit for those of this one.
+    /// Whether a try may take a copy of a cache: one that is older than its request, or comes from that request or its
+    /// original. Tools such as make compare times. They would take the later results of another commit for those of
+    /// this one.
     pub fn may_take(&self, returned_by: Option<RequestId>, returned_at: Timestamp) -> bool {
         returned_at < self.began_at
             || returned_by.is_some_and(|by| by == self.request || Some(by) == self.retry_of)
@@ -43,10 +45,10 @@ impl StepTry<'_> {
         let user = self.frame.is_ad_hoc.then_some(&created.user);
         let project = self.live.policy.project.as_deref().unwrap_or_default();
         let full_name = |name, items: &str| {
-            let cleared =
+            let variable =
                 cache_variable(&created.request_type).and_then(|name| self.state.variables.get(&name));
-            let cleared = cleared.map(|variable| variable.revision.to_string()).unwrap_or_default();
-            format!("{project}{}{cleared}{items}", json!([user, created.request_type, name])).into()
+            let revision = variable.map(|variable| variable.revision.to_string()).unwrap_or_default();
+            format!("{project}{}{revision}{items}", json!([user, created.request_type, name])).into()
         };
         if self.step.action.is_build() {
             return BTreeMap::from([(full_name(&self.step.name, ""), ImageBuild::CACHE.into())]);
@@ -57,7 +59,11 @@ impl StepTry<'_> {
     /// The items of all lists around the step.
     fn items(&self) -> String {
         let around = iter::successors(Some((self.live, self.job)), |(live, _)| {
-            let parent = live.policy.frame.as_ref()?.base.and(live.policy.parent)?;
+            let is_inner_frame = live.policy.frame.as_ref()?.base.is_some();
+            if !is_inner_frame {
+                return None;
+            }
+            let parent = live.policy.parent?;
             Some((self.state.requests.get(&parent.request)?, parent.job))
         });
         let lists = around.filter(|(live, _)| matches!(live.shape(), Some(FrameShape::Each { .. })));
@@ -86,7 +92,9 @@ impl StepRun {
     /// The expression in a name fails.
     pub fn caches(&self) -> Result<BTreeMap<Arc<str>, Arc<str>>, StepError> {
         let evaluated = |(name, path): (&Arc<str>, &Arc<str>)| match self.step.cache_names.get(path) {
-            Some(own) => Ok((json!([name, own.render(&self.scope)?]).to_string().into(), path.clone())),
+            Some(template) => {
+                Ok((json!([name, template.render(&self.scope)?]).to_string().into(), path.clone()))
+            }
             None => Ok((name.clone(), path.clone())),
         };
         self.step.caches.iter().map(evaluated).collect()

@@ -55,19 +55,24 @@ impl Frame {
         let places = || (1..last.0).map(JobPlace);
         let mut jobs = vec![new_job(JobPlace(0), format!("{name}_begin").into(), "noop".into())];
         jobs[0].bytes = Label::Frame.to_bytes();
-        let mut policy = BTreeMap::new();
+        let mut job_policies = BTreeMap::new();
         let mut parts = PartList::default();
         for place in places() {
             let step = self.step(place).expect("each place between the noops has a step");
-            scope.others.extend(self.item(place).map(|item| ("item".into(), item.clone())));
-            let (job, of_job) =
+            if let Some(item) = self.item(place) {
+                scope.others.insert("item".into(), item.clone());
+            }
+            let (job, job_policy) =
                 self.job(step, place, &scope, &mut parts).map_err(StepError::in_step(step))?;
             jobs.push(job);
-            policy.extend((of_job != JobPolicy::default()).then_some((place, of_job)));
-            let before =
+            if job_policy != JobPolicy::default() {
+                job_policies.insert(place, job_policy);
+            }
+            // Job 0 is the first `noop`, so the job of a step is at its position plus one.
+            let parents =
                 if step.needs.is_empty() { vec![0] } else { step.needs.iter().map(|at| at + 1).collect() };
-            for before in before {
-                jobs[before as usize].successors.push(place);
+            for parent in parents {
+                jobs[parent as usize].successors.push(place);
             }
         }
         for job in jobs.iter_mut().filter(|job| job.successors.is_empty()) {
@@ -84,7 +89,7 @@ impl Frame {
         let sequences = vec![SequenceSpec { begin: JobPlace(0), parent: None, retry: 0, retry_wait: None }];
         let chain = ValidChain::try_from(ChainParts { jobs, sequences, parallels });
         let policy = RequestPolicy {
-            jobs: policy,
+            jobs: job_policies,
             parts: parts.parts,
             frame: Some(Arc::new(self)),
             ..RequestPolicy::default()
@@ -102,22 +107,22 @@ impl Frame {
         let job_type = if self.skips(place) { GROUP.into() } else { self.job_type(step, scope) };
         let mut job = new_job(place, step.name.clone(), job_type);
         let mut policy = JobPolicy::default();
-        let is_own = is_child(&job.job_type);
-        job.idempotent = is_own || step.idempotent;
+        let starts_child = is_child(&job.job_type);
+        job.idempotent = starts_child || step.idempotent;
         if takes_slot(&job.job_type) {
             let (needs, sharing) = self.part(step, &job.job_type, scope)?;
             policy.part = Some(parts.add(needs, sharing));
         }
-        // The options of an `each` belong to its items, and those of a step in a frame of its own to it there.
-        let is_outer =
+        // A group or a request is retried as a whole. Any other child request retries its items or its only step.
+        let is_retried_whole =
             matches!(step.action, Action::Group { .. } | Action::Request { .. }) && step.each.is_none();
-        if !is_own || is_outer {
+        if !starts_child || is_retried_whole {
             job.retry = step.retry.times;
             job.retry_wait = step.retry.wait.clone();
             policy.backoff = step.retry.backoff.clone();
         }
         // A child request has the timeout of its job.
-        if !is_own {
+        if !starts_child {
             policy.timeout = step.timeout.clone();
             let project = step.locked_project(scope)?;
             let value =
@@ -136,6 +141,8 @@ impl Frame {
         Ok((job, policy))
     }
 
+    /// Chooses the job type of a step.
+    ///
     /// A step that may be skipped must not wait for a lock, a plugin, images, a machine or a decision. So its job
     /// is a [`GROUP`], which waits for nothing, and either skips it or starts it in a frame of its own. The same
     /// holds for a step whose `where` reads outputs, or whose image is an output: not every worker pulls stored images.

@@ -31,15 +31,16 @@ impl Step {
             _ => return self,
         };
         let seconds = |wait: &Wait| JsonText::from(&serde_json::json!(wait.duration().as_secs() + 1));
-        args.extend(self.timeout.iter().map(|wait| ("wait_secs".into(), Data::Literal(seconds(wait)))));
+        if let Some(timeout) = &self.timeout {
+            args.push(("wait_secs".into(), Data::Literal(seconds(timeout))));
+        }
         let job = |suffix: &str, job_type: &str| {
             let action = Action::Job { job_type: job_type.into(), args: Data::Mapping(args.clone()) };
             let name = format!("{}{suffix}", self.name).into();
             Self { idempotent: true, timeout: self.timeout.clone(), ..Self::new(name, action) }
         };
-        if let Some(command) =
-            COMMANDS.into_iter().find(|command| args.iter().any(|(key, _)| **key == **command))
-        {
+        let has_arg = |name: &str| args.iter().any(|(key, _)| **key == *name);
+        if let Some(command) = COMMANDS.into_iter().find(|command| has_arg(command)) {
             let steps =
                 vec![Self { idempotent: command != "run", ..job(&format!("-{command}"), COMPOSE_UP) }];
             return Self { action: Action::Group { steps, has_workspace: false }, timeout: None, ..self };
@@ -85,6 +86,6 @@ impl Step {
     /// The value of a key of `compose`, if this is the job that calls the API.
     pub fn compose_arg(&self, key: &str) -> Option<&Data> {
         let Action::Job { args, .. } = &self.action else { return None };
-        args.field(key).filter(|_| self.has_job_type(COMPOSE_UP))
+        if self.has_job_type(COMPOSE_UP) { args.field(key) } else { None }
     }
 }

@@ -29,7 +29,7 @@ impl ImageBuild {
     /// The path of the step's only cache.
     pub const CACHE: &str = "/capstan/layers";
 
-    /// A null value counts as missing.
+    /// Reads and checks the args of the job. A null value counts as missing.
     ///
     /// # Errors
     /// The name or a path is invalid.

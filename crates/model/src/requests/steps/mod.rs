@@ -270,7 +270,8 @@ impl Frame {
     pub fn step(&self, job: JobPlace) -> Option<&Step> {
         let at = (job.0 as usize).checked_sub(1)?;
         match &self.shape {
-            FrameShape::Each { items, .. } => self.steps.first().filter(|_| at < items.len()),
+            FrameShape::Each { items, .. } if at < items.len() => self.steps.first(),
+            FrameShape::Each { .. } => None,
             _ => self.steps.get(at),
         }
     }
@@ -285,7 +286,9 @@ impl Frame {
 
     /// Whether a job is for a machine that `skip_down` leaves out.
     pub fn skips(&self, job: JobPlace) -> bool {
-        matches!(&self.shape, FrameShape::Each { skipped, .. } if job.0.checked_sub(1).is_some_and(|at| skipped.contains(&at)))
+        let FrameShape::Each { skipped, .. } = &self.shape else { return false };
+        // Job 0 is the `noop` before the items.
+        job.0 > 0 && skipped.contains(&(job.0 - 1))
     }
 
     /// Whether both have the same steps, as their authors wrote them.
@@ -297,10 +300,11 @@ impl Frame {
                 step.change_all(&mut |step| step.idempotent = false);
             }
             // A `request` step may shorten this timeout.
-            steps
-                .iter_mut()
-                .take(usize::from(frame.shape == FrameShape::Guarded))
-                .for_each(|all| all.timeout = None);
+            if frame.shape == FrameShape::Guarded
+                && let Some(guarded) = steps.first_mut()
+            {
+                guarded.timeout = None;
+            }
             (steps, frame.workspace == Workspace::None)
         };
         written(self) == written(other)
@@ -356,8 +360,12 @@ impl Step {
 
     /// The step and all steps inside it, in the order of the file.
     pub fn with_inner(&self) -> impl Iterator<Item = &Self> {
-        let mut left = vec![self];
-        std::iter::from_fn(move || left.pop().inspect(|step| left.extend(step.inner().iter().rev())))
+        let mut stack = vec![self];
+        std::iter::from_fn(move || {
+            let step = stack.pop()?;
+            stack.extend(step.inner().iter().rev());
+            Some(step)
+        })
     }
 
     /// Whether it, or a step inside it, has an image or services. `has_default`: whether its group or file has an image.

@@ -8,8 +8,9 @@ use crate::{
     requests::{build::chain::JobPlace, job::CONTAINER_JOB, request::LiveRequest},
 };
 
-/// Whether the work user needs the workspace neither beside this job, nor beside a container that may prolong its loan.
-/// On an old host, the work user also needs it to deliver inputs and caches.
+/// Whether the container of a job may own the files of its workspace. It may not if the work user needs them beside this
+/// job, or beside a container that may prolong its loan. On an old host, the work user also needs them to deliver inputs
+/// and caches.
 pub(super) fn may_own(state: &State, live: &LiveRequest, job: JobPlace, is_old_host: bool) -> bool {
     let Some(frame) = live.policy.frame.as_ref().filter(|frame| frame.may_own(job, is_old_host)) else {
         return false;
@@ -50,7 +51,7 @@ impl Frame {
         true
     }
 
-    /// Marks a step, those that wait for it, and those that it waits for.
+    /// Returns a flag for each step: whether it is the step at position `own`, waits for it, or is awaited by it.
     fn ordered_with(&self, own: usize) -> Vec<bool> {
         let mut is_ordered = vec![false; self.steps.len()];
         for (at, step) in self.steps.iter().enumerate().skip(own) {
@@ -68,6 +69,7 @@ impl Frame {
 }
 
 impl Step {
+    /// Who uses the workspace during this step; `None` if nobody does. In a group, the work user outranks containers.
     fn workspace_user(&self, inherits_image: bool, is_old_host: bool) -> Option<WorkspaceUser> {
         let has_image = inherits_image || self.environment.image.is_some();
         let is_container = match &self.action {
@@ -79,10 +81,7 @@ impl Step {
             _ => return None,
         };
         let gets_files = !self.inputs().is_empty() || self.caches.values().any(|path| !path.starts_with('/'));
-        Some(if is_container && !(gets_files && is_old_host) {
-            WorkspaceUser::Container
-        } else {
-            WorkspaceUser::WorkUser
-        })
+        let needs_work_user = !is_container || (gets_files && is_old_host);
+        Some(if needs_work_user { WorkspaceUser::WorkUser } else { WorkspaceUser::Container })
     }
 }

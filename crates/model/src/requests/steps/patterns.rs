@@ -81,7 +81,8 @@ impl PathPattern {
                 }
             }
         }
-        (!counts.is_empty() || may_match_below).then_some(!counts.is_empty())
+        let is_match = !counts.is_empty();
+        if is_match || may_match_below { Some(is_match) } else { None }
     }
 }
 
@@ -101,6 +102,7 @@ impl<'a> Selection<'a> {
         let mut selected = None;
         for pattern in self.patterns {
             match (pattern.excludes, pattern.covers(path)) {
+                // `None` < `Some(false)` < `Some(true)`, so an including pattern only adds to the selection.
                 (false, covers) => selected = selected.max(covers),
                 (true, Some(true)) => selected = None,
                 (true, _) => {}

@@ -100,22 +100,22 @@ impl Frame {
         ))
     }
 
-    /// `None` unless the step or its workspace has a key of version 5 or 6, or a stored image.
+    /// What a step needs of its host beside a slot. `None` unless the step or its workspace has a key of version 5 or
+    /// later, or a stored image.
     fn demand(&self, step: &Step, scope: &Scope) -> Option<Demand> {
         let needs_v6 = self.environment.umask.is_some() || step.v6_key().is_some();
         let mut demand = match self.workspace {
             Workspace::None | Workspace::IfAlive(_) => {
-                let is_new =
+                let needs_v5 =
                     step.v5_key().is_some() || step.has_stored_image(self.environment.image.as_ref(), scope);
                 let needs_filter = self.environment.egress.is_some() || step.environment.egress.is_some();
-                (is_new || needs_v6 || needs_filter).then(|| Demand {
-                    needs_v6,
-                    needs_filter,
-                    ..Demand::default()
-                })
+                if !needs_v5 && !needs_v6 && !needs_filter {
+                    return None;
+                }
+                Demand { needs_v6, needs_filter, ..Demand::default() }
             }
-            Workspace::Own | Workspace::Of(_) => self.workspace_demand.as_deref().cloned(),
-        }?;
+            Workspace::Own | Workspace::Of(_) => self.workspace_demand.as_deref()?.clone(),
+        };
         demand.has_grace |= step.has_grace();
         if let Some(resources) = &step.resources {
             resources.add_to(&mut demand);

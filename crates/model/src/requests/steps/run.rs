@@ -111,7 +111,8 @@ impl StepRun {
             Action::Job { job_type, .. } => &**job_type == "sleep" || job_type.starts_with("lrp/"),
             action => !action.has_process(),
         };
-        (!has_none && self.skipped == Ok(false)).then_some(&self.step.environment.secrets)
+        let will_run = self.skipped == Ok(false);
+        if will_run && !has_none { Some(&self.step.environment.secrets) } else { None }
     }
 
     /// The network that its container joins, unless an expression fails.
@@ -138,7 +139,8 @@ impl StepRun {
         self.scope.others.contains_key("request")
     }
 
-    /// `secrets` has the values of the step's secrets by their variables.
+    /// Evaluates the step, and returns what its machine has to do. `secrets` has the values of the step's secrets by
+    /// their variables.
     ///
     /// # Errors
     /// An expression fails. Another try would fail in the same way.

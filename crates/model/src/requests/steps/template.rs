@@ -49,11 +49,15 @@ impl Template {
         let mut parts = Vec::new();
         while let Some((before, rest)) = text.split_once("${{") {
             let end = closing_braces(rest).ok_or(SyntaxError::Unclosed)?;
-            parts.extend((!before.is_empty()).then(|| Part::Text(before.into())));
+            if !before.is_empty() {
+                parts.push(Part::Text(before.into()));
+            }
             parts.push(Part::Expression(Expression::parse(&rest[..end])?));
             text = &rest[end + 2..];
         }
-        parts.extend((!text.is_empty()).then(|| Part::Text(text.into())));
+        if !text.is_empty() {
+            parts.push(Part::Text(text.into()));
+        }
         Ok(Self(parts))
     }
 
@@ -66,7 +70,10 @@ impl Template {
 
     /// The expression, if the string has nothing else.
     pub fn only_expression(&self) -> Option<&Expression> {
-        self.expressions().next().filter(|_| self.0.len() == 1)
+        match &self.0[..] {
+            [Part::Expression(expression)] => Some(expression),
+            _ => None,
+        }
     }
 
     /// # Errors
@@ -91,7 +98,7 @@ impl Template {
         })
     }
 
-    /// `insert` gets the string so far, and the next expression.
+    /// Renders it with the strings that `insert` returns. `insert` gets the string so far, and the next expression.
     pub(super) fn render_with(
         &self,
         mut insert: impl FnMut(&str, &Expression) -> Result<String, StepError>,
@@ -113,15 +120,15 @@ fn closing_braces(rest: &str) -> Option<usize> {
     // Far beyond the longest expression.
     let code = without_strings(&rest[..rest.floor_char_boundary(8 * 1024)]);
     let mut depth = 0_usize;
-    code.char_indices().find_map(|(at, c)| {
+    for (at, c) in code.char_indices() {
         match c {
             '}' if depth == 0 && code[at..].starts_with("}}") => return Some(at),
             '}' => depth = depth.saturating_sub(1),
             '{' => depth += 1,
             _ => {}
         }
-        None
-    })
+    }
+    None
 }
 
 fn check_size(text: &str) -> Result<(), StepError> {
@@ -178,7 +185,9 @@ impl Data {
             Self::List(list) => {
                 json.push('[');
                 for (number, element) in list.iter().enumerate() {
-                    json.extend((number > 0).then_some(','));
+                    if number > 0 {
+                        json.push(',');
+                    }
                     element.write(scope, json)?;
                 }
                 json.push(']');
@@ -186,7 +195,9 @@ impl Data {
             Self::Mapping(fields) => {
                 json.push('{');
                 for (number, (name, field)) in fields.iter().enumerate() {
-                    json.extend((number > 0).then_some(','));
+                    if number > 0 {
+                        json.push(',');
+                    }
                     json.push_str(JsonText::string(name).as_str());
                     json.push(':');
                     field.write(scope, json)?;

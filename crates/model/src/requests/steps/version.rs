@@ -73,7 +73,7 @@ impl Sequence {
 }
 
 impl Frame {
-    /// The linter of 0.3.0 refuses that field, and with it all specs.
+    /// Whether an expression reads `request.project`. The linter of 0.3.0 refuses that field, and with it all specs.
     fn reads_project(&self) -> bool {
         let defaults = Step {
             environment: self.environment.clone(),
@@ -83,7 +83,7 @@ impl Frame {
         expressions.flat_map(Expression::references).any(|path| path.starts_with(&["request", "project"]))
     }
 
-    /// Only those that the hosts of its steps must know.
+    /// Returns its first key of version 6 that the hosts of its steps must know.
     pub(crate) fn v6_key(&self) -> Option<&'static str> {
         self.environment.umask.map(|_| "umask").or_else(|| self.all_steps().find_map(Step::v6_key))
     }
@@ -114,11 +114,13 @@ impl Step {
 
     /// Whether it, or a step inside it, has an image of the cluster's store, as far as `scope` tells.
     pub(super) fn has_stored_image(&self, default: Option<&Template>, scope: &Scope) -> bool {
-        let known =
+        // Values that are not known yet become empty.
+        let render_known =
             |image: Template| image.render_with(|_, part| Ok(part.text(scope).unwrap_or_default())).ok();
         let inherited = self.environment.image.as_ref().or(default);
-        self.image(default).and_then(known).is_some_and(|image| image.split('/').next() == Some(Image::STORE))
-            || self.inner().iter().any(|inner| inner.has_stored_image(inherited, scope))
+        let image = self.image(default).and_then(render_known);
+        let is_stored = image.is_some_and(|image| image.split('/').next() == Some(Image::STORE));
+        is_stored || self.inner().iter().any(|inner| inner.has_stored_image(inherited, scope))
     }
 
     pub(super) fn v6_key(&self) -> Option<&'static str> {
@@ -128,7 +130,7 @@ impl Step {
         ])
     }
 
-    /// Without those of inner steps.
+    /// Returns its first key of version 5, without those of inner steps.
     pub(super) fn v5_key(&self) -> Option<&'static str> {
         first_set([
             ("compose", self.has_job_type(COMPOSE_FILES)),

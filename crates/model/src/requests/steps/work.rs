@@ -67,7 +67,9 @@ impl<'a> StepTry<'a> {
         let args = RequestArg::by_name(&base.created.args);
         let outputs = outputs_before(state, live, job);
         let mut scope = Scope { args, outputs, ..Scope::default() };
-        scope.others.extend(frame.item(job).map(|item| ("item".into(), item.clone())));
+        if let Some(item) = frame.item(job) {
+            scope.others.insert("item".into(), item.clone());
+        }
         let root = state.requests.get(&live.root())?;
         let mut request = json!({
             "id": live.root().to_string(),
@@ -92,7 +94,8 @@ impl<'a> StepTry<'a> {
         if self.frame.skips(self.job) {
             return Ok(true);
         }
-        self.step.condition.as_ref().map_or(Ok(false), |condition| Ok(!condition.holds(&self.scope)?))
+        let Some(condition) = &self.step.condition else { return Ok(false) };
+        Ok(!condition.holds(&self.scope)?)
     }
 
     /// Whether the try starts a child request, and so needs no secrets.
@@ -100,7 +103,8 @@ impl<'a> StepTry<'a> {
         is_child(&self.live.chain().job(self.job).job_type)
     }
 
-    /// `secrets` has the values of the step's secrets by their variables.
+    /// Evaluates the step, and returns what the node has to do. `secrets` has the values of the step's secrets by their
+    /// variables.
     ///
     /// # Errors
     /// An expression fails, or `everywhere` lacks machines. Another try would fail in the same way.
@@ -143,7 +147,7 @@ impl<'a> StepTry<'a> {
         }
     }
 
-    /// Cuts a step that starts no child out of its request.
+    /// Copies all that a step needs out of its request, so that it can run without State. The step must start no child.
     pub fn into_run(self) -> StepRun {
         let (mut skipped, condition) = match self.decide_early() {
             Some(skipped) => (skipped.map_err(|error| error.to_string()), None),
@@ -151,14 +155,15 @@ impl<'a> StepTry<'a> {
         };
         let has_process = self.step.action.has_process() && skipped == Ok(false);
         let has_files = has_process && !self.step.has_job_type(COMPOSE_UP);
-        let workspace = self.workspace().filter(|_| has_files);
+        let workspace = if has_files { self.workspace() } else { None };
         let owns_workspace = workspace.is_some() && self.owns_workspace();
         let files = match &self.base.policy.frame {
             Some(frame) if has_files => frame.files.clone(),
             _ => Default::default(),
         };
         let caches = self.caches();
-        let cache_user = self.cache_user().filter(|_| !caches.is_empty() && self.host_knows(versions::V6));
+        let needs_cache_user = !caches.is_empty() && self.host_knows(versions::V6);
+        let cache_user = if needs_cache_user { self.cache_user() } else { None };
         let Step { name, action, outputs, services, transfers, resources, grace, cache_names, .. } =
             self.step.clone();
         let mut step = Step {
@@ -187,12 +192,14 @@ impl<'a> StepTry<'a> {
         StepRun { step, skipped, scope, files, workspace, owns_workspace, cache_user }
     }
 
-    /// [`Self::is_skipped`] for a worker, which should not get the values and secrets of a skipped step. Assignments
-    /// must be quick, so servers decide when they start the try, and so do workers if the `if` is expensive.
+    /// Evaluates [`Self::is_skipped`] for a worker, which should not get the values and secrets of a skipped step.
+    /// `None` leaves the `if` to the machine that starts the try. Assignments must be quick, so that is the result for
+    /// a server, and for an expensive `if`.
     fn decide_early(&self) -> Option<Result<bool, StepError>> {
         let worker = self.state.workers.get(self.live.runs_on(self.job)?.node)?;
-        let Some(condition) = self.step.condition.as_ref().filter(|_| worker.newest >= versions::V5) else {
-            return Some(self.is_skipped());
+        let condition = match &self.step.condition {
+            Some(condition) if worker.newest >= versions::V5 => condition,
+            _ => return Some(self.is_skipped()),
         };
         let scope = Scope { budget: Budget::quick(), ..self.scope.clone() };
         let skipped = condition.holds(&scope).map(|holds| !holds).map_err(StepError::from);
@@ -214,6 +221,7 @@ impl<'a> StepTry<'a> {
             && overlap::may_own(self.state, self.live, self.job, !self.host_knows(versions::V6))
     }
 
+    /// Builds a child request that has only this step, without its `if`.
     fn alone(&self) -> Result<StepWork, StepError> {
         self.child(FrameShape::Single, vec![Step { condition: None, needs: Vec::new(), ..self.step.clone() }])
     }
@@ -253,7 +261,7 @@ impl<'a> StepTry<'a> {
             frame.outputs = self.outputs_read_by(&frame);
         }
         let (chain, mut policy) = frame.into_chain(&self.step.name, self.scope.clone())?;
-        policy.timeout = self.step.timeout.clone().filter(|_| is_group);
+        policy.timeout = if is_group { self.step.timeout.clone() } else { None };
         let request_type = self.base.created.request_type.clone();
         Ok(StepWork::Child(Box::new(BuiltRequest {
             request_type,
@@ -264,7 +272,7 @@ impl<'a> StepTry<'a> {
         })))
     }
 
-    /// Nodes of version 4 need a copy of these in the frame.
+    /// Returns the earlier outputs that the steps of a frame read. Nodes of version 4 need a copy of these in the frame.
     fn outputs_read_by(&self, frame: &Frame) -> JsonMap {
         let inherited =
             outputs_read(frame.all_steps()).filter_map(|key| self.scope.outputs.get_key_value(&*key));

@@ -22,6 +22,7 @@ pub(super) fn admit(state: &State, cascade: Option<u64>, starts: &mut Vec<Pendin
     };
     let mut counts = (*triggers.head.cascades).clone();
     if !counts.contains_key(&cascade) {
+        // Before adding a count, forget the cascades that have ended.
         let of_requests = state.requests.iter().filter_map(|live| live.policy.origin.as_ref()?.cascade);
         let open: BTreeSet<_> =
             triggers.pending().filter_map(|(_, start)| start.cascade).chain(of_requests).collect();
@@ -29,7 +30,8 @@ pub(super) fn admit(state: &State, cascade: Option<u64>, starts: &mut Vec<Pendin
     }
     let count = counts.entry(cascade).or_default();
     let count_max = STARTS_PER_TRIGGER_MAX * triggers.by_subject.len();
-    let refused = starts.split_off(starts.len().min(count_max.saturating_sub(*count as usize)));
+    let budget_left = count_max.saturating_sub(*count as usize);
+    let refused = starts.split_off(starts.len().min(budget_left));
     *count += u32::try_from(starts.len()).expect("triggers are bounded");
 
     let mut events = vec![Event::Trigger(TriggerEvent::Counted(Arc::new(counts)))];

@@ -56,7 +56,9 @@ pub(crate) fn follow(state: &State, event: &Event) -> Vec<Event> {
     mutant!("pending-trigger-lost", return events);
     let Some(end) = End::of(state, event) else { return events };
     let mut queued = end.starts(state);
-    queued.extend(End::of_late_loss(state, event).iter().flat_map(|end| end.starts(state)));
+    if let Some(late_loss) = End::of_late_loss(state, event) {
+        queued.extend(late_loss.starts(state));
+    }
     if !queued.is_empty() && state.allows(versions::V5) {
         if is_repeated_crash(state, event) {
             return events;
@@ -89,8 +91,8 @@ fn is_repeated_crash(state: &State, event: &Event) -> bool {
     };
     let has_recovered =
         |actual: &ActualRecord| actual.is_running() && at.since(actual.since) > FORGOTTEN_AFTER;
-    let mut all = state.lrps.groups_of(guid).filter_map(|(_, group)| group.instance.as_deref());
-    all.any(|actual| actual.crash_count > 0 && actual.crash_reason == *reason && !has_recovered(actual))
+    let mut instances = state.lrps.groups_of(guid).filter_map(|(_, group)| group.instance.as_deref());
+    instances.any(|actual| actual.crash_count > 0 && actual.crash_reason == *reason && !has_recovered(actual))
 }
 
 /// Whether an instance cannot run until this stopped node returns.
@@ -126,7 +128,7 @@ impl<'a> End<'a> {
 
     /// Adds the release, the restore or the drain that is under way, from [`versions::V7`] on.
     fn during(self, state: &State, occasion: Option<String>) -> Self {
-        let occasion = occasion.filter(|_| state.allows(versions::V7));
+        let occasion = if state.allows(versions::V7) { occasion } else { None };
         Self { reason: occasions::mention(&self.reason, occasion).into(), ..self }
     }
 
@@ -206,8 +208,9 @@ impl<'a> End<'a> {
         })
     }
 
-    /// A node that has shut down counts as lost only if it stays away while pinned work waits for it. A loss that a
-    /// drain has held back counts if it outlasts the hold.
+    /// Returns the loss of a node whose incident opens now, if that loss has fired no trigger before. A node that has
+    /// shut down counts as lost only if it stays away while pinned work waits for it. A loss that a drain has held back
+    /// counts if it outlasts the hold.
     fn of_late_loss(state: &State, event: &Event) -> Option<Self> {
         let Event::Trigger(TriggerEvent::Incident { name, reason: Some(_) }) = event else { return None };
         if state.triggers.incidents.contains_key(name) {
@@ -222,11 +225,14 @@ impl<'a> End<'a> {
         is_missed.then(|| lost.during(state, occasions::of_node(state, node)))
     }
 
+    /// Returns a pending start for each trigger that this end fires, except those that also follow its cause.
     fn starts(&self, state: &State) -> Vec<PendingStart> {
         let mut waiting = self.waiting_triggers(state);
-        if let Some(cause) = self.cause.as_ref().filter(|_| !mutant!("consequence-not-folded")) {
-            let told = Self::new(self.kind, cause, self.state, "").waiting_triggers(state);
-            waiting.retain(|name| !told.contains(name));
+        if let Some(cause) = &self.cause
+            && !mutant!("consequence-not-folded")
+        {
+            let cause_followers = Self::new(self.kind, cause, self.state, "").waiting_triggers(state);
+            waiting.retain(|name| !cause_followers.contains(name));
         }
         waiting
             .into_iter()
@@ -238,7 +244,7 @@ impl<'a> End<'a> {
         let mut names = Vec::new();
         for subject in self.subjects(state) {
             let from_subject = state.triggers.by_subject.range((subject.clone(), Arc::default())..);
-            names.extend(from_subject.take_while(|(of, _)| *of == subject).map(|(_, name)| name));
+            names.extend(from_subject.take_while(|(key, _)| *key == subject).map(|(_, name)| name));
         }
         names
     }
@@ -248,7 +254,9 @@ impl<'a> End<'a> {
         let mut names = vec![self.name.clone(), "*".to_owned()];
         if let Some((node, name)) = &self.machine {
             names.push(cell_id(*node));
-            names.extend(parse_cell_id(name).is_none().then(|| name.to_string()));
+            if parse_cell_id(name).is_none() {
+                names.push(name.to_string());
+            }
         }
         let owner = |kind: ObjectKind| state.auth.policy().projects.owner(&kind.named(&*self.name));
         let project = match self.kind {
@@ -264,7 +272,9 @@ impl<'a> End<'a> {
         if let Some(suffix) = project.map(subject_suffix) {
             names.extend([format!("{}{suffix}", self.name), format!("*{suffix}")]);
         }
-        if let Some(source) = project.filter(|_| self.request.is_some()) {
+        if self.request.is_some()
+            && let Some(source) = project
+        {
             let readers = state.auth.policy().projects.iter().filter(|(_, it)| it.sources.contains(source));
             names.extend(
                 readers.map(|(reader, _)| format!("{}@{source}{}", self.name, subject_suffix(reader))),

@@ -36,7 +36,8 @@ pub(crate) fn handle(state: &State, at: Timestamp, command: &TriggerCommand) -> 
         }
         TriggerCommand::Resume { trigger: name, next } => {
             let mut trigger = find(state, name)?;
-            if trigger.paused.take().is_some() && matches!(trigger.when, TriggerSource::Cron { .. }) {
+            let was_paused = trigger.paused.take().is_some();
+            if was_paused && matches!(trigger.when, TriggerSource::Cron { .. }) {
                 // A sender whose clock is behind must not bring back a time that was served.
                 trigger.next = trigger.next.max(*next);
             }

@@ -52,7 +52,9 @@ pub(crate) fn begin(state: &State, at: Timestamp, node: NodeId, secs: u32) -> Ev
     Event::Trigger(TriggerEvent::AlertsHeld(Arc::new(holds)))
 }
 
-/// `None` if the node has no hold now.
+/// Ends the hold of a node; `None` if it has none now.
 pub(crate) fn end(state: &State, at: Timestamp, node: NodeId) -> Option<Event> {
-    state.triggers.alerts_held_until(node, at).map(|_| begin(state, at, node, 0))
+    let is_held = state.triggers.alerts_held_until(node, at).is_some();
+    // A hold of zero seconds ends now.
+    if is_held { Some(begin(state, at, node, 0)) } else { None }
 }

@@ -147,7 +147,7 @@ impl IncidentWatch {
             }
         }
         let mut changes = self.revisions(triggers, found, now);
-        let mut room = open.len()..INCIDENTS_MAX;
+        let mut open_count = open.len();
         let has_lasted =
             |name: &Arc<str>| self.sightings.get(name).is_some_and(|it| now - it.first >= DEBOUNCE);
         // A consequence waits for its cause, so that one message names both.
@@ -156,7 +156,8 @@ impl IncidentWatch {
         };
         for (name, seen) in &self.sightings {
             match (open.contains_key(name), found.get(name)) {
-                (false, Some(reason)) if has_lasted(name) && !waits(reason) && room.next().is_some() => {
+                (false, Some(reason)) if has_lasted(name) && !waits(reason) && open_count < INCIDENTS_MAX => {
+                    open_count += 1;
                     changes.push((name.clone(), Some(reason.clone())));
                 }
                 (true, None) if now - seen.last >= seen.patience => {
@@ -197,7 +198,9 @@ impl IncidentWatch {
                 let mut worse = present.clone();
                 worse.facts.extend(kept.into_iter().take(FACTS_MAX));
                 // Whoever was told of it before must also be told of its end.
-                worse.cause = told.cause.as_ref().and(worse.cause);
+                if told.cause.is_none() {
+                    worse.cause = None;
+                }
                 revisions.push((name.clone(), Some(worse)));
             } else if kept != told.facts && !kept.is_empty() {
                 revisions.push((name.clone(), Some(IncidentReason { facts: kept, ..told.clone() })));

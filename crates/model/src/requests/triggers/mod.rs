@@ -221,7 +221,7 @@ impl Trigger {
     fn wakes_at(&self) -> Option<Timestamp> {
         let waits = matches!(self.when, TriggerSource::Cron { overlap: Overlap::Wait, .. })
             && self.running().is_some();
-        self.next.filter(|_| self.paused.is_none() && !waits)
+        if self.paused.is_some() || waits { None } else { self.next }
     }
 
     fn subject(&self) -> Option<&Arc<str>> {
@@ -294,7 +294,9 @@ impl Triggers {
             }
             TriggerEvent::Incident { name, reason } => {
                 sink.replace(&incident_key(name), self.incidents.remove(name).as_ref(), reason.as_ref());
-                self.incidents.extend(reason.clone().map(|reason| (name.clone(), reason)));
+                if let Some(reason) = reason {
+                    self.incidents.insert(name.clone(), reason.clone());
+                }
             }
             TriggerEvent::IncidentRevised { name, reason } => {
                 let before = self.incidents.insert(name.clone(), reason.clone());
@@ -304,7 +306,9 @@ impl Triggers {
             TriggerEvent::PauseRetained { name, retained } => {
                 let old = self.retained_pauses.remove(name);
                 sink.replace(&retained_pause_key(name), old.as_ref(), retained.as_ref());
-                self.retained_pauses.extend(retained.clone().map(|retained| (name.clone(), retained)));
+                if let Some(retained) = retained {
+                    self.retained_pauses.insert(name.clone(), retained.clone());
+                }
             }
             TriggerEvent::Counted(cascades) => self.head.cascades = cascades.clone(),
             TriggerEvent::Fired { .. } | TriggerEvent::Missed { .. } => {}
@@ -316,12 +320,20 @@ impl Triggers {
     fn set(&mut self, name: &Arc<str>, trigger: Option<Arc<Trigger>>) -> Option<Arc<Trigger>> {
         let old = self.by_name.remove(name);
         if let Some(old) = &old {
-            old.wakes_at().map(|at| self.by_time.remove(&(at, name.clone())));
-            old.subject().map(|subject| self.by_subject.remove(&(subject.clone(), name.clone())));
+            if let Some(at) = old.wakes_at() {
+                self.by_time.remove(&(at, name.clone()));
+            }
+            if let Some(subject) = old.subject() {
+                self.by_subject.remove(&(subject.clone(), name.clone()));
+            }
         }
         if let Some(trigger) = trigger {
-            self.by_time.extend(trigger.wakes_at().map(|at| (at, name.clone())));
-            self.by_subject.extend(trigger.subject().map(|subject| (subject.clone(), name.clone())));
+            if let Some(at) = trigger.wakes_at() {
+                self.by_time.insert((at, name.clone()));
+            }
+            if let Some(subject) = trigger.subject() {
+                self.by_subject.insert((subject.clone(), name.clone()));
+            }
             self.by_name.insert(name.clone(), trigger);
         }
         old

@@ -4,7 +4,7 @@ use capstan_types::cluster::{BackupJobKind, BackupSubject};
 
 use crate::{ids::NodeId, machine::state::State, processes::lrp::desired::DesiredRecord};
 
-/// `node` is the machine that the LRP runs on, or waits for.
+/// Names the planned work that affects an LRP, if any. `node` is the machine that the LRP runs on, or waits for.
 pub fn of_lrp(state: &State, lrp: &DesiredRecord, node: Option<NodeId>) -> Option<String> {
     let stack = &*lrp.definition.domain;
     let has_its_data = |subject: &BackupSubject| match subject {
@@ -25,7 +25,7 @@ pub fn of_node(state: &State, node: NodeId) -> Option<String> {
     is_drained.then(|| format!("a drain of node {}", state.name(node)))
 }
 
-/// For a problem of the cluster that concerns these nodes.
+/// Names the planned work that may explain a problem of the cluster that concerns these nodes.
 pub fn of_cluster(state: &State, nodes: &[NodeId]) -> Option<String> {
     nodes.iter().find_map(|node| of_node(state, *node)).or_else(|| restore(state, |_| true))
 }

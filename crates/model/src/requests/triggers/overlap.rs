@@ -19,8 +19,12 @@ pub(super) fn follow(state: &State, event: &Event) -> Option<Event> {
         Event::Workflow(WorkflowEvent::RequestEnded { request, state: ended, at, .. }) => {
             let name = state.requests.get(request)?.trigger()?;
             let last = state.triggers.get(name)?.last.filter(|last| last.request == *request)?;
-            let mut others = state.requests.of_trigger(name).take_while(|_| is_exclusive(state, name));
-            let last = match others.find(|other| other.id() != *request) {
+            let still_running = if is_exclusive(state, name) {
+                state.requests.of_trigger(name).find(|other| other.id() != *request)
+            } else {
+                None
+            };
+            let last = match still_running {
                 Some(other) => LastRun { request: other.id(), at: other.progress.created_at, ended: None },
                 None => LastRun { ended: Some((*ended, *at)), ..last },
             };
@@ -36,11 +40,17 @@ pub(crate) fn overlapped_by_retry(state: &State, policy: &RequestPolicy) -> Opti
     state.triggers.get(schedule_of_retry(state, policy)?)?.running()
 }
 
+/// Returns the schedule whose request this policy retries, if its requests must not overlap.
 fn schedule_of_retry<'a>(state: &State, policy: &'a RequestPolicy) -> Option<&'a Arc<str>> {
-    let origin = policy.origin.as_ref().filter(|_| policy.retry_of.is_some() && policy.parent.is_none())?;
+    let is_retried_root = policy.retry_of.is_some() && policy.parent.is_none();
+    if !is_retried_root {
+        return None;
+    }
+    let origin = policy.origin.as_ref()?;
     origin.triggers.last().filter(|name| is_exclusive(state, name))
 }
 
+/// Whether a trigger is a schedule whose requests must not overlap. Always false before version 5.
 fn is_exclusive(state: &State, name: &str) -> bool {
     let when = state.triggers.get(name).map(|trigger| &trigger.when);
     state.allows(versions::V5)

@@ -33,9 +33,10 @@ pub(super) fn of_new_trigger(state: &State, name: &str) -> Option<Pause> {
 
 /// The changes of the retained pauses when the triggers with these names replace the present ones.
 pub(super) fn retain(state: &State, declared: &BTreeSet<&Arc<str>>) -> Vec<TriggerEvent> {
-    let Some(specs) = state.triggers.specs().filter(|_| state.allows(versions::V7)) else {
+    let Some(specs) = state.triggers.specs() else { return Vec::new() };
+    if !state.allows(versions::V7) {
         return Vec::new();
-    };
+    }
     let mut events = Vec::new();
     for (name, retained) in &state.triggers.retained_pauses {
         if declared.contains(name) || retained.has_ended(state) {

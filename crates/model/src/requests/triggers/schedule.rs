@@ -112,7 +112,8 @@ impl Schedule {
                 steps.any(|step: u32| step > values).then_some(name)
             }),
         };
-        schedule.after(Timestamp::ZERO).map(|_| schedule).ok_or(ScheduleError::NeverDue)
+        let is_ever_due = schedule.after(Timestamp::ZERO).is_some();
+        if is_ever_due { Ok(schedule) } else { Err(ScheduleError::NeverDue) }
     }
 
     /// The first due time after a moment.
@@ -137,12 +138,14 @@ impl Schedule {
         None
     }
 
-    /// The moments at which the schedule starts for a wall-clock time that it matches.
+    /// The moments at which the schedule starts for a wall-clock time that it matches. The second is the one in a
+    /// repeated hour.
     fn moments(&self, wall: DateTime) -> [Option<jiff::Timestamp>; 2] {
         match self.zone.to_ambiguous_timestamp(wall).offset() {
             AmbiguousOffset::Unambiguous { offset } => [offset.to_timestamp(wall).ok(), None],
             AmbiguousOffset::Fold { before, after } => {
-                [before.to_timestamp(wall).ok(), after.to_timestamp(wall).ok().filter(|_| self.has_steps)]
+                let repeat = if self.has_steps { after.to_timestamp(wall).ok() } else { None };
+                [before.to_timestamp(wall).ok(), repeat]
             }
             AmbiguousOffset::Gap { .. } if self.has_steps => [None, None],
             AmbiguousOffset::Gap { after, .. } => {
@@ -181,9 +184,12 @@ impl Schedule {
                 "the step exceeds the range of the {field}, so only its first value matches; list the times, in several schedules if needed"
             ));
         }
-        // Any recent year will do: the linter has no clock.
-        let changes = self.zone.following(jiff::Timestamp::from_second(1_798_761_600).ok()?).take(2);
-        let is_hit = changes.filter(|_| self.has_steps && !self.is_hourly).any(|change| {
+        if !self.has_steps || self.is_hourly {
+            return None;
+        }
+        // Look at the changes of daylight saving in 2027. Any recent year will do: the linter has no clock.
+        let mut changes = self.zone.following(jiff::Timestamp::from_second(1_798_761_600).ok()?).take(2);
+        let is_hit = changes.any(|change| {
             let before = self.zone.to_offset(change.timestamp() - SignedDuration::from_secs(1));
             let hour = before.min(change.offset()).to_datetime(change.timestamp()).hour();
             self.cron.pattern.hour_match(hour.unsigned_abs().into()).unwrap_or(false)

@@ -43,7 +43,7 @@ impl Delivery {
 }
 
 impl Trigger {
-    /// Anybody can call without a proof, so only the newest such call stays.
+    /// Records a call of its webhook. Anybody can call without a proof, so only the newest such call stays.
     pub(super) fn note(&mut self, delivery: Delivery) {
         self.deliveries.retain(|earlier| !(earlier.is_unproved() && delivery.is_unproved()));
         self.deliveries.insert(0, delivery);
@@ -76,9 +76,10 @@ impl TriggerSpec {
     /// The scope for a call. It has only the fields that expressions name, because a push may list thousands of files.
     pub fn scope_of_call(&self, body: JsonText, event: &str) -> Scope {
         let paths = self.references().filter(|path| path[0] == "body");
+        // `None` if an expression reads the whole body.
         let names: Option<Vec<&str>> = paths.map(|path| path.get(1).copied()).collect();
-        let fields =
-            names.filter(|_| body.as_str().starts_with('{')).map(|names| json::picked(&body, &names));
+        let is_object = body.as_str().starts_with('{');
+        let fields = if is_object { names.map(|names| json::picked(&body, &names)) } else { None };
         let event = JsonText::from(&serde_json::json!({ "name": event }));
         Scope {
             others: [("body".into(), fields.unwrap_or(body)), ("event".into(), event)].into(),
@@ -89,8 +90,12 @@ impl TriggerSpec {
     /// False only if the body lists all changed files, and `paths` has none of them. A needless run is better than an
     /// untested commit.
     pub fn may_change_paths(&self, body: &JsonText) -> bool {
-        let push = (!self.paths.is_empty()).then(|| serde_json::from_str(body.as_str()).ok());
-        let Some(Push { commits, total_commits, forced }) = push.flatten() else { return true };
+        if self.paths.is_empty() {
+            return true;
+        }
+        let Ok(Push { commits, total_commits, forced }) = serde_json::from_str(body.as_str()) else {
+            return true;
+        };
         let is_whole = (1..GITHUB_COMMITS).contains(&commits.len())
             && total_commits.is_none_or(|total| total <= commits.len())
             && forced != Some(true);

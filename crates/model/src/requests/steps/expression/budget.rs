@@ -18,7 +18,8 @@ pub struct Budget(AtomicUsize);
 
 impl Budget {
     pub(super) fn spend(&self, bytes: usize) -> Result<(), Fault> {
-        if self.0.fetch_add(bytes, Relaxed) + bytes > WORK_BYTES_MAX {
+        let spent = self.0.fetch_add(bytes, Relaxed) + bytes;
+        if spent > WORK_BYTES_MAX {
             return Err(Fault::Invalid(format!(
                 "the intermediate values have more than {WORK_BYTES_MAX} bytes; compute the value in a step"
             )));
@@ -26,7 +27,7 @@ impl Budget {
         Ok(())
     }
 
-    /// A budget that lasts only for a moment.
+    /// Returns a budget with only [`QUICK_BYTES`] left.
     pub(in crate::requests::steps) fn quick() -> Self {
         Self((WORK_BYTES_MAX - QUICK_BYTES).into())
     }

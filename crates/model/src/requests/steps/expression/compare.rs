@@ -18,13 +18,16 @@ const MAY_BE_TRUE: [&str; 4] = ["1", "yes", "y", "on"];
 pub(super) fn boolean(value: &Value) -> Option<bool> {
     match value.kind() {
         ValueKind::Bool => Some(value.is_true()),
-        _ => is_one_of(value, &["true", "false"]).then(|| is_one_of(value, &["true"])),
+        _ if is_one_of(value, &["true"]) => Some(true),
+        _ if is_one_of(value, &["false"]) => Some(false),
+        _ => None,
     }
 }
 
 /// A number, or a string that spells one.
 pub(super) fn number(value: &Value) -> Option<Value> {
-    Some(without_digits(value)).filter(Value::is_number).or_else(|| parse_number(value.as_str()?))
+    let plain = without_digits(value);
+    if plain.is_number() { Some(plain) } else { parse_number(value.as_str()?) }
 }
 
 /// The numbers of a string such as `v1.10.2`.
@@ -66,7 +69,12 @@ pub(super) fn equal(a: &Value, b: &Value) -> Result<bool, Fault> {
         }
         _ => return Ok(without_digits(a) == without_digits(b)),
     };
-    pairs.iter().try_fold(true, |all, (a, b)| Ok(all && equal(a, b)?))
+    for (a, b) in &pairs {
+        if !equal(a, b)? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// Whether a string equals a value of another type.
@@ -91,7 +99,7 @@ fn spells(string: &Value, other: &Value) -> Result<bool, Fault> {
     Err(ambiguous(string, other, remedy))
 }
 
-/// Looks into nested lists too.
+/// Whether a list, or a list nested in it, contains this string.
 fn is_among(string: &Value, list: &Value) -> bool {
     let mut elements = list.try_iter().into_iter().flatten();
     is_list(list) && elements.any(|element| element == *string || is_among(string, &element))
@@ -125,8 +133,12 @@ pub(super) fn order(a: &Value, b: &Value) -> Result<Ordering, Fault> {
 
 /// Whether two strings begin with numbers whose order differs from that of the strings, as `9%` and `10%` do.
 fn is_misleading(a: &str, b: &str) -> bool {
-    let start = |text: &str| version(&text.split(|c| !matches!(c, 'v' | '.' | '0'..='9')).next()?.into());
-    start(a).zip(start(b)).is_some_and(|(left, right)| left != right && left.cmp(&right) != a.cmp(b))
+    let leading_version = |text: &str| {
+        let prefix = text.split(|c| !matches!(c, 'v' | '.' | '0'..='9')).next()?;
+        version(&prefix.into())
+    };
+    let (Some(left), Some(right)) = (leading_version(a), leading_version(b)) else { return false };
+    left != right && left.cmp(&right) != a.cmp(b)
 }
 
 fn is_one_of(value: &Value, words: &[&str]) -> bool {

@@ -37,7 +37,7 @@ pub(super) enum Role {
 }
 
 impl Evaluation<'_> {
-    /// A missing value is undefined. Fields and filters pass that on, so that a `default` can follow.
+    /// Evaluates a tree. A missing value is undefined. Fields and filters pass that on, so that a `default` can follow.
     pub(super) fn value(&mut self, tree: &Expr<'_>, role: Role) -> Result<Value, Fault> {
         let value = match path_of(tree) {
             Some(path) => {
@@ -105,7 +105,10 @@ impl Evaluation<'_> {
             Expr::Filter(filter) => {
                 let value = self.value(filter.expr.as_ref().ok_or(Fault::Missing)?, inner)?;
                 let result = filters::apply(filter.name, &value, &self.arguments(&filter.args)?, budget)?;
-                self.missing.take_if(|_| is_absent(&value) && !is_absent(&result));
+                let has_filled_in = is_absent(&value) && !is_absent(&result);
+                if has_filled_in {
+                    self.missing = None;
+                }
                 result
             }
             Expr::Test(test) => {
@@ -145,7 +148,7 @@ impl Evaluation<'_> {
         calculate(source, context! { a => self.number(left)?, b => self.number(right)? })
     }
 
-    /// `and` and `or`.
+    /// Evaluates `and` and `or`. The left side decides alone if its truth equals `is_or`.
     fn logic(&mut self, BinOp { op, left, right }: &BinOp<'_>, role: Role) -> Result<Value, Fault> {
         let is_or = matches!(op, BinOpKind::ScOr);
         let has_fallback = is_or && matches!(right, Expr::Const(other) if boolean(&other.value).is_none());
@@ -212,8 +215,10 @@ impl Evaluation<'_> {
         self.present(tree, Role::Operand).map(|value| number(&value).unwrap_or(value))
     }
 
+    /// Evaluates a tree, and fails if its value is undefined or null.
     fn present(&mut self, tree: &Expr<'_>, role: Role) -> Result<Value, Fault> {
-        Some(self.value(tree, role)?).filter(|value| !is_absent(value)).ok_or(Fault::Missing)
+        let value = self.value(tree, role)?;
+        if is_absent(&value) { Err(Fault::Missing) } else { Ok(value) }
     }
 
     fn all_defined(&mut self, trees: &[Expr<'_>], role: Role) -> Result<Vec<Value>, Fault> {
@@ -221,7 +226,7 @@ impl Evaluation<'_> {
         trees.iter().map(|tree| self.value(tree, role).and_then(defined)).collect()
     }
 
-    /// Those with names come last, as one value.
+    /// Evaluates the arguments of a call. Those with names come last, as one value.
     fn arguments(&mut self, arguments: &[CallArg<'_>]) -> Result<Vec<Value>, Fault> {
         let mut values = Vec::new();
         let mut named = Vec::new();
@@ -234,7 +239,9 @@ impl Evaluation<'_> {
                 }
             }
         }
-        values.extend((!named.is_empty()).then(|| Kwargs::from_iter(named).into()));
+        if !named.is_empty() {
+            values.push(Kwargs::from_iter(named).into());
+        }
         Ok(values)
     }
 }
@@ -257,7 +264,7 @@ fn path_of<'a>(tree: &'a Expr<'_>) -> Option<Vec<&'a str>> {
 
 /// `+` adds numbers, and joins strings and lists.
 fn add(a: Value, b: Value, role: Role) -> Result<Value, Fault> {
-    let are_strings = a.as_str().and(b.as_str()).is_some();
+    let are_strings = a.as_str().is_some() && b.as_str().is_some();
     let (a, b) = match number(&a).zip(number(&b)) {
         Some(_) if are_strings && role != Role::Result => {
             let a = quote(&a);

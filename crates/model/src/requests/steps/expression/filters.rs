@@ -116,13 +116,19 @@ pub(super) fn contains(whole: &Value, part: &Value, budget: &Budget) -> Result<b
     match whole.as_str() {
         _ if is_absent(whole) || part.is_undefined() => Err(Fault::Missing),
         Some(text) => Ok(!part.is_none() && text.contains(&to_json(part)?.to_plain())),
-        None => whole.try_iter()?.try_fold(false, |is_found, element| {
-            Ok(is_found || weigh(part, budget).and_then(|()| equal(&element, part))?)
-        }),
+        None => {
+            for element in whole.try_iter()? {
+                weigh(part, budget)?;
+                if equal(&element, part)? {
+                    return Ok(true);
+                }
+            }
+            Ok(false)
+        }
     }
 }
 
-/// minijinja would take a string for a list of characters.
+/// Iterates over a list. Refuses a string that is not empty, which minijinja would take for a list of characters.
 fn elements(list: &Value) -> Result<impl Iterator<Item = Value>, Fault> {
     if list.as_str().is_some_and(|text| !text.is_empty()) {
         return Err(Fault::Invalid(
@@ -153,10 +159,13 @@ fn select(list: &Value, path: &str, args: &[Value], wanted: bool, budget: &Budge
     };
     index.iter().try_for_each(check_whole)?;
     let is_indexed = |value: &Value| {
-        [index.first(), index.last()].map(|end| end.map(Value::kind)) == [Some(value.kind()); 2]
-            && boolean(value).is_none()
+        // The index is sorted by kind first, so its ends tell whether all its values have this kind.
+        let kind = Some(value.kind());
+        let has_same_kind = index.first().map(Value::kind) == kind && index.last().map(Value::kind) == kind;
+        has_same_kind && boolean(value).is_none()
     };
     let mut kept = Vec::new();
+    // Whether any element has the field; `None` for an empty list.
     let mut has_field = None;
     for element in elements(list)? {
         let value = field(&element, path, budget)?;
@@ -172,7 +181,9 @@ fn select(list: &Value, path: &str, args: &[Value], wanted: bool, budget: &Budge
                 test(name, &value, args, budget)?
             }
         };
-        kept.extend((passes == wanted).then_some(element));
+        if passes == wanted {
+            kept.push(element);
+        }
     }
     // A compared field that no element has is probably misspelt.
     Ok(if has_field == Some(false) && !args.is_empty() { Value::UNDEFINED } else { kept.into() })
@@ -197,12 +208,16 @@ fn sort(list: &Value, args: &[Value], budget: &Budget) -> Result<Option<Value>, 
     let Some(ranks) = ranks else { return Ok(None) };
     let (options,): (Kwargs,) = from_args(args)?;
     let is_reversed = options.get::<Option<bool>>("reverse")? == Some(true);
+    // Reading an option marks it as used.
     options.get::<Option<Value>>("attribute").and(options.get::<Option<Value>>("case_sensitive"))?;
     options.assert_all_used()?;
     let mut sorted: Vec<_> = ranks.into_iter().zip(keys).zip(list.try_iter()?).collect();
     sorted.sort_by(|((a, _), _), ((b, _), _)| if is_reversed { b.cmp(a) } else { a.cmp(b) });
-    for [((_, a), _), ((_, b), _)] in sorted.array_windows().filter(|[((rank, _), _), _]| rank.is_number()) {
-        order(a, b)?;
+    for [((rank, key), _), ((_, next_key), _)] in sorted.array_windows() {
+        if rank.is_number() {
+            // This fails if the keys have another order as versions than as numbers.
+            order(key, next_key)?;
+        }
     }
     Ok(Some(sorted.into_iter().map(|(_, element)| element).collect()))
 }
@@ -223,7 +238,8 @@ fn join(list: &Value, separator: &str) -> Result<Value, Fault> {
 }
 
 fn replace(text: &str, (from, to): (&str, &str)) -> Result<Value, Fault> {
-    if text.matches(from).count().saturating_mul(to.len()).saturating_add(text.len()) > 2 * VALUE_BYTES_MAX {
+    let inserted_bytes = text.matches(from).count().saturating_mul(to.len());
+    if inserted_bytes.saturating_add(text.len()) > 2 * VALUE_BYTES_MAX {
         return Err(Fault::too_large());
     }
     Ok(text.replace(from, to).into())

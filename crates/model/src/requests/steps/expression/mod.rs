@@ -155,6 +155,7 @@ impl Expression {
         code.split(|c| !is_in_word(c)).any(|word| matches!(word, "default" | "defined" | "undefined"))
     }
 
+    /// Whether it uses the filter `split`.
     pub(super) fn splits(&self) -> bool {
         without_strings(&self.0).split('|').skip(1).any(|rest| word(rest.trim_start()) == "split")
     }
@@ -165,7 +166,7 @@ impl Expression {
         self.run(scope, Role::Result, value::to_json)
     }
 
-    /// The value as a part of a string, where null would become a word.
+    /// Evaluates it as a part of a string. Null counts as missing, because it would become a word there.
     pub(super) fn text(&self, scope: &Scope) -> Result<String, ExpressionError> {
         self.run(scope, Role::Result, |result| {
             if result.is_none() { Err(Fault::Missing) } else { Ok(value::to_json(result)?.to_plain()) }
@@ -282,6 +283,7 @@ fn is_in_word(c: char) -> bool {
     c.is_ascii_alphanumeric() || c == '_'
 }
 
+/// Returns the word with which a string begins; empty if it begins with another character.
 fn word(text: &str) -> &str {
     text.split(|c| !is_in_word(c)).next().unwrap_or_default()
 }

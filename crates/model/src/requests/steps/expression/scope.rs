@@ -22,7 +22,7 @@ pub struct Scope {
 }
 
 impl Scope {
-    /// Converts only the named part of a value, so a large body costs little.
+    /// Returns the value at a path, or undefined. Converts only the named part, so a large body costs little.
     pub(super) fn look_up(&self, path: &[&str]) -> Result<Value, Fault> {
         let output = |step, name| self.outputs.get(&*format!("{step}.{name}")).map(JsonText::as_str);
         let (mut found, fields) = match (path, request_outputs(path)) {

@@ -27,7 +27,7 @@ impl Object for Digits {
     }
 }
 
-/// The value for arithmetic and comparisons.
+/// Turns [`Digits`] into a plain number, for arithmetic and comparisons. Other values stay as they are.
 pub(super) fn without_digits(value: &Value) -> Value {
     value.downcast_object_ref().and_then(|Digits(text)| parse_number(text)).unwrap_or_else(|| value.clone())
 }
@@ -48,7 +48,7 @@ pub(super) fn is_absent(value: &Value) -> bool {
 
 /// The keys and values of a mapping; none for other values.
 pub(super) fn fields(value: &Value) -> impl Iterator<Item = (Value, Value)> {
-    let mapping = value.as_object().filter(|_| value.kind() == ValueKind::Map);
+    let mapping = if value.kind() == ValueKind::Map { value.as_object() } else { None };
     mapping.and_then(DynObject::try_iter_pairs).into_iter().flatten()
 }
 
@@ -74,7 +74,7 @@ pub(super) fn weigh(value: &Value, budget: &Budget) -> Result<(), Fault> {
     fields(value).try_for_each(|(key, field)| weigh(&key, budget).and_then(|()| weigh(&field, budget)))
 }
 
-/// The JSON must be a [`JsonText`], or a part of one.
+/// Converts JSON into a value. The JSON must be a [`JsonText`], or a part of one.
 pub(super) fn from_json(json: &str, budget: &Budget) -> Result<Value, Fault> {
     if json.len() > 2 * VALUE_BYTES_MAX {
         return Err(Fault::too_large());
@@ -100,9 +100,10 @@ pub(super) fn from_json(json: &str, budget: &Budget) -> Result<Value, Fault> {
     })
 }
 
-/// As minijinja prints it.
+/// Prints a value as minijinja does. Fails for the same values as [`to_json`].
 pub(super) fn to_text(value: &Value) -> Result<String, Fault> {
-    to_json(value).map(|_| value.to_string())
+    to_json(value)?;
+    Ok(value.to_string())
 }
 
 pub(super) fn to_json(value: &Value) -> Result<JsonText, Fault> {
@@ -121,7 +122,9 @@ fn write(value: &Value, json: &mut String) -> Result<(), Fault> {
         ValueKind::Seq | ValueKind::Iterable => {
             json.push('[');
             for (number, element) in value.try_iter()?.enumerate() {
-                json.extend((number > 0).then_some(','));
+                if number > 0 {
+                    json.push(',');
+                }
                 write(&element, json)?;
             }
             json.push(']');
@@ -129,7 +132,9 @@ fn write(value: &Value, json: &mut String) -> Result<(), Fault> {
         ValueKind::Map => {
             json.push('{');
             for (number, (key, field)) in fields(value).enumerate() {
-                json.extend((number > 0).then_some(','));
+                if number > 0 {
+                    json.push(',');
+                }
                 write(&to_json(&key)?.to_plain().into(), json)?;
                 json.push(':');
                 write(&field, json)?;
