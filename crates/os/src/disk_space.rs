@@ -26,9 +26,11 @@ pub fn scarce_inodes(path: &Path) -> Option<u64> {
     are_scarce.then_some(disk.f_favail)
 }
 
-/// `None` while a fifth of the inodes is free, and on file systems without a fixed number.
+/// Returns the size of the file system per inode. `None` while a fifth of the inodes is free, and on file systems
+/// without a fixed number.
 fn inode_bytes(disk: &StatVfs) -> Option<u64> {
-    (disk.f_favail < disk.f_files / 5).then(|| disk.f_blocks.saturating_mul(disk.f_frsize) / disk.f_files)
+    let are_few_free = disk.f_favail < disk.f_files / 5;
+    are_few_free.then(|| disk.f_blocks.saturating_mul(disk.f_frsize) / disk.f_files)
 }
 
 impl Space {

@@ -50,7 +50,9 @@ impl Dockerfile {
             for end in words.iter().filter_map(|word| word.strip_prefix("<<")) {
                 let end = end.trim_matches(['-', '"', '\'']);
                 if let Some(count) = lines.clone().position(|(_, text)| text.trim_start() == end) {
-                    has_heredoc = lines.nth(count).is_some();
+                    // Skip the body of the heredoc and its last line.
+                    lines.nth(count);
+                    has_heredoc = true;
                 }
             }
             instructions.push(Instruction { line, keyword, flags, words, has_heredoc });
@@ -135,8 +137,8 @@ impl Dockerfile {
                 "ARG" => {
                     for (name, default) in words.iter().map(|word| word.split_once('=').unwrap_or((word, "")))
                     {
-                        *args.entry(name.to_owned()).or_default() +=
-                            &given(name).unwrap_or_else(|| format!("={default}{used}"));
+                        let value = given(name).unwrap_or_else(|| format!("={default}{used}"));
+                        args.entry(name.to_owned()).or_default().push_str(&value);
                     }
                 }
                 "ENV" | "LABEL" | "WORKDIR" | "USER" | "EXPOSE" | "VOLUME" | "STOPSIGNAL"
@@ -215,6 +217,7 @@ fn expand(text: &str, variables: &Variables) -> String {
         let (inside, rest) = in_braces.unwrap_or(rest.split_at(end));
         let (name, rule) = inside.split_once(':').unwrap_or((inside, ""));
         let value = variables.get(name).map_or("", String::as_str);
+        // `:-` replaces an empty value, and `:+` any other.
         let operator = if value.is_empty() { '-' } else { '+' };
         let value = rule.strip_prefix(operator).unwrap_or(value);
         text = format!("{}'{value}{rest}", &text[..at]);

@@ -37,7 +37,7 @@ impl DraftFile {
         self.file.set_permissions(Permissions::from_mode(self.mode)).map(|()| self)
     }
 
-    /// Before [`Self::rename`]: a power cut then leaves the old content or the new one.
+    /// Syncs the content. Call it before [`Self::rename`], so that a power cut leaves the old content or the new one.
     pub fn sync(self) -> io::Result<Self> {
         self.file.sync_all().map(|()| self)
     }
@@ -70,8 +70,8 @@ impl Drop for DraftFile {
 /// Whether the path leads to this open file.
 pub fn is_at(file: &File, path: &Path) -> bool {
     let inode = |metadata: io::Result<fs::Metadata>| metadata.ok().map(|found| (found.dev(), found.ino()));
-    let own = inode(file.metadata());
-    own.is_some() && own == inode(fs::metadata(path))
+    let file_inode = inode(file.metadata());
+    file_inode.is_some() && file_inode == inode(fs::metadata(path))
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ pub fn path_of(file: &impl AsRawFd) -> PathBuf {
     format!("/proc/self/fd/{}", file.as_raw_fd()).into()
 }
 
-/// Changes at each boot. A file that was written under the same id has seen no power loss.
+/// Returns an id that changes at each boot. A file that was written under the same id has seen no power loss.
 ///
 /// # Errors
 /// `/proc` cannot be read.

@@ -49,5 +49,6 @@ pub fn receive(socket: impl AsFd) -> io::Result<Option<Vec<OwnedFd>>> {
             received.extend(files);
         }
     }
-    Ok((message.bytes > 0).then_some(received))
+    let is_closed = message.bytes == 0;
+    Ok(if is_closed { None } else { Some(received) })
 }

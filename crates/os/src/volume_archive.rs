@@ -2,7 +2,7 @@
 
 use flate2::Crc;
 
-/// `crc` covers the archive with the first block of its end.
+/// Returns the line with the checksum. `crc` covers the archive with the first block of its end.
 pub fn trailer(crc: &Crc) -> Vec<u8> {
     format!("capstan crc32 {:08x}\n", crc.sum()).into_bytes()
 }

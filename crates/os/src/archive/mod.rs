@@ -102,13 +102,14 @@ pub fn header(mode: u32, bytes: u64, modified: u64) -> tar::Header {
     header
 }
 
-/// Follows no symlink, and waits for no FIFO.
+/// Opens an entry of a directory. Follows no symlink, and waits for no FIFO.
 fn open(directory: &File, name: &OsStr, flags: OFlags) -> rustix::io::Result<File> {
     let flags = flags | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
     openat(directory, name, flags, Mode::RUSR | Mode::WUSR).map(File::from)
 }
 
-/// `..` may only begin a target. Behind a name, which may be another link, it could lead anywhere.
+/// Refuses a link that may leave the archive. `..` may only begin a target. Behind a name, which may be another link,
+/// it could lead anywhere.
 fn check_link(link: &Path, target: &Path) -> Result<(), EntryError> {
     let parts = || target.components().filter(|part| *part != Component::CurDir);
     let up = parts().take_while(|part| *part == Component::ParentDir).count();

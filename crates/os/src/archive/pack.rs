@@ -59,7 +59,8 @@ impl<'a> Packer<'a> {
         Ok(())
     }
 
-    /// The archive stays valid after [`ArchiveError::Entry`].
+    /// Appends an entry and all below it, as far as they are selected. The archive stays valid after
+    /// [`ArchiveError::Entry`].
     fn visit(&mut self, parent: &File, name: &OsStr, path: &Path) -> Result<(), ArchiveError> {
         let Some(is_taken) = (self.select)(path) else { return Ok(()) };
         if path.iter().count() > PATH_DEPTH_MAX {
@@ -94,10 +95,12 @@ impl<'a> Packer<'a> {
         } else if metadata.is_symlink() {
             let target = readlinkat(parent, name, Vec::new()).map_err(at(path))?;
             let target = Path::new(OsStr::from_bytes(target.to_bytes()));
-            let inside = self.top_paths.iter().find_map(|top| target.strip_prefix(top).ok());
-            let relative =
-                inside.map(|inside| Path::new(&"../".repeat(path.iter().count() - 1)).join(".").join(inside));
-            let relative = relative.map(|relative| PathBuf::from_iter(relative.components()));
+            let below_top = self.top_paths.iter().find_map(|top| target.strip_prefix(top).ok());
+            let relative = below_top.map(|below_top| {
+                let up_to_top = "../".repeat(path.iter().count() - 1);
+                let joined = Path::new(&up_to_top).join(".").join(below_top);
+                PathBuf::from_iter(joined.components())
+            });
             let target = relative.as_deref().unwrap_or(target);
             check_link(path, target).map_err(at(path))?;
             header.set_entry_type(EntryType::Symlink);
@@ -111,7 +114,8 @@ impl<'a> Packer<'a> {
                 path,
                 (&mut content).chain(io::repeat(0)).take(metadata.len()),
             )?;
-            if content.limit() == 0 { Ok(()) } else { Err(at(path)(EntryError::Truncated)) }
+            let was_read_fully = content.limit() == 0;
+            if was_read_fully { Ok(()) } else { Err(at(path)(EntryError::Truncated)) }
         } else {
             Err(at(path)(EntryError::Special))
         }
@@ -122,7 +126,7 @@ fn at<E: Into<EntryError>>(path: &Path) -> impl Fn(E) -> ArchiveError {
     move |error| ArchiveError::Entry(path.to_owned(), error.into())
 }
 
-/// Sorted, so that equal files give equal archives.
+/// Lists the entries of a directory. They are sorted, so that equal files give equal archives.
 fn names(directory: &File) -> Result<Vec<OsString>, Errno> {
     let mut names = Vec::new();
     for entry in Dir::read_from(directory)? {

@@ -64,8 +64,10 @@ impl Unpacker {
     }
 
     fn extract(&mut self, entry: &mut Entry<'_, impl Read>, path: &Path) -> Result<(), EntryError> {
-        let name = path.file_name().filter(|_| path.components().all(is_name));
-        let (above, name) = path.parent().zip(name).ok_or(EntryError::PathLeaves)?;
+        if !path.components().all(is_name) {
+            return Err(EntryError::PathLeaves);
+        }
+        let (above, name) = path.parent().zip(path.file_name()).ok_or(EntryError::PathLeaves)?;
         if path.iter().count() > PATH_DEPTH_MAX {
             return Err(EntryError::TooDeep);
         }
@@ -73,8 +75,10 @@ impl Unpacker {
         if entry.header().entry_type() == EntryType::Directory {
             return enter(&parent, name, entry.header().mode()?).map(drop);
         }
-        let replaced = self.write_draft(entry, &parent, path).and_then(|content| {
-            if *self.written.entry(self.hasher.hash_one(path)).or_insert(content) != content {
+        let replaced = self.write_draft(entry, &parent, path).and_then(|content_hash| {
+            let path_hash = self.hasher.hash_one(path);
+            let first_content_hash = *self.written.entry(path_hash).or_insert(content_hash);
+            if first_content_hash != content_hash {
                 return Err(EntryError::Conflict);
             }
             Ok(renameat(&parent, &self.draft, &parent, name)?)
@@ -83,7 +87,7 @@ impl Unpacker {
         replaced.inspect_err(|_| _ = unlinkat(&parent, &self.draft, AtFlags::empty()))
     }
 
-    /// Returns the hash of the content.
+    /// Writes a file or a link under the name `draft`. Returns the hash of the content.
     fn write_draft(
         &self,
         entry: &mut Entry<'_, impl Read>,
