@@ -103,9 +103,12 @@ impl SentBlock {
             return;
         }
         let whole = || json!(["set", block.id, block.markup.0]);
-        let Some(list) = block.list.as_ref().filter(|_| self.frame == new.frame) else {
-            steps.push(whole());
-            return;
+        let list = match &block.list {
+            Some(list) if self.frame == new.frame => list,
+            _ => {
+                steps.push(whole());
+                return;
+            }
         };
         // Rows that remain keep their order, and new ones come last. Otherwise the block is replaced.
         let wanted: HashSet<&str> = new.rows.iter().map(|(id, _)| id.as_str()).collect();
@@ -118,8 +121,8 @@ impl SentBlock {
             return;
         }
         steps.extend(gone.iter().map(|(id, _)| json!(["cut", id])));
-        for (((_, old), (_, hash)), row) in kept.iter().zip(&new.rows).zip(&list.rows) {
-            if old != hash {
+        for (((_, old_hash), (_, new_hash)), row) in kept.iter().zip(&new.rows).zip(&list.rows) {
+            if old_hash != new_hash {
                 steps.push(json!(["set", row.id, row.markup.0]));
             }
         }

@@ -98,6 +98,7 @@ impl GraphLayout {
 /// The layer of each node. An edge of a cycle may lead to the same layer, or back.
 pub(crate) fn layers(nodes: usize, edges: &[(usize, usize)]) -> Vec<usize> {
     let mut after = vec![Vec::new(); nodes];
+    // Kahn's algorithm. By node: the number of its incoming edges that were not followed yet.
     let mut missing = vec![0_usize; nodes];
     for (from, to) in edges {
         after[*from].push(*to);
@@ -197,6 +198,7 @@ fn places(items: usize, layers: &[Vec<usize>]) -> Vec<usize> {
     places
 }
 
+/// Counts the crossings of lines. Two lines cross if their ends have the opposite order of their starts.
 fn crossings(items: &[Item], layers: &[Vec<usize>]) -> usize {
     let places = places(items.len(), layers);
     let in_layer = |layer: &Vec<usize>| {

@@ -37,7 +37,7 @@ pub(super) fn notices(around: &PageContext, now: UtcTime) -> Markup {
     }
 }
 
-/// The same, without data.
+/// The same elements as [`notices`], without any data of the cluster.
 pub(super) fn empty() -> Markup {
     html! { div id="notices" role="status" {} (lost("The node does not respond.", &[])) }
 }

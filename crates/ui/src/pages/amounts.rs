@@ -11,7 +11,8 @@ const NEARLY_FULL: u64 = 90;
 
 /// MiB in the largest unit, such as `40 MiB` or `1.5 GiB`.
 pub(super) fn size(mib: u64) -> String {
-    rounded_size(mib.saturating_mul(1 << 20), usize::from(mib >= 1_024))
+    let decimals = if mib >= 1_024 { 1 } else { 0 };
+    rounded_size(mib.saturating_mul(1 << 20), decimals)
 }
 
 /// The memory of a process in MiB, rounded up, so that a small process does not show 0.

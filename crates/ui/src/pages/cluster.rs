@@ -91,9 +91,9 @@ fn top(shown: &Cluster, best: &ClusterStatus, votes: Option<&Votes>) -> Markup {
         None => html! { "no leader, term " (best.term) },
     };
     let mut facts = vec![leader];
-    facts.extend(
-        (best.workers > 0).then(|| html! { a href="#machines-head" { (count(best.workers, "worker")) } }),
-    );
+    if best.workers > 0 {
+        facts.push(html! { a href="#machines-head" { (count(best.workers, "worker")) } });
+    }
     facts.extend(best.version.map(|version| html! { "version " (version) }));
     facts.extend(best.next_version.as_ref().map(|next| next_version(best, next, shown.now)));
     let state = html! { span.effect { (icon(style, "state")) " " (effect) } };
@@ -117,7 +117,7 @@ fn next_version(best: &ClusterStatus, next: &NextVersion, now: UtcTime) -> Marku
     }
 }
 
-/// The navigation has their number on every page.
+/// Lists the findings of the doctor. The navigation has their number on every page.
 fn problems(findings: &[Finding]) -> Markup {
     html! {
         @if !findings.is_empty() { h2 { (count(findings.len() as u64, "problem")) } }

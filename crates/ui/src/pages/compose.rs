@@ -113,7 +113,7 @@ pub struct TaskOutput {
     pub lines: Result<Vec<receptor::OutputLine>, String>,
 }
 
-/// Each stack comes with whether one of its services is down.
+/// The page that lists the stacks. Each stack comes with whether one of its services is down.
 pub fn list(shown: &NameMatches<(ComposeProject, bool)>) -> Page {
     let listing = ListLayout {
         title: "Stacks",
@@ -189,8 +189,8 @@ fn state(project: &ComposeProject, has_outage: bool) -> Markup {
 
 fn problems(ComposeDetail { project, health, .. }: &ComposeDetail) -> Markup {
     let degraded = health.services.iter().filter(|(_, lrp)| !lrp.problem.is_empty() && !health.is_down(lrp));
-    let failed =
-        project.record.releases.last().filter(|_| project.mixed && project.running_release.is_none());
+    let stays_mixed = project.mixed && project.running_release.is_none();
+    let failed = if stays_mixed { project.record.releases.last() } else { None };
     html! {
         @for outage in &health.outages { (attention::finding(outage, StatusStyle::Bad)) }
         @for (name, lrp) in degraded {
@@ -267,6 +267,7 @@ fn listed(names: &BTreeSet<String>) -> String {
     Vec::from_iter(names.iter().map(String::as_str)).join(", ")
 }
 
+/// A table with a heading; nothing if it has no rows.
 fn table(title: &str, columns: &[&str], rows: &Markup) -> Markup {
     html! {
         @if !rows.0.is_empty() {
@@ -344,10 +345,12 @@ fn rollback(ComposeDetail { project, refused, .. }: &ComposeDetail, plan: &Rollb
         plan.to,
         listed(&plan.changes)
     )];
-    sentences.extend((!plan.stops.is_empty()).then(|| format!("It stops {}.", listed(&plan.stops))));
-    sentences.extend(
-        (!plan.migrations.is_empty()).then(|| format!("It does not undo {}.", listed(&plan.migrations))),
-    );
+    if !plan.stops.is_empty() {
+        sentences.push(format!("It stops {}.", listed(&plan.stops)));
+    }
+    if !plan.migrations.is_empty() {
+        sentences.push(format!("It does not undo {}.", listed(&plan.migrations)));
+    }
     if !plan.secrets.is_empty() {
         sentences.push(format!("It does not restore the secrets {}.", listed(&plan.secrets)));
     }

@@ -29,6 +29,7 @@ fn last_copied_lines<'a>(lines: impl IntoIterator<Item = &'a str>) -> String {
 
 fn before_exit(mut lines: Vec<(&str, Option<OutputEvent>)>) -> String {
     lines.retain(|(_, event)| !matches!(event, Some(OutputEvent::Creating | OutputEvent::Created)));
+    // The lines of each run of the instance, the newest run first.
     let mut runs = lines.rsplit(|(_, event)| matches!(event, Some(OutputEvent::Exited { .. })));
     let running = runs.next().unwrap_or_default();
     let mut run = runs.find(|run| !run.is_empty()).unwrap_or(running).to_vec();

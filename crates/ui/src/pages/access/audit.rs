@@ -95,9 +95,10 @@ fn filters(shown: &Audit) -> Markup {
     }
 }
 
+/// Says whether the page shows the newest records, and otherwise links to them.
 fn order(shown: &Audit, found: &Records) -> Markup {
     let newest = shown.address("", None);
-    let first = found.page.records.first().filter(|_| found.is_first);
+    let first = if found.is_first { found.page.records.first() } else { None };
     // The script of the page puts this address into the address bar.
     let kept = first.map(|first| shown.address("first", Some(first.number)));
     html! {
@@ -130,8 +131,8 @@ fn row(record: &AuditRecord) -> Row {
 
 /// The description of a change, with a link to the request that it names.
 fn linked(record: &AuditRecord) -> Markup {
-    let parts = record.request.as_deref().and_then(|id| Some((id, record.what.split_once(id)?)));
-    let Some((id, (before, after))) = parts else { return html! { (record.what) } };
+    let Some(id) = record.request.as_deref() else { return html! { (record.what) } };
+    let Some((before, after)) = record.what.split_once(id) else { return html! { (record.what) } };
     html! { (before) a href={ "/ui/requests/" (id) } { (id) } (after) }
 }
 
@@ -143,6 +144,7 @@ fn nothing(found: &Records) -> Markup {
     empty("Changes by callers with a token appear here.", Some(create))
 }
 
+/// The link to older records, and the command that shows the same.
 fn others(shown: &Audit, found: &Records) -> Markup {
     let filters = [("caller", &*shown.caller), ("operation", &*shown.operation)];
     let given = filters.iter().filter(|(_, value)| !value.is_empty());

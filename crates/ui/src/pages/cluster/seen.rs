@@ -61,7 +61,7 @@ impl<'a> ObservedNode<'a> {
         }
     }
 
-    /// `cell` is that of the node, if it has one.
+    /// Returns the style and the words for its state. `cell` is that of the node, if it has one.
     pub(crate) fn state(&self, cell: Option<&CellStatus>) -> (StatusStyle, &'static str) {
         if cell.is_some_and(restarts) {
             return (StatusStyle::Again, "restarts");
@@ -83,7 +83,7 @@ impl<'a> ObservedNode<'a> {
 
     /// Why it did not respond; `None` if it did, or was not asked.
     pub(crate) fn error(&self) -> Option<&str> {
-        self.error.filter(|_| self.is_asked)
+        if self.is_asked { self.error } else { None }
     }
 
     /// The reason of its state.
@@ -94,7 +94,8 @@ impl<'a> ObservedNode<'a> {
         let not_ready = self.status.map(|status| &*status.not_ready).unwrap_or_default();
         // The state of a drained node already says why it is not ready and does not vote.
         if self.is_drained() {
-            return (not_ready.len() > 1).then(|| not_ready.join("; "));
+            let has_other_reasons = not_ready.len() > 1;
+            return has_other_reasons.then(|| not_ready.join("; "));
         }
         let no_vote = || self.member.and_then(|member| member.no_vote_reason.clone());
         if not_ready.is_empty() { no_vote() } else { Some(not_ready.join("; ")) }

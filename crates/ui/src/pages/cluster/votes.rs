@@ -18,7 +18,8 @@ pub(super) struct Votes {
 }
 
 impl Votes {
-    /// `None` if only the leader knows which voters respond: before version 2, nodes do not ask each other.
+    /// Counts the voters. `None` if only the leader knows which voters respond: before version 2, nodes do not ask
+    /// each other.
     pub(super) fn of(best: &ClusterStatus, views: &[NodeView]) -> Option<Self> {
         let is_known = best.state == Role::Leader || !best.members.is_empty();
         let answered = |id: u64| views.iter().any(|view| view.id == id && view.status.is_some());
@@ -47,7 +48,8 @@ impl Votes {
         let response = format!("{up} of {all} voters respond");
         // The loss of a learner stops nothing.
         let node = if self.has_learners { "voter" } else { "node" };
-        match up.checked_sub(self.majority()) {
+        let spare_votes = up.checked_sub(self.majority());
+        match spare_votes {
             None => (StatusStyle::Bad, format!("{response}: no majority, so the cluster takes no writes")),
             Some(_) if !has_leader => {
                 (StatusStyle::Bad, format!("{response}, but none leads: the cluster takes no writes"))

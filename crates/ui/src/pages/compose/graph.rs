@@ -31,13 +31,13 @@ pub(super) struct Backdrop {
 }
 
 impl Backdrop {
-    /// In percent of the width.
+    /// The horizontal position of a minute, in percent of the width.
     fn x(&self, minute: Minute) -> f64 {
         let within = minute.clamp(self.minutes.start, self.minutes.end) - self.minutes.start;
         f64::from(within) * 100.0 / f64::from(self.minutes.end - self.minutes.start)
     }
 
-    /// Of releases that are close together, only the newest has its number.
+    /// Draws a line for each release. Of releases that are close together, only the newest has its number.
     fn release_marks(&self) -> Markup {
         let mut marks = Vec::new();
         let mut labelled_at = f64::INFINITY;
@@ -66,6 +66,7 @@ impl Graph<'_> {
             |first: Minute| self.values.range(first..end.min(first + step)).map(|(_, value)| *value).max();
         let columns: Vec<Option<u64>> = (start..end).step_by(step as usize).map(peak_from).collect();
         let peak = columns.iter().flatten().copied().max();
+        // The scale ends a quarter above the peak.
         let top = peak.unwrap_or(0).saturating_mul(5).div_ceil(4).max(self.scale_min);
         let (line, area) = paths(&columns, columns.len(), top);
         let summary =

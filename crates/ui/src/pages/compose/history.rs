@@ -132,15 +132,14 @@ fn backdrop(project: &ComposeProject, history: &StackHistory) -> Backdrop {
     let minutes = history.minutes.clone();
     let releases =
         project.record.releases.iter().filter_map(|release| Some((minute_of(release.at?), release.number)));
-    let incidents = history
-        .incidents
-        .iter()
-        .filter(|it| it.minutes.start < minutes.end && minutes.start < it.minutes.end);
+    let is_in_view = |period: &Range<Minute>| period.start < minutes.end && minutes.start < period.end;
+    let incidents = history.incidents.iter().filter(|it| is_in_view(&it.minutes));
     let mut bands: Vec<_> = incidents.map(|it| (it.minutes.clone(), it.is_outage)).collect();
     for slow in history.sites.iter().flat_map(|(site, traffic)| slow_periods(site, traffic)) {
         let first = minute_of(slow.begin);
-        if first < minutes.end && minutes.start < first + slow.minutes {
-            bands.push((first..first + slow.minutes, false));
+        let period = first..first + slow.minutes;
+        if is_in_view(&period) {
+            bands.push((period, false));
         }
     }
     Backdrop {
@@ -299,6 +298,7 @@ fn error_periods(site: &str, minutes: &BTreeMap<Minute, Traffic>) -> Vec<Happeni
     periods(minutes, Traffic::has_errors).into_iter().map(describe).collect()
 }
 
+/// Joins the bad minutes into periods, across gaps of up to [`PAUSE_MAX`] minutes.
 fn periods(minutes: &BTreeMap<Minute, Traffic>, is_bad: impl Fn(&Traffic) -> bool) -> Vec<Range<Minute>> {
     let mut periods: Vec<Range<Minute>> = Vec::new();
     for (minute, _) in minutes.iter().filter(|(_, traffic)| is_bad(traffic)) {

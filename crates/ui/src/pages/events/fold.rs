@@ -24,7 +24,7 @@ pub(in crate::pages) struct FoldedEvent<'a> {
     gist: Vec<Part>,
 }
 
-/// The events are newest first, and so are the lines.
+/// Folds repeated events into one line each. The events are newest first, and so are the lines.
 pub(in crate::pages) fn fold<'a>(
     events: impl IntoIterator<Item = (&'a PastEvent, Sentence)>,
 ) -> Vec<FoldedEvent<'a>> {

@@ -53,7 +53,7 @@ fn mark_at(moment: UtcTime) -> Row {
     Row::new("at", html! { li.mark id="at" { time datetime=(moment) { (clock(moment)) } } })
 }
 
-/// `prefix` makes the id of the row unique in the page.
+/// The row of an event and its repeats. `prefix` makes the id of the row unique in the page.
 pub(in crate::pages) fn row(prefix: &str, line: &FoldedEvent<'_>, types: &Types, args: &Args) -> Row {
     let FoldedEvent { event, sentence, count, first_at, .. } = line;
     let id = format!("{prefix}-{}", event.id);
@@ -62,6 +62,7 @@ pub(in crate::pages) fn row(prefix: &str, line: &FoldedEvent<'_>, types: &Types,
         _ => None,
     };
     let (style, word) = style(sentence.effect);
+    let repeat_period = if *count > 1 { first_at.zip(sentence.at) } else { None };
     let markup = html! {
         li id=(id) {
             (icon(style, word))
@@ -71,7 +72,7 @@ pub(in crate::pages) fn row(prefix: &str, line: &FoldedEvent<'_>, types: &Types,
                     span.dim { " · " (shortened(args, ARGS_CHARS_MAX)) }
                 }
                 @if let Some(by) = &event.by { span.dim { " · by " (by) } }
-                @if let Some((first, last)) = first_at.zip(sentence.at).filter(|_| *count > 1) {
+                @if let Some((first, last)) = repeat_period {
                     span.dim { " · " (count) " such events in " (duration(ms_between(first, last))) }
                 }
             }

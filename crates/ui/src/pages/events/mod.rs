@@ -190,13 +190,14 @@ fn nothing(filters: &Filters, found: &EventResults) -> Markup {
     } else {
         "Changes of requests, processes, nodes and variables appear here."
     };
-    let first = (!filters.are_given()).then_some("capstan request start TYPE ARG=TEXT");
-    empty(words, first)
+    let first_command = if filters.are_given() { None } else { Some("capstan request start TYPE ARG=TEXT") };
+    empty(words, first_command)
 }
 
 /// Links to the other events, and the command that shows the same.
 fn others(filters: &Filters, found: &EventResults) -> Markup {
-    let newer = found.page.newer.as_ref().filter(|_| !matches!(found.place, PagePosition::Newest { .. }));
+    let is_newest = matches!(found.place, PagePosition::Newest { .. });
+    let newer = if is_newest { None } else { found.page.newer.as_ref() };
     html! {
         div.actions {
             @if let Some(newer) = newer { a.go href=(filters.address(&[("after", newer)])) { "Newer" } }
@@ -210,6 +211,7 @@ fn others(filters: &Filters, found: &EventResults) -> Markup {
     }
 }
 
+/// Returns the command that lists the same events.
 fn same(filters: &Filters, place: &PagePosition) -> String {
     let Filters { kinds, request, process, node, at: _ } = filters;
     let (around, before) = match place {

@@ -172,15 +172,17 @@ fn path(line: &Line, left: i64, top: i64) -> String {
 
 /// The number of jobs by state. On a phone, a link leads to the first one, which may be out of sight.
 fn summary(tally: &StateCounts, first: &BTreeMap<StatusStyle, String>, width: i64) -> Row {
-    let mut end = PADDING;
-    let parts = first.iter().map(|(style, id)| {
+    let mut from = PADDING;
+    let mut parts = Vec::new();
+    for (style, id) in first {
         let text = format!("{} {}", tally.count(*style), word(*style));
-        let from = end;
         let length = text::width(&text, SMALL) + 36;
-        end += length;
-        (style.class(), id, text, from, length)
-    });
-    let parts: Vec<_> = parts.take_while(|(.., from, length)| from + length <= width).collect();
+        if from + length > width {
+            break;
+        }
+        parts.push((style.class(), id, text, from, length));
+        from += length;
+    }
     let id = format!("{ID}-summary");
     let markup = html! {
         svg id=(id) width=(width) height=(BOX_HEIGHT) {

@@ -55,23 +55,30 @@ impl<'a> Graph<'a> {
         let mut graph = Self::of_steps(outline.items.iter().collect());
         let mut sizes = Vec::new();
         graph.measure(0, &mut sizes);
+        // Count the outer levels whose nodes fit into the picture together.
         let mut total = 0;
-        let fits = |size: &&usize| {
-            total += **size;
-            total <= NODES_MAX
-        };
-        let levels = sizes.iter().take_while(fits).count();
+        let mut levels = 0_usize;
+        for size in sizes {
+            total += size;
+            if total > NODES_MAX {
+                break;
+            }
+            levels += 1;
+        }
         graph.close(levels.max(1));
         graph
     }
 
     /// The number of elements in each list that has squares.
     pub(super) fn lists(&self) -> Vec<usize> {
-        let of_node = |node: &Node<'_>| {
-            let own = Some(node.elements.len()).filter(|count| *count > 0);
-            own.into_iter().chain(node.inside.lists()).collect::<Vec<_>>()
-        };
-        self.nodes.iter().flat_map(of_node).collect()
+        let mut lengths = Vec::new();
+        for node in &self.nodes {
+            if !node.elements.is_empty() {
+                lengths.push(node.elements.len());
+            }
+            lengths.extend(node.inside.lists());
+        }
+        lengths
     }
 
     /// Adds the number of nodes on each level.
@@ -130,6 +137,7 @@ impl<'a> Graph<'a> {
         for layer in &layers {
             sizes[*layer] += 1;
         }
+        // Find the most nodes per layer with which the whole picture fits.
         let fits = |most: &usize| sizes.iter().map(|size| (*size).min(*most)).sum::<usize>() <= NODES_MAX;
         let most = (1..=LAYER_NODES_MAX).rev().find(fits).unwrap_or(1);
 
