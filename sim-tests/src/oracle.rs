@@ -378,6 +378,7 @@ impl Oracle {
         self.judge(observation);
     }
 
+    /// Updates the tally and the models with an observation, and gives it to all invariants.
     fn judge(&self, observation: &Observation<'_>) {
         let inner = &mut *self.lock();
         inner.memberships.heed(observation);
@@ -444,8 +445,8 @@ impl Oracle {
         match heeded {
             Ok(Some(mut committed)) => {
                 let braked = probes::times(BRAKED_AUCTION);
-                committed.follows_brake =
-                    std::mem::replace(&mut self.lock().braked_auctions, braked) != braked;
+                let braked_before = std::mem::replace(&mut self.lock().braked_auctions, braked);
+                committed.follows_brake = braked != braked_before;
 
                 self.observe(&Observation::Committed(&committed));
                 self.commit.notify_waiters();
@@ -576,7 +577,7 @@ impl Oracle {
         }
     }
 
-    /// Sends the receiver of the next step of a snapshot to `watcher`, when that step arrives.
+    /// When the next step of a snapshot arrives at a node, sends the id of that node to `watcher`.
     pub fn at_next_snapshot_step(&self, watcher: Option<mpsc::UnboundedSender<u64>>) {
         *self.at_snapshot_step.lock().expect("nothing panics while holding it") = watcher;
     }

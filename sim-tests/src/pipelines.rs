@@ -90,7 +90,7 @@ pub(crate) struct PipelineClient {
 }
 
 impl Pipelines {
-    /// Without clients of its own, for the calls at the end of a run.
+    /// Creates the shared state without any clients, for the calls at the end of a run.
     pub(crate) fn idle(world: World) -> Self {
         Self::new(world, PipelineLoad::default(), WorkerLoad::default(), 0)
     }
@@ -154,9 +154,15 @@ impl PipelineClient {
             .map(|file| (file.path.to_string(), file.text.to_string()))
             .collect::<Vec<_>>();
         files.extend(workers.specs());
-        files.extend((load.steps > 0).then(|| steps_load::files(*specs_seed)).into_iter().flatten());
-        files.extend((load.locks > 0).then(lock_load::files).into_iter().flatten());
-        files.extend((load.triggers > 0).then(|| trigger_load::files(&mut self.rng)).into_iter().flatten());
+        if load.steps > 0 {
+            files.extend(steps_load::files(*specs_seed));
+        }
+        if load.locks > 0 {
+            files.extend(lock_load::files());
+        }
+        if load.triggers > 0 {
+            files.extend(trigger_load::files(&mut self.rng));
+        }
         let files: Vec<Value> =
             files.iter().map(|(path, text)| json!({ "path": path, "text": text })).collect();
         let call =
@@ -180,8 +186,8 @@ impl PipelineClient {
         let (live, ended): (Vec<RequestId>, Vec<RequestId>) =
             self.started.iter().partition(|id| state.requests.get(id).is_some());
         let is_live = !live.is_empty() && self.rng.random_bool(0.7);
-        let newest = if is_live { &live } else { &ended[ended.len().saturating_sub(5)..] };
-        let Some(id) = newest.choose(&mut self.rng).copied() else { return };
+        let candidates = if is_live { &live } else { &ended[ended.len().saturating_sub(5)..] };
+        let Some(id) = candidates.choose(&mut self.rng).copied() else { return };
         let path = format!("/cluster/v1/requests/{id}");
         let mut awaiting = state.requests.family(id).flat_map(LiveRequest::awaiting);
         let is_paused = state.requests.get(&id).is_some_and(|live| live.control.paused.is_some());
@@ -213,7 +219,8 @@ impl PipelineClient {
         self.checked(call, response)
     }
 
-    /// These clients send only valid calls. But a node may lag, and so lack a request type or a secret.
+    /// Returns the response, if there is one. A 400 or a server error is a violation, because these clients send only
+    /// valid calls. But a node may lag, and so lack a request type or a secret.
     fn checked(&self, call: &Call, answer: Answer) -> Option<Response<Bytes>> {
         let Answer::Response(response) = answer else { return None };
         let text = String::from_utf8_lossy(response.body());
@@ -240,6 +247,9 @@ fn has_specs(state: &State) -> bool {
 
 /// The id of the request that a call has created.
 pub(crate) fn created(response: &Response<Bytes>) -> Option<RequestId> {
+    if response.status() != StatusCode::CREATED {
+        return None;
+    }
     let body: Value = serde_json::from_slice(response.body()).ok()?;
-    body["id"].as_str().filter(|_| response.status() == StatusCode::CREATED)?.parse().ok()
+    body["id"].as_str()?.parse().ok()
 }

@@ -48,7 +48,11 @@ impl Buggify {
 fn activate(name: &str, seed: u64) -> Option<(f64, SmallRng)> {
     let mut rng = SmallRng::seed_from_u64(xxh3_64_with_seed(name.as_bytes(), seed));
     let (least, most) = FIRING_ODDS;
-    rng.random_bool(ACTIVE_ODDS).then(|| (rng.random_range(least..most), rng))
+    if !rng.random_bool(ACTIVE_ODDS) {
+        return None;
+    }
+    let firing_odds = rng.random_range(least..most);
+    Some((firing_odds, rng))
 }
 
 /// The number of times that each place was reached or took the rarer path.
@@ -113,7 +117,7 @@ fn announce_visit(place: &'static str) {
     WATCHERS.with_borrow_mut(|watchers| watchers.retain(|watcher| watcher.send(visit).is_ok()));
 }
 
-/// The simulator itself also runs code of the product, outside all nodes.
+/// The node whose code runs now. `None` while the simulator itself runs code of the product, outside all nodes.
 fn current_node() -> Option<Place> {
     Some(runtime::current()).filter(|node| *node != 0)
 }
@@ -127,7 +131,7 @@ pub(crate) fn judged(check: &'static str) {
     excused(check, false);
 }
 
-/// The same for a case that a fault may exempt. Returns `is_excused`.
+/// Like [`judged`], for a case that a fault may exempt. Returns `is_excused`.
 pub(crate) fn excused(check: &'static str, is_excused: bool) -> bool {
     add_verdicts(check, Verdicts::one(is_excused));
     is_excused
@@ -148,7 +152,8 @@ pub(crate) fn lift_all() {
     AMBUSHES.take();
 }
 
-/// The first fault that waits here for the current node.
+/// Removes the first fault that waits at this failpoint for the current node, and returns it with that node. `None`
+/// also if the fault spares this pass.
 fn sprung(name: &'static str) -> Option<(Place, Ambush)> {
     AMBUSHES.with_borrow_mut(|ambushes| {
         if ambushes.is_empty() {

@@ -171,14 +171,14 @@ impl RequestClient {
         }
     }
 
-    /// One of the newest stored requests, at random.
+    /// The position in `asked` and the id of one of the newest stored requests, at random.
     fn choose(&mut self) -> Option<(usize, String)> {
         let newest = self.newest();
         let chosen = self.rng.random_range(0..newest.len().max(1));
         newest.into_iter().nth(chosen)
     }
 
-    /// The newest requests that are surely stored. Most others have ended.
+    /// The position in `asked` and the id of the newest requests that are surely stored. Most others have ended.
     fn newest(&self) -> Vec<(usize, String)> {
         let asked = self.requests.asked.borrow();
         let stored = asked.iter().enumerate().filter_map(|(place, asked)| match &asked.start {
@@ -227,6 +227,7 @@ impl RequestClient {
         self.ask_for(kind, program, (runs, fails), None).await
     }
 
+    /// Like [`Self::ask`]. `items` is the length of the list, for the kinds that take one.
     async fn ask_for(
         &mut self,
         kind: &str,
@@ -286,19 +287,19 @@ impl RequestClient {
         if self.is_trimmed(&id, &response) {
             return;
         }
-        let Some(found) = self.understood::<RequestBody>("a look at a request", &response) else { return };
-        if !matches!(found.state, State::Complete | State::Fail | State::Stopped) {
+        let Some(request) = self.understood::<RequestBody>("a look at a request", &response) else { return };
+        if !matches!(request.state, State::Complete | State::Fail | State::Stopped) {
             if freshness == Freshness::Stale {
                 sometimes!("a stale read misses the end of a request", ended_before.is_some());
                 return;
             }
             if let Some(end) = ended_before {
-                let seen = format!("request {id} was {end:?} and is {:?}", found.state);
+                let seen = format!("request {id} was {end:?} and is {:?}", request.state);
                 self.requests.oracle.violated("a request that has ended stays so", seen);
             }
             return;
         }
-        self.note_end(place, found.state);
+        self.note_end(place, request.state);
     }
 
     /// Notes the final state that a response has shown.

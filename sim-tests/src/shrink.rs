@@ -110,9 +110,9 @@ impl<T: FnMut(&Plan)> Search<'_, T> {
 
     /// Ends the faults just after the violation, and then earlier and earlier.
     fn cut_time(&mut self) -> bool {
-        let at = self.best.report.violations.first().map_or(0, |first| first.at_us);
-        let after = Duration::from_secs(at / 1_000_000 + 1);
-        let mut is_smaller = self.try_plan(|plan| end_at(plan, after));
+        let violated_us = self.best.report.violations.first().map_or(0, |first| first.at_us);
+        let next_second = Duration::from_secs(violated_us / 1_000_000 + 1);
+        let mut is_smaller = self.try_plan(|plan| end_at(plan, next_second));
         while self.try_plan(|plan| end_at(plan, (plan.safety / 2).max(Duration::from_secs(1)))) {
             is_smaller = true;
         }

@@ -129,7 +129,11 @@ impl LogCounter {
                 let is_over = record.is_none_or(|record| record.incarnation != before || record.lost);
                 if before.node != owner.node {
                     self.moved.insert(*request);
-                    *(if is_over { &mut tally.taken_over } else { &mut tally.handed_over }) += 1;
+                    if is_over {
+                        tally.taken_over += 1;
+                    } else {
+                        tally.handed_over += 1;
+                    }
                 }
             }
             _ => {}

@@ -80,7 +80,8 @@ pub(crate) fn files(rng: &mut SmallRng) -> Vec<(String, String)> {
     [("tick", TICK), ("slow", SLOW), ("follow", FOLLOW), ("echo", ECHO)].map(file).into()
 }
 
-/// A run begins at a full minute. Some of these faults outlast the next due time too.
+/// Plans a fault of the leader around each due time. A run begins at a full minute. Some of these faults outlast the
+/// next due time too.
 pub(crate) fn faults(rng: &mut SmallRng, safety: Duration) -> Vec<Planned> {
     let around = |minute: u64| Planned {
         at: Duration::from_millis(minute * 60_000 - 600 + rng.random_range(0..700)),
@@ -132,9 +133,9 @@ async fn change(client: &mut PipelineClient, name: &str, verb: &str) {
 
 /// Calls the webhook twice with one delivery id. One caller in ten has a wrong token.
 async fn deliver(client: &mut PipelineClient) {
-    let is_known = client.rng.random_bool(0.9);
+    let knows_secret = client.rng.random_bool(0.9);
     let body = json!({ "fails": client.rng.random_range(0..2).to_string() });
-    let token = if is_known { hook_secret() } else { "another".into() };
+    let token = if knows_secret { hook_secret() } else { "another".into() };
     let call = Call::new(Method::POST, "/cluster/v1/hooks/tick/hook")
         .with_body(body.to_string())
         .with(HeaderName::from_static("x-gitlab-token"), &token)
@@ -147,7 +148,10 @@ async fn deliver(client: &mut PipelineClient) {
     let oracle = client.shared.calls.oracle();
     // If log time jumps, the cluster may have forgotten the first delivery.
     let is_repeated = ids.iter().collect::<BTreeSet<_>>().len() > 1 && !oracle.was_clock_off();
-    let is_misjudged = responses.iter().any(|it| (it.status() == StatusCode::UNAUTHORIZED) == is_known);
+    let is_misjudged = responses.iter().any(|response| {
+        let is_authorized = response.status() != StatusCode::UNAUTHORIZED;
+        is_authorized != knows_secret
+    });
     if is_repeated || (is_misjudged && is_declared) {
         let found = format!("{call:?} was answered {responses:?}");
         oracle.violated("a delivery starts one request, if its caller knows the secret", found);
@@ -174,7 +178,7 @@ pub(crate) async fn settle(client: &mut PipelineClient) {
     }
 }
 
-/// It is not part of another value, so a search for it finds only this secret.
+/// The secret of the webhook. It is not part of another value, so a search for it finds only this secret.
 fn hook_secret() -> String {
     format!("{PLANTED}-hook")
 }

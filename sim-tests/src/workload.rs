@@ -245,37 +245,40 @@ impl Client {
         }
     }
 
-    /// Sends a call. Repeats a write with a key until its outcome is known or the attempts are used up.
+    /// Sends a call. Repeats a write with a key until its outcome is known or the attempts are used up. Returns the
+    /// outcome, and the log index of the response or 0.
     async fn attempt(&mut self, first: Place, key: &str, call: &Call, sending: &Sending) -> (Outcome, u64) {
         let at = self.workload.oracle.committed_state().log_time();
         let idempotency_key = sending.idempotency_key.as_deref();
         let attempts = if idempotency_key.is_some() { ATTEMPTS_MAX } else { 1 };
         let mut node = first;
-        let mut is_open = false;
+        let mut may_have_happened = false;
         for _ in 0..attempts {
             let is_twice = idempotency_key.is_some() && self.rng.random_bool(TWICE_ODDS);
-            let other = is_twice.then(|| self.workload.net.any(&mut self.rng));
-            let nodes: Vec<Place> = std::iter::once(node).chain(other).collect();
+            let mut nodes = vec![node];
+            if is_twice {
+                nodes.push(self.workload.net.any(&mut self.rng));
+            }
             let net = &self.workload.net;
             let sent =
                 nodes.into_iter().map(|node| net.http(node, request(key, call, idempotency_key), PATIENCE));
             let mut known: Option<(Outcome, u64, Told)> = None;
             for response in futures::future::join_all(sent).await {
-                let told = match &response {
+                let (outcome, index) = match &response {
                     Ok(response) => self.understand(call, response),
                     Err(NoResponse::Refused) => (Outcome::NotDone, 0),
                     Err(NoResponse::Silence) => (Outcome::Unknown, 0),
                 };
-                match (told, response) {
-                    ((Outcome::Unknown, _), _) => is_open = true,
-                    ((Outcome::NotDone, _), _) | (_, Err(_)) => {}
-                    ((outcome, index), Ok(response)) => {
-                        let again = Told::new(&response);
+                match (outcome, response) {
+                    (Outcome::Unknown, _) => may_have_happened = true,
+                    (Outcome::NotDone, _) | (_, Err(_)) => {}
+                    (outcome, Ok(response)) => {
+                        let told = Told::new(&response);
                         match (&known, idempotency_key) {
-                            (Some((_, _, first)), Some(name)) => {
-                                self.workload.compare(call, name, first, &again);
+                            (Some((_, _, first_told)), Some(name)) => {
+                                self.workload.compare(call, name, first_told, &told);
                             }
-                            _ => known = Some((outcome, index, again)),
+                            _ => known = Some((outcome, index, told)),
                         }
                     }
                 }
@@ -288,10 +291,10 @@ impl Client {
             }
             node = self.workload.net.any(&mut self.rng);
         }
-        (if is_open { Outcome::Unknown } else { Outcome::NotDone }, 0)
+        (if may_have_happened { Outcome::Unknown } else { Outcome::NotDone }, 0)
     }
 
-    /// The outcome that a response shows.
+    /// The outcome that a response shows, and its log index or 0.
     fn understand(&self, call: &Call, response: &Response<Bytes>) -> (Outcome, u64) {
         let number = |name: &str| {
             let text = response.headers().get(name).and_then(|value| value.to_str().ok());

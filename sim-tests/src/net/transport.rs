@@ -135,6 +135,7 @@ enum Found {
 }
 
 impl NodeTransport {
+    /// Dials a node, sends it a request, and waits for the reply until the deadline.
     fn exchange(
         &self,
         to: NodeId,
@@ -155,7 +156,7 @@ impl NodeTransport {
             let call = {
                 let inner = &mut *net.lock();
                 let is_alive = inner.incarnation_of(from) == Some(from_incarnation);
-                let dialled = is_alive.then(|| inner.dial(from, to.0, found, channel));
+                let dialled = if is_alive { Some(inner.dial(from, to.0, found, channel)) } else { None };
                 if let Some(Dialled::Failed(reason)) = dialled {
                     return Err(PeerError::Unreachable { node: to, reason: reason.into() });
                 }
@@ -297,15 +298,20 @@ impl Inner {
 
 /// A node with the same id in another cluster. It even has the key and the address of the node that was
 /// dialled, as if its machine had moved to another cluster.
-fn foreigner(node: NodeId, not: ClusterId, mine: &Introduction, like: Option<&Endpoint>) -> Introduction {
+fn foreigner(
+    node: NodeId,
+    own_cluster: ClusterId,
+    mine: &Introduction,
+    like: Option<&Endpoint>,
+) -> Introduction {
     let identity = PeerIdentity {
-        cluster: Some(ClusterId(!not.0)),
+        cluster: Some(ClusterId(!own_cluster.0)),
         node,
         disk: DiskId(!mine.identity.disk.0),
         incarnation: Incarnation { node, boot: 1, nonce: !mine.identity.incarnation.nonce },
         cluster_version: mine.identity.cluster_version,
     };
-    let like = like.filter(|_| mine.key.is_some());
+    let like = if mine.key.is_some() { like } else { None };
     Introduction {
         identity,
         key: like.map(|like| like.key),

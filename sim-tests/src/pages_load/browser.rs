@@ -63,13 +63,12 @@ impl Browser {
             return of_state.to_owned();
         }
         let state = self.shared.oracle.committed_state();
-        let request = state.requests.newest_first().next().filter(|_| self.rng.random_bool(0.5));
-        match request {
-            Some(request) => {
+        match state.requests.newest_first().next() {
+            Some(request) if self.rng.random_bool(0.5) => {
                 let view = VIEWS.choose(&mut self.rng).expect("there are some");
                 format!("/ui/requests/{}?view={view}", request.created.id)
             }
-            None => (*OTHERS.choose(&mut self.rng).expect("there are some")).to_owned(),
+            _ => (*OTHERS.choose(&mut self.rng).expect("there are some")).to_owned(),
         }
     }
 
@@ -107,6 +106,7 @@ impl Browser {
         }
     }
 
+    /// Applies the lines of a stream to the open page, until the browser leaves or the stream fails.
     async fn read(&mut self, open: &mut Open, mut pieces: Pieces) {
         let leaves_at = Instant::now() + self.rng.random_range(Duration::ZERO..=self.stay_max);
         let mut rest = String::new();
@@ -146,6 +146,7 @@ impl Browser {
         self.shared.open.borrow_mut()[self.number] = open.cloned();
     }
 
+    /// Reports a response that the script of the pages does not expect.
     fn odd(&self, open: &Open, what: &str) {
         let found = format!("browser {} got {what} for {} of node {}", self.number, open.path, open.node);
         self.shared.oracle.violated("open pages are followed as the script expects", found);

@@ -112,16 +112,16 @@ impl Browsers {
         let mut late_since = vec![None; self.open.borrow().len()];
         let deadline = Instant::now() + CURRENT_WITHIN;
         loop {
-            let all = self.open.borrow().clone();
-            for (open, since) in all.iter().zip(&mut late_since) {
+            let pages = self.open.borrow().clone();
+            for (open, since) in pages.iter().zip(&mut late_since) {
                 let is_current = match open {
                     Some(open) => self.is_current(open).await,
                     None => false,
                 };
-                let late_since = *since.get_or_insert(Instant::now());
+                let changes_due_at = *since.get_or_insert(Instant::now()) + CHANGED_WITHIN;
                 if is_current {
                     *since = None;
-                } else if open.as_ref().is_some_and(|open| open.heard_at > late_since + CHANGED_WITHIN) {
+                } else if open.as_ref().is_some_and(|open| open.heard_at > changes_due_at) {
                     return self.oracle.violated("an open page gets all changes", format!("{open:?}"));
                 }
             }
@@ -129,7 +129,7 @@ impl Browsers {
                 return self.drain_one().await;
             }
             if Instant::now() > deadline {
-                return self.oracle.violated("browsers of a healed cluster have pages", format!("{all:?}"));
+                return self.oracle.violated("browsers of a healed cluster have pages", format!("{pages:?}"));
             }
             sleep(POLL_INTERVAL).await;
         }

@@ -99,8 +99,10 @@ impl Element {
         let mut depth = 1;
         loop {
             let end_tag = at + html[at..].find(&closes)?;
-            let is_same = |after: &str| after.starts_with([' ', '>']);
-            depth += html[at..end_tag].split(&*opens).skip(1).filter(|after| is_same(after)).count();
+            let ends_name = |after: &str| after.starts_with([' ', '>']);
+            let after_opens = html[at..end_tag].split(&*opens).skip(1);
+            // Nested elements of the same name have end tags of their own.
+            depth += after_opens.filter(|after| ends_name(after)).count();
             depth -= 1;
             at = end_tag + closes.len();
             if depth == 0 {

@@ -21,7 +21,7 @@ pub(super) fn draw(seed: u64) -> Plan {
     }
 }
 
-/// The cluster deletes some of the requests with logs, and keeps others to the end.
+/// Adds clients that read logs. The cluster deletes some of their requests, and keeps others to the end.
 fn with_logs(mut plan: Plan) -> Plan {
     plan.retention.kept.get_or_insert(12);
     Plan { logs: LogLoad { clients: 2 }, ..plan }

@@ -115,8 +115,9 @@ pub(super) fn draw(seed: u64, moment: Moment) -> Plan {
     }
 }
 
-/// Nodes count the size of their state again after each start and each snapshot. Only the clients of variables
-/// know the refusal of a full state, and few of them keep the idempotency keys within their share.
+/// Gives the nodes so little memory that their state gets full. They count its size again after each start and each
+/// snapshot. Only the clients of variables know the refusal of a full state, and few of them keep the idempotency
+/// keys within their share.
 pub(super) fn with_little_memory(plan: Plan) -> Plan {
     Plan {
         budget: BudgetLoad { kib: Some(512) },
@@ -128,7 +129,7 @@ pub(super) fn with_little_memory(plan: Plan) -> Plan {
     }
 }
 
-/// The clients of tokens start requests from the specs that nodes give to a new cluster.
+/// Adds clients of tokens. They start requests from the specs that nodes give to a new cluster.
 pub(super) fn with_tokens(plan: Plan) -> Plan {
     Plan {
         auth: AuthLoad { clients: 3, think_max: Duration::from_millis(200) },
@@ -271,7 +272,7 @@ fn lrps(moment: Moment) -> LrpLoad {
     }
 }
 
-/// In all other plans no operator restarts nodes, but some guardians outlive their nodes.
+/// Only plans about restarts get an operator who restarts nodes. In all plans, guardians may outlive their nodes.
 fn restarts(seed: u64, moment: Moment) -> RestartLoad {
     match moment {
         Moment::Restarts => {
@@ -286,7 +287,7 @@ fn restarts(seed: u64, moment: Moment) -> RestartLoad {
     }
 }
 
-/// A third of these plans has no faults. There each update must follow its plan.
+/// Only plans about updates get this load. A third of them has no faults, and there each update must follow its plan.
 fn rollouts(seed: u64, moment: Moment) -> RolloutLoad {
     if moment != Moment::Updates {
         return RolloutLoad::default();
@@ -306,7 +307,7 @@ fn rollouts(seed: u64, moment: Moment) -> RolloutLoad {
 fn members(rng: &mut SmallRng, moment: Moment) -> MembersLoad {
     match moment {
         Moment::Members => MembersLoad::draw_some(rng),
-        // The vote of a unreachable node moves to a fourth one, if there is any.
+        // The vote of an unreachable node moves to a fourth one, if there is any.
         Moment::Silence => MembersLoad {
             operators: 1,
             think_max: Duration::from_secs(2),

@@ -39,10 +39,12 @@ pub(super) fn draw(seed: u64, focus: Kind) -> Plan {
     let mut schedule = Vec::new();
     if !plan.schedule.is_empty() {
         schedule = if is_narrow { Moment::Pipeline.schedule(&swarm) } else { faults::schedule(&swarm) };
-        schedule.extend(plan.members.is_on().then(|| Moment::Members.schedule(&swarm)).into_iter().flatten());
-        schedule.extend(
-            (pipelines.triggers > 0).then(|| trigger_load::faults(&mut rng, safety)).into_iter().flatten(),
-        );
+        if plan.members.is_on() {
+            schedule.extend(Moment::Members.schedule(&swarm));
+        }
+        if pipelines.triggers > 0 {
+            schedule.extend(trigger_load::faults(&mut rng, safety));
+        }
         schedule.sort_by_key(|planned| planned.at);
     }
     let mut versions = VersionsLoad::default();

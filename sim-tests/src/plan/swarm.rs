@@ -137,7 +137,8 @@ pub(super) fn draw(seed: u64) -> Plan {
     }
 }
 
-/// The same, as the background of another load. Busy clients of variables would take most of the CPU time.
+/// Like [`draw`], as the background of another load. It slows the clients of variables, which would otherwise take
+/// most of the CPU time.
 pub(super) fn draw_background(seed: u64) -> Plan {
     let mut plan = draw(seed);
     plan.load.think_max = Duration::from_secs(1);

@@ -17,9 +17,11 @@ const VOLUMES: u64 = 0x701e;
 /// loads that need tokens, their own specs, old binaries, new clusters, other members, or cells to themselves.
 pub(super) fn draw(seed: u64) -> Plan {
     let mut rng = SmallRng::seed_from_u64(seed ^ VOLUMES);
-    let plan = (!seed.is_multiple_of(3)).then(|| narrow::draw(seed, Moment::Volumes));
-    let plan = plan.or_else(|| Some(swarm::draw_background(seed)).filter(|plan| !plan.members.is_on()));
-    let plan = plan.unwrap_or_else(|| narrow::draw(seed, Moment::Volumes));
+    let combined = if seed.is_multiple_of(3) { Some(swarm::draw_background(seed)) } else { None };
+    let plan = match combined {
+        Some(plan) if !plan.members.is_on() => plan,
+        _ => narrow::draw(seed, Moment::Volumes),
+    };
     let think_max = Duration::from_millis(600 << rng.random_range(0..3));
     Plan {
         volumes: VolumeLoad {

@@ -59,7 +59,7 @@ fn missing_in_lists(view: &View, all: &[RequestSummary]) -> Vec<String> {
     missing
 }
 
-/// The logs must have all tries, numbered from one.
+/// Describes what is wrong with the logs of a request, or returns `None`. They must have all tries, numbered from one.
 fn wrong_logs(view: &View, id: RequestId) -> Result<Option<String>, LoadError> {
     let Some(detail) = archive::request(view.state(), view, id)? else {
         return Ok(Some(format!("request {id} is listed and not there")));
@@ -75,7 +75,7 @@ fn wrong_logs(view: &View, id: RequestId) -> Result<Option<String>, LoadError> {
     wrong_tries(view, id, &logs)
 }
 
-/// The list of tries must agree with their logs.
+/// Describes how the list of tries differs from their logs, or returns `None` if they agree.
 fn wrong_tries(view: &View, id: RequestId, logs: &[JobLog]) -> Result<Option<String>, LoadError> {
     let is_listed = |log: &&JobLog| !is_noop(&log.job_type) || log.state != JobState::Complete;
     let logged: Vec<_> =
@@ -83,6 +83,8 @@ fn wrong_tries(view: &View, id: RequestId, logs: &[JobLog]) -> Result<Option<Str
     let tries = archive::tries(view.state(), view, id)?.unwrap_or_default();
     let mut listed: Vec<_> = tries.iter().map(|it| (it.job, it.try_no, it.state, it.exit)).collect();
     listed.sort();
-    let differ = || format!("request {id}: its list of tries is {listed:?}, and its logs are {logged:?}");
-    Ok((listed != logged).then(differ))
+    if listed == logged {
+        return Ok(None);
+    }
+    Ok(Some(format!("request {id}: its list of tries is {listed:?}, and its logs are {logged:?}")))
 }

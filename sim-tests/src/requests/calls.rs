@@ -71,7 +71,7 @@ impl RequestClient {
     pub(super) async fn call(&mut self, method: Method, path: String, body: &str) -> Answer {
         *self.requests.calls.borrow_mut() += 1;
         let key = (method != Method::GET).then(|| format!("{}-{}", self.id, self.requests.calls()));
-        let mut is_open = false;
+        let mut may_have_happened = false;
         let begun = self.requests.oracle.committed_state().log_time();
         for _ in 0..ATTEMPTS_MAX {
             let node = self.requests.net.any(&mut self.rng);
@@ -84,23 +84,23 @@ impl RequestClient {
                 self.attempt(node, sent()).await
             };
             match answer {
-                Answer::Unknown => is_open = true,
+                Answer::Unknown => may_have_happened = true,
                 Answer::NotDone => {}
                 // A clock that leaps makes the cluster forget the key. The first copy then causes this conflict.
                 Answer::Response(response)
-                    if is_open
+                    if may_have_happened
                         && response.status() == StatusCode::CONFLICT
                         && self.is_key_forgotten(begun) =>
                 {
                     return Answer::Unknown;
                 }
                 Answer::Response(response) => {
-                    sometimes!("a repeated call gets an answer after an unknown outcome", is_open);
+                    sometimes!("a repeated call gets an answer after an unknown outcome", may_have_happened);
                     return Answer::Response(response);
                 }
             }
         }
-        if is_open { Answer::Unknown } else { Answer::NotDone }
+        if may_have_happened { Answer::Unknown } else { Answer::NotDone }
     }
 
     fn is_key_forgotten(&self, begun: Timestamp) -> bool {
@@ -153,6 +153,7 @@ impl RequestClient {
         }
     }
 
+    /// Parses the body of a 200 response. Any other response is a violation, and returns `None`.
     pub(super) fn understood<T: DeserializeOwned>(
         &self,
         what: &str,

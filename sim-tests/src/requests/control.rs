@@ -158,13 +158,13 @@ impl ControlClient {
         while !self.caller.requests.is_closed.get() {
             let think = self.caller.rng.random_range(Duration::ZERO..=self.load.think_max);
             tokio::time::sleep(think).await;
-            let mut draw = self.caller.rng.random_range(0..weights.iter().sum());
-            let passed = |weight: &&u32| {
-                let is_passed = draw >= **weight;
-                draw = draw.saturating_sub(**weight);
-                is_passed
-            };
-            let kind = weights.iter().take_while(passed).count();
+            // Chooses the kind of call at random, in proportion to its weight.
+            let mut draw: u32 = self.caller.rng.random_range(0..weights.iter().sum());
+            let mut kind = 0;
+            while draw >= weights[kind] {
+                draw -= weights[kind];
+                kind += 1;
+            }
             match (kind, self.caller.choose()) {
                 (0, _) | (_, None) => self.start().await,
                 (1, Some((place, id))) => self.decide(place, &id).await,
@@ -281,12 +281,12 @@ impl ControlClient {
             Answer::Response(response) if self.caller.has_trimmed(&response) => Start::Unknown,
             Answer::Response(response) => {
                 let new = self.caller.read::<RequestDetail>(&response);
-                match new.filter(|_| response.status() == StatusCode::CREATED) {
-                    Some(new) => {
+                match new {
+                    Some(new) if response.status() == StatusCode::CREATED => {
                         sometimes!("a retry keeps complete jobs", new.jobs.iter().any(|job| job.kept));
                         Start::Done(new.id)
                     }
-                    None => {
+                    _ => {
                         self.caller.misunderstood("a retry", &response);
                         Start::Unknown
                     }

@@ -48,11 +48,11 @@ impl Lifetimes {
                 WorkflowEvent::RequestCreated { request, policy, .. } if policy.parent.is_none() => {
                     let lifetime = Lifetime { stored: index, ended: None, trimmed: None };
                     self.requests.insert(request.id, lifetime);
-                    match &policy.retry_of {
+                    let ids = match &policy.retry_of {
                         Some(retry_of) => self.retries.entry(retry_of.request).or_default(),
                         None => self.by_tag.entry(tag_of(&request.args)).or_default(),
-                    }
-                    .push(request.id);
+                    };
+                    ids.push(request.id);
                 }
                 WorkflowEvent::RequestEnded { request, state, .. } => {
                     if let Some(lifetime) = self.requests.get_mut(request) {
@@ -120,9 +120,9 @@ impl Lifetimes {
                 }
                 return Err(format!("a list at index {index} is without {id}: {lifetime:?}"));
             };
-            let ended = lifetime.ended.filter(|(ended, _)| ended <= index).map(|(_, state)| state);
-            let listed = RequestState::from_name(state).filter(|state| state.is_end());
-            if listed != ended {
+            let true_end = lifetime.ended.filter(|(ended_at, _)| ended_at <= index).map(|(_, state)| state);
+            let listed_end = RequestState::from_name(state).filter(|state| state.is_end());
+            if listed_end != true_end {
                 return Err(format!("a list at index {index} has {id} as {state}: {lifetime:?}"));
             }
         }

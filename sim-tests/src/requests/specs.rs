@@ -57,9 +57,10 @@ fn draw(request: &str, rng: &mut SmallRng) -> String {
         writeln!(text, "  {name}:\n    request: {is_request}{timeout}\n    {args}\n    nodes:")
             .expect("a String takes all");
         let count = rng.random_range(1..=nodes_max);
-        let holds = (level > 0 && rng.random_bool(0.8)).then(|| rng.random_range(0..count));
+        let calls_sequence = level > 0 && rng.random_bool(0.8);
+        let sequence_node = if calls_sequence { Some(rng.random_range(0..count)) } else { None };
         for node in 0..count {
-            let is_sequence = holds == Some(node);
+            let is_sequence = sequence_node == Some(node);
             let kind = match is_sequence {
                 true => format!("category: sequence, type: {}", names[level - 1]),
                 false if has_control && rng.random_bool(0.2) => "category: job, type: approval".to_owned(),
@@ -84,6 +85,7 @@ fn draw(request: &str, rng: &mut SmallRng) -> String {
     text
 }
 
+/// Generates the retry keys of a node, each after a comma. With `may_grow` they may include a backoff.
 fn retry(may_grow: bool, rng: &mut SmallRng) -> String {
     let wait = match rng.random_range(0..4) {
         0 | 1 => return String::new(),

@@ -45,10 +45,14 @@ impl Started {
             Self::Server(handle) => leave::as_server(&handle, keeps).await,
             Self::Worker(link) => {
                 let mut is_connected = link.is_connected();
+                // Ends when a lost connection does not come back in time.
                 let unreachable = async {
-                    while is_connected.wait_for(|it| !it).await.is_ok()
-                        && timeout(RECONNECT_PATIENCE, is_connected.wait_for(|it| *it)).await.is_ok()
-                    {
+                    while is_connected.wait_for(|it| !it).await.is_ok() {
+                        let has_reconnected =
+                            timeout(RECONNECT_PATIENCE, is_connected.wait_for(|it| *it)).await.is_ok();
+                        if !has_reconnected {
+                            break;
+                        }
                     }
                 };
                 leave::as_worker(&link, keeps, unreachable).await;
@@ -180,7 +184,7 @@ async fn stop(world: &World, node: Place, started: Started, keeps: bool) {
 /// Waits until the cluster has admitted the next incarnation of a node, which has not announced its cell.
 /// Returns whether that happened before all faults have ended.
 async fn is_unannounced(world: &World, before: Incarnation) -> bool {
-    let is_it = || {
+    let is_admitted_without_cell = || {
         let state = world.machines.oracle.committed_state();
         let record = state.record(before.node).filter(|record| record.incarnation != before);
         record.is_some_and(|record| state.lrps.cell_of(record.incarnation).is_none())
@@ -188,7 +192,7 @@ async fn is_unannounced(world: &World, before: Incarnation) -> bool {
     tokio::select! {
         biased;
         () = world.peace() => false,
-        () = until(is_it) => true,
+        () = until(is_admitted_without_cell) => true,
         () = tokio::time::sleep(WAITS) => false,
     }
 }

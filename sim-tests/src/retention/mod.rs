@@ -157,13 +157,13 @@ impl Reader {
     async fn walk(&mut self) {
         let limit = self.rng.random_range(1..=PAGE_MAX);
         let mut shown: Vec<String> = Vec::new();
-        let mut first = None;
+        let mut first_index = None;
         let mut after = None;
         loop {
             let query = after.as_ref().map(|after| format!("&after={after}")).unwrap_or_default();
             let call = Call::new(Method::GET, format!("/api/v1/requests?limit={limit}{query}"));
             let Some((index, requests, next)) = self.page(&call).await else { return };
-            first.get_or_insert(index);
+            first_index.get_or_insert(index);
             shown.extend(requests);
             match next {
                 Some(next) => after = Some(next),
@@ -181,7 +181,7 @@ impl Reader {
         if seen.len() != shown.len() {
             return oracle.violated("a list read by pages shows nothing twice", format!("{shown:?}"));
         }
-        let first = first.expect("a walk that ends has read a page");
+        let first = first_index.expect("a walk that ends has read a page");
         let missed = oracle.with_lifetimes(|lifetimes| {
             lifetimes.there_throughout(first, upto).find(|id| !seen.contains(id.as_str()))
         });

@@ -73,7 +73,7 @@ fn manifest(guid: &str, mark: &str, memory_mb: u32, program: Value, health: Valu
     })
 }
 
-/// A program that runs until it is stopped, with or without health checks.
+/// The action and the health check, if any, of a program that runs until it is stopped.
 fn sound(rng: &mut SmallRng, mark: &str) -> (Value, Value) {
     if rng.random_bool(0.3) {
         return (run("serve", &[], mark), Value::Null);
@@ -81,7 +81,7 @@ fn sound(rng: &mut SmallRng, mark: &str) -> (Value, Value) {
     (run("page", &[rng.random_range(0..=LATE_MS_MAX), 0], mark), health(rng))
 }
 
-/// A program that crashes at once or late, never listens, or stops listening.
+/// The action and the health check of a program that crashes at once or late, never listens, or stops listening.
 fn faulty(rng: &mut SmallRng, mark: &str) -> (Value, Value) {
     let late = rng.random_range(1..CRASHES_WITHIN_MS);
     match rng.random_range(0..5) {
@@ -98,7 +98,7 @@ fn health(rng: &mut SmallRng) -> Value {
     checks.choose(rng).cloned().unwrap_or_default()
 }
 
-/// The mark is an argument too, so that each manifest has a version of its own.
+/// The action that runs a program. The mark is an argument too, so that each manifest has a version of its own.
 fn run(path: &str, numbers: &[u64], mark: &str) -> Value {
     let numbers = numbers.iter().map(ToString::to_string);
     let args: Vec<String> = numbers.chain([mark.to_owned()]).collect();

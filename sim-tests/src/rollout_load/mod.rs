@@ -162,8 +162,10 @@ impl RolloutClient {
                 9..12 => self.change(&guid, "promote", &Value::Null).await,
                 12..14 => {
                     let earlier = self.known.get(&guid).map(|(version, _)| version.saturating_sub(1));
-                    let to = earlier.filter(|version| *version > 0 && self.rng.random_bool(0.5));
-                    let body = to.map_or(Value::Null, |to| json!({ "to": to }));
+                    let body = match earlier {
+                        Some(to) if to > 0 && self.rng.random_bool(0.5) => json!({ "to": to }),
+                        _ => Value::Null,
+                    };
                     self.change(&guid, "revert", &body).await;
                 }
                 14..17 => {
@@ -204,9 +206,11 @@ impl RolloutClient {
     /// Applies a manifest, mostly a new one.
     async fn apply_something(&mut self, guid: &str) {
         let is_again = self.rng.random_bool(AGAIN_ODDS);
-        let known = self.known.get(guid).filter(|_| is_again).map(|(_, manifest)| manifest.clone());
         let mark = self.mark();
-        let manifest = known.unwrap_or_else(|| manifests::draw(&mut self.rng, guid, &mark, &self.load));
+        let manifest = match self.known.get(guid) {
+            Some((_, last_manifest)) if is_again => last_manifest.clone(),
+            _ => manifests::draw(&mut self.rng, guid, &mark, &self.load),
+        };
         self.apply(guid, manifest).await;
     }
 
@@ -233,9 +237,9 @@ impl RolloutClient {
 
     fn maybe_conditional(&mut self, guid: &str, call: Call) -> Call {
         let has_condition = !self.load.is_calm && self.rng.random_bool(IF_MATCH_ODDS);
-        match self.known.get(guid).filter(|_| has_condition) {
-            Some((version, _)) => call.with(IF_MATCH, &format!("\"{version}\"")),
-            None => call,
+        match self.known.get(guid) {
+            Some((version, _)) if has_condition => call.with(IF_MATCH, &format!("\"{version}\"")),
+            _ => call,
         }
     }
 

@@ -188,11 +188,16 @@ fn differs(
     };
     if end != expected {
         let is_about_room = [end, expected].contains(&End::Unplaced);
-        return (is_sure || !is_about_room).then(|| format!("it came to {end:?}"));
+        if is_about_room && !is_sure {
+            return None;
+        }
+        return Some(format!("it came to {end:?}"));
     }
     if let Some(index) = plan.unplaced {
-        let is_it = !is_sure || unplaced(state, guid).any(|found| found == index);
-        return (!is_it).then(|| format!("not index {index} finds no cell"));
+        if is_sure && !unplaced(state, guid).any(|other| other == index) {
+            return Some(format!("not index {index} finds no cell"));
+        }
+        return None;
     }
     let after = instances(state, guid);
     let new = || after.iter().filter(|(index, instance)| before.get(*index) != Some(*instance));
@@ -209,5 +214,8 @@ fn differs(
     let is_late = rules.order == ReplacementOrder::StopFirst || rules.stop_after_ms >= rules.healthy_for_ms;
     let may_differ = is_late && removed.any(|(_, it)| planned.contains(&name(it)));
     let is_expected = cells == planned || may_differ;
-    (is_sure && !before.is_empty() && !is_expected).then(|| format!("it used {cells:?}"))
+    if is_sure && !before.is_empty() && !is_expected {
+        return Some(format!("it used {cells:?}"));
+    }
+    None
 }

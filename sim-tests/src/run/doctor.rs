@@ -52,14 +52,16 @@ pub(super) async fn examine(world: &World) {
     }
 }
 
-/// The findings that the simulator does not cause on purpose.
+/// The findings that the simulator does not cause on purpose. Also checks that the doctor finds what faults have left.
 async fn findings(world: &World) -> Vec<Finding> {
     let statuses = statuses(world).await;
     let now = UtcTime::from_unix_nanos(world.machines.oracle.committed_state().log_time().0);
     let mut found = doctor::findings(&statuses.iter().collect::<Vec<_>>(), now);
-    for problem in left_by_faults(world, 2 * AHEAD_MIN).filter(|_| !statuses.is_empty()) {
-        if found.iter().all(|finding| finding.code != problem) {
-            world.machines.oracle.violated(NAME, format!("it misses {problem:?}, and finds {found:?}"));
+    if !statuses.is_empty() {
+        for problem in left_by_faults(world, 2 * AHEAD_MIN) {
+            if found.iter().all(|finding| finding.code != problem) {
+                world.machines.oracle.violated(NAME, format!("it misses {problem:?}, and finds {found:?}"));
+            }
         }
     }
     found.retain(|finding| !is_on_purpose(world, finding.code) && !is_true_after_faults(world, finding));
@@ -82,7 +84,7 @@ async fn statuses(world: &World) -> Vec<ClusterStatus> {
     statuses
 }
 
-/// Healing does not undo these. So the doctor may report them, but only if the committed state shows them.
+/// Whether the committed state confirms a finding about something that healing does not undo.
 fn is_true_after_faults(world: &World, finding: &Finding) -> bool {
     let state = world.machines.oracle.committed_state();
     // Some LRPs crash, or need more than a cell has.
@@ -125,7 +127,14 @@ fn left_by_faults(world: &World, ahead_min: Duration) -> impl Iterator<Item = Pr
         let is_wanted = instance::owner(name.as_str()).is_some_and(|key| state.lrps.is_desired(&key));
         volume.was_left && !volume.is_removing && is_wanted
     });
-    is_ahead.then_some(Problem::WrongClock).into_iter().chain(has_left_data.then_some(Problem::LostVolume))
+    let mut problems = Vec::new();
+    if is_ahead {
+        problems.push(Problem::WrongClock);
+    }
+    if has_left_data {
+        problems.push(Problem::LostVolume);
+    }
+    problems.into_iter()
 }
 
 fn is_on_purpose(world: &World, problem: Problem) -> bool {

@@ -444,12 +444,12 @@ fn judge(world: &World, workload: &Workload, requests: &Requests) {
     let oracle = &world.machines.oracle;
     let history = workload.history();
     // A node with damaged data may be unable to read its rows.
-    let newest = world
+    let views = world
         .serving()
         .into_iter()
         .filter_map(|node| world.machines.handle(node))
         .map(|handle| handle.view());
-    if let Some(view) = newest.max_by_key(View::index) {
+    if let Some(view) = views.max_by_key(View::index) {
         history::witness::check(&history, oracle, view.state());
         verdict::check(requests, oracle, &view);
         auth_load::verdict::check(oracle, &view);
@@ -468,7 +468,7 @@ fn judge(world: &World, workload: &Workload, requests: &Requests) {
 fn keys_were_remembered(oracle: &Oracle) -> bool {
     let Some(beginning) = oracle.first_log_time() else { return true };
     let end = oracle.committed_state();
-    let all = end.log_time().since(beginning) < end.settings.idempotency_window();
-    capstan_model::sometimes!("an idempotency key may be forgotten during a run", !all);
-    all
+    let are_remembered = end.log_time().since(beginning) < end.settings.idempotency_window();
+    capstan_model::sometimes!("an idempotency key may be forgotten during a run", !are_remembered);
+    are_remembered
 }

@@ -88,6 +88,7 @@ impl<'a> Client<'a> {
         }
     }
 
+    /// Repeats a statement until it holds. Fails if it holds before `earliest`, or still does not after `latest`.
     async fn poll(&mut self, earliest: Duration, latest: Duration, statement: &str) -> anyhow::Result<()> {
         let start = Instant::now();
         while let Err(error) = self.attempt(statement).await {
@@ -102,6 +103,7 @@ impl<'a> Client<'a> {
         Ok(())
     }
 
+    /// Repeats a statement for this time. It must hold each time.
     async fn hold(&mut self, time: Duration, statement: &str) -> anyhow::Result<()> {
         ensure!(!time.is_zero(), "`for` needs a time above 0");
         let start = Instant::now();
@@ -119,10 +121,8 @@ impl<'a> Client<'a> {
         match word {
             "GET" | "PUT" | "POST" | "PATCH" | "DELETE" => {
                 let is_body = last.starts_with(['{', '[']) || !last.contains([' ', ';', '>']);
-                ensure!(
-                    last.is_empty() || is_body && !matches!(word, "GET" | "DELETE"),
-                    "`{last}` is no body of this call"
-                );
+                let takes_body = !matches!(word, "GET" | "DELETE");
+                ensure!(last.is_empty() || (is_body && takes_body), "`{last}` is no body of this call");
                 self.call(word, first, &value(last)?, expected).await?;
             }
             "run" => {
@@ -136,14 +136,18 @@ impl<'a> Client<'a> {
                 self.call("PUT", &format!("lrps/{name}"), &manifest, expected).await?;
             }
             "desire" => {
-                self.call("POST", "/v1/desired_lrps", &self.manifest(rest, "process_guid")?.1, expected)
-                    .await?;
+                let (_, manifest) = self.manifest(rest, "process_guid")?;
+                self.call("POST", "/v1/desired_lrps", &manifest, expected).await?;
             }
-            "task" => self.call("POST", "/v1/tasks", &self.manifest(rest, "task_guid")?.1, expected).await?,
-            "join" if matches!(expected, "" | "refused") => ensure!(
-                self.join(&rest.parse()?).await == (expected != "refused"),
-                "the server decides otherwise"
-            ),
+            "task" => {
+                let (_, manifest) = self.manifest(rest, "task_guid")?;
+                self.call("POST", "/v1/tasks", &manifest, expected).await?;
+            }
+            "join" if matches!(expected, "" | "refused") => {
+                let is_admitted = self.join(&rest.parse()?).await;
+                let expects_admission = expected != "refused";
+                ensure!(is_admitted == expects_admission, "the server decides otherwise");
+            }
             _ if !expected.is_empty() => bail!("`{word}` has no such response"),
             "started" | "running" if rest.is_empty() => bail!("name the processes, or write `nothing`"),
             "started" => {
@@ -160,9 +164,8 @@ impl<'a> Client<'a> {
                 _ = self.headers.insert(first.trim_end_matches(':').parse::<HeaderName>()?, last.parse()?);
             }
             "via" => {
-                self.server = Some(
-                    MACHINES.iter().position(|name| *name == rest).context("no such machine")? as u64 + 1,
-                );
+                let position = MACHINES.iter().position(|name| *name == rest).context("no such machine")?;
+                self.server = Some(position as u64 + 1);
             }
             "let" => {
                 self.variables.insert(first.to_owned(), last.to_owned());
@@ -181,7 +184,8 @@ impl<'a> Client<'a> {
         Ok(())
     }
 
-    /// `expected` is a status, a pattern, or both. Without a status the call must succeed.
+    /// Makes an API call, sets variables from its response, and checks that. `expected` is a status, a pattern, or
+    /// both. Without a status the call must succeed.
     async fn call(&mut self, method: &str, path: &str, body: &Value, expected: &str) -> anyhow::Result<()> {
         let prefix = if path.starts_with('/') { "" } else { "/cluster/v1/" };
         let mut request = Request::builder()
@@ -199,9 +203,9 @@ impl<'a> Client<'a> {
                 self.variables.insert(variable.to_owned(), value.to_str()?.to_owned());
             }
         }
-        if let Some(id) = body["id"]
-            .as_str()
-            .filter(|id| head.status == StatusCode::CREATED && id.parse::<RequestId>().is_ok())
+        if head.status == StatusCode::CREATED
+            && let Some(id) = body["id"].as_str()
+            && id.parse::<RequestId>().is_ok()
         {
             self.variables.insert("id".to_owned(), id.to_owned());
         }
@@ -216,7 +220,8 @@ impl<'a> Client<'a> {
         Ok(())
     }
 
-    /// Under random faults, it tries other servers while the call has certainly had no effect, or has no response.
+    /// Sends a request. Under random faults, it tries other servers while the call has certainly had no effect, or has
+    /// no response.
     async fn send(&mut self, request: Request<Bytes>) -> anyhow::Result<Response<Value>> {
         let net = &self.cluster.world.machines.net;
         let server = self.server.unwrap_or_else(|| self.rng.random_range(1..=2));
@@ -250,7 +255,8 @@ impl<'a> Client<'a> {
         let result = self.call("PUT", "specs", &json!({ "files": files }), expected).await;
         self.headers.remove(condition);
         result?;
-        if !expected.starts_with(['4', '5']) {
+        let expects_refusal = expected.starts_with(['4', '5']);
+        if !expects_refusal {
             *specs = pushed;
         }
         Ok(())
@@ -285,6 +291,7 @@ impl<'a> Client<'a> {
         world.machines.net.join_as_worker(&token.addresses[0], application).await.is_ok()
     }
 
+    /// Starts a fault, which is written in RON with the names of machines in place of its targets.
     fn inject(&self, lasts: Duration, fault: &str) -> anyhow::Result<()> {
         let targets = ["Node(1)", "Node(2)", "Node(3)", "Worker(0)", "Worker(1)", "Worker(2)"];
         let fault = MACHINES

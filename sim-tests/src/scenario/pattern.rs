@@ -11,8 +11,8 @@ pub(super) fn substitute(text: &str, variables: &Variables) -> anyhow::Result<St
     let mut pieces = text.split('$');
     let mut replaced = pieces.next().unwrap_or_default().to_owned();
     for piece in pieces {
-        let (name, rest) =
-            piece.split_at(piece.find(|c: char| !c.is_ascii_lowercase()).unwrap_or(piece.len()));
+        let name_len = piece.find(|c: char| !c.is_ascii_lowercase()).unwrap_or(piece.len());
+        let (name, rest) = piece.split_at(name_len);
         match variables.get(name) {
             Some(value) => replaced.push_str(value),
             None if name.is_empty() => replaced.push('$'),
@@ -64,6 +64,7 @@ pub(super) fn matches_processes(patterns: &str, processes: &[String]) -> bool {
     left.is_empty()
 }
 
+/// Whether `has` is false for each `-word`, and true for each `+word` and each plain word.
 fn has_words(words: &str, has: impl Fn(&str) -> bool) -> bool {
     words.split_whitespace().all(|word| match word.strip_prefix('-') {
         Some(absent) => !has(absent),

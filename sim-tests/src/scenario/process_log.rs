@@ -110,12 +110,14 @@ impl Observer {
         words.extend(given.env.iter().map(|(name, value)| format!("{name}={value}")));
         words.extend(given.secrets.iter().map(|(name, value)| format!("{name}={value}")));
         words.extend(given.dir.iter().map(|dir| format!("dir={dir}")));
-        words.extend(given.workspace.iter().map(|_| "workspace".to_owned()));
+        if given.workspace.is_some() {
+            words.push("workspace".to_owned());
+        }
         let inputs: Vec<&str> = given
             .inputs
             .iter()
             .flat_map(|(_, archives)| archives)
-            .map(|it| self.archives.get(it).unwrap_or(it).as_str())
+            .map(|archive| self.archives.get(archive).unwrap_or(archive).as_str())
             .collect();
         words.push(format!("inputs={}", inputs.join("+")));
         let root = self.claims.policy(key.request).parent.map_or(key.request, |parent| parent.root);

@@ -53,9 +53,10 @@ pub(super) fn parse(text: &str) -> anyhow::Result<Vec<Vec<Case>>> {
             let Some(Case { statements, .. }) = cases.last_mut() else {
                 bail!("line {line} needs a promise above it")
             };
-            match statements.last_mut().filter(|_| text.starts_with(' ')) {
-                Some((_, continued)) => continued.push_str(text),
-                None => {
+            let is_continuation = text.starts_with(' ');
+            match statements.last_mut() {
+                Some((_, continued)) if is_continuation => continued.push_str(text),
+                _ => {
                     statements.extend(text.split("; ").flat_map(expand).map(|statement| (line, statement)));
                 }
             }
@@ -69,16 +70,20 @@ pub(super) fn parse(text: &str) -> anyhow::Result<Vec<Vec<Case>>> {
     }
 }
 
+/// Replaces a short form by its statements, of which the last gets the expectation. Keeps any other statement.
 fn expand(statement: &str) -> Vec<String> {
     let (action, expected) = statement.split_at(statement.find(" -> ").unwrap_or(statement.len()));
     let (word, rest) = first_word(action);
-    let Some((_, [before @ .., last])) = SHORT_FORMS
-        .iter()
-        .find(|(short, long)| *short == word && (rest.is_empty() || long.concat().contains('%')))
-    else {
+    let short_form = SHORT_FORMS.iter().find(|(short, long)| {
+        let takes_argument = long.concat().contains('%');
+        *short == word && (rest.is_empty() || takes_argument)
+    });
+    let Some((_, [before @ .., last])) = short_form else {
         return vec![statement.to_owned()];
     };
-    before.iter().map(|long| long.replace('%', rest)).chain([last.replace('%', rest) + expected]).collect()
+    let mut statements: Vec<String> = before.iter().map(|long| long.replace('%', rest)).collect();
+    statements.push(last.replace('%', rest) + expected);
+    statements
 }
 
 /// The first word of a string, and the rest.

@@ -81,9 +81,9 @@ pub(crate) async fn lose_keys(world: World, seed: u64) {
         tokio::time::sleep(Duration::from_millis(rng.random_range(5_000..30_000))).await;
         let node = machines.net.any(&mut rng);
         let serving = world.serving();
-        let own = machines.machine(node).keys().clone();
-        let has_all = |other: &u64| own.iter().all(|key| machines.machine(*other).keys().contains(key));
-        if !own.is_empty()
+        let keys = machines.machine(node).keys().clone();
+        let has_all = |other: &u64| keys.iter().all(|key| machines.machine(*other).keys().contains(key));
+        if !keys.is_empty()
             && serving.len() > 2
             && serving.iter().all(has_all)
             && machines.handle(node).is_some()

@@ -27,13 +27,13 @@ impl Directories {
             let common = Directory { specs, files: Arc::default() };
             return Self((1..=nodes).map(|node| (node, common.clone())).collect());
         }
-        let of = |node: Place| {
+        let directory_of = |node: Place| {
             let files = marked::files(specs_seed, &format!("node-{node}"));
             let texts = files.iter().map(|file| (&*file.path, &*file.text));
             let specs = capstan_formats::spec::load(texts).expect("the simulation's specs are right");
             Directory { specs: Arc::new(specs), files: files.into() }
         };
-        Self((1..=nodes).map(|node| (node, of(node))).collect())
+        Self((1..=nodes).map(|node| (node, directory_of(node))).collect())
     }
 
     /// Nodes that join later have the files of the bootstrap nodes.

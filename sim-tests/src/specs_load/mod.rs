@@ -167,9 +167,8 @@ impl SpecClient {
         if self.rng.random_bool(LIST_FIRST_ODDS) {
             self.list_versions().await;
         }
-        let Some(to) = self.kept.get(self.rng.random_range(0..self.kept.len().max(1))).cloned() else {
-            return;
-        };
+        let chosen = self.rng.random_range(0..self.kept.len().max(1));
+        let Some(to) = self.kept.get(chosen).cloned() else { return };
         let call = self.conditional(Call::new(Method::POST, format!("{PATH}/{to}/revert")));
         let Answer::Response(response) =
             self.shared.calls.write(&mut self.rng, &call, &Bearer::Everybody).await
@@ -218,12 +217,13 @@ impl SpecClient {
         }
         let shown: Vec<(u64, String)> =
             list.versions.iter().map(|version| (version.number, version.version.clone())).collect();
-        let there = oracle.state_at(index).map(|state| {
+        let stored = oracle.state_at(index).map(|state| {
             let versions = state.specs.versions().rev();
             versions.map(|version| (version.number.0, version.id.to_string())).collect::<Vec<_>>()
         });
-        if there.as_ref() != Some(&shown) || list.current.as_ref() != shown.first().map(|(_, id)| id) {
-            let found = format!("index {index} has {there:?}, and {list:?} was shown");
+        let newest_id = shown.first().map(|(_, id)| id);
+        if stored.as_ref() != Some(&shown) || list.current.as_ref() != newest_id {
+            let found = format!("index {index} has {stored:?}, and {list:?} was shown");
             oracle.violated("a list of specs is the state at its index", found);
         }
         self.current = list.current;

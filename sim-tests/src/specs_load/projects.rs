@@ -17,10 +17,11 @@ impl SpecClients {
         for round in (0..ROUNDS).take_while(|_| !self.is_closed.get()) {
             tokio::time::sleep(pause).await;
             // The first push must bring the specs of the other workloads.
-            let seen = self.calls.oracle().committed_state().specs.current_id();
-            let Some(seen) = seen.filter(|_| !self.is_closed.get()).map(|id| format!("\"{id}\"")) else {
+            let Some(current) = self.calls.oracle().committed_state().specs.current_id() else { continue };
+            if self.is_closed.get() {
                 continue;
-            };
+            }
+            let seen = format!("\"{current}\"");
             let both =
                 [self.push_for("wiki", &seen, 2 * round), self.push_for("wiki-test", &seen, 2 * round + 1)];
             let stored = futures::future::join_all(both).await;

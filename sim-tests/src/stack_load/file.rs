@@ -41,6 +41,7 @@ impl StackFile {
     pub(super) fn edit(&mut self, rng: &mut SmallRng) {
         self.revision += 1;
         let revision = self.revision;
+        // 0 to 2 break a service, 3 breaks the migration, and the rest break nothing.
         let mistake = rng.random_range(0..16);
         for (number, service) in [&mut self.database, &mut self.queue, &mut self.web].into_iter().enumerate()
         {
@@ -63,10 +64,12 @@ impl StackFile {
     pub(super) fn is_never_healthy(state: &State, lrp: &DesiredRecord) -> bool {
         let rollout = state.lrps.rollout(lrp.guid.as_str());
         let health = rollout.and_then(|it| state.lrps.program(&lrp.guid, it.wanted)?.health);
-        format!("{health:?}{:?}", lrp.definition).contains(&format!("\"{}\"", Service::NEVER_HEALTHY))
+        // The mistake is an argument of the health check.
+        let mistake = format!("\"{}\"", Service::NEVER_HEALTHY);
+        format!("{health:?}{:?}", lrp.definition).contains(&mistake)
     }
 
-    /// JSON is YAML too.
+    /// The compose file as JSON, which is YAML too.
     pub(super) fn text(&self) -> String {
         let database_name = if self.is_database_renamed { "database" } else { "db" };
         let is_healthy = json!({ "condition": "service_healthy" });

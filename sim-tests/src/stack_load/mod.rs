@@ -97,7 +97,7 @@ pub(crate) async fn settle(world: &World) {
 }
 
 impl StackClient {
-    /// Later clients think for longer, so that most releases of the first one reach their end.
+    /// Runs commands without end. Later clients think for longer, so that most releases of the first one complete.
     async fn run(mut self, number: u64) {
         let think_max = if number == 0 { THINK_MAX } else { 10 * THINK_MAX };
         loop {
@@ -114,7 +114,7 @@ impl StackClient {
         }
     }
 
-    /// A command may fail for many good reasons. The invariants judge what it has done.
+    /// Runs one random command. It may fail for many good reasons, so the invariants judge what it has done.
     async fn act(&mut self) -> Result<(), Error> {
         let client = &transport::client(&self.world.machines.net, &mut self.rng);
         let user = &mut User { interrupts_after: self.interruption() };
@@ -153,6 +153,7 @@ impl StackClient {
         result
     }
 
+    /// Checks that the release with this message has the result that `up` has returned.
     fn check_result(&self, message: &str, result: &Result<(), Error>) {
         let told = match result {
             Ok(()) => ReleaseResult::Succeeded,
@@ -168,7 +169,7 @@ impl StackClient {
         }
     }
 
-    /// The leader plans this one.
+    /// Begins a rollback through the API, so that the leader plans it.
     async fn roll_back_in_browser(&mut self, client: &Client) -> Result<(), Error> {
         let mut rollback = ComposeRollback::default();
         let shown = client.compose_project(STACK).await?;
@@ -178,14 +179,17 @@ impl StackClient {
         Ok(client.begin_rollback(STACK, &rollback).await.map(drop)?)
     }
 
-    /// `None` stands for the default target of a rollback.
+    /// The number of a random release that has succeeded. `None` stands for the default target of a rollback.
     fn any_release(&mut self) -> Option<u32> {
         let state = self.state();
         let releases = state.compose.get(STACK).map(Stack::entries).unwrap_or_default();
         let good = Vec::from_iter(releases.into_iter().filter(|it| it.result == ReleaseResult::Succeeded));
-        good.choose(&mut self.rng).map(|release| release.number).filter(|_| self.rng.random())
+        let number = good.choose(&mut self.rng)?.number;
+        let names_target: bool = self.rng.random();
+        if names_target { Some(number) } else { None }
     }
 
+    /// A random time after which to interrupt a command. Mostly `None`, for no interruption.
     fn interruption(&mut self) -> Option<Duration> {
         self.rng.random_bool(0.12).then(|| self.rng.random_range(Duration::ZERO..INTERRUPTED_WITHIN))
     }
@@ -205,7 +209,9 @@ impl StackClient {
 
 impl Observer for User {
     fn event(&mut self, event: Event) {
-        if let Some(line) = event.line().filter(|_| !event.repeats()) {
+        if let Some(line) = event.line()
+            && !event.repeats()
+        {
             tracing::debug!("{line}");
         }
     }

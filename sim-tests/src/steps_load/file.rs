@@ -42,7 +42,8 @@ pub(super) fn draw(rng: &mut SmallRng, callable: &[&str], is_v5: bool) -> String
     let (steps, sources) = generator.group(0, &[]);
     keys.push(format!("steps: {steps}"));
     if generator.rng.random_bool(0.5) {
-        keys.push(format!("finally: {}", generator.group(1, &sources).0));
+        let (finally, _) = generator.group(1, &sources);
+        keys.push(format!("finally: {finally}"));
     }
     keys.join("\n") + "\n"
 }

@@ -30,7 +30,9 @@ pub(crate) fn files(specs_seed: u64) -> Vec<(String, String)> {
 }
 
 pub(crate) async fn act(client: &mut PipelineClient) {
-    if let Some(root) = with_adopted_try(client).filter(|_| client.rng.random_bool(0.3)) {
+    if let Some(root) = with_adopted_try(client)
+        && client.rng.random_bool(0.3)
+    {
         client.send(&Call::new(Method::PUT, format!("/api/v1/requests/{root}/stop"))).await;
     }
     change_retention(client).await;
@@ -82,7 +84,8 @@ fn with_adopted_try(client: &PipelineClient) -> Option<RequestId> {
     client.shared.world.machines.processes.running().into_iter().find_map(|process| {
         let live = state.requests.get(&process.key.request)?;
         let host = live.host(live.chain().place(process.key.job)?)?;
-        (host.incarnation != process.incarnation).then(|| live.root())
+        let is_adopted = host.incarnation != process.incarnation;
+        is_adopted.then(|| live.root())
     })
 }
 

@@ -50,21 +50,28 @@ pub(crate) fn observe(given: &Given) -> Option<(StartedTry, Behaviour)> {
     let (PROGRAM, [seed, values, step]) = (&*given.program, &given.args[..]) else { return None };
     let mut environment: BTreeMap<String, String> = given.env.clone();
     environment.retain(|name, _| VARIABLES.contains(&name.as_str()));
-    environment.extend(given.dir.clone().map(|dir| ("dir".to_owned(), dir)));
-    environment.extend(given.workspace.is_some().then(|| ("workspace".to_owned(), String::new())));
+    if let Some(dir) = &given.dir {
+        environment.insert("dir".to_owned(), dir.clone());
+    }
+    if given.workspace.is_some() {
+        environment.insert("workspace".to_owned(), String::new());
+    }
     let values = values.trim_matches(['<', '>']).replace('\\', "");
     let started = StartedTry { at: Duration::ZERO, step: step.clone(), values, environment };
     let behaviour = Scenario::timeless(seed.parse().ok()?).behaviour(&started);
     Some((started, behaviour))
 }
 
+/// Removes what depends on time or on machines from a step, and from the steps inside it.
 fn reduce(step: &mut Step) {
     reduce_options(&mut step.options);
     step.wait = step.wait.map(|wait| wait / SPEED);
     if let Some(each) = &mut step.each {
         each.items.get_or_insert(Expression::Range(2));
         // Otherwise timing would decide which items start before a failure.
-        each.parallel = if each.fails_fast && !step.continues { Some(1) } else { each.parallel };
+        if each.fails_fast && !step.continues {
+            each.parallel = Some(1);
+        }
     }
     match &mut step.action {
         Action::Group(steps) if !matches!(steps[0].action, Action::ComposeJob) => {

@@ -33,7 +33,8 @@ const OMITTED: [&str; 16] = [
     "user",
 ];
 
-/// A command concerns the objects that it names, and those that its entry has changed.
+/// One line for each command of an entry. It is about the objects that the command names, or else about those that
+/// the entry has changed.
 pub(super) fn of_entry(committed: &Committed, effects: &[Line]) -> Vec<Line> {
     let changed: Vec<String> = effects.iter().flat_map(|line| line.subjects.clone()).collect();
     let commands = committed.commands.iter().zip(&committed.sent);
@@ -110,7 +111,7 @@ impl Summary {
     }
 }
 
-/// Ids and values are stored as bytes. Other lists of numbers are keys and hashes.
+/// The text of an id or a value that is stored as bytes. `None` for other lists of numbers, which are keys and hashes.
 fn of_bytes(field: &str, value: &Value) -> Option<String> {
     let bytes: Vec<u8> = serde_json::from_value(value.clone()).ok()?;
     match field {

@@ -111,7 +111,7 @@ fn of_update(news: &UpdateNews) -> String {
     format!("the update of LRP {} to version {} {step}", news.guid, news.version)
 }
 
-/// The events of nodes tell of starts and drains.
+/// Says that a cell becomes unreachable, or reachable again. The events of nodes already tell of starts and drains.
 fn of_cell(cell: &Cell, committed: &Committed) -> Option<String> {
     let was_silent = committed.before.lrps.cell_of(cell.incarnation).is_some_and(|before| before.silent);
     let node = cell.incarnation.node;

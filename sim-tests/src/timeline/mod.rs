@@ -61,10 +61,11 @@ impl Line {
         Self { at: Duration::ZERO, topic, subjects, text }
     }
 
-    /// A word with a digit is an id, or the name of a case of a scenario. The names of that case's objects contain it.
+    /// Whether one of the words names a subject of this line. A word with a digit may also be a part of the subject: it
+    /// is an id, or the name of a scenario's case, which the names of that case's objects contain.
     fn is_about_any(&self, words: &[&str]) -> bool {
         let is_id = |word: &str| word.len() >= 4 && word.starts_with(char::is_alphabetic) && has_digit(word);
-        let names = |word: &str, subject: &str| subject == word || is_id(word) && subject.contains(word);
+        let names = |word: &str, subject: &str| subject == word || (is_id(word) && subject.contains(word));
         self.subjects.iter().any(|subject| words.iter().any(|word| names(word, subject)))
     }
 }
@@ -121,8 +122,9 @@ impl Timeline {
                 Topic::Context => (&mut context_seen, &omitted_context),
                 _ => (&mut details_seen, &omitted_details),
             };
+            let is_omitted = omitted.contains(&*seen);
             *seen += 1;
-            !omitted.contains(&(*seen - 1))
+            !is_omitted
         })
     }
 

@@ -29,7 +29,8 @@ pub(crate) struct Narrator {
 
 impl Narrator {
     pub(crate) fn lines(&mut self, observation: &Observation<'_>) -> Vec<Line> {
-        let voters = self.memberships.heed(observation).filter(|(before, next)| before.voters != next.voters);
+        let voter_change =
+            self.memberships.heed(observation).filter(|(before, next)| before.voters != next.voters);
         let mut lines = match observation {
             Observation::Committed(committed) => self.of_entry(committed),
             Observation::Stepped { node, step, .. } => Vec::from_iter(of_storage(*node, step)),
@@ -41,7 +42,7 @@ impl Narrator {
             }
             _ => Vec::from_iter(self.of_node(observation).or_else(|| self.of_work(observation))),
         };
-        if let Some((_, next)) = voters {
+        if let Some((_, next)) = voter_change {
             lines.push(Line::context(format!("the voters are {}", of_voters(&next.voters))));
         }
         lines

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::listed;
 use crate::net::{CLIENTS, Place, Rule};
 
-/// `None` if the rules affect all messages alike, which the fault itself says.
+/// Says what happens to the messages between which nodes. `None` if the rules affect all messages alike, which the
+/// fault itself says.
 pub(crate) fn describe_rules(rules: &[Rule]) -> Option<String> {
     let mut receivers = BTreeMap::<(String, Place), BTreeSet<Place>>::new();
     let mut sentences = Vec::new();
@@ -27,6 +28,7 @@ pub(crate) fn describe_rules(rules: &[Rule]) -> Option<String> {
         };
         receivers.entry((effect, from)).or_default().insert(to);
     }
+    // Senders with the same effect and the same receivers share a sentence.
     let mut senders = BTreeMap::<(String, BTreeSet<Place>), BTreeSet<Place>>::new();
     for ((effect, from), to) in receivers {
         senders.entry((effect, to)).or_default().insert(from);

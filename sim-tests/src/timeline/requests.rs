@@ -100,7 +100,7 @@ impl RequestNames {
         self.line(id, format!("request {id} of the type {} is created{origin}", created.request_type))
     }
 
-    /// `None` for the jobs that only hold a graph together.
+    /// The name and the id of a job. `None` for the jobs that only hold a graph together.
     fn job(&self, request: RequestId, place: JobPlace) -> Option<String> {
         let job = self.0.get(&request)?.created.chain.job(place);
         (&*job.job_type != "noop").then(|| format!("`{}` ({})", job.name, job.id))

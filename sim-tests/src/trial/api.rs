@@ -69,7 +69,7 @@ impl ApiCall {
     }
 }
 
-/// Each of the three APIs has its own form of errors.
+/// The message in the body of an error response. Each of the three APIs has its own form of errors.
 fn message_of(body: &Value) -> String {
     let candidates = [&body["message"], &body["error"]["message"], &body["error"], body];
     let message = candidates.into_iter().find_map(Value::as_str);

@@ -115,7 +115,8 @@ impl Trial {
     }
 }
 
-/// Statistics about work that fails by itself would blame the faults.
+/// Returns the outcome of the run without faults, or an error if the work has failed there. Statistics about work that
+/// fails by itself would blame the faults.
 fn working_outcome(input: &TrialInput, result: RunResult) -> Result<RunOutcome, TrialError> {
     let outcome = match result {
         RunResult::Ended(outcome) => outcome,

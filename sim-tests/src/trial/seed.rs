@@ -108,7 +108,7 @@ impl TrialRun {
         Self { seed, faults: faults.to_vec(), baseline: Some(Arc::clone(baseline)), ..Self::faultless(input) }
     }
 
-    /// The timeline is empty unless `keeps_timeline`.
+    /// Simulates this run. The timeline is empty unless `keeps_timeline`.
     pub(super) fn execute(self, keeps_timeline: bool) -> (RunResult, Timeline) {
         let run = Arc::new(self);
         let trial = Some(Arc::clone(&run));

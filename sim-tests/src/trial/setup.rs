@@ -39,7 +39,8 @@ pub(super) fn plan(seed: u64) -> Plan {
     plan
 }
 
-/// The error is the reason why the cluster has rejected a part of the layout.
+/// Joins and labels the machines of a layout, and creates its secrets and volumes. The error is the reason why the
+/// cluster has rejected a part of it.
 pub(super) async fn create_cluster(world: &World, layout: &ClusterLayout, seed: u64) -> Result<(), String> {
     let joining = timeout(JOIN_TIME_MAX, join_machines(world, layout.workers.len(), seed));
     joining.await.map_err(|_| "its machines do not join in time".to_owned())?;
@@ -86,7 +87,7 @@ async fn label_machines(world: &World, layout: &ClusterLayout) -> Result<(), Str
     Ok(())
 }
 
-/// Also removes the random label with which a simulated worker joins.
+/// The patch that gives a worker exactly the wanted labels. It removes the random one with which the worker has joined.
 fn label_changes(world: &World, worker: Place, wanted: &MachineLabels) -> Map<String, Value> {
     let state = world.machines.oracle.committed_state();
     let present = state.labels.get(NodeId(worker)).into_iter().flat_map(|labels| labels.values.keys());

@@ -109,7 +109,8 @@ impl VersionsLoad {
 
     /// The newest version that the first program of a node knows.
     pub(crate) fn first_program(&self, node: Place, nodes: u64) -> u32 {
-        if node + self.old > nodes { self.old_version } else { self.last_of_servers() }
+        let begins_old = node + self.old > nodes;
+        if begins_old { self.old_version } else { self.last_of_servers() }
     }
 
     /// The newest version that servers know at the end of the run.

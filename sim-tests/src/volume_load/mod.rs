@@ -113,7 +113,10 @@ pub(crate) async fn move_spares(world: World) {
     loop {
         sleep(POLL_INTERVAL).await;
         let state = machines.oracle.committed_state();
-        let Some(leader) = machines.leader().filter(|_| state.allows(versions::V4)) else { continue };
+        let Some(leader) = machines.leader() else { continue };
+        if !state.allows(versions::V4) {
+            continue;
+        }
         for node in machines.net.nodes().map(NodeId) {
             let name: VolumeName = format!("spare-{node}").parse().expect("it is a name");
             let is_reachable = state.lrps.cell_on(node).is_some_and(|cell| !cell.silent);
@@ -194,7 +197,10 @@ impl VolumeClient {
     async fn back_up(&mut self, volume: &str) {
         let state = self.state();
         let cell = state.volumes.get(volume).and_then(|volume| state.lrps.cell_on(volume.node));
-        let Some(cell) = cell.filter(|_| state.requests.len() < 8) else { return };
+        let Some(cell) = cell else { return };
+        if state.requests.len() >= 8 {
+            return;
+        }
         let free_mb =
             u64::from(cell.capacity.memory_mb).saturating_sub(state.used(cell.incarnation).memory_mb);
         let run = manifests::backup(&mut self.rng, volume, free_mb);

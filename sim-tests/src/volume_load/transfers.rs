@@ -23,7 +23,7 @@ fn copy_time(transfer: Transfer) -> Duration {
 }
 
 impl Transfers for SimTransfers {
-    /// The end of the session races with the report of the receiver.
+    /// Only takes time. The end of the session races with the report of the receiver.
     fn send<'a>(&'a self, _: &'a str, transfer: Transfer) -> BoxFuture<'a, ()> {
         sleep(copy_time(transfer) * 2).boxed()
     }

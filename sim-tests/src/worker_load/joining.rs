@@ -55,6 +55,7 @@ pub(super) async fn remove(world: &World, through: Place, worker: Place, revoke:
     propose(world, through, Command::Workers(remove)).await
 }
 
+/// Proposes a command through a server. Returns whether it is known to be committed and accepted.
 async fn propose(world: &World, through: Place, command: Command) -> bool {
     matches!(console::propose(world, through, command).await, Some(Ok(committed)) if committed.reply.is_ok())
 }
@@ -96,7 +97,7 @@ async fn join(world: World, seed: u64) {
     world.add(node.0, machine);
 }
 
-/// `None` if the invitation is not known to be committed.
+/// Invites one worker, and returns its token. `None` if the invitation is not known to be committed.
 async fn invite(world: &World, rng: &mut SmallRng) -> Option<JoinToken> {
     let machines = &world.machines;
     if !machines.oracle.committed_state().allows(versions::V4) {

@@ -112,11 +112,10 @@ impl PlacingClient {
     fn call_worker(&mut self, worker: Place) {
         let machines = &self.world.machines;
         let server = self.calls.any_node(&mut self.rng);
-        let Some(transport) =
-            machines.net.transport_to_workers(server).filter(|_| machines.is_worker(worker))
-        else {
+        let Some(transport) = machines.net.transport_to_workers(server) else { return };
+        if !machines.is_worker(worker) {
             return;
-        };
+        }
         let content = Bytes::from(self.rng.random::<u64>().to_string());
         let oracle = Arc::clone(&machines.oracle);
         let called = async move {

@@ -32,7 +32,10 @@ pub(crate) async fn settle(world: &World, joining: JoinHandle<()>) {
         // A server that has lost its data before the upgrade holds the cluster at a version without workers.
         let may_join =
             state.allows(versions::V4) || !machines.net.nodes().any(|node| machines.is_retired(node));
-        let mut found = (may_join && !joining.is_finished()).then(|| "a machine has not joined".to_owned());
+        let mut found = None;
+        if may_join && !joining.is_finished() {
+            found = Some("a machine has not joined".to_owned());
+        }
         for worker in machines.workers() {
             if !is_back(world, &state, worker) {
                 found = Some(format!("node {worker} is not back: {:?}", state.workers.get(NodeId(worker))));
@@ -77,9 +80,10 @@ fn name_servers(world: &World, worker: Place) {
     let machine = machines.machine(worker);
     let identity = machine.change_identity(|_| {});
     let is_known = |server: &KnownPeer| {
-        let known = || identity.servers.iter();
-        let mut addresses = known().map(|it| &*it.address).chain(identity.seeds.iter().map(String::as_str));
-        known().any(|it| it.key == server.key) && addresses.any(|address| *address == *server.address)
+        let has_key = identity.servers.iter().any(|known| known.key == server.key);
+        let has_address = identity.servers.iter().any(|known| *known.address == *server.address);
+        let has_seed = identity.seeds.iter().any(|seed| *seed.as_str() == *server.address);
+        has_key && (has_address || has_seed)
     };
     if !servers.iter().any(is_known) {
         sometimes!("a worker needs a token to find its servers");
@@ -88,7 +92,8 @@ fn name_servers(world: &World, worker: Place) {
     }
 }
 
-/// A pinned instance, or one without another cell, may hold up a drain for ever.
+/// Removes a worker by force, and gives up its volumes. A pinned instance, or one without another cell, may hold up a
+/// drain for ever.
 async fn revoke(world: &World, node: NodeId) {
     for through in world.serving() {
         let remove = WorkersCommand::Remove { node, revoke: true, lose_volumes: true };
@@ -108,9 +113,9 @@ pub(crate) async fn stop_unmatched(world: World) {
         let machines = [world.serving(), world.machines.workers()].concat();
         for live in state.requests.iter() {
             let mut awaited = live.chain().places().filter_map(|job| live.awaited_host(job));
-            if awaited.any(|needs| state.matching(&needs.selector).all(|node| !machines.contains(&node.0)))
-                || crate::volume_load::is_stuck(&state, live)
-            {
+            let is_unmatched =
+                awaited.any(|needs| state.matching(&needs.selector).all(|node| !machines.contains(&node.0)));
+            if is_unmatched || crate::volume_load::is_stuck(&state, live) {
                 sometimes!("no machine matches a part");
                 call(&world, Method::PUT, &format!("/cluster/v1/requests/{}/force-stop", live.root())).await;
             }

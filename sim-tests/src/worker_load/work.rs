@@ -27,7 +27,7 @@ pub(super) fn label(rng: &mut SmallRng) -> (&'static str, &'static str) {
     LABELS[rng.random_range(0..LABELS.len())]
 }
 
-/// JSON is YAML too.
+/// Generates a selector as JSON, which is YAML too.
 fn selector(rng: &mut SmallRng) -> Value {
     let (key, value) = label(rng);
     match rng.random_range(0..8) {
@@ -121,7 +121,7 @@ pub(super) fn lrp(rng: &mut SmallRng, guid: &str, is_system: bool) -> Value {
     manifest
 }
 
-/// Its annotation is the mark by which `wishes_are_done_once.rs` knows it.
+/// Generates a task with a selector. Its annotation is the mark by which `wishes_are_done_once.rs` knows it.
 pub(super) fn task(rng: &mut SmallRng) -> Value {
     let guid = mark(rng);
     let ms = rng.random_range(20..1_500).to_string();

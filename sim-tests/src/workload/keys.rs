@@ -59,14 +59,14 @@ impl Client {
         let node = self.workload.net.any(&mut self.rng);
         let again = request(&first.name, &first.call, Some(&first.idempotency_key));
         let Ok(response) = self.workload.net.http(node, again, PATIENCE).await else { return };
-        let is_open = matches!(
+        let is_unavailable = matches!(
             response.status(),
             StatusCode::SERVICE_UNAVAILABLE
                 | StatusCode::INSUFFICIENT_STORAGE
                 | StatusCode::TOO_MANY_REQUESTS
                 | StatusCode::GATEWAY_TIMEOUT
         );
-        if is_open || !self.is_remembered(&first) {
+        if is_unavailable || !self.is_remembered(&first) {
             return;
         }
         self.workload.compare(&first.call, &first.idempotency_key, &first.answer, &Told::new(&response));
@@ -124,6 +124,7 @@ impl Client {
         format!("{}-{}", self.number, self.calls).into()
     }
 
+    /// A random earlier call with a response. `None` if there is none, or if its key may be forgotten.
     fn some_answered(&mut self) -> Option<Answered> {
         let answered = self.workload.answered.borrow();
         if answered.is_empty() {
@@ -132,8 +133,8 @@ impl Client {
         // Half of the calls are among the newest, which may still be in flight. The others are from any time.
         let newest = answered.len() - 1;
         let least = if self.rng.random_bool(0.5) { newest.saturating_sub(8) } else { 0 };
-        Some(answered[self.rng.random_range(least..=newest)].clone())
-            .filter(|first| self.is_remembered(first))
+        let chosen = &answered[self.rng.random_range(least..=newest)];
+        if self.is_remembered(chosen) { Some(chosen.clone()) } else { None }
     }
 
     /// Whether the key of this call cannot be forgotten yet.

@@ -77,11 +77,15 @@ impl MachineClock {
     /// still.
     pub(crate) fn when(&self, reading: Duration) -> Option<Instant> {
         let inner = self.lock();
+        if inner.rate == 0 {
+            return None;
+        }
         let left = reading.saturating_sub(inner.read);
-        // Rounded up, because a timer must not end early.
         let left_ns = u64::try_from(left.as_nanos()).expect("a run is shorter than 500 years");
-        let needed_ns = left_ns.saturating_mul(u64::from(RIGHT)).checked_div(u64::from(inner.rate))?;
-        Some(inner.since + Duration::from_nanos(needed_ns + u64::from(needed_ns > 0)))
+        let needed_ns = left_ns.saturating_mul(u64::from(RIGHT)) / u64::from(inner.rate);
+        // Rounded up, because a timer must not end early.
+        let rounded_ns = if needed_ns > 0 { needed_ns + 1 } else { 0 };
+        Some(inner.since + Duration::from_nanos(rounded_ns))
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {

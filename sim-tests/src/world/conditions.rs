@@ -82,7 +82,7 @@ impl World {
         }
     }
 
-    /// `None` unless the cluster is calm. Versions before 6 have other rules.
+    /// The present conditions, or `None` unless the cluster is calm. Versions before 6 have other rules.
     fn conditions(&self, heard: &LastHeard) -> Option<Conditions> {
         let machines = &self.machines;
         let leader = machines.leader()?;
@@ -123,17 +123,19 @@ impl World {
         };
         let mut healthy = BTreeSet::new();
         for node in net.nodes().filter(|node| is_unhindered(*node)) {
-            let handle = machines.handle(node).filter(|handle| has_lease(node, *handle.lease().borrow()));
-            healthy.extend(handle.map(|handle| handle.incarnation()));
+            let Some(handle) = machines.handle(node) else { continue };
+            if has_lease(node, *handle.lease().borrow()) {
+                healthy.insert(handle.incarnation());
+            }
         }
         let gateways: Vec<Place> = healthy.iter().map(|server| server.node.0).collect();
         for worker in machines.workers().into_iter().filter(|worker| is_unhindered(*worker)) {
             let gateway = net.gateway_of(worker).filter(|gateway| gateways.contains(gateway));
             let is_connected = gateway.is_some_and(|gateway| net.is_clear(worker, gateway));
-            let link = machines
-                .link(worker)
-                .filter(|link| is_connected && has_lease(worker, *link.lease().borrow()));
-            healthy.extend(link.map(|link| link.incarnation()));
+            let Some(link) = machines.link(worker) else { continue };
+            if is_connected && has_lease(worker, *link.lease().borrow()) {
+                healthy.insert(link.incarnation());
+            }
         }
         healthy
     }

@@ -85,7 +85,7 @@ impl Machine {
         self.server_link.lock().expect("nothing panics while holding it")
     }
 
-    /// Call it before the machine gets its place.
+    /// Gives the machine the identity of a worker. Call it before the machine gets its place.
     pub(crate) fn make_worker(&self, identity: WorkerIdentity) {
         *self.identity() = Some(identity);
     }

@@ -82,8 +82,8 @@ impl Machines {
     /// The leader, according to the nodes. If there are several, that of the highest term.
     pub fn leader(&self) -> Option<Place> {
         let handles = self.handles.lock().expect("nothing panics while holding it");
-        let led = |handle: &ClusterHandle| *handle.leadership().borrow();
-        let leaders = || handles.iter().filter_map(|(node, handle)| Some((led(handle)?, *node)));
+        let led_term = |handle: &ClusterHandle| *handle.leadership().borrow();
+        let leaders = || handles.iter().filter_map(|(node, handle)| Some((led_term(handle)?, *node)));
         sometimes!("two nodes regard themselves as the leader", leaders().count() > 1);
         leaders().max().map(|(_, node)| node)
     }

@@ -111,7 +111,10 @@ pub(super) struct ResolvingTransport {
 impl ResolvingTransport {
     /// `None` if the run does not use names.
     pub(super) fn new(machines: &Arc<Machines>, node: Place, inner: &Arc<dyn Transport>) -> Option<Self> {
-        machines.names.lock().lookups?;
+        let uses_names = machines.names.lock().lookups.is_some();
+        if !uses_names {
+            return None;
+        }
         Some(Self {
             inner: Arc::clone(inner),
             machines: Arc::clone(machines),

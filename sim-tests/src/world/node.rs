@@ -563,12 +563,10 @@ struct Owners {
 impl Callbacks for Owners {
     fn post(&self, url: &str, body: String) -> BoxFuture<'static, io::Result<u16>> {
         self.oracle.observe(&Observation::CalledBack { url, body: &body });
-        if let Some(Ok(status)) = url.rsplit('/').next().map(str::parse) {
-            return Box::pin(std::future::ready(if status == 0 {
-                Err(io::Error::other("nobody is there"))
-            } else {
-                Ok(status)
-            }));
+        let last_segment = url.rsplit('/').next().unwrap_or_default();
+        if let Ok(status) = last_segment.parse::<u16>() {
+            let result = if status == 0 { Err(io::Error::other("nobody is there")) } else { Ok(status) };
+            return Box::pin(std::future::ready(result));
         }
         let draw = self.entropy.u64();
         Box::pin(async move {

@@ -56,7 +56,9 @@ impl PeerService for PeerServices {
             {
                 return reply;
             }
-            if let Some(api) = NODE_STATUS.read_request(message).and(self.api.get()) {
+            if NODE_STATUS.read_request(message).is_some()
+                && let Some(api) = self.api.get()
+            {
                 return ready(NODE_STATUS.reply_json(&api.status())).boxed();
             }
             if let Some(id) = GET_KEY.read_request(message) {

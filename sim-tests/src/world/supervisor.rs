@@ -74,10 +74,10 @@ impl World {
             .lock()
             .expect("nothing panics while holding it")
             .insert(node, incarnation_no);
-        let (jobs, given) = mpsc::unbounded_channel();
-        let transport = self.machines.net.connect(node, incarnation_no, setup.endpoint.clone(), jobs);
+        let (job_sender, jobs) = mpsc::unbounded_channel();
+        let transport = self.machines.net.connect(node, incarnation_no, setup.endpoint.clone(), job_sender);
         let (executor, drivers) = self.reach_guardian(node, incarnation_no, &machine);
-        let started = NodeParts {
+        let parts = NodeParts {
             node,
             incarnation_no,
             machines: Arc::clone(&self.machines),
@@ -94,9 +94,9 @@ impl World {
         };
         let tasks = LocalSet::new();
         if machine.is_worker() {
-            tasks.spawn_local(started.run_worker(given));
+            tasks.spawn_local(parts.run_worker(jobs));
         } else {
-            tasks.spawn_local(started.run(given));
+            tasks.spawn_local(parts.run(jobs));
         }
         let host = Rc::new(Host::new(node, tasks, self.rng.borrow_mut().random()));
         self.hosts.borrow_mut().insert(node, Rc::clone(&host));

@@ -184,7 +184,8 @@ impl Link for WatchedLink {
         let Watcher { node, incarnation_no, machines } = &self.watcher;
         let before =
             std::mem::replace(&mut *self.seen.lock().expect("nothing panics while holding it"), now.clone());
-        if now.index > 0 && !Arc::ptr_eq(&before, &now) && machines.is_current(*node, *incarnation_no) {
+        let is_new = now.index > 0 && !Arc::ptr_eq(&before, &now);
+        if is_new && machines.is_current(*node, *incarnation_no) {
             machines.oracle.assigned(self.incarnation(), &now);
         }
         now
@@ -224,7 +225,7 @@ async fn watch_link(watched: Arc<WatchedLink>) {
             }
             _ = lease.changed() => {
                 let until = *lease.borrow_and_update();
-                if let Some(until) = until.filter(|_| machines.is_current(*node, *incarnation_no)) {
+                if let Some(until) = until && machines.is_current(*node, *incarnation_no) {
                     machines.oracle.observe(&Observation::LeaseRenewed {
                         worker: link.incarnation(),
                         since: until.saturating_sub(timing.lease),

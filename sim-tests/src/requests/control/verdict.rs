@@ -20,24 +20,27 @@ pub(in crate::requests) fn check(requests: &Requests, oracle: &Oracle, end: &Vie
         }
     }
     let stored = oracle.with_lifetimes(|lifetimes| lifetimes.retries().clone());
-    let mut asked = BTreeMap::<&str, Vec<&Start>>::new();
-    let all = requests.asked.borrow();
-    for (of, start) in all.iter().filter_map(|asked| Some((asked.retry_of.as_deref()?, &asked.start))) {
-        asked.entry(of).or_default().push(start);
-    }
-    for (of, starts) in asked {
-        let of: RequestId = of.parse().expect("clients were told ids");
-        let stored = stored.get(&of).map_or(&[][..], Vec::as_slice);
-        if let Err(found) = agree(&starts, stored) {
-            oracle
-                .violated("a retry is stored as its client was told, and once", format!("of {of}: {found}"));
+    let mut starts_by_original = BTreeMap::<&str, Vec<&Start>>::new();
+    let all_asked = requests.asked.borrow();
+    for asked in all_asked.iter() {
+        if let Some(original) = asked.retry_of.as_deref() {
+            starts_by_original.entry(original).or_default().push(&asked.start);
         }
     }
-    for (of, stored) in stored.iter().filter(|(of, _)| !is_trimmed(&of.to_string())) {
-        let told = archive::extras(end.state(), end, *of).expect("what nodes store can be read").retried_by;
+    for (original, starts) in starts_by_original {
+        let original: RequestId = original.parse().expect("clients were told ids");
+        let stored = stored.get(&original).map_or(&[][..], Vec::as_slice);
+        if let Err(found) = agree(&starts, stored) {
+            let found = format!("of {original}: {found}");
+            oracle.violated("a retry is stored as its client was told, and once", found);
+        }
+    }
+    for (original, stored) in stored.iter().filter(|(original, _)| !is_trimmed(&original.to_string())) {
+        let extras = archive::extras(end.state(), end, *original).expect("what nodes store can be read");
+        let told = extras.retried_by;
         let left = stored.iter().filter(|id| !is_trimmed(&id.to_string()));
         if told.iter().collect::<BTreeSet<_>>() != left.collect() {
-            let found = format!("{of} is gone on with by {stored:?}, and says {told:?}");
+            let found = format!("{original} is gone on with by {stored:?}, and says {told:?}");
             oracle.violated("a request names those that go on with it", found);
         }
     }
@@ -58,6 +61,8 @@ fn is_stored(decided: &Decided, end: &View) -> Result<(), String> {
     if holds { Ok(()) } else { Err(format!("{same:?} are stored: {decided:?}")) }
 }
 
+/// Checks that each acknowledged retry is stored under an id of its own. Only calls with an unknown outcome may have
+/// stored more.
 fn agree(starts: &[&Start], stored: &[RequestId]) -> Result<(), String> {
     let done: BTreeSet<&str> = starts
         .iter()
@@ -68,9 +73,10 @@ fn agree(starts: &[&Start], stored: &[RequestId]) -> Result<(), String> {
         .collect();
     let unknown = starts.iter().filter(|start| ***start == Start::Unknown).count();
     let ids: BTreeSet<String> = stored.iter().map(ToString::to_string).collect();
-    let told = starts.len() - starts.iter().filter(|start| ***start == Start::NotDone).count() - unknown;
-    let is_there = done.iter().all(|id| ids.contains(*id));
-    if is_there && done.len() == told && ids.len() <= told + unknown {
+    let acknowledged = starts.iter().filter(|start| matches!(start, Start::Done(_))).count();
+    let are_all_stored = done.iter().all(|id| ids.contains(*id));
+    let are_ids_distinct = done.len() == acknowledged;
+    if are_all_stored && are_ids_distinct && ids.len() <= acknowledged + unknown {
         Ok(())
     } else {
         Err(format!("{stored:?} are stored: {starts:?}"))

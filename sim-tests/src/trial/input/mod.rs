@@ -99,7 +99,7 @@ impl FileKind {
     }
 }
 
-/// Also finds the keys of a file with errors, so that its own reader can report them.
+/// The top-level keys of a file. It also finds those of a file with errors, so that its own reader can report these.
 fn top_level_keys(text: &str) -> Vec<String> {
     match yaml::read(text) {
         Ok(document) => document.tree.fields().map(|(key, _)| key.to_owned()).collect(),

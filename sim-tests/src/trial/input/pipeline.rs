@@ -155,7 +155,7 @@ impl<'a> Collector<'a> {
         }
     }
 
-    /// `inherited` is the `where` of its group or its file.
+    /// Collects what a step and the steps inside it need. `inherited` is the `where` of its group or its file.
     fn add_step(&mut self, step: &Step, inherited: &Selector) {
         let everywhere = step.each.as_ref().filter(|each| each.is_everywhere).map(|each| &each.items);
         let own_selector = self.add_selector(everywhere.or(step.environment.selector.as_ref()));
@@ -209,7 +209,7 @@ impl<'a> Collector<'a> {
         self.add_plugin(job_type, outputs);
     }
 
-    /// Returns the outputs of the stand-in. Steps of the same name in several files share one.
+    /// Adds the stand-in of a job, and returns its outputs. Steps of the same name in several files share one.
     fn add_stand_in(
         &mut self,
         name: &str,
@@ -218,7 +218,8 @@ impl<'a> Collector<'a> {
         timeout: Option<&Wait>,
     ) -> JsonMap {
         let only_packs = job_type == COMPOSE_FILES;
-        let given = self.stand_in_file.step(name).filter(|_| !only_packs).cloned().unwrap_or_default();
+        let entry = if only_packs { None } else { self.stand_in_file.step(name) };
+        let given = entry.cloned().unwrap_or_default();
         let usual_time = if only_packs || job_type == HTTP_REQUEST { SHORT_STEP_TIME } else { STEP_TIME };
         let default_time = timeout.map_or(usual_time, |timeout| usual_time.min(timeout.duration() / 2));
         let takes = given.duration.unwrap_or(default_time);
@@ -240,7 +241,8 @@ impl<'a> Collector<'a> {
         }
     }
 
-    /// `None` also if the selector reads an item or an output. The stand-in file must then list the machines.
+    /// Renders a selector, and adds machines that match it. `None` also if it reads an item or an output. The stand-in
+    /// file must then list the machines.
     fn add_selector(&mut self, labels: Option<&Data>) -> Option<Selector> {
         let selector = labels?.render_selector(&self.scope).ok()?;
         self.layout.add_machines(&selector);

@@ -173,7 +173,7 @@ impl StackReader {
         Ok(manifests.into_iter().map(service).collect())
     }
 
-    /// The error names the invalid fields.
+    /// Adds the machines, volumes, secrets and setup commands that a service needs. The error names the invalid fields.
     fn add_requirements(&mut self, service: &Service) -> Result<(), String> {
         // Only a cluster can resolve the name of a cell.
         let mut manifest = service.manifest.clone();
@@ -225,7 +225,9 @@ fn add_setup_commands(action: &Action, must_end: bool, stand_in: &mut ServiceSta
             );
         }
         Some(ActionKind::Run(run)) => {
-            stand_in.setup_commands.extend(must_end.then(|| (run.path.clone(), run.args.clone())));
+            if must_end {
+                stand_in.setup_commands.insert((run.path.clone(), run.args.clone()));
+            }
             return Ok(());
         }
         Some(

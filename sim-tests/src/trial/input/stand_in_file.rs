@@ -172,7 +172,7 @@ fn check_machine_name(name: &Text) -> Result<(), ParseError> {
     labels::check_name(&name.value).map_err(|error| error_at(name.at, error.to_string()))
 }
 
-/// A fraction stays a string, so that a version such as 1.10 keeps its digits.
+/// Converts YAML to JSON. A fraction stays a string, so that a version such as 1.10 keeps its digits.
 fn to_json(tree: &Tree) -> serde_json::Value {
     match &tree.value {
         Value::Null => serde_json::Value::Null,

@@ -54,7 +54,7 @@ const DECLARE_IDEMPOTENT: Advice = Advice::key(
 const RAISE_GRACE: Advice =
     Advice::key("grace", "set a `grace` that is longer than a machine may hang, such as `grace: 5m`");
 
-/// `obstacle` is the reason why the request has not ended.
+/// Derives the outcome of a run from its history. `obstacle` is the reason why the request has not ended.
 pub(super) fn outcome(
     history: &RequestHistory,
     root: RequestId,
@@ -64,7 +64,7 @@ pub(super) fn outcome(
     let analysis = RequestAnalysis { history, root, fault };
     let is_complete = analysis.is_complete(root);
     let has_finally = analysis.frame(root).is_some_and(|frame| frame.shape == FrameShape::Guarded);
-    let finally = history.children.get(&(root, FINALLY_JOB)).copied().filter(|_| has_finally);
+    let finally = if has_finally { history.children.get(&(root, FINALLY_JOB)).copied() } else { None };
     let is_finally_complete = finally.is_some_and(|finally| analysis.is_complete(finally));
 
     let mut findings = Vec::new();
@@ -78,9 +78,11 @@ pub(super) fn outcome(
     } else if !is_complete {
         findings.push(analysis.explain_failure(root));
         // The request gives only its first error, which hides a later one of `finally`.
-        findings.extend(
-            finally.filter(|_| !is_finally_complete).map(|finally| analysis.explain_failure(finally)),
-        );
+        if let Some(finally) = finally
+            && !is_finally_complete
+        {
+            findings.push(analysis.explain_failure(finally));
+        }
     }
     let repeats = history.repeats.iter().filter(|repeat| history.root(repeat.job.0) == root);
     findings.extend(repeats.map(|repeat| analysis.explain_repeat(repeat)));
@@ -140,7 +142,8 @@ impl RequestAnalysis<'_> {
 
     fn explain_step(&self, failure: &JobFailure) -> Finding {
         let JobFailure { job, cause, error } = failure;
-        let has_retry = self.history.claims.spec(job.0, job.1).retry > 0;
+        let (request, place) = *job;
+        let has_retry = self.history.claims.spec(request, place).retry > 0;
         let (kind, news, advice) = match cause {
             FailureCause::Program if has_retry => {
                 (FindingKind::StepFailed, "failed in all its tries", RAISE_RETRY)
@@ -171,13 +174,14 @@ impl RequestAnalysis<'_> {
 
     /// The advice for a step that only one machine can run, so that its own retries do not help.
     fn advice_for_placement(&self, job: JobRef) -> Option<Advice> {
-        let workspace = self.frame(job.0).map(|frame| frame.workspace);
+        let (request, _) = job;
+        let workspace = self.frame(request).map(|frame| frame.workspace);
         if matches!(workspace, Some(Workspace::Own | Workspace::Of(_))) {
             return Some(RETRY_WORKSPACE);
         }
         let is_everywhere =
             |job| self.step(job).and_then(|step| step.each.as_ref()).is_some_and(|each| each.is_everywhere);
-        let runs_everywhere = is_everywhere(job) || self.history.parent(job.0).is_some_and(is_everywhere);
+        let runs_everywhere = is_everywhere(job) || self.history.parent(request).is_some_and(is_everywhere);
         runs_everywhere.then_some(SKIP_DOWN)
     }
 
@@ -204,7 +208,8 @@ impl RequestAnalysis<'_> {
 
     fn explain_tolerated(&self, failure: &JobFailure) -> Option<Finding> {
         let JobFailure { job, error, .. } = failure;
-        let is_tolerated = self.history.root(job.0) == self.root && self.step(*job)?.continue_on_error;
+        let (request, _) = *job;
+        let is_tolerated = self.history.root(request) == self.root && self.step(*job)?.continue_on_error;
         let advice = Advice::note("`continue_on_error` lets its request go on, and complete");
         is_tolerated.then(|| self.about_step(FindingKind::FailureTolerated, *job, "failed", error, advice))
     }
@@ -235,7 +240,8 @@ impl RequestAnalysis<'_> {
         advice: Advice,
     ) -> Finding {
         let subject = self.name(job).to_owned();
-        let request_type = self.request_type(job.0);
+        let (request, _) = job;
+        let request_type = self.request_type(request);
         let is_of_root = request_type == self.request_type(self.root);
         let owner = if is_of_root { String::new() } else { format!(" of {request_type}") };
         let message = format!("step {subject}{owner} {news}");

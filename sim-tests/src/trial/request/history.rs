@@ -137,7 +137,9 @@ impl RequestHistory {
             WorkflowEvent::TryEnded(ended) => self.record_end(ended),
             WorkflowEvent::FailureNoted { request, .. } => {
                 let newest = self.failures.iter().rposition(|failure| failure.job.0 == *request);
-                self.reasons.extend(newest.map(|position| (*request, position)));
+                if let Some(position) = newest {
+                    self.reasons.insert(*request, position);
+                }
             }
             WorkflowEvent::RequestTimedOut { request, .. } => {
                 self.timed_out.insert(*request);

@@ -41,7 +41,7 @@ struct Decision {
 }
 
 impl<'a> RequestTrial<'a> {
-    /// The error is the message with which the cluster has rejected the specs or the args.
+    /// Pushes the specs, and starts the request. The error is the message with which the cluster has rejected them.
     pub(super) async fn start(mut context: RunContext<'a>, pipeline: &Pipeline) -> Result<Self, String> {
         let world = context.world;
         let history = SharedHistory::default();
@@ -74,7 +74,7 @@ impl<'a> RequestTrial<'a> {
         RunOutcome { fault, duration: injector.elapsed(), ..outcome }
     }
 
-    /// Returns why the request has not ended, if the trial gives up on it.
+    /// Waits for the end of the request, and returns `None` then. If the trial gives up before, it returns the reason.
     async fn await_end(&self, injector: &FaultInjector) -> Option<String> {
         let time_max = self.context.run.time_max();
         let is_faultless = self.context.run.baseline().is_none();

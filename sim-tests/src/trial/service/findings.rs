@@ -57,11 +57,13 @@ const EXCLUSIVE: Advice = Advice::note(
 
 impl ServiceAdvice {
     fn of(&self, service: &Service) -> Advice {
-        if service.is_of_compose { self.1 } else { self.0 }
+        let Self(for_manifest, for_compose) = *self;
+        if service.is_of_compose { for_compose } else { for_manifest }
     }
 }
 
-/// `unsettled` is a service on which the trial has given up. `crashed` names those whose stand-ins have failed.
+/// Derives the outcome of a run from its last state. `unsettled` is a service on which the trial has given up.
+/// `crashed` names those whose stand-ins have failed.
 pub(super) fn outcome(
     state: &State,
     services: &[Service],
@@ -83,7 +85,8 @@ pub(super) fn outcome(
     RunOutcome { is_complete, error, findings, ..RunOutcome::default() }
 }
 
-/// `baseline` is the run without faults, unless this is that run.
+/// A finding for each service that was down for longer than in `baseline`, the run without faults. In that run itself
+/// `baseline` is `None`, and every outage counts.
 pub(super) fn of_outages(
     state: &State,
     stack: &Stack,
@@ -95,7 +98,8 @@ pub(super) fn of_outages(
         let usual = baseline
             .and_then(|baseline| baseline.outages.get(&service.name))
             .filter(|usual| !usual.is_zero());
-        if outage <= usual.map_or(Duration::ZERO, |usual| *usual + OUTAGE_TOLERANCE) {
+        let tolerated = usual.map_or(Duration::ZERO, |usual| *usual + OUTAGE_TOLERANCE);
+        if outage <= tolerated {
             return None;
         }
         let desired = state.lrps.desired(service.guid())?;
@@ -154,9 +158,8 @@ fn of_unsettled(state: &State, service: &Service) -> Finding {
         InstancePhase::Unclaimed { placement_error } if !placement_error.is_empty() => {
             Some(format!("an instance finds no machine: {placement_error}"))
         }
-        _ => {
-            (!record.crash_reason.is_empty()).then(|| format!("an instance crashes: {}", record.crash_reason))
-        }
+        _ if record.crash_reason.is_empty() => None,
+        _ => Some(format!("an instance crashes: {}", record.crash_reason)),
     });
     let detail = reason.unwrap_or_else(|| "its update does not end".to_owned());
     finding(FindingKind::Stuck, service, "did not become healthy", detail, Advice::READ_TIMELINE)

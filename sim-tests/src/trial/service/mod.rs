@@ -53,14 +53,14 @@ enum ServiceHealth {
 }
 
 impl<'a> ServiceTrial<'a> {
-    /// The error is the message with which the cluster has rejected a manifest.
+    /// Applies the first manifests. The error is the message with which the cluster has rejected one.
     pub(super) async fn start(context: RunContext<'a>, stack: &'a Stack) -> Result<Self, String> {
         let trial = Self { context, stack };
         trial.apply(&stack.services).await?;
         Ok(trial)
     }
 
-    /// The error is that of a manifest of the update.
+    /// Watches the services through their update and the fault. Fails if the cluster rejects a manifest of the update.
     pub(super) async fn observe(self) -> Result<RunOutcome, String> {
         tokio::select! {
             biased;
