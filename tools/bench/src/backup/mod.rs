@@ -138,7 +138,9 @@ async fn growth<T>(processes: &[u32], work: impl Future<Output = T>) -> anyhow::
             done = &mut work => Some(done),
             () = sleep(POLL_INTERVAL) => None,
         };
-        most = resident()?.iter().zip(&before).map(|(now, before)| now - before).fold(most, f64::max);
+        for (now, before) in resident()?.iter().zip(&before) {
+            most = most.max(now - before);
+        }
         if let Some(done) = done {
             return Ok((done, most));
         }
