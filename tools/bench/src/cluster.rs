@@ -179,7 +179,8 @@ impl Cluster {
             let body = http.succeed(Method::GET, "/cluster/v1/status", Bytes::new()).await?;
             let status: ClusterStatus = serde_json::from_slice(&body)?;
             let leader = status.leader_id.with_context(|| format!("{address} reports no leader"))?;
-            ensure!(*common.get_or_insert(leader) == leader, "the nodes report different leaders");
+            let first_leader = *common.get_or_insert(leader);
+            ensure!(first_leader == leader, "the nodes report different leaders");
         }
         common.context("the cluster has no nodes")
     }

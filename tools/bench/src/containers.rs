@@ -24,7 +24,7 @@ use crate::{
     scratch::Scratch,
 };
 
-/// It ends with its input.
+/// A shell that prints one line, and exits when its stdin closes.
 const SHELL: [&str; 3] = ["sh", "-c", "echo ready; read -r _ || true"];
 
 #[derive(Debug, Clone, clap::Args)]
@@ -86,7 +86,9 @@ fn compare(args: &ContainersArgs, program: &Path, dir: &Path) -> anyhow::Result<
     for round in 0..=args.rounds {
         for (kind, command, starts) in &mut kinds {
             let start = start(command).with_context(|| format!("cannot measure a {kind}"))?;
-            starts.extend((round > 0).then_some(start));
+            if round > 0 {
+                starts.push(start);
+            }
         }
     }
     let medians = kinds.map(|(kind, _, starts)| {
@@ -151,9 +153,10 @@ fn start(command: &mut Command) -> anyhow::Result<(f64, f64)> {
     let took = begun.elapsed();
     let is_podman =
         |pid: &str| fs::read_to_string(format!("/proc/{pid}/comm")).is_ok_and(|name| name == "podman\n");
-    let stay = descendants("self").into_iter().filter(|pid| !earlier.contains(pid) && !is_podman(pid));
-    // One that has ended meanwhile has no memory.
-    let mib = stay.filter_map(|pid| Memory::largest([pid]).ok()).map(|memory| memory.anonymous_mib).sum();
+    let started = descendants("self").into_iter().filter(|pid| !earlier.contains(pid) && !is_podman(pid));
+    // A process that has ended meanwhile has no memory.
+    let memories = started.filter_map(|pid| Memory::largest([pid]).ok());
+    let mib = memories.map(|memory| memory.anonymous_mib).sum();
     let status = child.wait()?;
     ensure!(line == "ready\n" && status.success(), "it has failed: {status}");
     Ok((ms(took), mib))

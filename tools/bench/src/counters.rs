@@ -56,8 +56,9 @@ impl Counters {
     /// Adds the context switches of these processes. Without processes, or if one has ended, their number is
     /// not known.
     pub(crate) fn with_switches_of(self, processes: impl IntoIterator<Item = impl Display>) -> Self {
-        let each = processes.into_iter().map(|process| context_switches(process).ok());
-        let sum = each.reduce(|sum, one| Some(sum? + one?)).flatten();
+        let counts = processes.into_iter().map(|process| context_switches(process).ok());
+        // One unknown count makes the sum unknown.
+        let sum = counts.reduce(|sum, count| Some(sum? + count?)).flatten();
         Self { switches: sum.map(|switches| switches as f64), ..self }
     }
 

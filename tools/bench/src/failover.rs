@@ -102,14 +102,15 @@ pub(crate) async fn run(args: &FailoverArgs) -> anyhow::Result<()> {
         let killed = Instant::now();
         kill(Pid::from_raw(process.pid), Signal::SIGKILL)?;
         kills.store(number, Ordering::SeqCst);
-        let mut first = None;
+        let mut pauses_ms = Vec::new();
         for _ in 0..args.writers {
             let at = resume(&mut resumed, number).await?;
             let pause_ms = u64::try_from((at - killed).as_millis())?;
             each_writer.saturating_record(pause_ms);
-            first = first.min(Some(pause_ms)).or(Some(pause_ms));
+            pauses_ms.push(pause_ms);
         }
-        next_write.saturating_record(first.context("there is a writer")?);
+        let shortest_ms = pauses_ms.into_iter().min().context("there is a writer")?;
+        next_write.saturating_record(shortest_ms);
         wait_for_restart(&mut cluster, leader, process.pid).await?;
     }
     writers.shutdown().await;
@@ -134,14 +135,14 @@ async fn write(
 ) {
     let mut workload = Workload::new(writer as u64);
     let mut node = writer % nodes.len();
-    let mut reported = 0;
+    let mut reported_kill = 0;
     loop {
-        let begun_after = kills.load(Ordering::SeqCst);
+        let last_kill = kills.load(Ordering::SeqCst);
         let path = calls::path(&workload.key());
         match nodes[node].succeed(Method::PUT, &path, workload.value()).await {
-            Ok(_) if begun_after > reported => {
-                reported = begun_after;
-                if sender.send(Resumed { kill: reported, at: Instant::now() }).is_err() {
+            Ok(_) if last_kill > reported_kill => {
+                reported_kill = last_kill;
+                if sender.send(Resumed { kill: reported_kill, at: Instant::now() }).is_err() {
                     return;
                 }
             }
@@ -154,6 +155,7 @@ async fn write(
     }
 }
 
+/// Waits until one more writer has succeeded after kill `number`, and returns the time of that success.
 async fn resume(resumed: &mut mpsc::UnboundedReceiver<Resumed>, number: u64) -> anyhow::Result<Instant> {
     let next = timeout(PAUSE_MAX, resumed.recv()).await;
     let next = next.with_context(|| format!("no write succeeded within {PAUSE_MAX:?} of kill {number}"))?;

@@ -99,8 +99,8 @@ pub(crate) async fn run(args: &InstancesArgs) -> anyhow::Result<()> {
         }
         run_all(cluster).await?;
         let count = cluster.view().state().lrps.groups().count();
-        let grew = begun.elapsed().as_secs_f64() / (count - before).max(1) as f64;
-        all.push(measure(cluster, &api, count, grew).await?);
+        let seconds_each = begun.elapsed().as_secs_f64() / (count - before).max(1) as f64;
+        all.push(measure(cluster, &api, count, seconds_each).await?);
         eprintln!("{count} instances are running");
     }
     stores[0].stop().await;
@@ -201,7 +201,12 @@ async fn run_all(cluster: &ClusterHandle) -> anyhow::Result<()> {
     }
 }
 
-async fn measure(cluster: &ClusterHandle, api: &Api, instances: usize, grew: f64) -> anyhow::Result<Grown> {
+async fn measure(
+    cluster: &ClusterHandle,
+    api: &Api,
+    instances: usize,
+    seconds_each: f64,
+) -> anyhow::Result<Grown> {
     let page = format!("/v1/actual_lrps?limit={PAGE}");
     let mut pages = Vec::new();
     for _ in 0..ROUNDS {
@@ -222,7 +227,7 @@ async fn measure(cluster: &ClusterHandle, api: &Api, instances: usize, grew: f64
     let nothing_to_place = begun.elapsed();
     Ok(Grown {
         instances,
-        us_per_instance: grew * 1e6,
+        us_per_instance: seconds_each * 1e6,
         resident_mib,
         page_ms: ms(pages[ROUNDS / 2]),
         whole_list_ms: ms(whole),
@@ -274,6 +279,7 @@ fn print(all: &[Grown]) {
     println!("{}", finish(rows));
 }
 
+/// Returns the time that a GET request of `path` takes.
 async fn list(api: &Api, path: &str) -> anyhow::Result<Duration> {
     let begun = Instant::now();
     local_api::call(api, Request::get(path).body(Bytes::new())?).await?;

@@ -61,7 +61,9 @@ impl Measured {
 
     /// Prints the number of failed calls and one of their errors, if there are any.
     pub(crate) fn print_errors(&self, calls: &str) {
-        if let Some(error) = self.example.as_ref().filter(|_| self.errors > 0) {
+        if self.errors > 0
+            && let Some(error) = &self.example
+        {
             eprintln!("{} {calls} failed, for example: {error}", self.errors);
         }
     }
@@ -151,15 +153,15 @@ async fn drive(mut caller: impl Caller, window: Arc<Window>) -> Tally {
     while window.ends_after(sent) {
         let response = caller.call().await;
         let answered = Instant::now();
-        let counts = window.from <= answered && window.ends_after(answered);
+        let is_measured = window.from <= answered && window.ends_after(answered);
         match response {
-            Ok(()) if counts => {
+            Ok(()) if is_measured => {
                 let micros = u64::try_from((answered - sent).as_micros()).unwrap_or(u64::MAX);
                 tally.latency_us.saturating_record(micros);
             }
             Ok(()) => {}
             Err(error) => {
-                tally.errors += u64::from(counts);
+                tally.errors += u64::from(is_measured);
                 tally.example.get_or_insert_with(|| format!("{error:#}"));
                 sleep(PAUSE_AFTER_ERROR).await;
             }

@@ -153,7 +153,8 @@ async fn longest_pause(
     let writers = (0..WRITERS).map(async |_| {
         loop {
             if write(client).await {
-                longest.set(longest.get().max(last_success.replace(Instant::now()).elapsed()));
+                let previous_success = last_success.replace(Instant::now());
+                longest.set(longest.get().max(previous_success.elapsed()));
             } else {
                 sleep(POLL_INTERVAL).await;
             }

@@ -123,11 +123,12 @@ async fn write(
 ) -> anyhow::Result<(Measured, f64, f64)> {
     let writers = NodeCaller::spread(Kind::Write, args.clients, nodes).await?;
     let count = async || (Counters::sum(nodes).await, received.load(Ordering::Relaxed));
-    let (measured, before, after) = load::run(writers, plan, count).await;
+    let (measured, (counters_before, bytes_before), (counters_after, bytes_after)) =
+        load::run(writers, plan, count).await;
     measured.print_errors("writes");
     let seconds = measured.elapsed.as_secs_f64();
-    let cpus = after.0.since(before.0).cpu_seconds / seconds;
-    Ok((measured, cpus, (after.1 - before.1) as f64 / seconds))
+    let cpus = counters_after.since(counters_before).cpu_seconds / seconds;
+    Ok((measured, cpus, (bytes_after - bytes_before) as f64 / seconds))
 }
 
 /// Starts requests for the pages to show. Returns the ids of those that run until the end.

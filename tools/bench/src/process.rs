@@ -104,7 +104,9 @@ impl Drop for Process {
 
 /// The ids of all processes below `process`, which is an id, or `self` for this process.
 pub(crate) fn descendants(process: &str) -> Vec<String> {
-    let threads = fs::read_dir(format!("/proc/{process}/task")).into_iter().flatten().flatten();
+    let Ok(entries) = fs::read_dir(format!("/proc/{process}/task")) else { return Vec::new() };
+    // Each thread lists only its own children.
+    let threads = entries.filter_map(Result::ok);
     let lists: Vec<_> =
         threads.filter_map(|thread| fs::read_to_string(thread.path().join("children")).ok()).collect();
     let children = lists.iter().flat_map(|list| list.split_whitespace());

@@ -138,10 +138,12 @@ pub(crate) type Column<R> = (&'static str, usize, fn(&R) -> f64);
 pub(crate) fn print_rounds<R>(rounds: &[R], columns: &[Column<R>]) {
     let headings = ["round"].into_iter().chain(columns.iter().map(|(heading, ..)| *heading));
     let mut rows = table(&headings.collect::<Vec<_>>());
-    let all = rounds.iter().enumerate().map(|(place, round)| ((place + 1).to_string(), vec![round]));
-    for (name, rounds) in all.chain([("median".to_owned(), rounds.iter().collect())]) {
-        let figures = columns.iter().map(|&(_, digits, of)| {
-            let figure = median(rounds.iter().map(|round| of(round)).collect());
+    // Each line shows the median of its rounds. All lines except the last have only one round.
+    let single_lines = rounds.iter().enumerate().map(|(place, round)| ((place + 1).to_string(), vec![round]));
+    let median_line = ("median".to_owned(), rounds.iter().collect::<Vec<_>>());
+    for (name, rounds) in single_lines.chain([median_line]) {
+        let figures = columns.iter().map(|&(_, digits, figure_of)| {
+            let figure = median(rounds.iter().map(|round| figure_of(round)).collect());
             format!("{figure:.digits$}")
         });
         rows.add_row([name].into_iter().chain(figures).collect::<Vec<_>>());
@@ -162,9 +164,9 @@ pub(crate) fn ms(duration: Duration) -> f64 {
 
 /// Fails if any of these counts is above zero.
 pub(crate) fn ensure_none(counts: &[(&str, u64)]) -> anyhow::Result<()> {
-    let found = counts.iter().filter(|(_, count)| *count > 0).map(|(what, count)| format!("{count} {what}"));
-    let found: Vec<String> = found.collect();
-    ensure!(found.is_empty(), "{}; there must be none", found.join(", "));
+    let nonzero = counts.iter().filter(|(_, count)| *count > 0);
+    let faults: Vec<String> = nonzero.map(|(what, count)| format!("{count} {what}")).collect();
+    ensure!(faults.is_empty(), "{}; there must be none", faults.join(", "));
     Ok(())
 }
 

@@ -171,7 +171,8 @@ impl Case {
         let body = Bytes::from(json!({ "type": self.kind, "args": args }).to_string());
         let clients = clients.min(self.requests);
         let shares = (0..clients).map(|client| {
-            let share = self.requests / clients + usize::from(client < self.requests % clients);
+            let takes_one_more = client < self.requests % clients;
+            let share = self.requests / clients + usize::from(takes_one_more);
             let mut http = HttpClient::json(nodes[client % nodes.len()]);
             let body = body.clone();
             async move {

@@ -128,7 +128,7 @@ pub(crate) async fn run(args: &RestartsArgs) -> anyhow::Result<()> {
     ])
 }
 
-/// The instances that still have the process of an earlier response, with their newest answers.
+/// Returns the entries of `now` whose instances have the same process id as in `before`.
 fn unchanged(before: &BTreeMap<u32, Answer>, now: &BTreeMap<u32, Answer>) -> BTreeMap<u32, Answer> {
     let is_same =
         |index: &u32, response: &Answer| before.get(index).is_some_and(|old| old.pid == response.pid);

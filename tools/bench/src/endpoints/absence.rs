@@ -71,6 +71,7 @@ pub(super) async fn measure(
     Ok(times)
 }
 
+/// Removes the instance of an index, and returns the time until the last node no longer lists it.
 async fn remove(
     nodes: &mut [Node],
     client: &Client,
@@ -98,9 +99,10 @@ async fn remove(
 async fn listed(nodes: &mut [Node], index: u32) -> anyhow::Result<Endpoint> {
     loop {
         let lists = try_join_all(nodes.iter_mut().map(|node| node.list(None))).await?;
-        let mut found = lists.into_iter().map(|list| list.into_iter().find(|found| found.instance == index));
-        if let Some(first) = found.next().flatten()
-            && found.all(|other| other.as_ref() == Some(&first))
+        let has_index = |endpoint: &Endpoint| endpoint.instance == index;
+        let mut endpoints = lists.into_iter().map(|list| list.into_iter().find(has_index));
+        if let Some(Some(first)) = endpoints.next()
+            && endpoints.all(|other| other.as_ref() == Some(&first))
         {
             return Ok(first);
         }

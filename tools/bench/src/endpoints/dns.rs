@@ -101,10 +101,11 @@ fn query(id: u16) -> Vec<u8> {
 fn check(response: &[u8]) -> anyhow::Result<()> {
     let flags = [response[2], response[3]];
     let records = u16::from_be_bytes([response[6], response[7]]);
-    let is_cut = flags[0] & 2 != 0;
+    // The TC bit and the RCODE of RFC 1035, section 4.1.1.
+    let is_truncated = flags[0] & 2 != 0;
     let code = flags[1] & 15;
     ensure!(
-        !is_cut && code == 0 && records == u16::from(INSTANCES),
+        !is_truncated && code == 0 && records == u16::from(INSTANCES),
         "a DNS answer has {records} of {INSTANCES} records, and the code {code}"
     );
     Ok(())

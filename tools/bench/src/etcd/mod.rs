@@ -149,8 +149,9 @@ impl Etcd {
         clients: usize,
         nodes: &[SocketAddr],
     ) -> anyhow::Result<Vec<Rotating<EtcdCaller>>> {
+        // The newest gRPC connection to each node, and the number of clients that use it.
         let mut shared: Vec<Option<(Grpc, usize)>> = vec![None; nodes.len()];
-        let mut made = 0;
+        let mut client_number = 0;
         Rotating::spread(clients, nodes.len(), async |node| {
             let address = nodes[node];
             let client = match way {
@@ -164,8 +165,8 @@ impl Etcd {
                     Client::Grpc(grpc)
                 }
             };
-            made += 1;
-            Ok(EtcdCaller { client, workload: Workload::new(made), kind })
+            client_number += 1;
+            Ok(EtcdCaller { client, workload: Workload::new(client_number), kind })
         })
         .await
     }

@@ -243,11 +243,11 @@ impl Report {
             ]);
         }
         println!("{}", finish(rows));
-        let of_each = self
+        let percentile_heads = self
             .grown
             .iter()
             .flat_map(|grown| [format!("{} p50 ms", grown.requests), format!("{} p99 ms", grown.requests)]);
-        let heads: Vec<String> = std::iter::once("list".to_owned()).chain(of_each).collect();
+        let heads: Vec<String> = std::iter::once("list".to_owned()).chain(percentile_heads).collect();
         let mut rows = table(&heads.iter().map(String::as_str).collect::<Vec<_>>());
         for (place, query) in QUERIES.iter().enumerate() {
             let figures = self.grown.iter().flat_map(|grown| {

@@ -29,15 +29,16 @@ pub(super) async fn time(cluster: &Cluster, count: usize) -> anyhow::Result<f64>
     Ok(begun.elapsed().as_secs_f64())
 }
 
-/// For each instance that `start` starts, the growth of the PSS of the nodes and of all their helpers.
+/// Returns how much the PSS of the nodes and their helpers grows for each instance that `start` starts.
 pub(super) async fn mib_each(
     nodes: &[String],
     count: usize,
     start: impl Future<Output = anyhow::Result<f64>>,
 ) -> anyhow::Result<f64> {
-    let all = || nodes.iter().flat_map(|node| descendants(node)).chain(nodes.to_vec()).collect::<Vec<_>>();
-    let before = Pss::of(&all())?;
+    let processes =
+        || nodes.iter().flat_map(|node| descendants(node)).chain(nodes.to_vec()).collect::<Vec<_>>();
+    let before = Pss::of(&processes())?;
     start.await?;
-    wait_for_sleeps(all, count).await?;
-    Ok((Pss::of(&all())?.helpers_mib - before.helpers_mib) / count as f64)
+    wait_for_sleeps(processes, count).await?;
+    Ok((Pss::of(&processes())?.helpers_mib - before.helpers_mib) / count as f64)
 }

@@ -89,15 +89,18 @@ pub(crate) async fn run(args: &ProcessesArgs) -> anyhow::Result<()> {
 }
 
 impl Case {
-    /// There must be at least one round.
+    /// Makes a row for each subject. There must be at least one round.
     fn rows(self, rounds: &[Round]) -> Vec<Row> {
         let mut rows: Vec<Row> = Vec::new();
         for (place, &(subject, _)) in rounds[0].iter().enumerate() {
-            let rounds: Vec<f64> = rounds.iter().map(|round| round[place].1).collect();
-            let median = median(rounds.clone());
-            let ours = rows.get(..self.formats().len()).unwrap_or_default();
-            let ratios = ours.iter().map(|ours| ours.median / median).collect();
-            rows.push(Row { case: self, subject, unit: self.unit().0, median, rounds, ratios });
+            let figures: Vec<f64> =
+                rounds.iter().map(|round| round[place]).map(|(_, figure)| figure).collect();
+            let median = median(figures.clone());
+            // Capstan's own rows come first, so this is empty for them.
+            let capstan_rows = rows.get(..self.formats().len()).unwrap_or_default();
+            let ratios = capstan_rows.iter().map(|row| row.median / median).collect();
+            let (unit, _) = self.unit();
+            rows.push(Row { case: self, subject, unit, median, rounds: figures, ratios });
         }
         rows
     }

@@ -111,7 +111,8 @@ impl Nomad {
     }
 }
 
-/// Tasks would outlive their agent, and a running agent would restart them.
+/// Suspends the agent, kills its tasks, and then kills the agent. Tasks would outlive their agent, and a running
+/// agent would restart them.
 impl Drop for Nomad {
     fn drop(&mut self) {
         if self.agent.check().and_then(|()| self.agent.signal(Signal::SIGSTOP)).is_ok() {

@@ -71,9 +71,10 @@ impl Temporal {
         self.worker.check()?;
         let status = status.context("Temporal's clients")?;
         let output = fs::read_to_string(log)?;
+        let failure = || format!("Temporal's clients have failed ({status}):\n{output}");
+        ensure!(status.success(), failure());
         // The SDK may log warnings before and after the figure.
-        let seconds = output.lines().find_map(|line| line.parse::<f64>().ok()).filter(|_| status.success());
-        seconds.with_context(|| format!("Temporal's clients have failed ({status}):\n{output}"))
+        output.lines().find_map(|line| line.parse::<f64>().ok()).with_context(failure)
     }
 }
 

@@ -57,7 +57,7 @@ async fn read(client: &Client, index: u32) -> anyhow::Result<Vec<u64>> {
 }
 
 impl Faults {
-    /// The instance has written the lines from 1 to `written`, and perhaps more since then.
+    /// Counts the lost and doubled lines from 1 to `written`. The instance may have written more since then.
     fn of(recorded: &[u64], written: u64) -> Self {
         let recorded: Vec<u64> = recorded.iter().copied().filter(|number| *number <= written).collect();
         let different: BTreeSet<u64> = recorded.iter().copied().collect();

@@ -93,9 +93,15 @@ async fn measure(args: &WorkersArgs, workers: usize, figures: &mut Figures) -> a
 /// A row for each figure, and a column for each cluster.
 fn print(all: &[Figures]) {
     let mut rows = table(&[]);
-    for (place, (what, _)) in all.first().into_iter().flat_map(|first| first.0.iter().enumerate()) {
-        let figures = all.iter().map(|figures| ((figures.0[place].1 * 100.0).round() / 100.0).to_string());
-        rows.add_row([(*what).to_owned()].into_iter().chain(figures));
+    if let Some(Figures(first)) = all.first() {
+        for (place, (what, _)) in first.iter().enumerate() {
+            let figures = all.iter().map(|Figures(figures)| {
+                let (_, figure) = figures[place];
+                let rounded = (figure * 100.0).round() / 100.0;
+                rounded.to_string()
+            });
+            rows.add_row([(*what).to_owned()].into_iter().chain(figures));
+        }
     }
     println!("{}", finish(rows));
 }

@@ -41,12 +41,14 @@ impl Network {
 
 impl Dialer for DialerOn {
     fn dial(&self, address: &str) -> BoxFuture<'static, io::Result<(Box<dyn Stream>, KeyHash)>> {
-        let network = self.0.clone();
-        let changes_at_dial = self.0.changes();
-        if changes_at_dial % 2 == 1 {
+        let Self(network, dialer) = self;
+        let network = network.clone();
+        let changes_at_dial = network.changes();
+        let is_down = changes_at_dial % 2 == 1;
+        if is_down {
             return pending().boxed();
         }
-        let dialed = self.1.dial(address);
+        let dialed = dialer.dial(address);
         async move {
             let (stream, key) = dialed.await?;
             Ok((Box::new(Connection { stream, network, changes_at_dial }) as Box<dyn Stream>, key))
@@ -56,6 +58,7 @@ impl Dialer for DialerOn {
 }
 
 impl Connection {
+    /// Polls the stream, or hangs for ever if the network has failed since the dial.
     fn poll<T>(&mut self, poll: impl FnOnce(Pin<&mut Box<dyn Stream>>) -> Poll<T>) -> Poll<T> {
         if self.network.changes() == self.changes_at_dial {
             poll(Pin::new(&mut self.stream))

@@ -52,7 +52,8 @@ impl<'a> Scenario<'a> {
         Ok(Self { args, workers, fleet: Fleet::default(), client, cluster })
     }
 
-    /// Only the pool `a` gets the job on all workers, because a request has a limit of jobs.
+    /// Joins all workers, and returns the seconds until they are cells. They form two pools, because a request has a
+    /// limit of jobs: only the pool `a` gets the job on all workers.
     pub(super) async fn join(&mut self) -> anyhow::Result<f64> {
         let begun = Instant::now();
         let pools = [("a", self.workers.min(ITEMS_MAX)), ("b", self.workers.saturating_sub(ITEMS_MAX))];
@@ -87,7 +88,7 @@ impl<'a> Scenario<'a> {
         Ok((used / begun.elapsed().as_secs_f64(), memory_mib(&self.cluster.processes()?)?))
     }
 
-    /// The 99th percentile in milliseconds.
+    /// Starts LRPs of one instance, one after the other. Returns the 99th percentile of their start times, in ms.
     pub(super) async fn start_single_instances(&self) -> anyhow::Result<f64> {
         let mut follower = Follower::start(&self.cluster.addresses).await?;
         let mut times = Vec::new();
@@ -99,7 +100,8 @@ impl<'a> Scenario<'a> {
             times.push(begun.elapsed());
         }
         times.sort();
-        Ok(times.get((times.len() * 99).div_ceil(100).saturating_sub(1)).copied().map_or(0.0, ms))
+        let p99_index = (times.len() * 99).div_ceil(100).saturating_sub(1);
+        Ok(times.get(p99_index).copied().map_or(0.0, ms))
     }
 
     pub(super) async fn run_everywhere(&self) -> anyhow::Result<f64> {
@@ -133,7 +135,7 @@ impl<'a> Scenario<'a> {
         Ok(begun.elapsed().as_secs_f64())
     }
 
-    /// The instances that moved. The leader restarts.
+    /// Kills the leader, which then restarts. Returns the number of instances that moved.
     pub(super) async fn kill_leader(&mut self) -> anyhow::Result<usize> {
         let leader = self.cluster.wait_until_settled().await?;
         let before = self.starts();
@@ -142,7 +144,7 @@ impl<'a> Scenario<'a> {
         self.moved_since(before).await
     }
 
-    /// The instances that moved.
+    /// Partitions all workers from the servers for `--outage` seconds. Returns the number of instances that moved.
     pub(super) async fn cut_workers_off(&mut self) -> anyhow::Result<usize> {
         let before = self.starts();
         self.fleet.network.toggle();
