@@ -28,7 +28,7 @@ fn run(input: &[u8]) -> Verdict {
     Verdict::of(fuzzing::framed(&header, &frames).is_ok_and(|file| read(&file)))
 }
 
-/// Reads a file, and returns whether it has any rows. Those of an intact file are written and read again.
+/// Reads a file, and returns whether it has any rows. If it is intact, checks that its rows survive a round trip.
 fn read(file: &[u8]) -> bool {
     let Ok(mut reader) = BackupReader::new(file) else { return false };
     let header = reader.header().clone();

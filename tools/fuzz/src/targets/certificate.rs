@@ -25,8 +25,9 @@ MC4CAQAwBQYDK2VwBCIEIEbanW4D2ImUkJzN/xqOkYR4J/Dgoq9is51N/kA8+R4J
 
 fn run(input: &[u8]) -> Verdict {
     let read = |pem: &[u8]| check("it", "a.test", pem, Timestamp::ZERO).map(|it| (it.pem, it.expires_at));
-    let Ok(first) = read(input) else { return Verdict::Refused };
-    assert_eq!(read(first.0.as_bytes()).as_ref(), Ok(&first), "the stored form reads the same");
+    let Ok((stored_pem, expires_at)) = read(input) else { return Verdict::Refused };
+    let again = read(stored_pem.as_bytes());
+    assert_eq!(again, Ok((stored_pem, expires_at)), "the stored form reads the same");
     Verdict::Understood
 }
 

@@ -16,7 +16,8 @@ fn run(input: &[u8]) -> Verdict {
     assert_eq!(reply[..2], input[..2], "the answer has another id");
     let again = answer(Some(&table), &reply, Transport::Udp);
     assert_eq!(again, None, "two servers could answer each other for ever");
-    Verdict::of(reply[3] & 0xf != FORMAT_ERROR)
+    let response_code = reply[3] & 0xf;
+    Verdict::of(response_code != FORMAT_ERROR)
 }
 
 fn seeds() -> Vec<Seed> {

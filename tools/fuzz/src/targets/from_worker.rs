@@ -68,17 +68,17 @@ fn run(input: &[u8]) -> Verdict {
             entropy: Arc::new(FixedEntropy::default()),
             timing: Timing::default(),
         });
-        let of_other = || {
+        let other_worker_state = || {
             let view = cluster.view();
             (view.state().workers.get(OTHER.node).cloned(), Assignment::of(view.state(), OTHER).hash())
         };
-        let before = of_other();
+        let before = other_worker_state();
         let (mut near, far) = duplex(BUFFER_BYTES);
         let serving = gateway.clone();
         spawn(async move { serving.serve(Box::new(far), key(SENDER)).await });
         worker_wire::send(input, &mut near).await;
         assert_eq!(cluster.status().bugs, 0, "a command has panicked");
-        assert_eq!(of_other(), before, "another worker has changed");
+        assert_eq!(other_worker_state(), before, "another worker has changed");
         Verdict::of(gateway.connections() == 1)
     })
 }

@@ -44,13 +44,14 @@ fn run(input: &[u8]) -> Verdict {
 fn stream<M: Serialize + DeserializeOwned + Debug + PartialEq>(bytes: &[u8], portion: usize) -> Verdict {
     let whole = read::<M>(bytes, bytes.len());
     assert_eq!(whole, read::<M>(bytes, portion), "the size of the reads changes the messages or the error");
-    for message in &whole.0 {
+    let (messages, _) = whole;
+    for message in &messages {
         let mut wire = Vec::new();
         frame::encode(message, &mut wire).expect("a message from a frame fits into one");
         let (again, _) = read::<M>(&wire, wire.len());
         assert_eq!(again.first(), Some(message), "a message changes when it is written and read again");
     }
-    Verdict::of(!whole.0.is_empty())
+    Verdict::of(!messages.is_empty())
 }
 
 /// Reads all messages of a stream, `portion` bytes at a time, up to the first error.

@@ -36,7 +36,8 @@ fn run(input: &[u8]) -> Verdict {
     verdict.expect("the unpacker keeps its promises").expect("this target needs root")
 }
 
-/// Changes the root of this thread for ever.
+/// Unpacks `blob` as a layer, as artifacts and into a volume, and checks that nothing changes outside the target.
+/// It makes `top` the root of this thread for ever.
 fn unpack_below(top: &Path, blob: &[u8]) -> io::Result<Verdict> {
     unshare(CloneFlags::CLONE_FS)?;
     chroot(top)?;
@@ -86,10 +87,12 @@ fn archive(lines: &[u8]) -> Vec<u8> {
     for line in lines.split(|byte| *byte == b'\n') {
         let mut words = line.splitn(3, |byte| *byte == b' ');
         let [kind, path, rest] = [(); 3].map(|()| words.next().unwrap_or_default());
-        let has_content = !matches!(kind, b"1" | b"2") && !rest.is_empty();
+        let is_link = matches!(kind, b"1" | b"2");
+        let has_content = !is_link && !rest.is_empty();
         let (target, content) =
             if has_content { (&[][..], [rest, b"\n"].concat()) } else { (rest, Vec::new()) };
         let size = format!("{:011o}", content.len());
+        // The offsets and values of name, mode, size, type flag, link target, magic and version.
         let fields: [(usize, &[u8]); 7] = [
             (0, path),
             (100, b"0000755"),
@@ -115,6 +118,7 @@ fn archive(lines: &[u8]) -> Vec<u8> {
 /// Corrects the checksum of each header, because no mutation gets past one.
 fn with_checksums(mut archive: Vec<u8>) -> Vec<u8> {
     for header in archive.chunks_exact_mut(BLOCK_BYTES).filter(|block| block[MAGIC_AT..].starts_with(MAGIC)) {
+        // The checksum is the sum of all bytes, with spaces in its own field.
         header[148..156].fill(b' ');
         let sum: u32 = header.iter().copied().map(u32::from).sum();
         header[148..156].copy_from_slice(format!("{sum:07o}\0").as_bytes());

@@ -23,11 +23,11 @@ pub(crate) const TARGET: Target = Target { name: "peer_frame", run, seeds };
 fn run(input: &[u8]) -> Verdict {
     let Some((mode, rest)) = input.split_first() else { return Verdict::Refused };
     let stream = if mode & 1 == 0 { rest.to_vec() } else { messages::framed(rest) };
-    let whole = read(&stream, stream.len());
-    let portions = read(&stream, usize::from(mode >> 1) + 1);
-    assert_eq!(whole.0, portions.0, "the size of the reads changes the messages");
-    assert_eq!(whole.1.to_string(), portions.1.to_string(), "the size of the reads changes the error");
-    for message in &whole.0 {
+    let (decoded, error) = read(&stream, stream.len());
+    let (decoded_in_portions, error_in_portions) = read(&stream, usize::from(mode >> 1) + 1);
+    assert_eq!(decoded, decoded_in_portions, "the size of the reads changes the messages");
+    assert_eq!(error.to_string(), error_in_portions.to_string(), "the size of the reads changes the error");
+    for message in &decoded {
         let mut out = BytesMut::new();
         frame::encode(message, &mut out).expect("a message from a frame fits into one");
         let (again, _) = read(&out, out.len());
@@ -38,7 +38,7 @@ fn run(input: &[u8]) -> Verdict {
         );
         open(message);
     }
-    Verdict::of(!whole.0.is_empty())
+    Verdict::of(!decoded.is_empty())
 }
 
 /// Decodes application messages, which the store passes on without reading them.

@@ -64,8 +64,10 @@ impl PeerService for First {
 
     fn invitation(&self, id: InvitationId) -> Result<SecretHash, JoinRefusal> {
         let token = messages::join_token();
-        let unknown = || JoinRefusal::Lasting("the join token is unknown".to_owned());
-        (id == token.id).then(|| token.hash()).ok_or_else(unknown)
+        if id != token.id {
+            return Err(JoinRefusal::Lasting("the join token is unknown".to_owned()));
+        }
+        Ok(token.hash())
     }
 
     fn join(&self, request: JoinRequest) -> BoxFuture<'static, Result<JoinResult, JoinRefusal>> {
@@ -84,11 +86,15 @@ impl PeerService for First {
 /// payload, and whether the connection is encrypted.
 fn run(input: &[u8]) -> Verdict {
     let Some((mode, rest)) = input.split_first() else { return Verdict::Refused };
-    let stream = if mode & 2 == 0 { rest.to_vec() } else { messages::framed(rest) };
-    let secured = (mode & 4 != 0).then_some(TlsFacts { peer: KEY, exported: [9; 32] });
-    Verdict::of(runtime::block_on(shake_hands(mode & 1 == 0, secured.as_ref(), &stream)))
+    let has_dialled = mode & 1 == 0;
+    let is_payload = mode & 2 != 0;
+    let is_encrypted = mode & 4 != 0;
+    let stream = if is_payload { messages::framed(rest) } else { rest.to_vec() };
+    let secured = is_encrypted.then_some(TlsFacts { peer: KEY, exported: [9; 32] });
+    Verdict::of(runtime::block_on(shake_hands(has_dialled, secured.as_ref(), &stream)))
 }
 
+/// Runs the handshake with a peer that sends `stream`. Returns whether the peer was admitted.
 async fn shake_hands(dialled: bool, secured: Option<&TlsFacts>, stream: &[u8]) -> bool {
     let this = ThisNode {
         service: Arc::new(First),

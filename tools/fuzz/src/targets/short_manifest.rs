@@ -31,10 +31,12 @@ fn run(input: &[u8]) -> Verdict {
 fn read<T: DeserializeOwned>(json: &[u8], expand: Expand<T>) -> Option<T> {
     let short = serde_json::from_slice(json).ok()?;
     let mut long = serde_json::from_slice(&without_env_map(json)).ok()?;
-    expand(short, &mut long).ok().map(|()| long)
+    expand(short, &mut long).ok()?;
+    Some(long)
 }
 
-/// The commands send the long form, and the API expands it again. Returns whether there is a manifest.
+/// Checks that a second expansion changes nothing: the commands send the long form, and the API expands it again.
+/// Returns whether there is a manifest.
 fn check<T: Serialize + DeserializeOwned>(manifest: Option<T>, expand: Expand<T>) -> bool {
     let json = |manifest: T| serde_json::to_string(&manifest).expect("manifests are serialisable");
     let Some(long) = manifest.map(json) else { return false };

@@ -75,23 +75,23 @@ fn rows(bytes: &[u8]) -> bool {
 
 fn seeds() -> Vec<Seed> {
     let world = World::small();
-    let of = |name, wanted: &dyn Fn(Table) -> bool| {
+    let seed = |name, wanted: &dyn Fn(Table) -> bool| {
         let rows = world.rows.iter().filter(|(key, _)| Table::of(key).is_some_and(wanted));
         let rows: BTreeMap<_, _> = rows.collect();
         Seed::new(name, [&[2][..], &postcard::to_stdvec(&rows).expect("rows are serialisable")].concat())
     };
     let rows = [
-        of("all", &|_| true),
-        of("live", &Table::is_live),
-        of("archive", &|table| !table.is_live()),
-        of("nodes", &|table| matches!(table, Table::Node | Table::Session | Table::SessionReplies)),
-        of("variables", &|table| {
+        seed("all", &|_| true),
+        seed("live", &Table::is_live),
+        seed("archive", &|table| !table.is_live()),
+        seed("nodes", &|table| matches!(table, Table::Node | Table::Session | Table::SessionReplies)),
+        seed("variables", &|table| {
             matches!(table, Table::Tick | Table::Cluster | Table::Setting | Table::Variable)
         }),
-        of("cluster-members", &|table| {
+        seed("cluster-members", &|table| {
             matches!(table, Table::Node | Table::Member | Table::Invitation | Table::Authority)
         }),
-        of("requests", &|table| table as u8 >= Table::Request as u8 && table.is_live()),
+        seed("requests", &|table| table as u8 >= Table::Request as u8 && table.is_live()),
     ];
     let stored =
         fuzzing::sample_values().into_iter().filter(|(name, _)| matches!(*name, "applied" | "members"));

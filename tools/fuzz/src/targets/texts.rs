@@ -23,10 +23,7 @@ fn run(input: &[u8]) -> Verdict {
             reads_again::<JoinToken>(text),
             reads_again::<KeyHash>(text),
             reads_again::<Site>(text),
-            ["hosts", "cf-router"]
-                .iter()
-                .flat_map(|key| declared::read(key, text))
-                .any(|route| route.is_ok()),
+            has_route(text),
             wait(text),
             json(text),
         ]
@@ -40,12 +37,18 @@ fn prints_as_given<T: FromStr + Display>(text: &str) -> bool {
     true
 }
 
-/// For texts that may be written in several ways.
+/// Checks that a value prints as a string that parses to the same value, which may differ from `text`. Returns
+/// whether `text` parses.
 fn reads_again<T: FromStr + Display + PartialEq>(text: &str) -> bool {
     let Ok(value) = text.parse::<T>() else { return false };
     let again = value.to_string().parse::<T>();
     assert!(again.is_ok_and(|again| again == value), "a text changes when it is written and read again");
     true
+}
+
+fn has_route(text: &str) -> bool {
+    let mut routes = ["hosts", "cf-router"].iter().flat_map(|key| declared::read(key, text));
+    routes.any(|route| route.is_ok())
 }
 
 fn wait(text: &str) -> bool {

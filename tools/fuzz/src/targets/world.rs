@@ -166,6 +166,7 @@ impl MemoryRows<'_> {
     fn range(&self, from: &[u8], to: &[u8]) -> impl DoubleEndedIterator<Item = (Bytes, Bytes)> {
         let from = Bytes::copy_from_slice(from);
         let to = Bytes::copy_from_slice(to);
+        // `BTreeMap::range` panics if the bounds are reversed.
         let range = (from < to).then(|| self.0.range(from..to));
         range.into_iter().flatten().map(|(key, value)| (key.clone(), value.clone()))
     }
@@ -283,7 +284,7 @@ fn invite(number: u8) -> Invite {
     }
 }
 
-/// With the first invitation.
+/// The command that admits a server with the first invitation.
 fn admit(key: u8) -> MembersCommand {
     let Invite { id: invitation, hash, .. } = invite(1);
     let address = "10.0.0.3:8741".into();
