@@ -62,17 +62,17 @@ impl Invariant for CapacityIsKept {
                 let node = state.record(incarnation.node);
                 node.is_none_or(|node| node.draining || node.leaving)
             });
-            if is_drained
-                || !self.cells.get(&incarnation).is_some_and(|cell| !cell.silent && !cell.evacuating)
-            {
+            let is_open = self.cells.get(&incarnation).is_some_and(|cell| !cell.silent && !cell.evacuating);
+            if is_drained || !is_open {
                 return Err(format!("at {} {incarnation:?} gets {event:?}", committed.index));
             }
         }
-        if has_placed { overfull(committed) } else { Ok(()) }
+        if has_placed { check_capacity(committed) } else { Ok(()) }
     }
 }
 
-fn overfull(committed: &Committed) -> Result<(), String> {
+/// Fails if the work on a cell exceeds its capacity.
+fn check_capacity(committed: &Committed) -> Result<(), String> {
     let state = &committed.after;
     for (node, cell) in state.lrps.cells() {
         let used = used(state, cell);

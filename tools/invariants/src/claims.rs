@@ -87,16 +87,18 @@ impl Claims {
                             ));
                         }
                     }
-                    (None, claim) => {
-                        self.tries.extend(claim.map(|claim| (name, Claim { ended: Some(index), ..claim })));
+                    (None, Some(claim)) => {
+                        self.tries.insert(name, Claim { ended: Some(index), ..claim });
                     }
+                    (None, None) => {}
                 }
             }
             WorkflowEvent::HostChanged { request, of: HostOf::Job(job), host } => {
                 self.set_host(*request, *job, *host);
                 let newest = self.newest_try(*request, *job).map(|(job, try_no)| (*request, job, try_no));
-                if let Some(running) =
-                    newest.and_then(|name| self.tries.get_mut(&name)).filter(|it| it.ended.is_none())
+                if let Some(name) = newest
+                    && let Some(running) = self.tries.get_mut(&name)
+                    && running.ended.is_none()
                 {
                     running.owner = host.map_or(running.owner, |host| host.incarnation);
                     running.is_offered = host.is_some_and(|host| host.has_open_offer());
@@ -167,13 +169,14 @@ impl Claims {
         kept(self.policy(request))
     }
 
-    /// The end of a job, also of a step that only counts as complete: one with `continue_on_error`, one of
-    /// `finally`, or the group of all steps before `finally`.
+    /// Returns how a job has really ended. Some steps count as complete although they have failed: one with
+    /// `continue_on_error`, one of `finally`, and the group of all steps before `finally`.
     pub fn real_end(&self, ended: &EndedTry) -> AfterTry {
-        let frame = self.policy(ended.request).frame.as_ref().filter(|_| ended.then == AfterTry::Complete);
-        let Some((frame, step)) = frame.and_then(|frame| Some((frame, frame.step(ended.job)?))) else {
+        let Some(frame) = &self.policy(ended.request).frame else { return ended.then };
+        if ended.then != AfterTry::Complete {
             return ended.then;
-        };
+        }
+        let Some(step) = frame.step(ended.job) else { return ended.then };
         let is_guarded = frame.shape == FrameShape::Guarded && ended.job == JobPlace(1);
         let may_fail = is_guarded || step.continue_on_error || frame.shape == FrameShape::Finally;
         match ended.report.end {
@@ -195,12 +198,14 @@ impl Claims {
 
     fn set_host(&mut self, request: RequestId, job: JobPlace, host: Option<Host>) {
         if let Some(known) = self.requests.get_mut(&request) {
-            known.hosts.remove(&job);
-            known.hosts.extend(host.map(|host| (job, host)));
+            match host {
+                Some(host) => known.hosts.insert(job, host),
+                None => known.hosts.remove(&job),
+            };
         }
     }
 
-    /// `None` for a placed try that fails without a host.
+    /// Returns the claim of a try that starts at `index`. `None` if the request has no owner, or a placed job no host.
     fn new_claim(&self, request: RequestId, job: JobPlace, index: u64) -> Option<Claim> {
         let known = self.requests.get(&request)?;
         if known.policy.part(job).is_some() {

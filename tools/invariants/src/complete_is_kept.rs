@@ -35,7 +35,8 @@ impl Invariant for CompleteIsKept {
         for event in committed.workflow() {
             // Other invariants judge the claims themselves.
             drop(self.claims.record(committed.index, event));
-            self.record(event).map_err(|found| format!("index {}: {found}: {event:?}", committed.index))?;
+            self.record(event)
+                .map_err(|violation| format!("index {}: {violation}: {event:?}", committed.index))?;
         }
         Ok(())
     }
@@ -69,7 +70,9 @@ impl CompleteIsKept {
                     }
                     _ => false,
                 });
-                complete.extend((!runs_again).then_some(ended.job));
+                if !runs_again {
+                    complete.insert(ended.job);
+                }
             }
             WorkflowEvent::SequenceReset { sequence, .. } => {
                 for job in self.claims.created(request).chain.members(*sequence) {
@@ -86,20 +89,24 @@ impl CompleteIsKept {
         Ok(())
     }
 
+    /// Checks that a new retry keeps exactly the jobs that the original request has completed.
     fn created(&self, chain: &ValidChain, policy: &RequestPolicy) -> Result<(), String> {
-        let Some(RetryOf { request: of, kept, .. }) = &policy.retry_of else { return Ok(()) };
+        let Some(RetryOf { request: original, kept, .. }) = &policy.retry_of else { return Ok(()) };
         judged();
-        let ended = self.ended.get(of);
-        let complete = &self.complete[of];
-        let of_items = self.claims.policy(*of).frame.as_ref().zip(policy.frame.as_ref());
-        let of_items = of_items.filter(|(old, _)| matches!(old.shape, FrameShape::Each { .. }));
+        let ended = self.ended.get(original);
+        let complete = &self.complete[original];
+        let frames = self.claims.policy(*original).frame.as_ref().zip(policy.frame.as_ref());
+        let list_frames = frames.filter(|(old, _)| matches!(old.shape, FrameShape::Each { .. }));
         // Before version 5, a list was complete although items had failed.
-        if ended.is_none_or(|state| *state == RequestState::Complete && of_items.is_none()) {
-            return Err(format!("request {of} has ended as {ended:?}"));
+        let may_be_retried =
+            ended.is_some_and(|state| *state != RequestState::Complete || list_frames.is_some());
+        if !may_be_retried {
+            return Err(format!("request {original} has ended as {ended:?}"));
         }
-        let old = &self.claims.created(*of).chain;
+        let old = &self.claims.created(*original).chain;
+        let changed_list = list_frames.filter(|(old, new)| old.shape != new.shape);
         // The jobs of a child have other ids each time, but the same places.
-        let is_same = if let Some((old, new)) = of_items.filter(|(old, new)| old.shape != new.shape) {
+        let is_same = if let Some((old, new)) = changed_list {
             let complete: BTreeSet<_> = complete.iter().filter_map(|job| old.item(*job)).collect();
             let mut items = chain.places().skip(1).filter_map(|job| Some((job, new.item(job)?)));
             items.all(|(job, item)| kept.contains(&job) == complete.contains(item))
@@ -108,7 +115,7 @@ impl CompleteIsKept {
         } else {
             keeps_same_names(chain, kept, old, complete)
         };
-        if is_same { Ok(()) } else { Err(format!("request {of} has completed {complete:?}")) }
+        if is_same { Ok(()) } else { Err(format!("request {original} has completed {complete:?}")) }
     }
 }
 

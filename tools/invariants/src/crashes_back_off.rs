@@ -42,14 +42,14 @@ impl Invariant for CrashesBackOff {
             if before.version != after.version {
                 continue;
             }
-            let follows = match (&before.phase, &after.phase) {
+            let is_legal = match (&before.phase, &after.phase) {
                 (InstancePhase::Crashed, _) => is_due(now, before) && after.crash_count == before.crash_count,
                 (was, is) if was == is && was_healed(committed, after) => true,
                 _ if has_crashed(committed, before) => is_counted(now, before, after),
                 (_, InstancePhase::Crashed) => false,
                 _ => after.crash_count == before.crash_count,
             };
-            if !follows {
+            if !is_legal {
                 return Err(format!("at {}, {now:?}: {event:?}", committed.index));
             }
         }
@@ -85,6 +85,7 @@ fn was_healed(committed: &Committed, after: &ActualRecord) -> bool {
         })
 }
 
+/// Whether a crashed instance may restart, and has waited for long enough.
 fn is_due(now: Timestamp, crashed: &ActualRecord) -> bool {
     judged();
     let count = crashed.crash_count;
@@ -104,6 +105,7 @@ fn may_restart(crashed: &ActualRecord) -> bool {
     Restarts::of(crashed).count_max.is_none_or(|count_max| crashed.crash_count <= count_max)
 }
 
+/// Whether a crash has the right count and time, and the instance waits exactly if it must not restart at once.
 fn is_counted(now: Timestamp, before: &ActualRecord, after: &ActualRecord) -> bool {
     if before.instance() == after.instance() {
         // The same entry first reports it as healthy and then as crashed.
@@ -113,13 +115,18 @@ fn is_counted(now: Timestamp, before: &ActualRecord, after: &ActualRecord) -> bo
     let has_run_long = before.is_running() && now.since(before.since) > FORGOTTEN_AFTER;
     let count = if has_run_long { 1 } else { before.crash_count + 1 };
     let waits = matches!(after.phase, InstancePhase::Crashed);
-    after.crash_count == count && waits == (count > AT_ONCE || !may_restart(after)) && after.since == now
+    let must_wait = count > AT_ONCE || !may_restart(after);
+    after.crash_count == count && waits == must_wait && after.since == now
 }
 
+/// The wait after `count` crashes in a row. `None` if the instance does not restart any more.
 fn wait(count: u32) -> Option<Duration> {
-    let secs = (0..count.saturating_sub(AT_ONCE + 1))
-        .try_fold(FIRST_WAIT_SECS, |secs, _| Some(secs * 2).filter(|secs| *secs <= LONGEST_WAIT_SECS));
-    (count < GIVEN_UP_FROM).then(|| Duration::from_secs(secs.unwrap_or(LONGEST_WAIT_SECS)))
+    if count >= GIVEN_UP_FROM {
+        return None;
+    }
+    let doublings = count.saturating_sub(AT_ONCE + 1);
+    let secs = (0..doublings).fold(FIRST_WAIT_SECS, |secs, _| (secs * 2).min(LONGEST_WAIT_SECS));
+    Some(Duration::from_secs(secs))
 }
 
 #[cfg(test)]

@@ -44,12 +44,12 @@ impl Invariant for DataIsPassedOn {
                 WorkflowEvent::TryEnded(ended) => {
                     let request = ended.request;
                     let job = ended.job;
-                    let own = data.entry(job).or_default();
-                    own.extend(ended.report.job_data.clone());
+                    let job_data = data.entry(job).or_default();
+                    job_data.extend(ended.report.job_data.clone());
                     if ended.then == AfterTry::Complete && !self.claims.policy(request).data_stays {
-                        let own = own.clone();
+                        let job_data = job_data.clone();
                         for successor in &self.claims.created(request).chain.job(job).successors {
-                            data.entry(*successor).or_default().extend(own.clone());
+                            data.entry(*successor).or_default().extend(job_data.clone());
                         }
                     }
                 }
@@ -67,8 +67,8 @@ impl Invariant for DataIsPassedOn {
             judged();
             if *given != expected {
                 let name = &live.chain().job(job).name;
-                let found = format!("index {}: request {request} starts {name}", committed.index);
-                return Err(format!("{found} with {given:?}, and not {expected:?}"));
+                let start = format!("index {}: request {request} starts {name}", committed.index);
+                return Err(format!("{start} with {given:?}, and not {expected:?}"));
             }
         }
         Ok(())
@@ -86,14 +86,14 @@ fn first_data(
 ) -> Option<BTreeMap<JobPlace, JsonMap>> {
     let RetryOf { request, kept, .. } = policy.retry_of.as_ref()?;
     let old = &claims.created(*request).chain;
-    let had = last.get(request)?;
+    let old_data = last.get(request)?;
     // The jobs of a child have other ids each time, but the same places.
     let is_same = chain == old || policy.parent.is_some();
     if is_same && policy.frame.is_none() {
-        return Some(had.clone());
+        return Some(old_data.clone());
     }
     let frames = claims.policy(*request).frame.as_ref().zip(policy.frame.as_ref());
-    let find = |job: JobPlace| match frames {
+    let old_place_of = |job: JobPlace| match frames {
         // The machines of `everywhere` have changed.
         Some((then, now)) if then.shape != now.shape => {
             old.places().find(|place| then.item(*place) == now.item(job))
@@ -102,8 +102,11 @@ fn first_data(
         _ => old.places().find(|place| names(old, *place) == names(chain, job)),
     };
     let mut data: BTreeMap<JobPlace, JsonMap> =
-        kept.iter().filter_map(|job| Some((*job, had.get(&find(*job)?)?.clone()))).collect();
-    for job in kept.iter().filter(|_| !policy.data_stays) {
+        kept.iter().filter_map(|job| Some((*job, old_data.get(&old_place_of(*job)?)?.clone()))).collect();
+    if policy.data_stays {
+        return Some(data);
+    }
+    for job in kept {
         let passed_on = data.get(job).cloned().unwrap_or_default();
         for next in chain.job(*job).successors.iter().filter(|next| !kept.contains(next)) {
             data.entry(*next).or_default().extend(passed_on.clone());

@@ -67,11 +67,12 @@ impl Invariant for DomainsFollowLogTime {
         for (domain, until) in &self.until {
             judged();
             let is_fresh = until.is_none_or(|until| now < until) || renewed.contains(domain);
-            let found = committed.after.lrps.domains.get(domain);
-            if found != is_fresh.then_some(*until) {
+            let stored = committed.after.lrps.domains.get(domain);
+            let expected = is_fresh.then_some(*until);
+            if stored != expected {
                 let at = committed.index;
                 return Err(format!(
-                    "at {at}, {now:?}: {domain} is fresh until {found:?}, but its time to live ends at {until:?}"
+                    "at {at}, {now:?}: {domain} is fresh until {stored:?}, but its time to live ends at {until:?}"
                 ));
             }
         }
@@ -96,10 +97,9 @@ fn commanded_ends(committed: &Committed, domain: &str) -> impl Iterator<Item = O
 /// Whether an instance is pinned to a node that an operator is removing.
 fn is_evicted(committed: &Committed, key: &ActualKey) -> bool {
     let record = committed.before.lrps.group(key).and_then(|group| group.get(Presence::Ordinary));
-    let pinned = record
-        .filter(|record| record.bindings.as_ref().is_some_and(|it| it.outlasts_silence()))
-        .and_then(|record| record.instance());
-    pinned.is_some_and(|instance| committed.before.is_leaving(instance.cell.node))
+    let Some(record) = record else { return false };
+    let is_pinned = record.bindings.as_ref().is_some_and(|bindings| bindings.outlasts_silence());
+    is_pinned && record.instance().is_some_and(|instance| committed.before.is_leaving(instance.cell.node))
 }
 
 /// Whether the entry has a command of an owner for this LRP.

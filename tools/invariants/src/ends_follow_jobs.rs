@@ -52,13 +52,14 @@ impl Invariant for EndsFollowJobs {
                     if real_end == AfterTry::Complete && ended.report.end != TryEnd::Complete {
                         return Err(format!("index {}: a job is complete by {ended:?}", committed.index));
                     }
-                    let counts = self.claims.policy(request).frame.as_ref().is_some_and(|frame| {
-                        let is_guarded = matches!(frame.shape, FrameShape::Guarded | FrameShape::Finally);
-                        let must_succeed =
-                            || frame.step(ended.job).is_some_and(|step| !step.continue_on_error);
-                        is_of_items(&frame.shape) || (is_guarded && must_succeed())
-                    });
-                    if counts && real_end != ended.then {
+                    let decides_request_state =
+                        self.claims.policy(request).frame.as_ref().is_some_and(|frame| {
+                            let is_guarded = matches!(frame.shape, FrameShape::Guarded | FrameShape::Finally);
+                            let must_succeed =
+                                || frame.step(ended.job).is_some_and(|step| !step.continue_on_error);
+                            is_of_items(&frame.shape) || (is_guarded && must_succeed())
+                        });
+                    if decides_request_state && real_end != ended.then {
                         jobs.passed_over.push(real_end);
                     }
                     match ended.then {

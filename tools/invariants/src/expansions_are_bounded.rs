@@ -41,7 +41,7 @@ impl Invariant for ExpansionsAreBounded {
     }
 
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
-        let mut first = Ok(());
+        let mut result = Ok(());
         for event in committed.workflow() {
             // Other invariants judge the claims themselves.
             drop(self.claims.record(committed.index, event));
@@ -57,10 +57,10 @@ impl Invariant for ExpansionsAreBounded {
                         }
                     }
                 }
-                WorkflowEvent::TryStarted { job, .. } => first = first.and(self.begun(request, *job)),
+                WorkflowEvent::TryStarted { job, .. } => result = result.and(self.begun(request, *job)),
                 WorkflowEvent::TryEnded(ended) => {
                     if &*self.claims.spec(request, ended.job).job_type == "noop" {
-                        first = first.and(self.begun(request, ended.job));
+                        result = result.and(self.begun(request, ended.job));
                     }
                     if ended.then == AfterTry::Complete {
                         for expansions in self.of(request) {
@@ -78,20 +78,23 @@ impl Invariant for ExpansionsAreBounded {
                     self.stopped.insert(request);
                 }
                 WorkflowEvent::RequestEnded { .. } => {
-                    let is_given_up = |(command, _): &(Command, _)| matches!(command, Command::EndSuspended { request: of } if *of == request);
+                    let is_given_up = |(command, _): &(Command, _)| match command {
+                        Command::EndSuspended { request: suspended } => *suspended == request,
+                        _ => false,
+                    };
                     let may_leave =
                         self.stopped.contains(&request) || committed.commands.iter().any(is_given_up);
                     let left = self.of(request).find(|expansions| expansions.could_begin());
-                    if let Some(left) = left.filter(|_| !may_leave) {
+                    if !may_leave && let Some(left) = left {
                         let begun = left.begun.len();
-                        first = first.and(Err(format!("request {request} has ended, {begun} have begun")));
+                        result = result.and(Err(format!("request {request} has ended, {begun} have begun")));
                     }
                     self.requests.remove(&request);
                 }
                 _ => {}
             }
         }
-        first.map_err(|found| format!("index {}: {found}", committed.index))
+        result.map_err(|violation| format!("index {}: {violation}", committed.index))
     }
 }
 
@@ -101,8 +104,8 @@ impl ExpansionsAreBounded {
     }
 
     fn begun(&mut self, request: RequestId, job: JobPlace) -> Result<(), String> {
-        let over = self.of(request).find_map(|expansions| expansions.begins(job).err());
-        over.map_or(Ok(()), |found| Err(format!("request {request}: {found}")))
+        let checked = self.of(request).try_for_each(|expansions| expansions.begins(job));
+        checked.map_err(|violation| format!("request {request}: {violation}"))
     }
 
     /// Starts the expansions again if the sequence encloses the job before them.
@@ -118,10 +121,10 @@ impl ExpansionsAreBounded {
 
 impl Expansions {
     fn new(spec: ParallelSpec) -> Self {
-        let (begun, complete) = Default::default();
-        Self { spec, is_reached: false, begun, complete, begun_max: None }
+        Self { spec, is_reached: false, begun: BTreeSet::new(), complete: BTreeSet::new(), begun_max: None }
     }
 
+    /// Records that a job starts. Fails if it begins an expansion beyond the limits.
     fn begins(&mut self, job: JobPlace) -> Result<(), String> {
         let Some(number) = self.spec.expansions.iter().position(|one| one.first == job) else {
             return Ok(());
@@ -141,7 +144,7 @@ impl Expansions {
         }
     }
 
-    /// One has failed for good.
+    /// Records that an expansion has failed for good. Only those that were admitted before may still begin.
     fn close(&mut self) {
         self.begun_max.get_or_insert(self.complete.len() + self.spec.running_max as usize);
     }

@@ -38,11 +38,12 @@ impl Invariant for HostsAreKept {
         if changed.is_empty() {
             return Ok(());
         }
-        let mut had = BTreeSet::new();
+        // The hosts that unchanged LRPs had before the entry. They must not lose them.
+        let mut held_hosts = BTreeSet::new();
         for (desired, route) in routes::all(&before.lrps) {
             match route {
                 Ok(route) if !changed.contains(&desired.guid) => {
-                    had.insert((&desired.guid, route.site.host));
+                    held_hosts.insert((&desired.guid, route.site.host));
                 }
                 Err(RouteError::Taken { host, .. }) if !self.has_order => _ = self.unordered.insert(host),
                 _ => {}
@@ -53,9 +54,12 @@ impl Invariant for HostsAreKept {
         for (desired, route) in routes::all(&after.lrps) {
             let domain = &desired.definition.domain;
             let holds = match &route {
-                Ok(route) => *owners.entry(route.site.host.clone()).or_insert(domain) == domain,
+                Ok(route) => {
+                    let first_domain = *owners.entry(route.site.host.clone()).or_insert(domain);
+                    first_domain == domain
+                }
                 Err(RouteError::Taken { host, .. }) if self.has_order && !self.unordered.contains(host) => {
-                    !had.contains(&(&desired.guid, host.clone()))
+                    !held_hosts.contains(&(&desired.guid, host.clone()))
                 }
                 Err(_) => true,
             };

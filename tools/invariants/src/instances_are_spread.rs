@@ -36,9 +36,9 @@ impl Invariant for InstancesAreSpread {
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
         let is_server = |cell: &Cell| !committed.before.is_worker(cell.incarnation.node);
         self.was_braked |= committed.follows_brake;
-        let judged = match self.judge(committed, |_| true) {
+        let result = match self.judge(committed, |_| true) {
             Err(_) if self.was_braked && self.judge(committed, is_server).is_ok() => Ok(()),
-            judged => judged,
+            result => result,
         };
         for event in &committed.events {
             if let Event::Lrp(
@@ -53,11 +53,12 @@ impl Invariant for InstancesAreSpread {
                 self.was_braked = false;
             }
         }
-        judged
+        result
     }
 }
 
 impl InstancesAreSpread {
+    /// Fails if the entry places an index on a cell that is not the best of those for which `counts` holds.
     fn judge(&self, committed: &Committed, counts: impl Fn(&Cell) -> bool) -> Result<(), String> {
         let mut happened = committed.events.iter().filter(|event| matters_to_auction(event));
         let (Some(event), None) = (happened.next(), happened.next()) else { return Ok(()) };
@@ -73,19 +74,19 @@ impl InstancesAreSpread {
         judged();
         let state = &committed.before;
         let mates = mates(state, key);
-        let on = |incarnation: Incarnation| mates.get(&incarnation).copied().unwrap_or(0);
+        let mates_on = |incarnation: Incarnation| mates.get(&incarnation).copied().unwrap_or(0);
         let open: Vec<&Cell> = open(state, key, before).into_iter().filter(|cell| counts(cell)).collect();
-        let in_zone = |zone: &str| {
+        let mates_in_zone = |zone: &str| {
             let cells = state
                 .lrps
                 .cells()
                 .filter(|(_, cell)| !cell.silent && !cell.evacuating && *cell.zone == *zone && counts(cell));
-            cells.map(|(_, cell)| on(cell.incarnation)).sum::<usize>()
+            cells.map(|(_, cell)| mates_on(cell.incarnation)).sum::<usize>()
         };
         let Some(chosen) = open.iter().find(|cell| cell.incarnation == instance.cell) else {
             return Err(format!("at {} {key} goes to {instance:?}, which cannot take it", committed.index));
         };
-        let rank = |cell: &Cell| (in_zone(&cell.zone), on(cell.incarnation));
+        let rank = |cell: &Cell| (mates_in_zone(&cell.zone), mates_on(cell.incarnation));
         match open.iter().find(|cell| rank(cell) < rank(chosen)) {
             Some(better) => Err(format!(
                 "at {} {key} goes to {instance:?} of rank {:?}, and {:?} has {:?}",

@@ -29,7 +29,7 @@ impl Invariant for LabelsAreKept {
         let state = &committed.after;
         for (place, event) in committed.events.iter().enumerate() {
             // The state shows the labels and definitions at the end of the entry.
-            let is_last_word = || !committed.events[place + 1..].iter().any(changes_rules);
+            let are_rules_final = || !committed.events[place + 1..].iter().any(changes_rules);
             let holds = match event {
                 Event::Lrp(LrpEvent::ActualChanged { key, before, after, .. }) => {
                     match (&before.phase, after.instance()) {
@@ -69,7 +69,7 @@ impl Invariant for LabelsAreKept {
                 }),
                 _ => true,
             };
-            if !holds && is_last_word() {
+            if !holds && are_rules_final() {
                 return Err(format!("at {}: {event:?}", committed.index));
             }
         }
@@ -103,7 +103,8 @@ pub fn may_run(state: &State, key: &ActualKey, actual: &ActualRecord, node: Node
 pub fn has_data_on(state: &State, key: &ActualKey, node: NodeId) -> bool {
     state.version() >= versions::V6
         && state.lrps.desired(key.guid.as_str()).is_some_and(|lrp| !lrp.is_system())
-        && instance::attached(&state.volumes, key).is_some_and(|(_, own)| own.node == node && own.was_used)
+        && instance::attached(&state.volumes, key)
+            .is_some_and(|(_, volume)| volume.node == node && volume.was_used)
 }
 
 /// Whether a cell has fewer other indexes of the LRP than `per_cell` allows.
@@ -112,10 +113,11 @@ pub(super) fn has_place(state: &State, key: &ActualKey, actual: &ActualRecord, c
     let Some(per_cell) = program.and_then(|program| program.definition.per_cell) else { return true };
     let is_here = |actual: &ActualRecord| actual.instance().is_some_and(|instance| instance.cell == cell);
     let others = state.lrps.groups_of(&key.guid).filter(|(other, _)| *other != key);
-    others.filter(|(_, group)| group.records().any(|(_, actual)| is_here(actual))).count() < per_cell as usize
+    let others_here = others.filter(|(_, group)| group.records().any(|(_, actual)| is_here(actual)));
+    others_here.count() < per_cell as usize
 }
 
-/// The rules of selectors, written down independently of the model.
+/// Whether a node matches a selector. These rules are written down independently of the model.
 pub(super) fn matches(state: &State, node: NodeId, selector: &Selector) -> bool {
     let labels = state.labels.get(node);
     let given = |key: &str| labels.and_then(|labels| labels.values.get(key)).cloned();
@@ -124,8 +126,10 @@ pub(super) fn matches(state: &State, node: NodeId, selector: &Selector) -> bool 
         "kind" => Some(if state.nodes.contains_key(&node) { "server" } else { "worker" }.into()),
         _ => given(key),
     };
-    let is_invited = !labels.is_some_and(|labels| labels.is_reserved)
-        || selector.terms().any(|(key, _)| given(key).is_some());
-    is_invited
-        && selector.terms().all(|(key, values)| value(key).is_some_and(|value| values.contains(&value)))
+    let is_reserved = labels.is_some_and(|labels| labels.is_reserved);
+    let names_given_label = selector.terms().any(|(key, _)| given(key).is_some());
+    if is_reserved && !names_given_label {
+        return false;
+    }
+    selector.terms().all(|(key, values)| value(key).is_some_and(|value| values.contains(&value)))
 }

@@ -236,6 +236,7 @@ pub fn is_allowed(state: &State, key: &ActualKey, actual: &ActualRecord, cell: &
     has_volumes && has_ports && bindings.cell.is_none_or(|pinned| pinned == node)
 }
 
+/// Whether the record needs an egress filter that the node cannot provide.
 fn lacks_filter(state: &State, key: &ActualKey, actual: &ActualRecord, node: NodeId) -> bool {
     let Some(program) = state.lrps.program(&key.guid, actual.version) else { return false };
     let lrp = &program.definition;

@@ -46,13 +46,13 @@ impl Invariant for MembersAreUnique {
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
         let index = committed.index;
         for (sent, (command, reply)) in committed.sent.iter().zip(&committed.commands) {
-            let found = match (command, reply) {
+            let result = match (command, reply) {
                 (Command::NodeJoined(joined), Ok(_)) => self.joined(joined.node()),
                 (Command::Members(command), Ok(response)) => self.accepted(index, sent, command, response),
                 (Command::Workers(command), Ok(output)) => self.of_workers(sent, command, output),
                 _ => Ok(()),
             };
-            found.map_err(|found| format!("at {index}: {found}: {command:?}"))?;
+            result.map_err(|violation| format!("at {index}: {violation}: {command:?}"))?;
         }
         for event in &committed.events {
             match event {
@@ -66,7 +66,7 @@ impl Invariant for MembersAreUnique {
         if committed.commands.is_empty() {
             for event in &committed.events {
                 self.changed_alone(index, event)
-                    .map_err(|found| format!("at {index}: {found}: {event:?}"))?;
+                    .map_err(|violation| format!("at {index}: {violation}: {event:?}"))?;
             }
         }
         Ok(())
@@ -81,7 +81,8 @@ impl MembersAreUnique {
             Event::Members(MembersEvent::Changed { node, member }) => {
                 self.changed = index;
                 self.nodes.insert(*node);
-                if self.keys.insert(member.key(), *node).is_some_and(|known| known != *node) {
+                let earlier_owner = self.keys.insert(member.key(), *node);
+                if earlier_owner.is_some_and(|owner| owner != *node) {
                     return Err("the key belongs to another node");
                 }
                 match **member {
@@ -158,7 +159,8 @@ impl MembersAreUnique {
                 Ok(())
             }
             (WorkersCommand::Admit(admit), CommandOutput::Admitted { node }) => {
-                let is_repeat = self.workers.insert(*node, admit.key) == Some(admit.key);
+                let earlier_key = self.workers.insert(*node, admit.key);
+                let is_repeat = earlier_key == Some(admit.key);
                 if is_repeat && !self.forgotten.contains(node) {
                     return Ok(());
                 }
@@ -171,6 +173,7 @@ impl MembersAreUnique {
         }
     }
 
+    /// Records a join token. A command that may be a repeat does not restore the uses that are spent.
     fn invited(&mut self, sent: &Sent, id: InvitationId, kind: Kind, uses: u32) {
         if self.is_first(sent) {
             self.uses_left.insert(id, (kind, uses));
@@ -191,14 +194,15 @@ impl MembersAreUnique {
         }
     }
 
-    /// The members must not have changed since the caller saw them.
+    /// Fails if the members have changed since the log index at which the caller saw them. A possible repeat passes.
     fn compare(&mut self, sent: &Sent, seen: Option<u64>) -> Result<(), &'static str> {
         let is_outdated = seen.is_some_and(|seen| seen < self.changed);
-        if self.is_first(sent) && is_outdated { Err("the caller had seen other members") } else { Ok(()) }
+        let is_first = self.is_first(sent);
+        if is_first && is_outdated { Err("the caller had seen other members") } else { Ok(()) }
     }
 
-    /// Whether the command is certainly no repeat. A repeat gets the reply of its first copy, and a call with
-    /// an idempotency key may be a repeat.
+    /// Remembers a command, and returns whether it is certainly no repeat. A repeat gets the reply of its first copy,
+    /// and a call with an idempotency key may be a repeat.
     fn is_first(&mut self, sent: &Sent) -> bool {
         sent.idempotency.is_none() && self.executed.insert(sent.id)
     }

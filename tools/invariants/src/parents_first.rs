@@ -33,7 +33,7 @@ impl Invariant for ParentsFirst {
     }
 
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
-        let mut first = Ok(());
+        let mut result = Ok(());
         for event in committed.workflow() {
             // Other invariants judge the claims themselves.
             drop(self.claims.record(committed.index, event));
@@ -43,14 +43,14 @@ impl Invariant for ParentsFirst {
                     self.complete.extend(kept);
                 }
                 WorkflowEvent::TryStarted { request, job, try_no, .. } => {
-                    first = first.and(self.claimed(*request, *job, *try_no));
+                    result = result.and(self.claimed(*request, *job, *try_no));
                 }
                 WorkflowEvent::TryEnded(ended) => {
                     let request = ended.request;
                     let job = ended.job;
                     let is_noop = &*self.claims.spec(request, job).job_type == "noop";
                     if is_noop {
-                        first = first.and(self.claimed(request, job, ended.try_no));
+                        result = result.and(self.claimed(request, job, ended.try_no));
                     }
                     match ended.then {
                         AfterTry::Complete => {
@@ -68,19 +68,20 @@ impl Invariant for ParentsFirst {
                 _ => {}
             }
         }
-        first
+        result
     }
 }
 
 impl ParentsFirst {
+    /// Records a new try. Fails if a parent is not complete, a try number is skipped, or no retry is left.
     fn claimed(&mut self, request: RequestId, job: JobPlace, try_no: TryNo) -> Result<(), String> {
         let chain = &self.claims.created(request).chain;
         let spec = chain.job(job);
         let is_parent = |place: &JobPlace| chain.job(*place).successors.contains(&job);
-        let early =
+        let incomplete_parent =
             chain.places().filter(is_parent).find(|place| !self.complete.contains(&(request, *place)));
         judged();
-        if let Some(parent) = early {
+        if let Some(parent) = incomplete_parent {
             let parent = &chain.job(parent).name;
             return Err(format!("request {request} starts {} before {parent} is complete", spec.name));
         }

@@ -37,15 +37,16 @@ impl Invariant for PartsStayOnHosts {
     }
 
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
-        let mut first = Ok(());
+        let mut result = Ok(());
         for event in committed.workflow() {
             // Other invariants judge the claims themselves.
             drop(self.claims.record(committed.index, event));
             let recorded = self.record(committed, event);
-            first =
-                first.and(recorded.map_err(|found| format!("index {}: {found}: {event:?}", committed.index)));
+            result = result.and(
+                recorded.map_err(|violation| format!("index {}: {violation}: {event:?}", committed.index)),
+            );
         }
-        first
+        result
     }
 }
 
@@ -58,22 +59,28 @@ impl PartsStayOnHosts {
                         (host.incarnation.node, host.epoch) != (known.incarnation.node, known.epoch)
                     })
                 });
-                self.workspaces
-                    .extend(host.filter(|host| !host.has_open_offer()).map(|host| (request, host)));
+                if let Some(host) = host
+                    && !host.has_open_offer()
+                {
+                    self.workspaces.insert(request, host);
+                }
                 if has_moved { Err("a workspace has moved") } else { Ok(()) }
             }
             // An adopted try takes a slot of its new host.
             WorkflowEvent::HostChanged { request, of: HostOf::Job(job), host: Some(host) } => {
-                if self.slots.values_mut().any(|running| running.remove(&(request, job))) {
+                let has_freed_slot = self.slots.values_mut().any(|running| running.remove(&(request, job)));
+                if has_freed_slot {
                     self.slots.entry(host.incarnation).or_default().insert((request, job));
                 }
                 Ok(())
             }
             WorkflowEvent::TryStarted { request, job, try_no, .. } => {
                 let claim = self.claims.of(&self.claims.name(request, job, try_no));
-                match claim.filter(|_| takes_slot(&self.claims.spec(request, job).job_type)) {
-                    Some(claim) => self.started(committed, claim.owner, request, job),
-                    None => Ok(()),
+                match claim {
+                    Some(claim) if takes_slot(&self.claims.spec(request, job).job_type) => {
+                        self.started(committed, claim.owner, request, job)
+                    }
+                    _ => Ok(()),
                 }
             }
             WorkflowEvent::TryEnded(ref ended) => {
@@ -125,11 +132,13 @@ impl PartsStayOnHosts {
             return Err("its node has no free slot");
         }
         let Some(part) = self.claims.policy(request).part(job) else { return Ok(()) };
-        let changes = committed
+        let label_changes = committed
             .events
             .iter()
             .filter(|event| matches!(event, Event::LabelsChanged { node, .. } if *node == host.node));
         let matches = holds(&|state| labels_are_kept::matches(state, host.node, &part.needs.selector));
-        if matches || changes.count() > 1 { Ok(()) } else { Err("its host does not match") }
+        // After several changes, neither state need show the labels that the host had at the start of the try.
+        let are_labels_unknown = label_changes.count() > 1;
+        if matches || are_labels_unknown { Ok(()) } else { Err("its host does not match") }
     }
 }

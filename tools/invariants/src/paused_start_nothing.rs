@@ -46,15 +46,12 @@ impl Invariant for PausedStartNothing {
             drop(self.claims.record(index, event));
             let request = event.request();
             let jobs = self.requests.entry(request).or_default();
-            jobs.complete.extend(
-                matches!(event, WorkflowEvent::RequestCreated { .. })
-                    .then(|| self.claims.kept(request))
-                    .into_iter()
-                    .flatten(),
-            );
+            if matches!(event, WorkflowEvent::RequestCreated { .. }) {
+                jobs.complete.extend(self.claims.kept(request));
+            }
             let chain = &self.claims.created(request).chain;
             jobs.record(index, chain, self.claims.policy(request), event)
-                .map_err(|found| format!("index {index}: {found}: {event:?}"))?;
+                .map_err(|violation| format!("index {index}: {violation}: {event:?}"))?;
             if matches!(event, WorkflowEvent::RequestEnded { .. }) {
                 self.requests.remove(&request);
             }
@@ -78,7 +75,10 @@ impl PausedStartNothing {
             .is_some_and(|record| record.is_available() && Some(record.incarnation) == owner);
         let is_free = jobs.paused.is_none() && jobs.failing.is_empty() && !jobs.is_stopped;
         let chain = &self.claims.created(request).chain;
-        match jobs.left_to_do(chain).filter(|_| is_free && has_owner) {
+        if !is_free || !has_owner {
+            return Ok(());
+        }
+        match jobs.left_to_do(chain) {
             Some(job) => Err(format!(
                 "index {}: request {request} is resumed, and job {} does not start",
                 committed.index,
@@ -112,7 +112,7 @@ impl Jobs {
             }
             WorkflowEvent::JobReady { job, .. } | WorkflowEvent::TryStarted { job, .. } => {
                 self.begun.insert(*job);
-                self.is_free()?;
+                self.check_not_paused()?;
             }
             WorkflowEvent::TryEnded(ended) => {
                 let is_noop = &*chain.job(ended.job).job_type == "noop";
@@ -121,7 +121,7 @@ impl Jobs {
                     self.complete.insert(ended.job);
                 }
                 if is_noop && !policy.is_end_of_step(ended.job) {
-                    self.is_free()?;
+                    self.check_not_paused()?;
                 }
             }
             WorkflowEvent::SequenceFailed { sequence, .. } => {
@@ -134,7 +134,9 @@ impl Jobs {
                     self.begun.remove(job);
                 }
                 // A job that waits before a retry counts as begun.
-                self.begun.extend(retry_at.map(|_| chain.sequence(*sequence).begin));
+                if retry_at.is_some() {
+                    self.begun.insert(chain.sequence(*sequence).begin);
+                }
             }
             WorkflowEvent::RequestEnded { .. } if self.paused.is_some() && !self.is_stopped => {
                 if let Some(job) = self.left_to_do(chain) {
@@ -146,19 +148,19 @@ impl Jobs {
         Ok(())
     }
 
-    fn is_free(&self) -> Result<(), String> {
+    fn check_not_paused(&self) -> Result<(), String> {
         self.paused.map_or(Ok(()), |since| Err(format!("it has been paused since {since}")))
     }
 
     /// A job that could start. Expansions are left out, since their start depends on other expansions too.
     fn left_to_do(&self, chain: &ValidChain) -> Option<JobPlace> {
-        let has_parents = |job: &JobPlace| {
+        let are_parents_complete = |job: &JobPlace| {
             let mut parents = chain.places().filter(|place| chain.job(*place).successors.contains(job));
             parents.all(|place| self.complete.contains(&place))
         };
         let is_untouched = |job: &JobPlace| !self.complete.contains(job) && !self.begun.contains(job);
         let expansions = chain.parallel_specs().iter().flat_map(|parallel| &parallel.expansions);
         let expanded: BTreeSet<JobPlace> = expansions.map(|expansion| expansion.first).collect();
-        chain.places().filter(is_untouched).filter(|job| !expanded.contains(job)).find(has_parents)
+        chain.places().filter(is_untouched).filter(|job| !expanded.contains(job)).find(are_parents_complete)
     }
 }

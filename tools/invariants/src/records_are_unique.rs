@@ -31,8 +31,9 @@ impl Invariant for RecordsAreUnique {
         let mut touched = BTreeSet::new();
         for event in &committed.events {
             let Event::Lrp(event) = event else { continue };
-            let key =
-                self.record(event).map_err(|found| format!("at {}: {found}: {event:?}", committed.index))?;
+            let key = self
+                .record(event)
+                .map_err(|violation| format!("at {}: {violation}: {event:?}", committed.index))?;
             touched.extend(key);
         }
         touched.iter().try_for_each(|key| self.compare(committed, key))
@@ -55,9 +56,9 @@ impl RecordsAreUnique {
                 if known.as_ref() != Some(before) {
                     return Err("the record was different before");
                 }
-                let is_given = matches!(before.phase, InstancePhase::Unclaimed { .. });
+                let was_unclaimed = matches!(before.phase, InstancePhase::Unclaimed { .. });
                 if let Some(instance) = after.instance()
-                    && is_given
+                    && was_unclaimed
                     && !self.given.insert(instance.instance_guid)
                 {
                     return Err("the instance id was used before");
@@ -113,14 +114,14 @@ impl RecordsAreUnique {
     /// Compares the records of an index with those in State. At most one of them may be healthy, unless an
     /// update replaces one version by another.
     fn compare(&self, committed: &Committed, key: &ActualKey) -> Result<(), String> {
-        let of = |presence| self.records.get(&(key.clone(), presence));
-        let ordinary = of(Presence::Ordinary);
-        let evacuating = of(Presence::Evacuating);
+        let recorded = |presence| self.records.get(&(key.clone(), presence));
+        let ordinary = recorded(Presence::Ordinary);
+        let evacuating = recorded(Presence::Evacuating);
         let group = committed.after.lrps.group(key).cloned().unwrap_or_default();
         judged();
         if (ordinary, evacuating) != (group.instance.as_ref(), group.evacuating.as_ref()) {
-            let found = format!("{group:?}, and the log says {ordinary:?} and {evacuating:?}");
-            return Err(format!("at {} the state has of {key} {found}", committed.index));
+            let difference = format!("{group:?}, and the log says {ordinary:?} and {evacuating:?}");
+            return Err(format!("at {} the state has of {key} {difference}", committed.index));
         }
         let both_run = ordinary.zip(evacuating).is_some_and(|(ordinary, evacuating)| {
             ordinary.is_running() && evacuating.is_running() && ordinary.version == evacuating.version

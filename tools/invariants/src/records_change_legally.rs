@@ -53,6 +53,7 @@ impl Invariant for RecordsChangeLegally {
     }
 }
 
+/// The guid, node and version of the record's instance.
 fn identity(actual: &ActualRecord) -> Option<(u128, NodeId, u32)> {
     actual.instance().map(|it| (it.instance_guid, it.cell.node, actual.version))
 }
@@ -63,6 +64,7 @@ impl RecordsChangeLegally {
         identity(actual).is_some_and(|it| self.removed.remove(&it))
     }
 
+    /// Records the epoch of a new record. Returns what is wrong with the record, if anything.
     fn wrong_start(
         &mut self,
         key: &ActualKey,
@@ -70,7 +72,7 @@ impl RecordsChangeLegally {
         actual: &Arc<ActualRecord>,
     ) -> Option<&'static str> {
         let is_new = self.epochs.insert((key.clone(), actual.tag.epoch));
-        let begins = match presence {
+        let is_legal_start = match presence {
             Presence::Ordinary => {
                 matches!(&actual.phase, InstancePhase::Unclaimed { placement_error } if placement_error.is_empty())
                     && (actual.crash_count, actual.tag.index) == (0, 0)
@@ -79,7 +81,7 @@ impl RecordsChangeLegally {
                 matches!(actual.phase, InstancePhase::Running { stopping: None, .. }) && actual.tag.index == 1
             }
         };
-        match (is_new, begins) {
+        match (is_new, is_legal_start) {
             (false, _) => Some("its epoch is not new"),
             (true, false) => Some("a new record has another phase, count or tag"),
             (true, true) => None,
@@ -97,11 +99,12 @@ fn was_evacuating(committed: &Committed, key: &ActualKey, actual: &ActualRecord)
     })
 }
 
+/// Returns what is wrong with a change of a record, if anything.
 fn wrong_change(before: &ActualRecord, after: &ActualRecord) -> Option<&'static str> {
     // An update gives an index another definition. The index then waits for a cell again.
     let is_renewed = before.version != after.version;
-    let is_same = is_renewed || (&before.domain, before.needs) == (&after.domain, after.needs);
-    let is_next = after.tag.epoch == before.tag.epoch && after.tag.index == before.tag.index + 1;
+    let keeps_domain_and_needs = is_renewed || (&before.domain, before.needs) == (&after.domain, after.needs);
+    let has_next_tag = after.tag.epoch == before.tag.epoch && after.tag.index == before.tag.index + 1;
     let may_follow = match (&before.phase, &after.phase) {
         (_, InstancePhase::Unclaimed { placement_error }) if is_renewed => {
             placement_error.is_empty() && after.crash_count == 0 && before.stopping().is_none()
@@ -138,7 +141,7 @@ fn wrong_change(before: &ActualRecord, after: &ActualRecord) -> Option<&'static 
         _ => false,
     };
     judged();
-    if !is_same || !is_next {
+    if !keeps_domain_and_needs || !has_next_tag {
         return Some("the domain or needs changed, or the tag is not the next");
     }
     if !may_follow {

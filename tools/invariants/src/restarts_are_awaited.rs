@@ -49,7 +49,8 @@ impl Invariant for RestartsAreAwaited {
                 }
                 Event::Lrp(LrpEvent::Restarted { node, now: next }) => {
                     let waited = self.away.remove(node);
-                    next.is_some() || waited.is_none_or(|(_, until)| until <= now) || is_for_good(committed)
+                    let is_wait_over = waited.is_none_or(|(_, until)| until <= now);
+                    next.is_some() || is_wait_over || is_for_good(committed)
                 }
                 Event::Lrp(LrpEvent::ActualRemoved { key, presence: Presence::Ordinary, actual }) => {
                     let awaited = actual.instance().filter(|instance| self.is_awaited(instance.cell));
@@ -68,7 +69,8 @@ impl Invariant for RestartsAreAwaited {
 }
 
 impl RestartsAreAwaited {
-    /// Several restarts that follow one another get no more time than the first.
+    /// Returns until when the cluster must wait for an incarnation. Several restarts that follow one another get no
+    /// more time than the first.
     fn end_of_wait(&self, now: Timestamp, away: Incarnation) -> Timestamp {
         if self.newest.get(&away.node) == Some(&away) {
             return now.after(AFTER_ANNOUNCEMENT);

@@ -46,9 +46,7 @@ impl Invariant for ResumedAfterDrain {
                 Event::NodeJoined(joined) => {
                     let node = joined.incarnation.node;
                     let is_drained = committed.after.record(node).is_some_and(|record| record.draining);
-                    if let Some(unavailable_until) =
-                        self.unavailable_until.get_mut(&node).filter(|_| !is_drained)
-                    {
+                    if !is_drained && let Some(unavailable_until) = self.unavailable_until.get_mut(&node) {
                         *unavailable_until = committed.index.min(*unavailable_until);
                     }
                 }
@@ -64,9 +62,10 @@ impl ResumedAfterDrain {
     fn record(&mut self, index: u64, event: &WorkflowEvent) -> Result<(), String> {
         // Other invariants judge the claims themselves.
         drop(self.claims.record(index, event));
-        if let WorkflowEvent::TryDelegated { request, job, .. } = event {
-            self.delegated
-                .extend(self.claims.newest_try(*request, *job).map(|(job, try_no)| (*request, job, try_no)));
+        if let WorkflowEvent::TryDelegated { request, job, .. } = event
+            && let Some((job_id, try_no)) = self.claims.newest_try(*request, *job)
+        {
+            self.delegated.insert((*request, job_id, try_no));
         }
         let WorkflowEvent::TryEnded(ended) = event else { return Ok(()) };
         if ended.then != AfterTry::Resumed {
@@ -78,7 +77,8 @@ impl ResumedAfterDrain {
         let Some(claim) = self.claims.of(&name) else { return Ok(()) };
         let unavailable_until = self.unavailable_until.get(&claim.owner.node).copied().unwrap_or(0);
         judged();
-        if claim.is_offered || lacks_its_child || unavailable_until >= claim.index {
+        let was_unavailable_since_claim = unavailable_until >= claim.index;
+        if claim.is_offered || lacks_its_child || was_unavailable_since_claim {
             return Ok(());
         }
         Err(format!("index {index} ends {name:?}, claimed as {claim:?}, without a drain: {:?}", ended.report))

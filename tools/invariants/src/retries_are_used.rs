@@ -52,7 +52,7 @@ impl Invariant for RetriesAreUsed {
     }
 
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
-        let mut first = Ok(());
+        let mut result = Ok(());
         let now = committed.after.log_time();
         for event in committed.workflow() {
             // Other invariants judge the claims themselves.
@@ -61,15 +61,14 @@ impl Invariant for RetriesAreUsed {
             let chain = &self.claims.created(request).chain;
             let created = Created { chain, policy: self.claims.policy(request) };
             let recorded = self.requests.entry(request).or_default().record(&created, now, event);
-            first =
-                first.and(recorded.map_err(|found| {
-                    format!("index {}, log time {now:?}: {found}: {event:?}", committed.index)
-                }));
+            result = result.and(recorded.map_err(|violation| {
+                format!("index {}, log time {now:?}: {violation}: {event:?}", committed.index)
+            }));
             if matches!(event, WorkflowEvent::RequestEnded { .. }) {
                 self.requests.remove(&request);
             }
         }
-        first
+        result
     }
 }
 
@@ -92,12 +91,15 @@ impl Progress {
                     self.spent.remove(job);
                     self.waits.remove(job);
                 }
-                let waits = self.resets.get(sequence).copied().unwrap_or(0);
+                let earlier_resets = self.resets.get(sequence).copied().unwrap_or(0);
                 self.resets.retain(|inner, _| !chain.encloses(*sequence, *inner));
-                self.resets.insert(*sequence, waits + 1);
-                self.waits.extend(retry_at.map(|until| (spec.begin, until)));
-                let wait = wait_after(waits, spec.retry_wait.as_ref(), policy.sequences.get(sequence));
-                return is_due(*retry_at, now, wait);
+                self.resets.insert(*sequence, earlier_resets + 1);
+                if let Some(until) = retry_at {
+                    self.waits.insert(spec.begin, *until);
+                }
+                let wait =
+                    wait_after(earlier_resets, spec.retry_wait.as_ref(), policy.sequences.get(sequence));
+                return check_due(*retry_at, now, wait);
             }
             WorkflowEvent::ApprovalDecided { job, decision, .. } if !decision.approved => {
                 self.rejected.insert(*job);
@@ -120,9 +122,9 @@ impl Progress {
         let spent = self.spent.get(&job).copied().unwrap_or(0);
         let backoff = policy.jobs.get(&job).and_then(|policy| policy.backoff.as_ref());
         let wait = wait_after(spent, spec.retry_wait.as_ref(), backoff);
-        let follows = match ended.then {
-            AfterTry::RetryAt(until) => is_due(Some(until), now, wait),
-            AfterTry::RetryNow => is_due(None, now, wait),
+        let result = match ended.then {
+            AfterTry::RetryAt(until) => check_due(Some(until), now, wait),
+            AfterTry::RetryNow => check_due(None, now, wait),
             // A step may count as complete after its last failure.
             AfterTry::Failed | AfterTry::Complete if self.may_retry(chain, ended) && spent < spec.retry => {
                 Err(format!("it has failed for good after {spent} of {} retries", spec.retry))
@@ -140,7 +142,7 @@ impl Progress {
             }
             AfterTry::Complete | AfterTry::Stopped | AfterTry::Resumed | AfterTry::RunAgain => {}
         }
-        follows
+        result
     }
 
     /// Whether another try may follow a failed one: not for a `noop`, not if the job could not start or was
@@ -156,7 +158,7 @@ impl Progress {
 }
 
 /// Fails if the next try is due at another time than the spec requires: `None` without a wait.
-fn is_due(retry_at: Option<Timestamp>, now: Timestamp, wait: Duration) -> Result<(), String> {
+fn check_due(retry_at: Option<Timestamp>, now: Timestamp, wait: Duration) -> Result<(), String> {
     let due = (!wait.is_zero()).then(|| now.after(wait));
     judged();
     if retry_at == due { Ok(()) } else { Err(format!("the next try is due at {due:?}")) }

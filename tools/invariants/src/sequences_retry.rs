@@ -41,7 +41,7 @@ impl Invariant for SequencesRetry {
     }
 
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
-        let mut first = Ok(());
+        let mut result = Ok(());
         for event in committed.workflow() {
             // Other invariants judge the claims themselves.
             drop(self.claims.record(committed.index, event));
@@ -49,13 +49,14 @@ impl Invariant for SequencesRetry {
             let chain = &self.claims.created(request).chain;
             let progress = self.requests.entry(request).or_default();
             let recorded = progress.record(chain, event);
-            first =
-                first.and(recorded.map_err(|found| format!("index {}: {found}: {event:?}", committed.index)));
+            result = result.and(
+                recorded.map_err(|violation| format!("index {}: {violation}: {event:?}", committed.index)),
+            );
             if matches!(event, WorkflowEvent::RequestEnded { .. }) {
                 self.requests.remove(&request);
             }
         }
-        first
+        result
     }
 }
 
@@ -94,6 +95,7 @@ impl Progress {
         chain.enclosing(job).any(|sequence| self.failing.contains(&sequence))
     }
 
+    /// Records the end of a try. If its job has failed for good, notes the sequence that must be retried.
     fn ended(&mut self, chain: &ValidChain, ended: &EndedTry) -> Result<(), String> {
         let job = ended.job;
         let is_noop = &*chain.job(job).job_type == "noop";

@@ -15,25 +15,26 @@ impl Invariant for SilentCells {
     }
 
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
-        let mut reported = BTreeMap::<Incarnation, bool>::new();
+        let mut reports = BTreeMap::<Incarnation, bool>::new();
         for (command, reply) in &committed.commands {
             match command {
                 Command::Lrp(LrpCommand::CellSilent { incarnation, .. }) if reply.is_ok() => {
-                    reported.insert(*incarnation, true);
+                    reports.insert(*incarnation, true);
                 }
                 Command::Lrp(LrpCommand::CellHeard { incarnation }) if reply.is_ok() => {
-                    reported.insert(*incarnation, false);
+                    reports.insert(*incarnation, false);
                 }
                 _ => {}
             }
         }
-        // An incarnation that has ended has no cell.
-        let cells = reported
-            .into_iter()
-            .filter_map(|(incarnation, silent)| Some((committed.after.lrps.cell_of(incarnation)?, silent)));
-        let wrong = cells.inspect(|_| judged()).find(|(cell, silent)| cell.silent != *silent);
-        wrong.map_or(Ok(()), |(cell, reported)| {
-            Err(format!("at {}, silent was reported as {reported}: {cell:?}", committed.index))
-        })
+        for (incarnation, reported) in reports {
+            // An incarnation that has ended has no cell.
+            let Some(cell) = committed.after.lrps.cell_of(incarnation) else { continue };
+            judged();
+            if cell.silent != reported {
+                return Err(format!("at {}, silent was reported as {reported}: {cell:?}", committed.index));
+            }
+        }
+        Ok(())
     }
 }

@@ -41,12 +41,11 @@ impl Invariant for SystemLrpsFollowCells {
                     .instance
                     .as_ref()
                     .is_some_and(|actual| actual.stopping() != Some(StopCause::Retired));
-                let is_proxy = guid.as_str() == PROXY
+                let is_placed_proxy = guid.as_str() == PROXY
                     && group.instance.as_ref().is_some_and(|actual| actual.instance().is_some());
-                if is_kept
-                    && !(lrps.cell_on(node).is_some_and(|cell| !cell.silent || is_proxy)
-                        && matches(state, node, selector))
-                {
+                let has_cell = lrps.cell_on(node).is_some_and(|cell| !cell.silent || is_placed_proxy);
+                let may_stay = has_cell && matches(state, node, selector);
+                if is_kept && !may_stay {
                     return Err(format!("at {} {key} is not retired: {group:?}", committed.index));
                 }
             }

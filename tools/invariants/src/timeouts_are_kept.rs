@@ -78,22 +78,23 @@ impl Invariant for TimeoutsAreKept {
             let request = event.request();
             let times = self.requests.entry(request).or_default();
             let recorded = times.record(&self.claims, now, event);
-            recorded.map_err(|found| {
-                format!("index {}, log time {now:?}: {found}: {event:?}", committed.index)
+            recorded.map_err(|violation| {
+                format!("index {}, log time {now:?}: {violation}: {event:?}", committed.index)
             })?;
             if matches!(event, WorkflowEvent::RequestEnded { .. }) {
                 self.requests.remove(&request);
             }
         }
         let requests = || self.requests.iter();
-        let of_request = requests().filter_map(|(request, times)| {
+        let request_timeouts = requests().filter_map(|(request, times)| {
             times.due(self.claims.policy(*request).timeout.as_ref()).map(|due| (due, *request))
         });
-        let of_tries = |is_approval| {
+        let try_timeouts = |is_approval| {
             requests().filter_map(move |(request, times)| Some((times.earliest(is_approval)?, *request)))
         };
-        let earliest = of_request.chain(of_tries(true)).min();
-        let try_earliest = of_tries(false).min();
+        let approval_timeouts = try_timeouts(true);
+        let earliest = request_timeouts.chain(approval_timeouts).min();
+        let try_earliest = try_timeouts(false).min();
         self.late.record(committed, (now, earliest), LATE_MAX)?;
         self.late_tries.record(committed, (now, try_earliest), TRY_LATE_MAX)
     }
@@ -104,14 +105,16 @@ impl Times {
         match event {
             WorkflowEvent::RequestOwned { .. } => {
                 self.started.get_or_insert(now);
-                self.unowned += self.unowned_since.take().map_or(Duration::ZERO, |since| now.since(since));
+                if let Some(since) = self.unowned_since.take() {
+                    self.unowned += now.since(since);
+                }
             }
             WorkflowEvent::RequestSuspended { .. } => self.unowned_since = Some(now),
             WorkflowEvent::RequestStopped { .. } => self.is_stopped = true,
             WorkflowEvent::RequestTimedOut { request, .. } => {
                 let due = self.due(claims.policy(*request).timeout.as_ref());
                 self.is_stopped = true;
-                return is_over(due, now);
+                return check_timed_out(due, now);
             }
             WorkflowEvent::TryStarted { request, job, .. } => {
                 if let Some(timeout) = claims.policy(*request).try_timeout(*job) {
@@ -125,15 +128,16 @@ impl Times {
                 self.tries.entry(*job).and_modify(|trying| trying.is_offered = false);
             }
             WorkflowEvent::TryOverdue { job, .. } => {
-                let trying = self
-                    .tries
-                    .get_mut(job)
-                    .filter(|trying| !trying.is_overdue && !trying.is_offered && !self.is_stopped);
-                let due = trying.map(|trying| {
+                let mut due = None;
+                if let Some(trying) = self.tries.get_mut(job)
+                    && !trying.is_overdue
+                    && !trying.is_offered
+                    && !self.is_stopped
+                {
                     trying.is_overdue = true;
-                    trying.due
-                });
-                return is_over(due, now);
+                    due = Some(trying.due);
+                }
+                return check_timed_out(due, now);
             }
             WorkflowEvent::TryEnded(ended) => {
                 let is_approval = &*claims.spec(ended.request, ended.job).job_type == "approval";
@@ -161,28 +165,33 @@ impl Times {
         // A rejected approval has another error.
         let is_undecided = ended.report.end == TryEnd::Failed && !ended.report.error.starts_with("rejected");
         if is_approval && has_failed && is_undecided {
-            return is_over(trying.map(|trying| trying.due), now);
+            return check_timed_out(trying.map(|trying| trying.due), now);
         }
         Ok(())
     }
 
-    /// When the request times out.
+    /// When the request times out. `None` if it has no timeout, is stopped, or has no owner.
     fn due(&self, timeout: Option<&Wait>) -> Option<Timestamp> {
-        let counts = !self.is_stopped && self.unowned_since.is_none();
-        let started = self.started.filter(|_| counts)?;
+        if self.is_stopped || self.unowned_since.is_some() {
+            return None;
+        }
+        let started = self.started?;
         Some(started.after(timeout?.duration()).after(self.unowned))
     }
 
     /// The earliest timeout of its tries, or of its approvals, that has not been recorded as passed.
     fn earliest(&self, is_approval: bool) -> Option<Timestamp> {
+        if self.is_stopped {
+            return None;
+        }
         let counts =
             |trying: &&Trying| trying.is_approval == is_approval && !trying.is_overdue && !trying.is_offered;
-        let tries = self.tries.values().filter(counts).filter(|_| !self.is_stopped);
-        tries.map(|trying| trying.due).min()
+        self.tries.values().filter(counts).map(|trying| trying.due).min()
     }
 }
 
 impl Late {
+    /// Fails if one leader has ignored the same passed timeout for longer than `late_max`.
     fn record(
         &mut self,
         committed: &Committed,
@@ -205,7 +214,7 @@ impl Late {
     }
 }
 
-fn is_over(due: Option<Timestamp>, now: Timestamp) -> Result<(), String> {
+fn check_timed_out(due: Option<Timestamp>, now: Timestamp) -> Result<(), String> {
     judged();
     if due.is_some_and(|due| due <= now) { Ok(()) } else { Err(format!("its timeout is at {due:?}")) }
 }

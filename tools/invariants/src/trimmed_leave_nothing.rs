@@ -92,6 +92,7 @@ impl Invariant for TrimmedLeaveNothing {
 }
 
 impl TrimmedLeaveNothing {
+    /// Applies a changed row to `rows` or `numbers`.
     fn follow(&mut self, row: &RowChange) {
         let (key, is_put) = match row {
             RowChange::Put { key, .. } => (key, true),

@@ -59,11 +59,14 @@ impl Invariant for UnavailableGetNothing {
                 }
                 Event::Workflow(WorkflowEvent::RequestCreated { request, policy, .. }) => {
                     let workspace = policy.frame.as_ref().map_or(Workspace::None, |frame| frame.workspace);
-                    self.holders.extend(match workspace {
+                    let holder = match workspace {
                         Workspace::None => None,
-                        Workspace::Own => Some((request.id, request.id)),
-                        Workspace::Of(holder) | Workspace::IfAlive(holder) => Some((request.id, holder)),
-                    });
+                        Workspace::Own => Some(request.id),
+                        Workspace::Of(holder) | Workspace::IfAlive(holder) => Some(holder),
+                    };
+                    if let Some(holder) = holder {
+                        self.holders.insert(request.id, holder);
+                    }
                     if let (Workspace::Of(_) | Workspace::IfAlive(_), Some(parent)) =
                         (workspace, policy.parent)
                     {
@@ -71,8 +74,9 @@ impl Invariant for UnavailableGetNothing {
                     }
                 }
                 Event::Workflow(WorkflowEvent::RequestOwned { request, owner, .. }) => {
-                    let of_parent = self.sharing.remove(request).and_then(|parent| self.owners.get(&parent));
-                    let is_inherited = of_parent == Some(owner);
+                    let parent_owner =
+                        self.sharing.remove(request).and_then(|parent| self.owners.get(&parent));
+                    let is_inherited = parent_owner == Some(owner);
                     self.owners.insert(*request, *owner);
                     let is_bound = is_inherited && self.is_beside_workspace(committed, *request);
                     self.given(committed.index, *request, Some(owner), is_bound)?;
@@ -97,9 +101,11 @@ impl Invariant for UnavailableGetNothing {
                     }
                 }
                 Event::Workflow(WorkflowEvent::HostChanged { request, of: HostOf::Workspace, host }) => {
-                    let before =
-                        self.workspaces.insert(*request, host.map(|host| host.incarnation.node)).flatten();
-                    if let Some(host) = host.filter(|host| before != Some(host.incarnation.node)) {
+                    let node = host.map(|host| host.incarnation.node);
+                    let earlier_node = self.workspaces.insert(*request, node).flatten();
+                    if let Some(host) = host
+                        && node != earlier_node
+                    {
                         self.given(committed.index, *request, Some(&host.incarnation), false)?;
                     }
                 }
@@ -124,7 +130,7 @@ impl UnavailableGetNothing {
         host == self.owners.get(&request).map(|owner| owner.node) || !committed.after.allows(versions::V5)
     }
 
-    /// `is_bound` says that the work belongs to a workspace on that node.
+    /// Fails if `owner` must not get work. `is_bound` says that the work belongs to a workspace on that node.
     fn given(
         &self,
         index: u64,

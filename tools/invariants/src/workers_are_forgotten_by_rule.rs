@@ -28,7 +28,7 @@ impl Invariant for WorkersAreForgottenByRule {
             judged();
             if !worker.is_leaving && !is_removed(committed, *node) {
                 judge(committed, *node, worker)
-                    .map_err(|found| format!("node {node} is forgotten, {found}"))?;
+                    .map_err(|violation| format!("node {node} is forgotten, {violation}"))?;
             }
         }
         Ok(())
@@ -42,6 +42,7 @@ fn is_removed(committed: &Committed, worker: NodeId) -> bool {
     })
 }
 
+/// Fails if it is too early to forget a worker that no operator has removed, or if it has a volume.
 fn judge(Committed { before, after, .. }: &Committed, node: NodeId, worker: &Worker) -> Result<(), String> {
     let Some(since) = worker.absent_since else { return Err("although it is not lost".to_owned()) };
     let absent_for = after.log_time().since(since);
@@ -54,8 +55,8 @@ fn judge(Committed { before, after, .. }: &Committed, node: NodeId, worker: &Wor
     }
     let volume =
         before.volumes.kept_on(node).find(|name| after.volumes.kept_on(node).any(|kept| kept == *name));
-    match volume.filter(|_| worker.record.is_some()) {
-        Some(name) => Err(format!("although it has the volume {name}")),
-        None => Ok(()),
+    match volume {
+        Some(name) if worker.record.is_some() => Err(format!("although it has the volume {name}")),
+        _ => Ok(()),
     }
 }

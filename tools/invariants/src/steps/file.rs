@@ -100,7 +100,7 @@ impl fmt::Display for Expression {
 }
 
 impl File {
-    /// By path, with the files of its `request` steps.
+    /// Returns the YAML of this file and of the files of its `request` steps, by path.
     pub fn texts(&self) -> BTreeMap<String, String> {
         let mut lines = vec![format!("name: {}", self.name), format!("args: {{a: {ARG}}}")];
         lines.extend(self.options.lines());
@@ -137,9 +137,15 @@ impl Options {
     fn lines(&self) -> Vec<String> {
         let mut lines: Vec<String> = self.neutral.iter().map(ToString::to_string).collect();
         lines.extend(self.timeout.map(|timeout| format!("timeout: {}ns", timeout.as_nanos())));
-        lines.extend(self.has_artifacts.then(|| "artifacts: x".to_owned()));
-        lines.extend((!self.inputs.is_empty()).then(|| format!("inputs: {:?}", self.inputs)));
-        lines.extend(self.has_workspace.then(|| "workspace: true".to_owned()));
+        if self.has_artifacts {
+            lines.push("artifacts: x".to_owned());
+        }
+        if !self.inputs.is_empty() {
+            lines.push(format!("inputs: {:?}", self.inputs));
+        }
+        if self.has_workspace {
+            lines.push("workspace: true".to_owned());
+        }
         lines.extend(self.env.iter().map(|(name, value)| format!("env: {{{name}: \"{}\"}}", as_json(value))));
         lines.extend(self.defaults.iter().map(|(key, value)| match *key {
             "services" => format!("services: {{db: {{image: {value}, ports: [1]}}}}"),
@@ -152,6 +158,7 @@ impl Options {
 }
 
 impl Step {
+    /// Returns this step and, for a group, all steps inside it.
     pub fn with_inner(&self) -> Vec<&Self> {
         let inner = if let Action::Group(steps) = &self.action { &steps[..] } else { &[] };
         [self].into_iter().chain(inner.iter().flat_map(Self::with_inner)).collect()
@@ -161,14 +168,18 @@ impl Step {
         let mut lines = self.options.lines();
         lines.extend(self.needs.iter().map(|needs| format!("needs: {needs:?}")));
         lines.extend(self.condition.iter().map(|condition| format!("if: \"{condition}\"")));
-        lines.extend(self.continues.then(|| "continue_on_error: true".to_owned()));
+        if self.continues {
+            lines.push("continue_on_error: true".to_owned());
+        }
         if let Some(Each { items, parallel, fails_fast }) = &self.each {
             lines.push(match items {
                 Some(items) => format!("each: ${{{{ {items} }}}}"),
                 None => format!("everywhere: {{name: {MACHINES:?}}}"),
             });
             lines.extend(parallel.map(|count| format!("parallel: {count}")));
-            lines.extend((!fails_fast).then(|| "fail_fast: false".to_owned()));
+            if !fails_fast {
+                lines.push("fail_fast: false".to_owned());
+            }
         }
         match (self.retries, self.wait.map(|wait| wait.as_nanos())) {
             (0, _) => {}
@@ -184,7 +195,7 @@ impl Step {
         block(&self.name, lines.into_iter())
     }
 
-    /// The values are between `<` and `>`, so that they can be found in any args.
+    /// Returns the YAML of the action. The values are between `<` and `>`, so that they can be found in any args.
     fn action_lines(&self) -> Vec<String> {
         let values = self.reads.iter().map(as_json).collect::<Vec<_>>().join(";");
         vec![match &self.action {

@@ -7,7 +7,7 @@ use super::{
     scenario::Dice,
 };
 
-/// A calm file has neither timeouts nor approvals.
+/// Generates a file. A calm file has neither timeouts nor approvals.
 pub fn generate(dice: &mut Dice, is_calm: bool) -> File {
     let depth = dice.below(4);
     let width = 1 + dice.below(3);
@@ -36,17 +36,20 @@ struct Visible {
 }
 
 impl Visible {
+    /// Makes the state, outputs and artifacts of an earlier step visible.
     fn add(&mut self, ended: &Step) {
         for Step { name, action, options, .. } in ended.with_inner() {
             if matches!(action, Action::ComposeJob) {
                 continue;
             }
-            self.with_artifacts.extend(options.has_artifacts.then(|| name.clone()));
+            if options.has_artifacts {
+                self.with_artifacts.push(name.clone());
+            }
             self.conditions.push(Expression::IsComplete(name.clone()));
             self.values.push(Expression::State(name.clone()));
-            self.values.extend(
-                matches!(action, Action::Run | Action::Uses).then(|| Expression::Output(name.clone())),
-            );
+            if matches!(action, Action::Run | Action::Uses) {
+                self.values.push(Expression::Output(name.clone()));
+            }
         }
     }
 }
@@ -59,7 +62,9 @@ impl Generator<'_> {
         visible.runs_once = self.count == 0;
         let mut options = self.options(&Action::Group(Vec::new()), &mut visible);
         options.neutral.extend(self.dice.pick(&["limit: 999", "priority: 7", "description: d"]));
-        options.neutral.extend((!self.is_calm).then_some("title: of ${{ args.a }}"));
+        if !self.is_calm {
+            options.neutral.push("title: of ${{ args.a }}");
+        }
         let steps = self.steps(&visible);
         for step in &steps {
             visible.add(step);
@@ -76,6 +81,7 @@ impl Generator<'_> {
         let mut awaited = BTreeMap::<String, Vec<String>>::new();
         for _ in 0..=self.dice.below(self.width) {
             let has_needs = !steps.is_empty() && self.dice.percent(35);
+            // Without `needs`, a step waits for all steps above it.
             let needs: Vec<String> =
                 awaited.keys().filter(|_| !has_needs || self.dice.percent(35)).cloned().collect();
             let before: Vec<String> =
@@ -107,10 +113,16 @@ impl Generator<'_> {
             _ => Action::Run,
         };
         let each = self.dice.percent(30).then(|| self.each(&action, continues, &mut visible));
-        let condition = self.dice.pick(&visible.conditions).filter(|_| self.dice.percent(25));
-        let condition = self.dice.percent(1).then_some(Expression::Broken).or(condition);
+        let mut condition = self.dice.pick(&visible.conditions);
+        if condition.is_some() && !self.dice.percent(25) {
+            condition = None;
+        }
+        if self.dice.percent(1) {
+            condition = Some(Expression::Broken);
+        }
         let mut options = self.options(&action, &mut visible);
-        if each.as_ref().is_some_and(|each| each.items.is_none()) {
+        let is_everywhere = each.as_ref().is_some_and(|each| each.items.is_none());
+        if is_everywhere {
             options.defaults.remove("where");
         }
         let is_compose = matches!(action, Action::Apply) && visible.runs_once && !self.is_calm;
@@ -120,8 +132,11 @@ impl Generator<'_> {
             Action::Sleep => {}
             _ => {
                 reads.extend(visible.values.into_iter().filter(|_| self.dice.percent(60)));
+                // Keeps only the last five.
                 reads.drain(..reads.len().saturating_sub(5));
-                reads.extend((self.dice.percent(2) && !is_compose).then_some(Expression::Broken));
+                if self.dice.percent(2) && !is_compose {
+                    reads.push(Expression::Broken);
+                }
             }
         }
         let retries = self.dice.pick(&[0, 0, 0, 1, 1, 3]).unwrap();
@@ -201,7 +216,8 @@ impl Generator<'_> {
     }
 }
 
-/// Each of its two jobs has the values and the timeout. The other options belong to their group.
+/// Turns a step into a `compose` step: a group of two jobs. Each job has the values and the timeout. The other
+/// options belong to their group.
 fn as_compose(step: Step) -> Step {
     let job = |suffix| Step {
         name: format!("{}-{suffix}", step.name),

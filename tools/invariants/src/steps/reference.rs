@@ -60,7 +60,8 @@ struct Interpreter<'a> {
     has_race: bool,
 }
 
-/// `None` if an item fails at the very moment at which another one would start. Either may come first.
+/// Interprets a file, and returns the outcome that the product must have. Returns `None` if an item fails at the very
+/// moment at which another one would start, because either may come first.
 pub fn run(file: &File, scenario: &Scenario, memory: &mut Memory) -> Option<Outcome> {
     let mut preview = preview_file(file, memory);
     let stop = scenario.stop.min(scenario.forced_stop);
@@ -71,13 +72,10 @@ pub fn run(file: &File, scenario: &Scenario, memory: &mut Memory) -> Option<Outc
     preview.sort();
     artifacts.sort_unstable();
     interpreter.tries.sort();
-    (!interpreter.has_race).then_some(Outcome {
-        preview,
-        tries: interpreter.tries,
-        artifacts,
-        state,
-        ended_at: at,
-    })
+    if interpreter.has_race {
+        return None;
+    }
+    Some(Outcome { preview, tries: interpreter.tries, artifacts, state, ended_at: at })
 }
 
 impl Interpreter<'_> {
@@ -102,8 +100,8 @@ impl Interpreter<'_> {
         }
         // A stop ends a pause. The timeout ends one that holds back `finally`.
         let is_held_back = context.pause.contains(&main.at);
-        context.pause.end =
-            context.pause.end.min(context.stop).min(if is_held_back { deadline } else { NEVER });
+        let pause_deadline = if is_held_back { deadline } else { NEVER };
+        context.pause.end = context.pause.end.min(context.stop).min(pause_deadline);
         context.stop = self.scenario.forced_stop;
         context.request_state = Some(main.state);
         context.outputs = main.outputs;
@@ -120,6 +118,7 @@ impl Interpreter<'_> {
         }
     }
 
+    /// Runs the steps of a group. With `runs_all`, as in `finally`, a failed step does not hold back later ones.
     fn steps(
         &mut self,
         steps: &[Step],
@@ -129,28 +128,33 @@ impl Interpreter<'_> {
         memory: &mut Memory,
     ) -> Ended {
         let mut context = outer.clone();
-        let mut all = Ended::new(COMPLETE, start);
+        let mut group = Ended::new(COMPLETE, start);
+        // The end times of the steps that let later ones start.
         let mut passed = BTreeMap::<&String, Duration>::new();
         for (position, step) in steps.iter().enumerate() {
             let above = || steps[..position].iter().map(|step| step.name.clone()).collect();
             let needs = step.needs.clone().unwrap_or_else(above);
+            // The step is ready when its last need has passed. If one has not passed, the step does not run.
             let Some(ready) = needs.iter().try_fold(start, |at, name| Some(at.max(*passed.get(name)?)))
             else {
                 continue;
             };
             let memory = memory.steps.entry(step.name.clone()).or_default();
             let ended = memory.recall(start).unwrap_or_else(|| self.step(step, &context, ready, memory));
-            let is_done = ended.is_good() || ended.state == FAIL && step.continues;
-            passed.extend((is_done || runs_all && ended.state == FAIL).then_some((&step.name, ended.at)));
+            let has_failed = ended.state == FAIL;
+            let is_done = ended.is_good() || (has_failed && step.continues);
+            if is_done || (has_failed && runs_all) {
+                passed.insert(&step.name, ended.at);
+            }
             memory.kept = is_done.then(|| ended.clone());
-            all.include(&ended, is_done);
-            all.outputs.extend(ended.outputs);
-            all.outputs.extend(
-                (ended.state != PENDING).then(|| (format!("{}.state", step.name), json!(ended.state))),
-            );
-            context.outputs.extend(all.outputs.clone());
+            group.include(&ended, is_done);
+            group.outputs.extend(ended.outputs);
+            if ended.state != PENDING {
+                group.outputs.insert(format!("{}.state", step.name), json!(ended.state));
+            }
+            context.outputs.extend(group.outputs.clone());
         }
-        all
+        group
     }
 
     fn step(&mut self, step: &Step, context: &Context, ready: Duration, memory: &mut Memory) -> Ended {
@@ -161,13 +165,16 @@ impl Interpreter<'_> {
         match &step.each {
             None => context.skip(step, start).unwrap_or_else(|| self.tries(step, context, start, memory)),
             Some(each) => {
-                let is_for_items = matches!(step.condition, Some(Expression::ItemIsNotOne));
-                let skipped = context.skip(step, start).filter(|_| !is_for_items);
-                skipped.unwrap_or_else(|| self.items(step, each, context, start, memory))
+                let is_checked_per_item = matches!(step.condition, Some(Expression::ItemIsNotOne));
+                match context.skip(step, start) {
+                    Some(skipped) if !is_checked_per_item => skipped,
+                    _ => self.items(step, each, context, start, memory),
+                }
             }
         }
     }
 
+    /// Runs a step once for each item, in as many slots as `parallel` allows.
     fn items(
         &mut self,
         step: &Step,
@@ -183,13 +190,17 @@ impl Interpreter<'_> {
                 .extend(items.as_array().unwrap().iter().map(|item| (item.clone(), Memory::default())));
         }
         let fails_fast = each.fails_fast && !step.continues;
+        // The time at which each slot is free again.
         let mut free_at = vec![start; each.parallel.unwrap_or(memory.items.len())];
         let mut all = Ended::new(COMPLETE, start);
         let mut ends = Vec::new();
         let mut failed_at = NEVER;
         for (item, memory) in &mut memory.items {
             let mut context = Context { item: Some(item.clone()), ..outer.clone() };
-            context.environment.extend(each.items.is_none().then(|| ("where".to_owned(), plain(item))));
+            let is_everywhere = each.items.is_none();
+            if is_everywhere {
+                context.environment.insert("where".to_owned(), plain(item));
+            }
             let ended = memory.recall(start).unwrap_or_else(|| {
                 let free_at = free_at.iter_mut().min().unwrap();
                 let ended = match context.start(*free_at) {
@@ -224,6 +235,7 @@ impl Interpreter<'_> {
         all
     }
 
+    /// Runs a step or one of its items, with its retries.
     fn tries(&mut self, step: &Step, outer: &Context, mut start: Duration, memory: &mut Memory) -> Ended {
         let values = step.reads.iter().map(|read| Some(outer.evaluate(read)?.to_string()));
         let Some(values) = values.collect::<Option<Vec<_>>>() else { return Ended::new(FAIL, start) };
@@ -234,15 +246,13 @@ impl Interpreter<'_> {
             if step.options.has_workspace {
                 *memory = Memory::default();
             }
-            if ended.state != FAIL
-                || ended.is_rejected
-                || failures == step.retries
-                || ended.at >= context.stop
-            {
+            let is_retryable = ended.state == FAIL && !ended.is_rejected;
+            if !is_retryable || failures == step.retries || ended.at >= context.stop {
                 return ended;
             }
-            start = match context.start(ended.at + step.wait.unwrap_or_default() * 2_u32.pow(failures).min(3))
-            {
+            let backoff_factor = 2_u32.pow(failures).min(3);
+            let wait = step.wait.unwrap_or_default() * backoff_factor;
+            start = match context.start(ended.at + wait) {
                 Ok(start) => start,
                 Err(_) => return Ended { artifacts: ended.artifacts, ..Ended::new(STOPPED, context.stop) },
             };
@@ -259,9 +269,10 @@ impl Interpreter<'_> {
         start: Duration,
         memory: &mut Memory,
     ) -> Ended {
-        let has_default = context.request_state.is_some() && !matches!(step.action, Action::Group(_));
-        let deadline =
-            start + step.options.timeout.unwrap_or(if has_default { FINALLY_TIMEOUT } else { NEVER });
+        let is_in_finally = context.request_state.is_some();
+        let is_group = matches!(step.action, Action::Group(_));
+        let default_timeout = if is_in_finally && !is_group { FINALLY_TIMEOUT } else { NEVER };
+        let deadline = start + step.options.timeout.unwrap_or(default_timeout);
         match &step.action {
             Action::Group(steps) => {
                 context.until(deadline, |context| self.steps(steps, context, start, false, memory))
@@ -296,16 +307,16 @@ impl Interpreter<'_> {
         let behaviour = self.scenario.behaviour(&started);
         let is_approval = matches!(step.action, Action::Approve);
         self.tries.push(started);
-        let signal = deadline.min(context.stop);
-        let mut ended = if start + behaviour.takes < signal {
+        let sigterm_at = deadline.min(context.stop);
+        let mut ended = if start + behaviour.takes < sigterm_at {
             let state = if behaviour.fails { FAIL } else { COMPLETE };
             Ended {
                 is_rejected: is_approval && behaviour.fails,
                 ..Ended::new(state, start + behaviour.takes)
             }
         } else {
-            let at = if is_approval { signal } else { signal + behaviour.lingers };
-            let is_complete = behaviour.finishes_anyway && !is_approval && signal < deadline;
+            let at = if is_approval { sigterm_at } else { sigterm_at + behaviour.lingers };
+            let is_complete = behaviour.finishes_anyway && !is_approval && sigterm_at < deadline;
             let state = if at < context.stop { FAIL } else { STOPPED };
             Ended::new(if is_complete { COMPLETE } else { state }, at)
         };
@@ -321,13 +332,14 @@ impl Interpreter<'_> {
 }
 
 impl Context {
-    /// When work starts that is ready at this time, or else when a stop has ended its wait.
+    /// Returns when work starts that is ready at `ready`. If a stop prevents it, `Err` has the time at which its
+    /// wait ends.
     fn start(&self, ready: Duration) -> Result<Duration, Duration> {
         let start = if self.pause.contains(&ready) { self.pause.end } else { ready };
         if start < self.stop { Ok(start) } else { Err(ready.max(self.stop)) }
     }
 
-    /// A request does not complete while it is paused, or after a stop.
+    /// Delays the completion of a request until its pause is over. After a stop, it ends as stopped instead.
     fn finish(&self, ended: Ended) -> Ended {
         match self.start(ended.at) {
             _ if ended.state != COMPLETE => ended,
@@ -336,37 +348,52 @@ impl Context {
         }
     }
 
-    /// A timeout stops the steps inside, and is a failure.
+    /// Calls `run` with a timeout, which stops the steps inside and counts as a failure.
     fn until(&self, deadline: Duration, run: impl FnOnce(&Self) -> Ended) -> Ended {
         let ended = run(&Self { stop: self.stop.min(deadline), ..self.clone() });
-        if deadline < self.stop && deadline <= ended.at { Ended { state: FAIL, ..ended } } else { ended }
+        let has_timed_out = deadline < self.stop && deadline <= ended.at;
+        if has_timed_out { Ended { state: FAIL, ..ended } } else { ended }
     }
 
-    /// The end of a step whose `if` is not true.
+    /// Returns the end of a step whose `if` is false or fails. `None` means that the step runs.
     fn skip(&self, step: &Step, at: Duration) -> Option<Ended> {
-        let Some(holds) = self.evaluate(step.condition.as_ref()?) else { return Some(Ended::new(FAIL, at)) };
+        let condition = step.condition.as_ref()?;
+        let Some(holds) = self.evaluate(condition) else { return Some(Ended::new(FAIL, at)) };
+        if holds != json!(false) {
+            return None;
+        }
         let states =
             step.with_inner().into_iter().map(|step| (format!("{}.state", step.name), json!(SKIPPED)));
-        (holds == json!(false)).then(|| Ended { outputs: states.collect(), ..Ended::new(SKIPPED, at) })
+        Some(Ended { outputs: states.collect(), ..Ended::new(SKIPPED, at) })
     }
 
     fn with(&self, options: &Options) -> Self {
         let mut inner = self.clone();
-        let defaults =
-            options.defaults.clone().into_iter().chain(options.has_workspace.then_some(("workspace", "")));
-        inner.environment.extend(defaults.map(|(key, value)| (key.to_owned(), value.to_owned())));
+        for (&key, &value) in &options.defaults {
+            inner.environment.insert(key.to_owned(), value.to_owned());
+        }
+        if options.has_workspace {
+            inner.environment.insert("workspace".to_owned(), String::new());
+        }
         if let Some((name, value)) = &options.env {
             inner.environment.insert((*name).to_owned(), self.evaluate(value).unwrap().to_string());
         }
         inner
     }
 
+    /// The environment of a `run` step. Its own variables override the item and the arg.
     fn exported(&self) -> BTreeMap<String, String> {
-        let item =
-            self.item.iter().filter(|item| !item.is_null()).map(|item| ("item".to_owned(), plain(item)));
-        item.chain([("a".to_owned(), self.arg.clone())]).chain(self.environment.clone()).collect()
+        let mut variables = BTreeMap::from([("a".to_owned(), self.arg.clone())]);
+        if let Some(item) = &self.item
+            && !item.is_null()
+        {
+            variables.insert("item".to_owned(), plain(item));
+        }
+        variables.extend(self.environment.clone());
+        variables
     }
 
+    /// Returns `None` if the expression fails.
     fn evaluate(&self, expression: &Expression) -> Option<Value> {
         let state = |step| self.outputs.get(&format!("{step}.state")).cloned().unwrap_or(json!(PENDING));
         Some(match expression {
@@ -406,6 +433,7 @@ impl Ended {
 }
 
 impl Memory {
+    /// Returns the result that a retry keeps, as if it had ended at `at`.
     fn recall(&self, at: Duration) -> Option<Ended> {
         self.kept.clone().map(|kept| Ended { at, ..kept })
     }
@@ -415,7 +443,8 @@ fn preview_file(file: &File, memory: &Memory) -> Vec<(String, bool)> {
     [&file.steps, &file.finally].map(|steps| preview_steps(steps, "", memory, false)).concat()
 }
 
-/// A list or a `request` is one row, unless the retry continues it.
+/// Returns the rows of a dry run: the name of each step, and whether it is kept. A list or a `request` is one row,
+/// unless the retry continues it.
 fn preview_steps(steps: &[Step], suffix: &str, outer: &Memory, is_kept: bool) -> Vec<(String, bool)> {
     let nothing = Memory::default();
     let of_action = |step: &Step, suffix: &str, memory: &Memory| {
@@ -444,8 +473,12 @@ fn preview_steps(steps: &[Step], suffix: &str, outer: &Memory, is_kept: bool) ->
     steps.iter().flat_map(of_step).collect()
 }
 
+/// All numbers in a value, which may be a nested array.
 fn numbers(value: &Value) -> Vec<u64> {
-    value.as_array().into_iter().flatten().flat_map(numbers).chain(value.as_u64()).collect()
+    match value {
+        Value::Array(elements) => elements.iter().flat_map(numbers).collect(),
+        _ => Vec::from_iter(value.as_u64()),
+    }
 }
 
 fn plain(value: &Value) -> String {

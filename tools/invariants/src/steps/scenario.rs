@@ -21,8 +21,10 @@ impl Dice {
         self.below(100) < chance
     }
 
+    /// Returns `None` if there is nothing to pick. It generates a number in either case.
     pub fn pick<T: Clone>(&mut self, all: &[T]) -> Option<T> {
-        all.get(self.below(u32::MAX) as usize % all.len().max(1)).cloned()
+        let index = self.below(u32::MAX) as usize % all.len().max(1);
+        all.get(index).cloned()
     }
 
     pub fn time(&mut self, secs_max: u32) -> Duration {
