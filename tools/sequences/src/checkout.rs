@@ -48,6 +48,7 @@ pub(crate) enum Source {
 
 /// The file that a service has at a path, and whether it may write to it. `None` if it ends with the container.
 pub(crate) fn locate(service: &str, spec: &str, path: &str) -> Option<(Location, bool)> {
+    // The first word is the version of the code. Of several mounts that contain the path, the last one wins.
     let mounts = spec.split_whitespace().skip(1).map(|item| item.split_once(':').unwrap_or(("", item)));
     [("VOLUME", "/data")]
         .into_iter()
@@ -76,11 +77,12 @@ impl Checkout {
     }
 
     fn mounts_of(&self, service: &str) -> Vec<&'static str> {
-        let all = SERVICES.iter().position(|name| *name == service).map_or([""; 4], |at| self.mounts[at]);
+        let index = SERVICES.iter().position(|name| *name == service);
+        let mounts = index.map_or([""; 4], |index| self.mounts[index]);
         // Docker cannot create a mount point in a read-only mount.
-        all.into_iter()
-            .filter(|item| !(item.is_empty() || item.ends_with("/a/sub") && all[1].ends_with(":ro")))
-            .collect()
+        let is_parent_read_only = mounts[1].ends_with(":ro");
+        let is_impossible = |mount: &str| is_parent_read_only && mount.ends_with("/a/sub");
+        mounts.into_iter().filter(|mount| !mount.is_empty() && !is_impossible(mount)).collect()
     }
 
     pub(crate) fn spec(&self, service: &str) -> String {
@@ -96,7 +98,7 @@ impl Checkout {
         }
     }
 
-    /// Returns what it has done. Local files that containers have mounted only grow.
+    /// Makes a random edit, and returns a line that describes it. Local files that containers have mounted only grow.
     pub(crate) fn edit(&mut self, dice: &mut Dice, is_mounted: bool) -> io::Result<String> {
         let value = dice.below(100_000);
         let file = dice.pick(&["dir/f", "dir/sub/f", "dir/code", "conf"]);

@@ -157,9 +157,9 @@ fn next_action(
     let checkout = &checkouts[chosen];
     let has_profile = dice.below(2) == 0;
     let machine = dice.below(2);
-    let call = |of: &Checkout, verb| Call {
-        project: of.project,
-        dir: of.dir.clone(),
+    let call = |checkout: &Checkout, verb| Call {
+        project: checkout.project,
+        dir: checkout.dir.clone(),
         has_profile,
         verb,
         killed_at: None,

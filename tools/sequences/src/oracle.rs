@@ -47,6 +47,7 @@ fn demand(holds: bool, otherwise: impl FnOnce() -> String) -> io::Result<()> {
     if holds { Ok(()) } else { Err(io::Error::other(otherwise())) }
 }
 
+/// The paths of [`PATHS`] that outlast the container, each with its file and whether the service may write to it.
 fn locations<'a>(
     service: &'a str,
     spec: &'a str,
@@ -76,10 +77,13 @@ impl Oracle {
     }
 
     pub(crate) fn summary(&self) -> String {
-        let all = self.projects.iter().flat_map(|(name, it)| {
-            it.running.iter().map(move |(service, view)| format!("{name}/{service}: {}", view.spec))
-        });
-        Vec::from_iter(all).join("; ")
+        let mut services = Vec::new();
+        for (name, project) in &self.projects {
+            for (service, view) in &project.running {
+                services.push(format!("{name}/{service}: {}", view.spec));
+            }
+        }
+        services.join("; ")
     }
 
     pub(crate) fn check(
@@ -118,9 +122,10 @@ impl Oracle {
         for (name, project) in &mut self.projects {
             for (service, view) in &project.running {
                 let mut lines = Vec::new();
-                for (path, location, _) in
-                    locations(service, &view.spec).filter(|(.., writes)| *writes && dice.below(3) == 0)
-                {
+                for (path, location, writes) in locations(service, &view.spec) {
+                    if !writes || dice.below(3) != 0 {
+                        continue;
+                    }
                     let line = format!("{name}-{service}-{step}{path}");
                     project.marks.entry(location).or_default().push(line.clone());
                     lines.push((path, line));
@@ -196,13 +201,11 @@ impl Project {
     fn check_services(&self, before: &BTreeMap<String, View>, licence: &Licence) -> io::Result<()> {
         for (service, old) in before {
             let new = self.running.get(service);
-            demand(licence.deploys || new.is_some_and(|new| new.spec == old.spec), || {
-                format!("{service} was replaced or stopped")
-            })?;
-            demand(
-                new.is_none_or(|new| new.secret == old.secret || self.secrets.contains(&new.secret)),
-                || format!("{service} has a secret that no up has brought"),
-            )?;
+            let is_unchanged = new.is_some_and(|new| new.spec == old.spec);
+            demand(licence.deploys || is_unchanged, || format!("{service} was replaced or stopped"))?;
+            let has_known_secret =
+                new.is_none_or(|new| new.secret == old.secret || self.secrets.contains(&new.secret));
+            demand(has_known_secret, || format!("{service} has a secret that no up has brought"))?;
         }
         Ok(())
     }
@@ -210,9 +213,10 @@ impl Project {
     /// A service loses sight of marks only with consent, or if it leaves them to another one.
     fn check_sight(&mut self, licence: &Licence) -> io::Result<()> {
         for (service, view) in &self.running {
-            let new =
-                locations(service, &view.spec).filter_map(|(path, at, writes)| writes.then_some((path, at)));
-            for (path, location) in self.writable.insert(service.clone(), new.collect()).unwrap_or_default() {
+            let writable = locations(service, &view.spec).filter(|(.., writes)| *writes);
+            let writable = writable.map(|(path, location, _)| (path, location)).collect();
+            let writable_before = self.writable.insert(service.clone(), writable).unwrap_or_default();
+            for (path, location) in writable_before {
                 let sees = |(name, view): (&String, &View)| {
                     PATHS
                         .iter()
@@ -242,10 +246,12 @@ impl Project {
         let mut found = 0;
         let mut seen = BTreeSet::new();
         for (service, view) in &self.running {
-            // A reader has a copy of a directory until an `up` finds a writer for it.
-            for (path, location, _) in locations(service, &view.spec)
-                .filter(|(.., writes)| *writes || licence.current.contains(&&**service))
-            {
+            for (path, location, writes) in locations(service, &view.spec) {
+                // A reader has a copy of a directory until an `up` finds a writer for it.
+                let is_up_to_date = writes || licence.current.contains(&service.as_str());
+                if !is_up_to_date {
+                    continue;
+                }
                 let Some(marks) = self.marks.get_mut(&location) else { continue };
                 let has = |mark: &String| {
                     let Some(text) = view.files.get(path) else { return false };
@@ -265,8 +271,10 @@ impl Project {
                 seen.insert(location);
             }
         }
-        // No service shows which of these were replaced.
-        self.marks.retain(|at, _| !licence.replaces || at.source != Source::Directory || seen.contains(at));
+        if licence.replaces {
+            // Forgets the marks in local files that no service has shown, since they may have been replaced.
+            self.marks.retain(|location, _| location.source != Source::Directory || seen.contains(location));
+        }
         Ok(found)
     }
 }

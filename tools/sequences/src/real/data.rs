@@ -17,6 +17,7 @@ pub(crate) struct Programs {
     knows_replace: bool,
 }
 
+/// The script that gives the label `tier=on` to this machine alone.
 fn label(machine: usize) -> String {
     format!(
         "$CAPSTAN node label {} tier=on; $CAPSTAN node label {} tier=off",

@@ -97,13 +97,14 @@ impl Sequence {
         };
         let is_new = file.works() && file.services().filter(|it| !it.is_task()).all(is_deployed);
         let vanishes = matches!(interruption, Some(Interruption::Vanishes(_)));
-        let must_be_whole = flags.atomic || vanishes && file.works();
+        let must_be_whole = flags.atomic || (vanishes && file.works());
         let must_succeed = file.works() && flags.yes && interruption.is_none();
         let runs = self.migrations()? - migrations_before;
         self.demand(runs <= 1, || format!("one up has run its migration {runs} times"))?;
         self.demand(has_succeeded || !must_succeed, || "the up of a good file has failed".to_owned())?;
         self.demand(is_new || !has_succeeded, || format!("up has succeeded, but has left {after:#?}"))?;
-        self.demand(is_new || after == before || !must_be_whole, || {
+        let is_whole = is_new || after == before;
+        self.demand(is_whole || !must_be_whole, || {
             format!("the stack is mixed: {}", differences(&before, &after))
         })?;
         if has_succeeded {

@@ -107,7 +107,10 @@ impl StackFile {
         let at = dice.below(2);
         let writer = &mut self.writers[at];
         match dice.below(12) {
-            0 | 1 => writer.name = WRITER_NAMES[at][usize::from(writer.name == WRITER_NAMES[at][0])],
+            0 | 1 => {
+                let [first_name, second_name] = WRITER_NAMES[at];
+                writer.name = if writer.name == first_name { second_name } else { first_name };
+            }
             2 | 3 => {
                 writer.version = version;
                 writer.program = Program::Serves { start_secs: dice.pick(&[0, LONG_START_SECS]) };
@@ -119,7 +122,8 @@ impl StackFile {
             5 => self.web.version = version,
             6 => self.web.replicas = dice.pick(&[1, 2, 3]),
             7 => self.web.grace_secs = dice.pick(&[5, 6, 7]),
-            8 => self.worker = self.worker.is_none().then(|| Service::new("worker", version)),
+            8 if self.worker.is_some() => self.worker = None,
+            8 => self.worker = Some(Service::new("worker", version)),
             9 => {
                 let program = Program::Completes { fails: dice.below(4) == 0 };
                 self.migration = Some(Service { program, ..Service::new("migrate", version) });
