@@ -108,6 +108,7 @@ impl Repositories for MemoryRepositories {
 }
 
 impl OpenRepository {
+    /// Calls `work` with the repository. Fails if it is unreachable or missing, or if the password is wrong.
     fn with<T>(&self, work: impl FnOnce(&mut StoredRepository) -> T) -> Result<T, RepositoryError> {
         let mut storage = self.storage.reach()?;
         let repository = storage.by_address.get_mut(&self.access.address);
@@ -160,9 +161,11 @@ impl Repository for OpenRepository {
 
     fn list(&self, tag: &str) -> RepositoryResult<Vec<Snapshot>> {
         ready(self.with(|repository| {
-            let all = repository.snapshots.iter();
-            let all = all.map(|(id, snapshot)| Snapshot { id: *id, tags: snapshot.description.tags.clone() });
-            all.filter(|snapshot| snapshot.tags.iter().any(|own| own == tag)).collect()
+            let has_tag = |snapshot: &StoredSnapshot| snapshot.description.tags.iter().any(|it| it == tag);
+            let tagged = repository.snapshots.iter().filter(|(_, snapshot)| has_tag(snapshot));
+            tagged
+                .map(|(id, snapshot)| Snapshot { id: *id, tags: snapshot.description.tags.clone() })
+                .collect()
         }))
     }
 
@@ -174,7 +177,7 @@ impl Repository for OpenRepository {
         ready(self.with(|repository| repository.snapshots.retain(|id, _| !snapshots.contains(id))))
     }
 
-    /// Snapshots share no data here, so `forget` has deleted it.
+    /// Only waits for the prune time. Snapshots share no data here, so `forget` has deleted it already.
     fn prune(&self) -> RepositoryResult<()> {
         let result = self.with(|_| ());
         Box::pin(sleep(self.storage.lock().prune_time).map(|()| result))

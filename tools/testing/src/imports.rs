@@ -19,7 +19,11 @@ impl Imports {
     pub fn upward(&self, layers: &[&[&str]]) -> Vec<String> {
         let layer = |name: &str| layers.iter().position(|it| it.contains(&name)).unwrap_or(layers.len());
         self.matching(|module, used| match (module, used) {
-            ([from, ..], [to, ..]) => from != to && layer(from) < layers.len() && layer(to) >= layer(from),
+            ([from, ..], [to, ..]) => {
+                let is_listed = layer(from) < layers.len();
+                let uses_lower_layer = layer(to) < layer(from);
+                from != to && is_listed && !uses_lower_layer
+            }
             _ => false,
         })
     }
@@ -28,16 +32,19 @@ impl Imports {
     pub fn cycles_in(&self, parent: &str) -> Vec<String> {
         let edge = |module: &[String], used: &[String]| match (module, used) {
             _ if module.iter().any(|name| name.ends_with("tests")) => None,
-            ([a, from, ..], [b, to, ..]) if a == parent && b == parent && from != to => {
+            ([from_top, from, ..], [to_top, to, ..])
+                if from_top == parent && to_top == parent && from != to =>
+            {
                 Some((from.clone(), to.clone()))
             }
             _ => None,
         };
         let edges: BTreeSet<_> = self.0.iter().filter_map(|(module, used)| edge(module, used)).collect();
         let leads_back = |(from, to): (String, String)| {
+            // Follows the edges from `to` until they lead to no further module.
             let mut reached = BTreeSet::from([&to]);
             while let Some((_, next)) =
-                edges.iter().find(|(a, b)| reached.contains(a) && !reached.contains(b))
+                edges.iter().find(|(user, used)| reached.contains(user) && !reached.contains(used))
             {
                 reached.insert(next);
             }
@@ -73,7 +80,8 @@ impl Imports {
         let code = lines.collect::<Vec<_>>().join("\n");
         let module: Vec<_> = module.iter().map(ToString::to_string).collect();
         for (at, _) in code.match_indices("crate::").chain(code.match_indices("super::")) {
-            if !code[..at].ends_with("::") {
+            let begins_path = !code[..at].ends_with("::");
+            if begins_path {
                 self.add_tree(&module, module.clone(), &code[at..]);
             }
         }
@@ -84,14 +92,15 @@ impl Imports {
         let mut code = code.trim_start();
         if code.starts_with('{') {
             while !code.starts_with('}') {
-                code = self
-                    .add_tree(module, path.clone(), &code[1..])
-                    .trim_start_matches(|c| c != ',' && c != '}');
+                // `code` begins with `{` or a comma. After the branch, skips the rest of it, such as `as name`.
+                let after_branch = self.add_tree(module, path.clone(), &code[1..]);
+                code = after_branch.trim_start_matches(|c| c != ',' && c != '}');
             }
             return &code[1..];
         }
         let rest = code.trim_start_matches(|c: char| c.is_alphanumeric() || c == '_');
-        match &code[..code.len() - rest.len()] {
+        let segment = &code[..code.len() - rest.len()];
+        match segment {
             "" if rest.starts_with('}') => return rest,
             "" | "self" => {}
             "crate" => path.clear(),

@@ -15,7 +15,7 @@ pub const URL: &str = "https://id.test";
 /// An `exp` that no test reaches.
 pub const FAR_FUTURE: u64 = 100_000_000_000;
 
-/// Its token endpoint takes the code for the ID token.
+/// An identity provider whose token endpoint returns the authorization code as the ID token.
 #[derive(Default)]
 pub struct FakeProvider {
     /// The one key that it publishes.
@@ -37,7 +37,8 @@ impl ProviderCalls for FakeProvider {
     ) -> BoxFuture<'static, ProviderResponse> {
         self.calls.fetch_add(1, Relaxed);
         let form = form.unwrap_or_default();
-        let body = match url.strip_prefix(URL).filter(|_| !self.is_down.load(Relaxed)) {
+        let path = if self.is_down.load(Relaxed) { None } else { url.strip_prefix(URL) };
+        let body = match path {
             Some("/.well-known/openid-configuration") => json!({
                 "issuer": URL, "jwks_uri": format!("{URL}/keys"),
                 "authorization_endpoint": format!("{URL}/auth"), "token_endpoint": format!("{URL}/token"),
@@ -64,7 +65,7 @@ fn pair(key: u8) -> Ed25519KeyPair {
     Ed25519KeyPair::from_seed_unchecked(&[key; 32]).expect("any 32 bytes are a seed")
 }
 
-/// As a JWK.
+/// The public key with this number, as a JWK.
 pub fn public_key(key: u8) -> Value {
     json!({ "kty": "OKP", "crv": "Ed25519", "x": BASE64_URL_SAFE_NO_PAD.encode(pair(key).public_key()) })
 }

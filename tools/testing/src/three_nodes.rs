@@ -167,6 +167,7 @@ struct Wire {
 }
 
 impl Wire {
+    /// The station of this node itself. `None` if it is down.
     fn here(&self) -> Option<Station> {
         let starting = self.starting.clone();
         let starting = starting.map(|service| Station { service, machine: self.machine.clone() });
@@ -191,7 +192,8 @@ impl Transport for Wire {
             assert!(frame < FRAME_BYTES_MAX, "a frame of {frame} bytes");
             let bytes_max = net.call_bytes_max.lock().expect("no holder panics").get(&(from, to)).copied();
             let is_muted = net.muted.lock().expect("no holder panics").contains(&channel);
-            if net.is_cut(from, to) || is_muted || bytes_max.is_some_and(|max| frame > max) {
+            let is_too_large = bytes_max.is_some_and(|max| frame > max);
+            if net.is_cut(from, to) || is_muted || is_too_large {
                 // A lost call ends when the link returns. Otherwise its deadline would race with those of a
                 // test.
                 let _ = tokio::time::timeout(deadline, net.healed.notified()).await;
@@ -464,7 +466,8 @@ impl Cluster {
     pub async fn leader(&self) -> u64 {
         let leads = || self.up.iter().find(|(_, (handle, _))| handle.leadership().borrow().is_some());
         until("a node leads", || leads().is_some()).await;
-        *leads().expect("found above").0
+        let (node, _) = leads().expect("found above");
+        *node
     }
 
     /// The service that a node offers to its peers.
