@@ -1,7 +1,7 @@
 //! Owners that update LRPs through any node: they apply, restart, promote, revert, scale and kill. Some
 //! versions crash, and some find no room.
 //!
-//! `manifests.rs` generates the versions. `looks.rs` compares lists of endpoints and versions with the state at
+//! `manifests.rs` generates the versions. `polls.rs` compares lists of endpoints and versions with the state at
 //! their index, and `planned.rs` compares plans with the updates that follow in a calm cluster. [`Calls`]
 //! compares the responses to writes with the log.
 //!

@@ -59,7 +59,7 @@ pub(super) fn read(
         let Some((when, args)) = trigger(reader, &name, tree, args) else { continue };
         let is_webhook = matches!(when, TriggerSource::Webhook { .. });
         let condition = match tree.get("if") {
-            Some(tree) if is_webhook => self::condition(reader, tree),
+            Some(tree) if is_webhook => condition(reader, tree),
             _ => None,
         };
         let paths = tree.get("paths").map(|tree| paths(reader, tree)).unwrap_or_default();
