@@ -17,7 +17,8 @@ pub const OWNING_GROUP: u32 = 0x04;
 
 /// The mode of a file without its ACL. With one, the bits of the group show the mask.
 pub fn plain_mode(file: &File, metadata: &Metadata) -> u32 {
-    let mut acl = [0; 256];
+    // ext4 stores no ACL that is larger than a block.
+    let mut acl = [0; 4096];
     let length = getxattr(path_of(file), ACCESS, &mut acl).unwrap_or(0);
     // After a header of 4 bytes, each entry has a tag (2 bytes), permissions (2) and an id (4), in little endian.
     let mut entries = acl[..length].get(4..).unwrap_or_default().chunks(8);
