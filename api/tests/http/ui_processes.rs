@@ -213,9 +213,6 @@ async fn the_cluster_shows_what_a_drain_would_move() {
     check(&page(&node, "/ui/cluster").await, &["Node 1 hands over its work", "Undrain"]);
 
     let own = page(&node, "/ui/nodes/1").await;
-    check(
-        &own,
-        &["Zone z1", ">web/0</a>", "it serves this page", "<a href=\"/ui/nodes/1\">node 1</a>"],
-    );
+    check(&own, &["Zone z1", ">web/0</a>", "it serves this page", "<a href=\"/ui/nodes/1\">node 1</a>"]);
     assert_eq!(get(&node, "/ui/nodes/7").await.0, StatusCode::NOT_FOUND);
 }

@@ -10,6 +10,7 @@ use capstan_client::{
     cluster::{ClusterStatus, MachineKind, NodeRemoval},
     words::count,
 };
+use capstan_model::{ids::NodeId, processes::lrp::cell::cell_id};
 use futures::future::OptionFuture;
 
 use super::{about_node, drain::POLL_INTERVAL, machine};
@@ -162,7 +163,8 @@ async fn will_restore(
     if remove.restore || !has_repository {
         return Ok(remove.restore);
     }
-    let volumes = client.volumes().await?.into_iter().filter(|volume| volume.cell == node.cell());
+    let cell = cell_id(NodeId(node.id));
+    let volumes = client.volumes().await?.into_iter().filter(|volume| volume.cell == cell);
     let names = Vec::from_iter(volumes.map(|volume| escape::line(&volume.name)));
     if names.is_empty() {
         return Ok(false);
