@@ -258,8 +258,8 @@ async fn a_timeout_names_the_obstacle_of_each_instance() {
     ])
     .await;
     let (result, _) = followed(&node, &order_to_wait(0, OnFailure::Keep)).await;
-    let expected = "p: timed out after 0s with 1 of 3 running, 1 starting, 1 waiting for a cell; index 1 is not healthy yet; \
-        index 2 finds no cell: no room";
+    let expected = "p: timed out after 0s with 1 of 3 running, 1 starting, 1 waiting for a node; index 1 is not healthy yet; \
+        index 2 finds no node: no room";
     assert_eq!(result, Err(expected.to_owned()));
 }
 
