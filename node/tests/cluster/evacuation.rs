@@ -33,8 +33,8 @@ async fn an_instance_without_another_cell_keeps_running() {
     let ran = user.run(&["cell", "evacuate", &cell, "--wait", "--wait-max", "5s"]).await;
     let expected = format!(
         "\
-{GUID}/0 stays, since no other cell takes it: insufficient resources: memory
-error: {name} still has 1 instance after 5s; no other cell takes {GUID}/0 (insufficient resources: memory); \
+{GUID}/0 stays, since no other node takes it: insufficient resources: memory
+error: {name} still has 1 instance after 5s; no other node takes {GUID}/0 (insufficient resources: memory); \
 no instance is stopped, and the evacuation continues
 next: make room (capstan lrp explain {GUID} lists the missing resources), or capstan node undrain {name} to let \
 {name} take work again
