@@ -185,7 +185,7 @@ async fn a_new_incarnation_waits_for_a_running_guardian_and_ends_a_stopped_one()
     assert!(pids.iter().all(|pid| !is_alive(*pid)), "{cleared:?}");
     guardian.wait().unwrap();
 
-    for name in MEMBERS.iter() {
+    for name in &MEMBERS {
         fs::remove_file(directory.path().join(name)).unwrap();
     }
     let (socket, mut guardian) = helpless_node(directory.path(), FAMILY);

@@ -52,7 +52,7 @@ async fn a_release_notifies_of_its_end_and_a_second_one_waits() {
 async fn a_release_completes_although_the_leader_is_killed_in_each_step() {
     let mut world = World::with_release().await;
     let steps = ["build", "migrate", "deploy", "smoke", "notify"].map(|step| format!("{step}-2.0.0"));
-    for step in steps.iter() {
+    for step in &steps {
         world.hold(step);
     }
     let id = world.release("2.0.0").await;

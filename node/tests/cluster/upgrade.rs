@@ -48,7 +48,7 @@ async fn slow_nodes_of_the_first_release_are_upgraded_and_can_go_back_until_the_
     let plan = Plan { timing: TIMING, program: Some(old.clone()), ..Plan::default() };
     let mut cluster = Cluster::start_as(plan).await;
     // That release did not isolate work, and an upgrade does not change this.
-    for node in cluster.nodes.iter_mut() {
+    for node in &mut cluster.nodes {
         node.is_isolated = false;
     }
     let new = program();

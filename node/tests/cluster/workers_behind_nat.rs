@@ -93,7 +93,7 @@ async fn all_reachable(user: &User) {
 async fn kill_servers(world: &mut World, user: &User, client: &Client, callers: &Callers) {
     let before = instances(client).await;
     let steps = ["build-1.0.0", "migrate-1.0.0"];
-    for step in steps.iter() {
+    for step in &steps {
         world.hold(step);
     }
     let request = world.release("1.0.0").await;

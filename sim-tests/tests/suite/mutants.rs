@@ -27,7 +27,7 @@ fn places(call: &str) -> BTreeMap<String, Vec<PathBuf>> {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut files = Vec::new();
     sources(&here.join("src"), &mut files);
-    for name in CRATES.iter() {
+    for name in &CRATES {
         sources(&here.join("..").join(name).join("src"), &mut files);
     }
     sources(&here.join("../crates/model/tests"), &mut files);

@@ -242,10 +242,10 @@ fn ten_thousand_connections_reach_a_member_and_as_many_as_descriptors_allow_its_
     let caller = cell.start(&launch(&cell, &web, &["net"]));
     let callee = cell.start(&Launch { ports: ports.into(), ..launch(&cell, &db, &["net"]) });
     let listeners = inside(&callee, || ports.map(|port| TcpListener::bind(port.listen).unwrap()));
-    for listener in listeners.iter() {
+    for listener in &listeners {
         rustix::net::listen(listener, 4096).unwrap();
     }
-    for listener in listeners.iter() {
+    for listener in &listeners {
         listener.set_nonblocking(true).unwrap();
     }
     let hold = |to: Ipv4Addr, count| {
@@ -253,7 +253,7 @@ fn ten_thousand_connections_reach_a_member_and_as_many_as_descriptors_allow_its_
         for n in 0..count {
             until("the call", || listeners[n % 3].accept().ok()).0.write_all(b"!").unwrap();
         }
-        for mut client in clients.iter() {
+        for mut client in &clients {
             client.set_read_timeout(Some(PATIENCE)).and_then(|()| client.read_exact(&mut [0])).unwrap();
         }
     };
