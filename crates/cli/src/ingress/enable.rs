@@ -4,7 +4,7 @@ use std::{ops::RangeInclusive, time::Duration};
 
 use capstan_client::{
     CallError, Client, Extended, Image, ReadOptions,
-    cluster::{IngressConfig, LrpManifest, LrpPlan, TokenCreate},
+    cluster::{DeploymentFailure, IngressConfig, LrpManifest, LrpPlan, TokenCreate},
     receptor::ActualLrpState,
 };
 use capstan_model::{
@@ -124,6 +124,7 @@ impl Enable {
             client.set_ingress_config(&config).await?;
         }
         let mut has_set_config = based_on.is_none();
+        let mut applied_version = None;
         let started = async {
             let present_secret = plan.before.and_then(|mut before| before.lrp.secrets.remove(TOKEN_VARIABLE));
             let secret = ensure_token(client, present_secret).await?;
@@ -139,6 +140,7 @@ impl Enable {
                     applied
                 }
             };
+            applied_version = Some(applied.version);
             let wait = Wait { no_wait: false, wait_max: self.wait_max };
             settle::until_settled(client, &applied, wait, console).await?;
 
@@ -147,6 +149,14 @@ impl Enable {
         match started.await {
             Ok(secret) => remove_tokens(client, Some(&secret)).await,
             Err(Failure::Message(message)) if message.exit != Exit::Unknown && has_set_config => {
+                // The configuration is then that of the other command, and must stay.
+                if let Some(version) = applied_version
+                    && is_replaced(version, client).await
+                {
+                    let text =
+                        "another command has changed the ingress while this one waited for the proxies";
+                    return Err(Failure::new(message.exit, text, "run this command again"));
+                }
                 // The proxies return to their earlier version, and URLs must have its ports.
                 if let Some(before) = before {
                     client.set_ingress_config(&before).await?;
@@ -174,6 +184,12 @@ impl Disable {
         }
         Ok(())
     }
+}
+
+/// Whether another caller has replaced this version of the proxies.
+async fn is_replaced(version: u32, client: &Client) -> bool {
+    let deployment = client.deployment(PROXY, version).await;
+    deployment.is_ok_and(|deployment| matches!(deployment.failure, Some(DeploymentFailure::Replaced)))
 }
 
 /// Builds the manifest of the proxies and its plan. Passed sockets need cluster version 6, also of workers. Without
