@@ -158,7 +158,7 @@ fn a_cached_address_leads_to_each_successor_and_open_connections_stay() {
         // Any query makes the launcher read the file.
         assert_eq!(resolve(&cell, "proxy1", "web"), Some(web.address));
         let first = connect(&caller, cached, &listener);
-        for (ends, _launcher) in old.take() {
+        if let Some((ends, _launcher)) = old.take() {
             talk(&ends);
         }
         if number < 10 {
