@@ -171,7 +171,15 @@ impl Merge {
             self.query.indices.end = next_index;
             self.notices.push(LrpOutputRecord::Truncated { next_index });
         }
-        let found = placements::find(view, &self.query, self.next_event, self.now).await?;
+        let mut found = placements::find(view, &self.query, self.next_event, self.now).await?;
+        for ((index, node), _) in found.extract_if(.., |(_, node), _| !state.is_known(*node)) {
+            // Whoever asks for a period must not take lost lines for silence.
+            if self.query.since.is_some() {
+                let message =
+                    format!("its lines on node {} were lost with that machine", self.names.node(node));
+                self.notices.push(LrpOutputRecord::Unreadable { index, node: node.0, message });
+            }
+        }
         self.next_event = self.next_event.max(state.history.next());
         Ok(found)
     }

@@ -50,8 +50,7 @@ pub(super) async fn find(
         }
     }
     let mut placements = BTreeMap::new();
-    // The output on a removed machine is gone.
-    for (id, at) in seen.into_iter().filter(|((_, node), _)| state.is_known(*node)) {
+    for (id, at) in seen {
         let until = at.after(linger);
         let placement = placements.entry(id).or_insert(Placement { from: at, until });
         *placement = Placement { from: placement.from.min(at), until: placement.until.max(until) };
