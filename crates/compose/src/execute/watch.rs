@@ -149,6 +149,9 @@ impl Watch {
         if update.version == version && update.updated >= update.instances {
             self.reached = Some(StartCondition::Healthy);
         }
+        if records.iter().any(|record| !record.placement_error.is_empty()) {
+            check_pin(execution, step).await?;
+        }
         let reason = self.explain(client, step, update, records).await;
         let is_overdue = self.misses_deadline(update, records, reason != self.reason);
         self.reason = reason;
@@ -250,6 +253,23 @@ impl Watch {
             "" => "it is starting".to_owned(),
             reason => format!("starts again after: {reason}"),
         }
+    }
+}
+
+/// Fails if the node to which a service is pinned has been removed, because no wait would help.
+async fn check_pin(execution: &Execution<'_>, step: &ReleaseStep) -> Result<(), Error> {
+    let Some(manifest) = execution.manifest(step) else { return Ok(()) };
+    if manifest.lrp.cell.is_empty() {
+        return Ok(());
+    }
+    match execution.client.machine(&manifest.lrp.cell).await {
+        Ok(_) => Ok(()),
+        Err(error) if error.is_not_found() => {
+            let text = format!("{} is pinned to a node that has been removed", step.service);
+            let next = "change its x-capstan.node, and run capstan compose up";
+            Err(Error::Release(ReleaseFailure::new(ReleaseFailureKind::Failed, text, next).of(&step.service)))
+        }
+        Err(error) => Err(error.into()),
     }
 }
 

@@ -39,6 +39,7 @@ impl ProjectPlan {
         let manifests: Vec<_> = stream::iter(reads).buffered(CALLS_AT_ONCE).try_collect().await?;
         let mut services = deployed::in_start_order(manifests);
         for (marker, manifest) in &mut services {
+            replace_removed_pin(&marker.service, manifest, &survey, observer);
             marker.keep_state_of(survey.lrp(&manifest.lrp.process_guid).map(|it| &it.marker));
         }
         let project = project_of(stack, &format!("release {}", release.number), services, &[], &survey);
@@ -92,6 +93,24 @@ impl ProjectPlan {
         plan.decide(&[]);
         Ok(plan)
     }
+}
+
+/// If an old manifest is pinned to a node that has been removed since, gives it the pin that its service has now.
+fn replace_removed_pin(
+    service: &str,
+    manifest: &mut Extended<LrpManifest>,
+    survey: &Survey,
+    observer: &mut dyn Observer,
+) {
+    let is_removed = |cell: &str| !cell.is_empty() && survey.machine(cell).is_none();
+    if !is_removed(&manifest.lrp.cell) {
+        return;
+    }
+    observer.note(format!("{service} was pinned to a node that has been removed, so it loses that pin"));
+    manifest.lrp.cell = match survey.lrp(&manifest.lrp.process_guid) {
+        Some(present) if !is_removed(&present.lrp.cell) => present.lrp.cell.clone(),
+        _ => String::new(),
+    };
 }
 
 async fn read_manifest(

@@ -3,6 +3,7 @@
 mod direct;
 
 use std::{
+    borrow::Cow,
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
@@ -38,6 +39,8 @@ struct Planner<'a> {
     last_run: BTreeMap<&'a str, &'a Definition>,
     /// What has written to each volume last, according to the releases.
     last_writers: BTreeMap<&'a VolumeName, &'a Definition>,
+    /// Whether the rollback returns to stored versions as they are, so that it cannot give them another node.
+    is_direct: bool,
 }
 
 impl Project<'_> {
@@ -58,9 +61,9 @@ impl Project<'_> {
 }
 
 impl<'a> Planner<'a> {
-    fn new(project: &'a Project<'a>, shown: &'a ComposeProject, needs_versions: bool) -> Self {
+    fn new(project: &'a Project<'a>, shown: &'a ComposeProject, is_direct: bool) -> Self {
         let mut released = shown.record.releases.iter().flat_map(|release| release.services.values());
-        let needs_versions = needs_versions || released.any(|service| service.manifest.is_empty());
+        let needs_versions = is_direct || released.any(|service| service.manifest.is_empty());
         let services = project.services.iter().map(|(name, service)| (&**name, service));
         let versions = if needs_versions {
             services.clone().map(|(name, service)| (name, versions_of(service))).collect()
@@ -78,7 +81,7 @@ impl<'a> Planner<'a> {
                 last_run.insert(&**name, &*manifest.definition);
             }
         }
-        Self { project, shown, versions, last_run, last_writers: last_writers(project, shown) }
+        Self { project, shown, versions, last_run, last_writers: last_writers(project, shown), is_direct }
     }
 
     fn check(
@@ -184,8 +187,13 @@ impl<'a> Planner<'a> {
         // A rollback creates a missing volume, with consent.
         let has_all_volumes =
             definition.sandbox.volume_names().all(|volume| state.volumes.get(volume.as_str()).is_some());
+        // The release gives the service its present node in place of a removed one.
+        let mut placeable = Cow::Borrowed(definition);
+        if !self.is_direct && definition.sandbox.cell.is_some_and(|node| state.is_gone(node)) {
+            placeable.to_mut().sandbox.cell = None;
+        }
         let checked = if has_all_volumes {
-            lrp::check_definition(state, &guid, definition, wanted.instances.unwrap_or(0))
+            lrp::check_definition(state, &guid, &placeable, wanted.instances.unwrap_or(0))
         } else {
             state.secrets.require(&definition.secret_refs())
         };
