@@ -35,6 +35,8 @@ pub(super) async fn run(args: &Release, options: &CallOptions, console: &mut Con
         return Err(Failure::new(Exit::Refused, "the cluster has no repository of backups", next));
     }
     release(&client, options, console).await?;
+    console
+        .note("warning: tokens that were revoked after the backup are valid again\nnext: capstan token ls")?;
     if args.restore {
         Box::pin(RestoreChoice::newest(args.consent).restore_lost(&client, console)).await?;
         check_workers(&client).await?;

@@ -12,6 +12,7 @@ use capstan_client::{
 };
 use capstan_model::{ids::NodeId, processes::lrp::cell::cell_id};
 use futures::future::OptionFuture;
+use tokio::time::timeout;
 
 use super::{about_node, drain::POLL_INTERVAL, machine};
 use crate::{
@@ -25,6 +26,9 @@ use crate::{
     stopping,
     text::escape,
 };
+
+/// How long the command waits for the list of LRPs after a removal.
+const PINS_WAIT_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Debug, clap::Args)]
 pub struct Remove {
@@ -132,11 +136,33 @@ pub(super) async fn run(
             console.note(&format!("next: capstan node remove {} --wait to follow it", node.id))?;
         }
     }
+    let mut restored = Ok(());
     if restores {
         console.note(&format!("switch node {node} off: if it still runs, it may serve its old data"))?;
-        Box::pin(RestoreChoice::newest(Consent { yes: remove.yes }).restore_lost(&client, console)).await?;
+        let choice = RestoreChoice::newest(Consent { yes: remove.yes });
+        restored = Box::pin(choice.restore_lost(&client, console)).await.map(drop);
     }
-    Ok(())
+    // A restore gives the services of its stacks other nodes, so this comes last.
+    let Some(problem) = still_pinned(node, &client).await else { return restored };
+    let next = "change x-capstan.node or the manifest's node, and deploy again";
+    if restores && restored.is_ok() {
+        return Err(Failure::new(Exit::Refused, problem, next));
+    }
+    console.note(&format!("warning: {problem}\nnext: {next}"))?;
+    restored
+}
+
+/// Names the LRPs that cannot run because their manifests name the removed node. `None` if there are none, or if the
+/// cluster does not respond: the command may have removed the only server that it knows.
+async fn still_pinned(node: &NamedNode, client: &Client) -> Option<String> {
+    let cell = cell_id(NodeId(node.id));
+    let lrps = timeout(PINS_WAIT_MAX, client.desired_lrps(None)).await.ok()?.ok()?;
+    let pinned = lrps.iter().map(|lrp| &lrp.manifest).filter(|lrp| lrp.cell == cell && lrp.instances > 0);
+    let guids = Vec::from_iter(pinned.map(|lrp| escape::line(&lrp.process_guid)));
+    if guids.is_empty() {
+        return None;
+    }
+    Some(format!("these LRPs stay down, because they are pinned to node {node}: {}", guids.join(", ")))
 }
 
 /// Decides whether to restore the volumes of a lost node from backups. Without `--restore`, it asks at a terminal.
