@@ -26,11 +26,14 @@ struct Positions {
     committed: Option<u64>,
     last: Option<u64>,
     /// The end of its log when it was opened.
-    found: Option<u64>,
+    last_at_open: Option<u64>,
     /// The last entry whose rows were written.
     stored: Option<u64>,
-    /// The newest snapshot and the last written rows before this incarnation.
-    before: (Option<u64>, Option<u64>),
+    /// The newest snapshot of its earlier incarnations.
+    snapshot_before_crash: Option<u64>,
+    /// The value of `stored` when it crashed. `None` once it has opened its state again.
+    stored_before_crash: Option<u64>,
+    /// The worst loss among its crashes since it last opened its state.
     loss: Option<Loss>,
 }
 
@@ -45,7 +48,7 @@ impl Invariant for PositionsInOrder {
                 let positions = self.nodes.entry(*node).or_default();
                 let before = positions.clone();
                 judged();
-                if positions.heed(step) {
+                if positions.apply(step) {
                     Ok(())
                 } else {
                     Err(format!("node {node} had {before:?}: {step:?}"))
@@ -53,13 +56,11 @@ impl Invariant for PositionsInOrder {
             }
             Observation::Crashed { node, loss } => {
                 let positions = self.nodes.entry(*node).or_default();
-                let is_power = *loss == Loss::Power || positions.loss == Some(Loss::Power);
-                let (earlier_snapshot, earlier_stored) = positions.before;
-                let snapshot = positions.snapshot.max(earlier_snapshot);
-                let stored = positions.stored.max(earlier_stored);
+                let has_lost_power = *loss == Loss::Power || positions.loss == Some(Loss::Power);
                 *positions = Positions {
-                    before: (snapshot, stored),
-                    loss: Some(if is_power { Loss::Power } else { Loss::Process }),
+                    snapshot_before_crash: positions.snapshot.max(positions.snapshot_before_crash),
+                    stored_before_crash: positions.stored.max(positions.stored_before_crash),
+                    loss: Some(if has_lost_power { Loss::Power } else { Loss::Process }),
                     ..Positions::default()
                 };
                 Ok(())
@@ -70,34 +71,35 @@ impl Invariant for PositionsInOrder {
 }
 
 impl Positions {
-    /// Takes a step, and returns whether the order holds.
-    fn heed(&mut self, step: &StorageChange<'_>) -> bool {
+    /// Updates the positions with a change of the storage, and returns whether the invariant still holds.
+    fn apply(&mut self, step: &StorageChange<'_>) -> bool {
         let index = |at: &Option<Position>| at.map(|at| at.index);
         match step {
             // A node finds its snapshots before it opens the log, and installs one after that.
             StorageChange::LogOpened { purged, committed, rows, .. } => {
                 self.purged = index(purged);
                 self.last = rows.last().map(|row| row.at.index).max(self.purged);
-                self.found = self.last;
+                self.last_at_open = self.last;
                 self.committed = index(committed);
                 self.committed <= self.last && self.purged <= self.snapshot
             }
-            StorageChange::Restarted(behind) => {
-                self.purged = Some(behind.index);
-                self.last = Some(behind.index);
+            StorageChange::Restarted(last_purged) => {
+                self.purged = Some(last_purged.index);
+                self.last = Some(last_purged.index);
                 self.purged <= self.snapshot
             }
             StorageChange::Opened { applied, flushed, .. } => {
                 self.applied = index(applied);
                 self.committed = self.committed.max(self.applied);
-                let (snapshot, stored) = self.before;
-                let is_kept = self.loss != Some(Loss::Process) || self.applied >= stored;
                 self.stored = self.applied;
-                // The rows that a power loss took no longer count. The next crash may take the ones that the
-                // node found.
-                self.before = (snapshot, None);
-                self.loss = None;
-                is_kept && self.found >= *flushed && self.snapshot >= snapshot && self.is_ordered()
+                // Only this recovery is compared with the crash: rows that a power loss took are not expected again.
+                let stored_before_crash = self.stored_before_crash.take();
+                let was_only_killed = self.loss.take() == Some(Loss::Process);
+
+                let kill_lost_rows = was_only_killed && self.applied < stored_before_crash;
+                let log_reaches_flushed = self.last_at_open >= *flushed;
+                let has_kept_snapshot = self.snapshot >= self.snapshot_before_crash;
+                !kill_lost_rows && log_reaches_flushed && has_kept_snapshot && self.is_ordered()
             }
             StorageChange::Appended(rows) => {
                 self.last = rows.last().map(|row| row.at.index).max(self.last);

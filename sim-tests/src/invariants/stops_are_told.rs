@@ -11,7 +11,7 @@ use capstan_invariants::{
     verdicts::judged,
 };
 use capstan_model::{
-    ids::{Incarnation, JobId, RequestId, TryNo},
+    ids::{Incarnation, RequestId},
     machine::event::Event,
     requests::{event::WorkflowEvent, placement::hosts::HostOf},
 };
@@ -30,12 +30,12 @@ const KILLED_WITHIN: Duration = Duration::from_secs(13);
 pub(crate) struct StopsAreTold {
     claims: Claims,
     /// The stops at each index.
-    stopped: BTreeMap<u64, BTreeSet<Stopped>>,
-    /// The time at which a node could first act on a stop, in microseconds of virtual time.
-    known: BTreeMap<(u64, Stopped), u64>,
+    stops: BTreeMap<u64, BTreeSet<StopTarget>>,
+    /// By node: the time at which it could first act on each stop, in microseconds of virtual time.
+    stop_seen_us: BTreeMap<u64, BTreeMap<StopTarget, u64>>,
     /// The index of each node that is up.
     applied: BTreeMap<u64, u64>,
-    standing_still: BTreeSet<u64>,
+    paused: BTreeSet<u64>,
     /// The incarnation of each node that has joined since its last crash.
     joined: BTreeMap<u64, Incarnation>,
     /// The running processes with a grace period, by node.
@@ -45,18 +45,20 @@ pub(crate) struct StopsAreTold {
 /// Whether a node can stop a process.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Control {
+    /// It cannot: it has crashed since it last controlled the process.
     Detached,
-    /// Once it has applied this index.
-    Adopted {
-        index: u64,
-    },
-    Attached {
-        since_us: u64,
-    },
+    /// It can once it has applied this index.
+    Adopted { index: u64 },
+    /// It can, since this time.
+    Attached { since_us: u64 },
 }
 
-/// A request, or one try of one of its jobs.
-type Stopped = (RequestId, Option<(JobId, TryNo)>);
+/// What a stop or a timeout ends.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum StopTarget {
+    Request(RequestId),
+    Try(Try),
+}
 
 impl Invariant for StopsAreTold {
     fn name(&self) -> &'static str {
@@ -78,10 +80,10 @@ impl Invariant for StopsAreTold {
             }
             Observation::Applied { node, index, at_us } => {
                 // A worker does not see every index.
-                let before = self.applied.insert(*node, *index).unwrap_or(0).min(*index);
-                let newly_applied = self.stopped.range(before..=*index).filter(|(at, _)| **at > before);
-                for stopped in newly_applied.flat_map(|(_, stops)| stops) {
-                    self.known.insert((*node, *stopped), *at_us);
+                let previous = self.applied.insert(*node, *index).unwrap_or(0).min(*index);
+                let newly_applied = self.stops.range(previous..=*index).filter(|(at, _)| **at > previous);
+                for target in newly_applied.flat_map(|(_, targets)| targets) {
+                    self.stop_seen_us.entry(*node).or_default().insert(*target, *at_us);
                 }
                 for control in self.survivors_on(*node).values_mut() {
                     if matches!(*control, Control::Adopted { index: adopted } if adopted <= *index) {
@@ -90,14 +92,13 @@ impl Invariant for StopsAreTold {
                 }
             }
             Observation::Paused { node } => {
-                self.standing_still.insert(*node);
+                self.paused.insert(*node);
             }
             Observation::Resumed { node, at_us } => {
-                self.standing_still.remove(node);
-                for ((known_on, _), known_us) in &mut self.known {
-                    if known_on == node {
-                        *known_us = *at_us;
-                    }
+                self.paused.remove(node);
+                // It could not act on any stop while it was paused.
+                for seen_us in self.stop_seen_us.entry(*node).or_default().values_mut() {
+                    *seen_us = *at_us;
                 }
             }
             Observation::ProcessStarted { process } if !process.grace.is_zero() => {
@@ -109,18 +110,18 @@ impl Invariant for StopsAreTold {
                     *control = Control::Detached;
                 }
                 self.joined.remove(node);
-                self.standing_still.remove(node);
+                self.paused.remove(node);
                 self.applied.remove(node);
-                self.known.retain(|(known_on, _), _| known_on != node);
+                self.stop_seen_us.remove(node);
             }
             Observation::ProcessEnded { process, end, at_us } => {
-                let since_us = match self.survivors_on(process.node).remove(&process.tried()) {
+                let controlled_since_us = match self.survivors_on(process.node).remove(&process.tried()) {
                     None => process.started_us,
                     Some(Control::Attached { since_us }) => since_us,
                     Some(Control::Detached | Control::Adopted { .. }) => return Ok(()),
                 };
-                if matches!(end, Some(End::Exited(_))) && !self.standing_still.contains(&process.node) {
-                    return self.check_exit(process, since_us, *at_us);
+                if matches!(end, Some(End::Exited(_))) && !self.paused.contains(&process.node) {
+                    return self.check_exit(process, controlled_since_us, *at_us);
                 }
             }
             _ => {}
@@ -130,13 +131,17 @@ impl Invariant for StopsAreTold {
 }
 
 impl StopsAreTold {
+    /// Records a stop or a timeout, or the adoption of a process that has survived a crash of its node.
     fn record(&mut self, index: u64, event: &WorkflowEvent) {
         // Another invariant judges the claims.
         drop(self.claims.record(index, event));
-        let stopped = match *event {
+        let target = match *event {
             WorkflowEvent::RequestStopped { request, .. }
-            | WorkflowEvent::RequestTimedOut { request, .. } => (request, None),
-            WorkflowEvent::TryOverdue { request, job } => (request, self.claims.newest_try(request, job)),
+            | WorkflowEvent::RequestTimedOut { request, .. } => StopTarget::Request(request),
+            WorkflowEvent::TryOverdue { request, job } => match self.claims.newest_try(request, job) {
+                Some((job, try_no)) => StopTarget::Try((request, job, try_no)),
+                None => StopTarget::Request(request),
+            },
             WorkflowEvent::HostChanged { request, of: HostOf::Job(job), host: Some(host) } => {
                 let node = host.incarnation.node.0;
                 if self.joined.get(&node) == Some(&host.incarnation)
@@ -150,19 +155,25 @@ impl StopsAreTold {
             }
             _ => return,
         };
-        self.stopped.entry(index).or_default().insert(stopped);
+        self.stops.entry(index).or_default().insert(target);
     }
 
-    fn check_exit(&self, process: &Process, attached_us: u64, at_us: u64) -> Result<(), String> {
-        let (request, job, try_no) = process.tried();
-        let whole = self.known.get(&(process.node, (request, None)));
-        let of_try = self.known.get(&(process.node, (request, Some((job, try_no)))));
-        let Some(known_us) = whole.into_iter().chain(of_try).min() else { return Ok(()) };
-        let went_on = Duration::from_micros(at_us - attached_us.max(*known_us));
-        let within = if process.heeds { HEEDED_WITHIN } else { KILLED_WITHIN };
+    /// Fails if a process that exited by itself ran for too long after its node could have stopped it. For that, the
+    /// node must both have seen a stop of the request or of the try, and control the process.
+    fn check_exit(&self, process: &Process, controlled_since_us: u64, exited_us: u64) -> Result<(), String> {
+        let Some(seen_us) = self.stop_seen_us.get(&process.node) else { return Ok(()) };
+        let (request, ..) = process.tried();
+        let request_stop_us = seen_us.get(&StopTarget::Request(request));
+        let try_stop_us = seen_us.get(&StopTarget::Try(process.tried()));
+        let Some(first_stop_us) = [request_stop_us, try_stop_us].into_iter().flatten().min() else {
+            return Ok(());
+        };
+        let stoppable_since_us = controlled_since_us.max(*first_stop_us);
+        let overrun = Duration::from_micros(exited_us - stoppable_since_us);
+        let overrun_max = if process.heeds { HEEDED_WITHIN } else { KILLED_WITHIN };
         judged();
-        if went_on > within {
-            return Err(format!("{process} ran on for {went_on:?} after the stop"));
+        if overrun > overrun_max {
+            return Err(format!("{process} ran on for {overrun:?} after the stop"));
         }
         Ok(())
     }
