@@ -14,17 +14,19 @@ use crate::request::{Instance, NetworkFile, TunnelPort};
 /// Maps the host names of a container's networks to addresses, and addresses to instances.
 pub(super) struct Names {
     range: AddressRange,
-    own: Ipv4Addr,
+    own_address: Ipv4Addr,
     own_names: Vec<String>,
     /// Whether a name of one network hides the same name of later ones.
     is_ranked: bool,
     tunnel_ports: BTreeMap<String, Vec<TunnelPort>>,
     instances: BTreeMap<Ipv4Addr, Instance>,
-    given: BTreeMap<Ipv4Addr, NameLookup>,
+    /// The addresses that this container has got in DNS responses, each with the lookup that returned it.
+    lookups: BTreeMap<Ipv4Addr, NameLookup>,
     /// The names whose instances have had no addresses, as those that 0.3.0 started.
     behind_tunnel_ports: BTreeSet<String>,
     has_news: bool,
-    turn: usize,
+    /// The number of calls of `rotate`.
+    rotations: usize,
 }
 
 /// What the container asked for when it got an address.
@@ -36,19 +38,29 @@ struct NameLookup {
 }
 
 impl Names {
-    pub(super) fn new(range: AddressRange, own: Ipv4Addr, own_names: Vec<String>, is_ranked: bool) -> Self {
+    pub(super) fn new(
+        range: AddressRange,
+        own_address: Ipv4Addr,
+        own_names: Vec<String>,
+        is_ranked: bool,
+    ) -> Self {
         Self {
             range,
-            own,
+            own_address,
             own_names,
             is_ranked,
             tunnel_ports: BTreeMap::new(),
             instances: BTreeMap::new(),
-            given: BTreeMap::new(),
+            lookups: BTreeMap::new(),
             behind_tunnel_ports: BTreeSet::new(),
             has_news: false,
-            turn: 0,
+            rotations: 0,
         }
+    }
+
+    /// Whether this container has an address of its own. Those without one all use the same address.
+    fn has_own_address(&self) -> bool {
+        self.own_address != self.range.common()
     }
 
     /// Replaces the members by those of these networks.
@@ -65,7 +77,7 @@ impl Names {
                 self.tunnel_ports.entry(name.to_ascii_lowercase()).or_default().extend(tunnel_ports);
             }
             // A container without an address of its own calls only tunnel ports.
-            if self.own == self.range.common() {
+            if !self.has_own_address() {
                 continue;
             }
             for instance in instances {
@@ -81,11 +93,12 @@ impl Names {
         self.instances.values()
     }
 
+    /// The instance that has this address now.
     pub(super) fn holder(&self, address: Ipv4Addr) -> Option<&Instance> {
         self.instances.get(&address)
     }
 
-    /// The names of LRPs hide those of single instances.
+    /// The instances that have this name. The names of LRPs hide those of single instances.
     fn named(&self, name: &str) -> Vec<&Instance> {
         if name.is_empty() {
             return Vec::new();
@@ -108,17 +121,19 @@ impl Names {
         instances
     }
 
-    /// Empty unless a network has the name, which must be in lower case.
+    /// Returns the addresses of a name, which must be in lower case. Empty unless a network has the name.
     pub(super) fn resolve(&mut self, name: &str) -> Vec<Ipv4Addr> {
         let mut answers = self.listed_addresses(name);
         self.rotate(&mut answers);
         // Replicas find each other this way, so no address may lead to another one of them.
         let is_own_name = self.own_names.iter().any(|own| own.eq_ignore_ascii_case(name));
-        let has_own_address = answers.iter().any(|(address, _)| *address == self.own);
-        if is_own_name || has_own_address {
-            let others =
-                answers.into_iter().map(|(address, _)| address).filter(|address| *address != self.own);
-            return [self.own].into_iter().chain(others).collect();
+        let lists_this_container = answers.iter().any(|(address, _)| *address == self.own_address);
+        if is_own_name || lists_this_container {
+            let others = answers
+                .into_iter()
+                .map(|(address, _)| address)
+                .filter(|address| *address != self.own_address);
+            return [self.own_address].into_iter().chain(others).collect();
         }
         let is_of_lrp = self.tunnel_ports.contains_key(name);
         if is_of_lrp
@@ -142,8 +157,9 @@ impl Names {
             return Vec::new();
         }
         // Of the copies of an index, this container comes first, and then one that serves.
-        instances
-            .sort_by_key(|instance| (&instance.host, instance.address != self.own, !instance.is_serving));
+        instances.sort_by_key(|instance| {
+            (&instance.host, instance.address != self.own_address, !instance.is_serving)
+        });
         instances.dedup_by(|a, b| a.host == b.host);
         instances.into_iter().map(|instance| (instance.address, Some(instance.host.clone()))).collect()
     }
@@ -152,24 +168,25 @@ impl Names {
         // Whoever has asked for one instance must not reach another.
         let is_of_instance =
             |known: &NameLookup| known.host == lookup.host && !self.tunnel_ports.contains_key(&known.name);
-        if lookup.host.is_some() && self.given.get(&address).is_some_and(is_of_instance) {
+        if lookup.host.is_some() && self.lookups.get(&address).is_some_and(is_of_instance) {
             return;
         }
-        let previous = self.given.insert(address, lookup.clone());
+        let previous = self.lookups.insert(address, lookup.clone());
         self.has_news |= previous != Some(lookup);
     }
 
-    /// Whether an address has got a meaning since the last call.
+    /// Whether the remembered lookups have changed since the last call.
     pub(super) fn take_news(&mut self) -> bool {
         std::mem::take(&mut self.has_news)
     }
 
-    /// The address that the name had, or an unused one, or that of a name that is gone.
+    /// Picks one address to stand for all instances of a name: the one that the name had, else an unused one, else
+    /// that of a name that is gone.
     fn stand_in(&self, name: &str) -> Option<Ipv4Addr> {
-        let rank = |address| match self.given.get(&address) {
-            Some(meaning) if meaning.name == name => Some((0, address)),
+        let rank = |address| match self.lookups.get(&address) {
+            Some(lookup) if lookup.name == name => Some((0, address)),
             None => Some((1, address)),
-            Some(meaning) if !self.tunnel_ports.contains_key(&meaning.name) => Some((2, address)),
+            Some(lookup) if !self.tunnel_ports.contains_key(&lookup.name) => Some((2, address)),
             Some(_) => None,
         };
         self.range.of_names().filter_map(rank).min().map(|(_, address)| address)
@@ -181,7 +198,9 @@ impl Names {
         if holder.is_some_and(|holder| holder.is_serving && is_up(holder)) {
             return Vec::from_iter(holder);
         }
-        let Some(NameLookup { name, host }) = self.given.get(&address) else { return Vec::from_iter(holder) };
+        let Some(NameLookup { name, host }) = self.lookups.get(&address) else {
+            return Vec::from_iter(holder);
+        };
         let mut instances = self.named(name);
         // Another LRP has got the address.
         if holder.is_some_and(|holder| !instances.contains(&holder)) {
@@ -199,7 +218,7 @@ impl Names {
     /// The instances that may take a call which `first` refuses: the other copy of its index, and all healthy ones if
     /// the address is that of a name or `first` is new. Without a health check, it counts as healthy before it listens.
     pub(super) fn substitutes(&self, address: Ipv4Addr, first: &Instance, is_new: bool) -> Vec<&Instance> {
-        let Some(NameLookup { name, host }) = self.given.get(&address) else { return Vec::new() };
+        let Some(NameLookup { name, host }) = self.lookups.get(&address) else { return Vec::new() };
         let mut instances = self.named(name);
         let takes_any = (host.is_none() || is_new) && instances.contains(&first);
         instances.retain(|instance| {
@@ -210,7 +229,8 @@ impl Names {
         instances
     }
 
-    /// A name stays so while it has no instance, because the relay waits for the next one.
+    /// Whether a tunnel port of this name belongs to no instance with an address. The result stays true while the
+    /// name has no instance, because the relay waits for the next one.
     fn is_behind_tunnel_ports(&self, name: &String) -> bool {
         let named = self.instances().filter(|instance| instance.names.contains(name));
         let tokens: BTreeSet<_> = named.map(|instance| instance.tunnel_port.token).collect();
@@ -222,30 +242,36 @@ impl Names {
 
     /// The addresses whose connections have to pass through [`super::tunnel_port::call`].
     pub(super) fn relayed(&self) -> BTreeSet<Ipv4Addr> {
-        let free = self.given.iter().filter(|(address, _)| self.holder(**address).is_none());
-        let relayed = free.filter(|(_, meaning)| {
-            self.own == self.range.common() || self.behind_tunnel_ports.contains(&meaning.name)
-        });
-        relayed.map(|(address, _)| *address).collect()
+        let mut relayed = BTreeSet::new();
+        for (address, lookup) in &self.lookups {
+            let belongs_to_instance = self.instances.contains_key(address);
+            let needs_tunnel_port =
+                !self.has_own_address() || self.behind_tunnel_ports.contains(&lookup.name);
+            if needs_tunnel_port && !belongs_to_instance {
+                relayed.insert(*address);
+            }
+        }
+        relayed
     }
 
     /// All addresses that lead to members.
     pub(super) fn addresses(&self) -> impl Iterator<Item = Ipv4Addr> {
-        self.instances.keys().chain(self.given.keys()).copied()
+        self.instances.keys().chain(self.lookups.keys()).copied()
     }
 
     /// The tunnel ports behind an address, each time with another one first. `None` if no name has the address.
     pub(super) fn listeners_at(&mut self, address: Ipv4Addr) -> Option<Vec<TunnelPort>> {
-        let name = &self.given.get(&address)?.name;
+        let name = &self.lookups.get(&address)?.name;
         let mut tunnel_ports = self.tunnel_ports.get(name).cloned().unwrap_or_default();
         self.rotate(&mut tunnel_ports);
         Some(tunnel_ports)
     }
 
+    /// Rotates a list by a pseudo-random offset.
     fn rotate<T>(&mut self, list: &mut [T]) {
-        self.turn += 1;
+        self.rotations += 1;
         // A hash, because calls that alternate between two names would always get the same order otherwise.
-        let first = (self.turn.wrapping_mul(0x9e37_79b9) >> 16).checked_rem(list.len());
+        let first = (self.rotations.wrapping_mul(0x9e37_79b9) >> 16).checked_rem(list.len());
         list.rotate_left(first.unwrap_or_default());
     }
 }
