@@ -18,7 +18,7 @@ use crate::{Committed, Invariant, verdicts::judged};
 
 /// Crashes in a row after which the instance restarts at once.
 const AT_ONCE: u32 = 2;
-/// The wait after the next crash.
+/// The wait after the first crash that is not followed by a restart at once.
 const FIRST_WAIT_SECS: u64 = 30;
 const LONGEST_WAIT_SECS: u64 = 960;
 /// From this crash on there are no more restarts.
@@ -44,7 +44,7 @@ impl Invariant for CrashesBackOff {
             }
             let is_legal = match (&before.phase, &after.phase) {
                 (InstancePhase::Crashed, _) => is_due(now, before) && after.crash_count == before.crash_count,
-                (was, is) if was == is && was_healed(committed, after) => true,
+                (old_phase, new_phase) if old_phase == new_phase && was_healed(committed, after) => true,
                 _ if has_crashed(committed, before) => is_counted(now, before, after),
                 (_, InstancePhase::Crashed) => false,
                 _ => after.crash_count == before.crash_count,
@@ -89,18 +89,13 @@ fn was_healed(committed: &Committed, after: &ActualRecord) -> bool {
 fn is_due(now: Timestamp, crashed: &ActualRecord) -> bool {
     judged();
     let count = crashed.crash_count;
-    let quick_secs = match count {
-        3 => 1,
-        4 => 2,
-        5 => 4,
-        6..20 => 8,
-        _ => 60,
-    };
-    let wait =
-        if Restarts::of(crashed).are_quick { Some(Duration::from_secs(quick_secs)) } else { wait(count) };
-    may_restart(crashed) && wait.is_some_and(|wait| now >= crashed.since.after(wait))
+    let backoff =
+        if Restarts::of(crashed).are_quick { Some(quick_backoff(count)) } else { default_backoff(count) };
+    let Some(backoff) = backoff else { return false };
+    may_restart(crashed) && now >= crashed.since.after(backoff)
 }
 
+/// Whether `max_restarts` allows a restart after this many crashes.
 fn may_restart(crashed: &ActualRecord) -> bool {
     Restarts::of(crashed).count_max.is_none_or(|count_max| crashed.crash_count <= count_max)
 }
@@ -114,13 +109,13 @@ fn is_counted(now: Timestamp, before: &ActualRecord, after: &ActualRecord) -> bo
     judged();
     let has_run_long = before.is_running() && now.since(before.since) > FORGOTTEN_AFTER;
     let count = if has_run_long { 1 } else { before.crash_count + 1 };
-    let waits = matches!(after.phase, InstancePhase::Crashed);
+    let is_waiting = matches!(after.phase, InstancePhase::Crashed);
     let must_wait = count > AT_ONCE || !may_restart(after);
-    after.crash_count == count && waits == must_wait && after.since == now
+    after.crash_count == count && is_waiting == must_wait && after.since == now
 }
 
 /// The wait after `count` crashes in a row. `None` if the instance does not restart any more.
-fn wait(count: u32) -> Option<Duration> {
+fn default_backoff(count: u32) -> Option<Duration> {
     if count >= GIVEN_UP_FROM {
         return None;
     }
@@ -129,13 +124,26 @@ fn wait(count: u32) -> Option<Duration> {
     Some(Duration::from_secs(secs))
 }
 
+/// The wait after `count` crashes in a row with `like_docker`. It doubles from 1 s after the third crash up to 8 s,
+/// and is a minute from the 20th crash on.
+fn quick_backoff(count: u32) -> Duration {
+    let secs = match count {
+        3 => 1,
+        4 => 2,
+        5 => 4,
+        6..20 => 8,
+        _ => 60,
+    };
+    Duration::from_secs(secs)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn waits_double_up_to_16_minutes() {
-        let secs = |count| wait(count).map(|wait| wait.as_secs());
+        let secs = |count| default_backoff(count).map(|wait| wait.as_secs());
         let expected = [Some(30), Some(60), Some(120), Some(240), Some(480), Some(960), Some(960)];
         assert_eq!([3, 4, 5, 6, 7, 8, 100].map(secs), expected);
         assert_eq!(secs(GIVEN_UP_FROM), None);
