@@ -37,8 +37,10 @@ pub(super) struct Graph<'a> {
 /// A node of a request's graph.
 #[derive(Debug)]
 pub(super) struct Node<'a> {
+    /// Its title.
     pub(super) name: Cow<'a, str>,
-    /// The job type or the sequence; empty for lists, and if the steps run different ones.
+    /// The job type or the sequence, shown after the title. Empty for lists, if the steps run different ones, and if
+    /// it serves as the title.
     pub(super) called: &'a str,
     /// The steps for which it stands: one, or the same one in all elements of a list.
     pub(super) steps: Vec<&'a OutlineItem>,
@@ -81,7 +83,7 @@ impl<'a> Graph<'a> {
         lengths
     }
 
-    /// Adds the number of nodes on each level.
+    /// Adds the number of nodes on each level of nesting to `sizes`. This graph is on `level`.
     fn measure(&self, level: usize, sizes: &mut Vec<usize>) {
         if !self.nodes.is_empty() && sizes.len() == level {
             sizes.push(0);
@@ -92,7 +94,7 @@ impl<'a> Graph<'a> {
         }
     }
 
-    /// Closes the groups on the last of these levels.
+    /// Keeps this many levels of nesting, and empties the groups on the last of them.
     fn close(&mut self, levels: usize) {
         for node in self.nodes.iter_mut().filter(|node| !node.inside.nodes.is_empty()) {
             if levels > 1 {
@@ -118,8 +120,9 @@ impl<'a> Graph<'a> {
         }
         let mut edges = BTreeSet::new();
         for (place, steps) in merged.iter().enumerate() {
-            let before = steps.iter().flat_map(|step| &step.after).filter_map(|id| places.get(id.as_str()));
-            edges.extend(before.filter(|from| **from != place).map(|from| (*from, place)));
+            let predecessors =
+                steps.iter().flat_map(|step| &step.after).filter_map(|id| places.get(id.as_str()));
+            edges.extend(predecessors.filter(|from| **from != place).map(|from| (*from, place)));
         }
         Self::bounded(merged, edges.into_iter().collect(), Node::of)
     }
@@ -128,7 +131,7 @@ impl<'a> Graph<'a> {
     fn bounded(
         merged: Vec<Vec<&'a OutlineItem>>,
         edges: Vec<(usize, usize)>,
-        node: fn(Vec<&'a OutlineItem>) -> Node<'a>,
+        make_node: fn(Vec<&'a OutlineItem>) -> Node<'a>,
     ) -> Self {
         // The layers behind the last one that has room count as one.
         let layers: Vec<usize> =
@@ -138,20 +141,23 @@ impl<'a> Graph<'a> {
             sizes[*layer] += 1;
         }
         // Find the most nodes per layer with which the whole picture fits.
-        let fits = |most: &usize| sizes.iter().map(|size| (*size).min(*most)).sum::<usize>() <= NODES_MAX;
-        let most = (1..=LAYER_NODES_MAX).rev().find(fits).unwrap_or(1);
+        let fits =
+            |layer_max: &usize| sizes.iter().map(|size| (*size).min(*layer_max)).sum::<usize>() <= NODES_MAX;
+        let layer_max = (1..=LAYER_NODES_MAX).rev().find(fits).unwrap_or(1);
 
+        // A bundle has the groups of steps that become one node.
         let mut bundles: Vec<Vec<Vec<&'a OutlineItem>>> = Vec::new();
-        // By layer: the number of its groups so far, and the bundle of the last ones.
+        // By layer: the number of its groups so far, and the bundle that its last groups share.
         let mut seen = vec![0_usize; NODES_MAX];
-        let mut last = vec![None; NODES_MAX];
+        let mut overflow_bundles = vec![None; NODES_MAX];
         let mut places = Vec::new();
         for (steps, layer) in merged.into_iter().zip(&layers) {
             seen[*layer] += 1;
-            let is_alone = sizes[*layer] <= most || seen[*layer] < most;
-            let new = bundles.len();
-            let place = if is_alone { new } else { *last[*layer].get_or_insert(new) };
-            if place == new {
+            let has_own_node = sizes[*layer] <= layer_max || seen[*layer] < layer_max;
+            let new_place = bundles.len();
+            let place =
+                if has_own_node { new_place } else { *overflow_bundles[*layer].get_or_insert(new_place) };
+            if place == new_place {
                 bundles.push(Vec::new());
             }
             bundles[place].push(steps);
@@ -160,9 +166,8 @@ impl<'a> Graph<'a> {
         let forward = edges.iter().filter(|(from, to)| layers[*from] < layers[*to]);
         let edges: BTreeSet<(usize, usize)> =
             forward.map(|(from, to)| (places[*from], places[*to])).collect();
-        let nodes = bundles.into_iter().map(|mut bundle| match bundle.pop() {
-            Some(steps) if bundle.is_empty() => node(steps),
-            steps => Node::of_more(bundle.into_iter().chain(steps).collect()),
+        let nodes = bundles.into_iter().map(|mut bundle| {
+            if bundle.len() == 1 { make_node(bundle.remove(0)) } else { Node::of_more(bundle) }
         });
         Self { nodes: nodes.collect(), edges: edges.into_iter().collect() }
     }
@@ -196,13 +201,15 @@ impl<'a> Node<'a> {
         }
     }
 
-    /// The node of the elements that run the same job type or sequence.
+    /// The node of the elements that run the same job type or sequence. That is its title, so `called` stays empty.
     fn of_kind(steps: Vec<&'a OutlineItem>) -> Self {
+        let first = steps[0];
+        let job_type_or_sequence = &first.called;
         Self {
-            name: Cow::Borrowed(&steps[0].called),
+            name: Cow::Borrowed(job_type_or_sequence),
             called: "",
             tally: StateCounts::of(&steps),
-            times: is_group(steps[0]).then_some(steps.len()),
+            times: is_group(first).then_some(steps.len()),
             elements: Vec::new(),
             inside: Graph::inside(&steps),
             steps,
@@ -212,14 +219,14 @@ impl<'a> Node<'a> {
     /// The node of several steps for which there is no room.
     fn of_more(merged: Vec<Vec<&'a OutlineItem>>) -> Self {
         let count = merged.len();
-        let is_single = merged.iter().all(|steps| steps.len() == 1);
+        let has_one_step_per_group = merged.iter().all(|steps| steps.len() == 1);
         let steps: Vec<&'a OutlineItem> = merged.into_iter().flatten().collect();
         Self {
             name: Cow::Owned(format!("{count} more")),
             called: "",
             tally: StateCounts::of(&steps),
             times: None,
-            elements: if is_single { steps.clone() } else { Vec::new() },
+            elements: if has_one_step_per_group { steps.clone() } else { Vec::new() },
             steps,
             inside: Graph::default(),
         }
