@@ -53,7 +53,8 @@ pub async fn build(
     observer: &mut dyn Observer,
 ) -> Result<BTreeMap<String, String>, Error> {
     let selection = Selection { named: args.services.clone(), ..selection.clone() };
-    let project = files::read_project(&selection, false, observer)?;
+    let is_classic = false;
+    let project = files::read_project(&selection, is_classic, observer)?;
     args.services.iter().try_for_each(|name| project.service(name).map(drop))?;
     let chosen =
         project.services.iter().filter(|it| args.services.is_empty() || args.services.contains(&it.name));

@@ -250,7 +250,8 @@ pub async fn pull(
     observer: &mut dyn Observer,
 ) -> Result<BTreeMap<String, String>, Error> {
     let selection = Selection { named: services.to_vec(), ..selection.clone() };
-    let project = files::read_project(&selection, false, observer)?;
+    let is_classic = false;
+    let project = files::read_project(&selection, is_classic, observer)?;
     services.iter().try_for_each(|name| project.service(name).map(drop))?;
     let mut digests = BTreeMap::new();
     let mut rootfs_by_service = BTreeMap::new();

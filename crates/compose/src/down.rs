@@ -257,7 +257,8 @@ fn read_file(
     let file = if files::is_absent(selection)? && !needs_file {
         None
     } else {
-        Some(files::converted(files::local_loader(selection, &findings)?, selection, false))
+        let is_classic = false;
+        Some(files::converted(files::local_loader(selection, &findings)?, selection, is_classic))
     };
     let is_doubtful = findings.has_errors();
     let is_file_empty = file.as_ref().is_some_and(|file| file.services.is_empty());

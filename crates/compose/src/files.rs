@@ -45,10 +45,11 @@ pub(crate) fn converted(mut loader: Loader<'_>, selection: &Selection, is_classi
 
 /// The stack as 0.3.0 converted it.
 pub(crate) fn classic_project(selection: &Selection) -> Result<Project, Error> {
-    Ok(converted(local_loader(selection, &Findings::default())?, selection, true))
+    let is_classic = true;
+    Ok(converted(local_loader(selection, &Findings::default())?, selection, is_classic))
 }
 
-/// Reports all findings, and fails if one is an error.
+/// Loads and converts the stack; with `is_classic`, as 0.3.0 did. Reports all findings, and fails if one is an error.
 pub(crate) fn read_project(
     selection: &Selection,
     is_classic: bool,
@@ -104,7 +105,8 @@ pub(crate) fn as_yaml(project: &Project) -> String {
 pub fn convert_compose_files(files: &BTreeMap<PathBuf, Vec<u8>>) -> (Option<String>, Vec<String>) {
     let findings = Findings::default();
     let loader = Loader::new(files, &findings, Variables::new(), Path::new("/project"));
-    let project = converted(loader, &Selection::default(), false);
+    let is_classic = false;
+    let project = converted(loader, &Selection::default(), is_classic);
     let manifests = if findings.has_errors() { None } else { Some(as_yaml(&project)) };
     (manifests, findings.into_lines())
 }
@@ -129,15 +131,17 @@ pub fn is_absent(selection: &Selection) -> Result<bool, Error> {
 
 /// The manifests of a stack, as JSON and as YAML.
 pub fn manifests(selection: &Selection, observer: &mut dyn Observer) -> Result<(Value, String), Error> {
-    read_project(selection, false, observer).map(|project| (as_json(&project), as_yaml(&project)))
+    let is_classic = false;
+    read_project(selection, is_classic, observer).map(|project| (as_json(&project), as_yaml(&project)))
 }
 
 /// The files of a stack as one, with the values of their variables, and without inactive services.
 pub fn merged(selection: &Selection, observer: &mut dyn Observer) -> Result<Value, Error> {
     let findings = Findings::default();
     let mut loader = local_loader(selection, &findings)?;
+    let is_classic = false;
     let loaded =
-        loader.load(selection).map(|document| (convert::project(&loader, &document, false), document));
+        loader.load(selection).map(|document| (convert::project(&loader, &document, is_classic), document));
     findings.report(observer)?;
     let (project, document) = loaded.ok_or_else(unreadable)?;
     let mut file = merged_json(&document.root);

@@ -93,9 +93,10 @@ impl<'a> Converter<'a> {
             }
             self.add(node.at.note(format!("the option {option} has no effect")));
         }
+        let may_be_missing = true;
         let source = match source {
             None => MountSource::Anonymous,
-            Some(path) if path.starts_with(['.', '/', '~']) => self.bind(path, true),
+            Some(path) if path.starts_with(['.', '/', '~']) => self.bind(path, may_be_missing),
             Some(name) => MountSource::Named(name.to_owned()),
         };
         let mut options = PathOptions::default();

@@ -24,7 +24,8 @@ impl Execution<'_> {
         let replaced = self.plan.replaced_data.iter();
         let conflicts =
             Vec::from_iter(replaced.flat_map(|(service, mounts)| self.risks(service, mounts, &survey)));
-        self.stop(survey.other_writers(&conflicts), false, progress, observer).await?;
+        let removes = false;
+        self.stop(survey.other_writers(&conflicts), removes, progress, observer).await?;
         self.inspector(&survey).allow_replacing(&conflicts, observer).await
     }
 

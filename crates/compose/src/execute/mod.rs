@@ -76,7 +76,8 @@ impl Execution<'_> {
         });
         adopted.await?.transpose()?;
         let removed = lrps.into_iter().filter(|lrp| self.plan.removals.contains(&lrp.marker.service));
-        self.stop(removed.collect(), true, progress, observer).await
+        let removes = true;
+        self.stop(removed.collect(), removes, progress, observer).await
     }
 
     /// Fails if another command has replaced, stopped or removed a service after its step had ended.

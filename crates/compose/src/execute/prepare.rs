@@ -42,7 +42,8 @@ impl Execution<'_> {
 
         let stops_first = |name: &String| plan.stops.contains(name) || self.gives_up_volume(name);
         let stopping = lrps.iter().filter(|lrp| stops_first(&lrp.marker.service));
-        self.stop(stopping.cloned().collect(), false, progress, observer).await?;
+        let removes = false;
+        self.stop(stopping.cloned().collect(), removes, progress, observer).await?;
         self.await_earlier_stops(&lrps, observer).await?;
 
         for (volume, cell) in &plan.new_volumes {

@@ -95,7 +95,8 @@ impl FailedRelease<'_> {
             let task = or_default(self.execution.client.task(&step.guid).await.map(Some))?;
             return Ok(task.is_some_and(|task| !deployed::has_ended(&task)) && !watch.is_overdue());
         }
-        match watch.poll(&self.execution, step, true).await {
+        let is_alone = true;
+        match watch.poll(&self.execution, step, is_alone).await {
             Err(error) if error.is_transient() => Err(error),
             Err(_) => Ok(false),
             Ok(()) => Ok(watch.crash.is_none() && watch.reached < Some(StartCondition::Healthy)),

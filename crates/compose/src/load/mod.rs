@@ -205,7 +205,8 @@ impl<'a> Loader<'a> {
         }
         let mut variables = Variables::new();
         for path in env_files {
-            self.read_variables(&path, &KeyLocation::of_file(&self.shown(&path), 0), false, &mut variables)?;
+            let is_raw = false;
+            self.read_variables(&path, &KeyLocation::of_file(&self.shown(&path), 0), is_raw, &mut variables)?;
         }
         variables.append(&mut self.variables);
         self.variables = variables;

@@ -156,7 +156,8 @@ impl<'a> LoadedStack<'a> {
         };
         if options.remove_orphans {
             for orphan in &orphans {
-                plan.add_leaver(orphan, true);
+                let is_removed = true;
+                plan.add_leaver(orphan, is_removed);
             }
         }
         plan.orphans = orphans;

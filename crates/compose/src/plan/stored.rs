@@ -88,7 +88,8 @@ impl ProjectPlan {
         let leavers = Vec::from_iter(leavers.cloned());
         let mut plan = Self::new(project, placement, survey, effects, facts);
         for leaver in &leavers {
-            plan.add_leaver(leaver, false);
+            let is_removed = false;
+            plan.add_leaver(leaver, is_removed);
         }
         plan.decide(&[]);
         Ok(plan)

@@ -175,7 +175,8 @@ impl<'a> Entry<'a> {
             let mut entry = ComposeRelease::default();
             entry.describe("", &origin.commit);
             entry.rollback_to = Some(origin.number);
-            recorded = Self::begin(self.execution, entry, false).await?;
+            let is_atomic = false;
+            recorded = Self::begin(self.execution, entry, is_atomic).await?;
             undo.to = Some(origin.number);
         }
         let mut progress = Progress::default();

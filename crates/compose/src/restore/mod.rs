@@ -9,7 +9,7 @@ mod place;
 use std::{collections::BTreeMap, time::Duration};
 
 use capstan_client::{
-    Client, Extended,
+    Client, Extended, Mount,
     cluster::{ComposeRecord, ComposeVolumeKind, LrpManifest, StackOperation},
     receptor::DesiredLrpUpdate,
 };
@@ -88,12 +88,13 @@ async fn scale(guid: &str, count: u32, client: &Client) -> Result<(), Error> {
     Ok(or_default(client.update_lrp(guid, &update).await)?)
 }
 
-/// A manifest that the cluster can plan although its volumes and secrets may be missing.
+/// Returns a copy without named volumes and secrets, which the cluster can plan although those may be missing.
 fn without_data(manifest: &Extended<LrpManifest>) -> Extended<LrpManifest> {
     let mut probe = manifest.clone();
-    probe.lrp.volumes.retain(|mount| mount.name.is_empty());
+    probe.lrp.volumes.retain(is_host_path);
     probe.lrp.secrets.clear();
     probe.lrp.secret_files.clear();
+    // Their options go too: `paths` refers to mounts and secrets, and `overlap` lets two instances share volumes.
     probe.extras.paths.clear();
     probe.extras.overlap = false;
     probe
@@ -105,13 +106,14 @@ impl StackBackup {
         self.manifests.iter().flat_map(volumes_of)
     }
 
-    /// Finds what would refuse the release, while the services still run. It also lets the stack claim its volumes.
+    /// Fails if the cluster would refuse the release. Call it while the services still run. It also adds the volumes of
+    /// the backup to the stack's record.
     pub async fn check(&self, stack: &str, client: &Client) -> Result<(), Error> {
         for manifest in &self.manifests {
             let guid = &manifest.lrp.process_guid;
             let planned = client.plan_extended_lrp(&without_data(manifest), None).await;
-            let before = planned.map_err(|error| Error::from(error).of_service(guid))?.before;
-            if let Some(other) = before.filter(|before| before.lrp.domain != stack) {
+            let existing = planned.map_err(|error| Error::from(error).of_service(guid))?.before;
+            if let Some(other) = existing.filter(|existing| existing.lrp.domain != stack) {
                 let text = format!("the LRP {guid} exists in the domain {}", other.lrp.domain);
                 return Err(Error::refused(
                     text,
@@ -147,10 +149,10 @@ impl StackBackup {
                     ));
                     continue;
                 }
-                Some(present) => {
-                    let kept = format!("{name}.before-{job}");
-                    observer.status(format!("keeping the present value of the secret {name} as {kept}"));
-                    writes.push((kept, present.clone()));
+                Some(present_value) => {
+                    let kept_name = format!("{name}.before-{job}");
+                    observer.status(format!("keeping the present value of the secret {name} as {kept_name}"));
+                    writes.push((kept_name, present_value.clone()));
                 }
                 None => {}
             }
@@ -206,6 +208,11 @@ impl StackBackup {
     }
 }
 
+/// Whether it mounts a path of the node, and not a named volume.
+fn is_host_path(mount: &Mount) -> bool {
+    mount.name.is_empty()
+}
+
 fn volumes_of(manifest: &Extended<LrpManifest>) -> impl Iterator<Item = &str> {
-    manifest.lrp.volumes.iter().map(|mount| &*mount.name).filter(|name| !name.is_empty())
+    manifest.lrp.volumes.iter().filter(|mount| !is_host_path(mount)).map(|mount| &*mount.name)
 }

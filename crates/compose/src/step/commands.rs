@@ -21,7 +21,8 @@ impl ComposeStep {
     /// The service is not deployed, or the command has failed.
     pub fn run(&self, client: &Client, log: &mut dyn Write) -> Result<(), ComposeStepError> {
         let mut words = self.run.iter().map(plain);
-        let observer = &mut StepLog::new(log, false);
+        let has_consent = false;
+        let observer = &mut StepLog::new(log, has_consent);
         let options = RunOptions {
             service: words.next().unwrap_or_default(),
             command: words.collect(),

@@ -133,10 +133,12 @@ impl ComposeStep {
         let files = self.files(top)?;
         let findings = Findings::default();
         let selection = self.selection(&files);
-        files::converted(files::local_loader(&selection, &findings)?, &selection, false);
+        let is_classic = false;
+        files::converted(files::local_loader(&selection, &findings)?, &selection, is_classic);
         // The server prints the notes.
         if findings.has_errors() {
-            findings.report(&mut StepLog::new(log, false))?;
+            let has_consent = false;
+            findings.report(&mut StepLog::new(log, has_consent))?;
         }
         // The node has another user. No third one can enter the directory of the archive.
         let mut draft = DraftFile::create(archive.with_extension("part"), 0o644, &[])?.ignore_umask()?;
