@@ -143,13 +143,15 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        let mut elements = self.enter(false)?;
+        let is_map = false;
+        let mut elements = self.enter(is_map)?;
         let value = visitor.visit_seq(&mut elements)?;
         elements.leave().map(|()| value)
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
-        let mut elements = self.enter(true)?;
+        let is_map = true;
+        let mut elements = self.enter(is_map)?;
         let value = visitor.visit_map(&mut elements)?;
         elements.leave().map(|()| value)
     }
@@ -163,7 +165,8 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
     ) -> Result<V::Value> {
         let has_content = self.peek() == Some(Marker::FixMap(1));
         if has_content {
-            self.enter(true)?;
+            let is_map = true;
+            self.enter(is_map)?;
         }
         let value = visitor.visit_enum(Variant { reader: self, has_content })?;
         self.depth -= usize::from(has_content);

@@ -103,9 +103,10 @@ impl AssignedJob {
             JobInput::Step(run) => run.runs_containers(),
             JobInput::Job { .. } | JobInput::Child => *spec.job_type == *CONTAINER_JOB,
         };
+        let has_diego_rules = false;
         // Its project may have got the rules after the request has begun.
         if runs_container
-            && network_policy::scope(state, project_name).restricts(false)
+            && network_policy::scope(state, project_name).restricts(has_diego_rules)
             && !state.allows_on(running.id.incarnation.node, versions::V7)
         {
             input = JobInput::Step(Box::new(StepRun::refused(spec.name.clone(), &StepError::NoFilter)));

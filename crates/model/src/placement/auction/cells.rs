@@ -70,7 +70,8 @@ impl Auction {
     /// An auction among the cells of State.
     pub fn of(state: &State) -> Self {
         let mut auction = Self::default();
-        auction.follow(state, false);
+        let is_braked = false;
+        auction.follow(state, is_braked);
         auction
     }
 

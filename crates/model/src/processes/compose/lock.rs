@@ -110,10 +110,11 @@ pub(super) fn renew(
 ) -> Result<Vec<Event>, Rejection> {
     let mut stack = state.compose.draft(name);
     let holder = stack.held_by(name, ticket)?;
+    let is_urgent = true;
     // A backup or a restore may have begun while the lock was expired.
     let mut events = match holder.is_alive(at) {
         true => Vec::new(),
-        false => backups::job::yield_to_lock(state, name, ticket, true)
+        false => backups::job::yield_to_lock(state, name, ticket, is_urgent)
             .map_err(|_| ComposeRefusal::LockLost(Arc::clone(name)))?,
     };
     holder.expires_at = at.after(LOCK_LIFETIME);

@@ -219,7 +219,8 @@ fn peers(lrps: &Lrps, network: &str, key: &ActualKey, group: &Group) -> Vec<Peer
 /// The stranded instances of an LRP that has no other. One whose address was given away is a peer without it.
 fn last_resorts<'a>(lrps: &'a Lrps, network: &'a str, guid: &'a ProcessGuid) -> impl Iterator<Item = Peer> {
     lrps.last_resorts(guid).filter_map(move |(key, actual)| {
-        let peer = peer(lrps, network, key, actual, true)?;
+        let is_chosen = true;
+        let peer = peer(lrps, network, key, actual, is_chosen)?;
         Some(if lrps.is_address_taken(actual) { Peer { host: None, ..peer } } else { peer })
     })
 }

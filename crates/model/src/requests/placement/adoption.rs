@@ -235,7 +235,8 @@ pub(crate) fn follow(state: &State, at: Timestamp, node: NodeId) -> Vec<Event> {
     let mut draft = RequestDraft::new(state, at);
     draft.vacate(node);
     if let Some(record) = state.record(node) {
-        draft.hand_out_slots(record.incarnation, false);
+        let takes_unplaced_job = false;
+        draft.hand_out_slots(record.incarnation, takes_unplaced_job);
     }
     draft.into_events().into_iter().map(Event::Workflow).collect()
 }

@@ -90,7 +90,8 @@ pub(crate) fn hand_out_memory(state: &State, at: Timestamp) -> Vec<WorkflowEvent
     }
     let mut draft = RequestDraft::new(state, at);
     for (host, _) in indexes.ready_by_memory.keys() {
-        draft.hand_out_slots(*host, false);
+        let takes_unplaced_job = false;
+        draft.hand_out_slots(*host, takes_unplaced_job);
     }
     draft.into_events()
 }

@@ -162,7 +162,8 @@ pub(crate) fn place_parts(state: &State, at: Timestamp, placements: &[PartPlacem
             draft.settle(request);
         } else if draft.has_room(host) && draft.fits(waiter.turn, &needs, host) {
             draft.start_on(request, job, host);
-            draft.hand_out_slots(host, false);
+            let takes_unplaced_job = false;
+            draft.hand_out_slots(host, takes_unplaced_job);
         } else {
             sometimes!("the placement of a part is out of date");
         }
@@ -265,7 +266,8 @@ impl RequestDraft<'_> {
         // Owners are servers, and a list should use all machines.
         let is_item = self.live.shapes_around(request).any(|shape| matches!(shape, FrameShape::Each { .. }));
         if !is_item && let Some(owner) = live.progress.owner {
-            self.hand_out_slots(owner, true);
+            let takes_unplaced_job = true;
+            self.hand_out_slots(owner, takes_unplaced_job);
         }
     }
 

@@ -37,7 +37,8 @@ impl RequestDraft<'_> {
             if self.live.get(&request).is_some() {
                 sometimes!("a newer request supersedes an older one");
                 self.record(WorkflowEvent::RequestSuperseded { request, by });
-                self.stop(request, false);
+                let force = false;
+                self.stop(request, force);
             }
         }
     }

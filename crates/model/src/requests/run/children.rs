@@ -229,7 +229,8 @@ pub(crate) fn start_child(state: &State, at: Timestamp, start: &StartChild) -> R
     draft.create(request, policy, data.clone());
     if live.progress.stopped_at.is_some() || live.closes(job) {
         sometimes!("a child starts after a stop of its parent");
-        draft.stop(create.id, false);
+        let force = false;
+        draft.stop(create.id, force);
     } else {
         if let Some(pause) = &live.control.paused {
             draft.pause(create.id, &pause.by);

@@ -185,7 +185,8 @@ impl<'a> RequestDraft<'a> {
         // The end of a child may have ended it.
         let Some(live) = self.live.get(&request) else { return };
         if let Some(owner) = live.progress.owner {
-            self.hand_out_slots(owner, false);
+            let takes_unplaced_job = false;
+            self.hand_out_slots(owner, takes_unplaced_job);
         }
         let live = self.request(request);
         let stopped = live.progress.stopped_at.is_some();
@@ -289,18 +290,18 @@ impl<'a> RequestDraft<'a> {
         self.record(WorkflowEvent::TryStarted { request, job, try_no, at: self.at });
     }
 
-    /// Gives the free slots of an incarnation to the jobs that wait there, in order. With `takes_part`, one of
-    /// them may go to a job without a host. The auction places the others, or they would not spread.
-    pub(crate) fn hand_out_slots(&mut self, runner: Incarnation, mut takes_part: bool) {
+    /// Gives the free slots of an incarnation to the jobs that wait there, in order. With `takes_unplaced_job`,
+    /// one of them may go to a job without a host. The auction places the others, or they would not spread.
+    pub(crate) fn hand_out_slots(&mut self, runner: Incarnation, mut takes_unplaced_job: bool) {
         mutant!("slot-not-handed-out", return);
         while ownership::slots_left(self.machines, &self.live, runner) > 0 {
-            let unplaced = if takes_part { self.next_unplaced(runner) } else { None };
+            let unplaced = if takes_unplaced_job { self.next_unplaced(runner) } else { None };
             let candidates = [self.next_ready(runner), unplaced];
             let Some(turn) = candidates.into_iter().flatten().min() else { return };
             let (_, request, job) = turn;
             let job = self.place_of(request, job);
             if unplaced == Some(turn) {
-                takes_part = false;
+                takes_unplaced_job = false;
                 self.start_on(request, job, runner);
             } else {
                 self.start(request, job);

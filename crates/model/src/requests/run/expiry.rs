@@ -26,7 +26,10 @@ pub(crate) fn expire(state: &State, at: Timestamp, expire: &Expire) -> RequestDe
             draft.record(WorkflowEvent::RequestDue { request });
             draft.begin(request);
         }
-        None if is_over(live.control.pause_ends_at, at) => draft.resume(request, &"".into()),
+        None if is_over(live.control.pause_ends_at, at) => {
+            let no_caller = "".into();
+            draft.resume(request, &no_caller);
+        }
         None => {
             if !is_over(live.deadline(), at) {
                 return Err(Rejection::NotOverdue { request });
@@ -57,7 +60,8 @@ impl RequestDraft<'_> {
     /// Stops a request like a user's stop, except that it ends as failed.
     fn expire_request(&mut self, request: RequestId) {
         self.record(WorkflowEvent::RequestTimedOut { request, at: self.at });
-        self.wind_up(request, false);
+        let force = false;
+        self.wind_up(request, force);
     }
 
     /// Ends an approval at once. Other tries are stopped by their owner, which reports the end.

@@ -208,7 +208,8 @@ pub(crate) fn end_suspended(state: &State, at: Timestamp, request: RequestId) ->
         draft.end_as(request, RequestState::Failed);
     } else {
         // It cannot end before its children and its placed tries.
-        draft.stop(request, true);
+        let force = true;
+        draft.stop(request, force);
     }
     Ok((CommandOutput::Done, draft.into_events()))
 }

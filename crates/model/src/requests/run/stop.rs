@@ -84,15 +84,18 @@ impl RequestDraft<'_> {
         }
     }
 
-    /// Stops the steps before `finally`. A pause ends too, or `finally` would never run.
+    /// Stops the steps before `finally`, and lets `finally` run. It also resumes a paused request, or `finally` would
+    /// never start.
     fn close(&mut self, request: RequestId) {
         if !self.request(request).control.is_closing {
             self.record(WorkflowEvent::RequestClosing { request });
         }
-        let guarded = self.live.guarded_child(request).map(LiveRequest::id);
-        if let Some(child) = guarded {
-            self.stop(child, false);
+        let guarded_child = self.live.guarded_child(request).map(LiveRequest::id);
+        if let Some(child) = guarded_child {
+            let force = false;
+            self.stop(child, force);
         }
-        self.resume(request, &"".into());
+        let no_caller = "".into();
+        self.resume(request, &no_caller);
     }
 }

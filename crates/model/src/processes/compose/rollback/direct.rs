@@ -32,7 +32,8 @@ impl Project<'_> {
             reason: format!("{reason}; {NEWER_CLIENT}"),
         };
         let shown = self.with_releases(usize::MAX);
-        let planner = Planner::new(self, &shown, true);
+        let is_direct = true;
+        let planner = Planner::new(self, &shown, is_direct);
         let (target, plan) = planner.check(rollback)?;
 
         let mut release = ComposeRelease::default();

@@ -45,7 +45,8 @@ struct Planner<'a> {
 
 impl Project<'_> {
     pub(super) fn rollback_plans(&self, shown: &ComposeProject) -> Vec<RollbackPlan> {
-        let planner = Planner::new(self, shown, false);
+        let is_direct = false;
+        let planner = Planner::new(self, shown, is_direct);
         let good = shown.record.releases.iter().filter(|release| release.result == ReleaseResult::Succeeded);
         good.map(|release| planner.plan(release)).collect()
     }
@@ -56,7 +57,8 @@ impl Project<'_> {
         rollback: &ComposeRollback,
     ) -> Result<(ComposeRelease, RollbackPlan), ComposeRefusal> {
         let shown = self.with_releases(usize::MAX);
-        Planner::new(self, &shown, false).check(rollback).map(|(target, plan)| (target.clone(), plan))
+        let is_direct = false;
+        Planner::new(self, &shown, is_direct).check(rollback).map(|(target, plan)| (target.clone(), plan))
     }
 }
 

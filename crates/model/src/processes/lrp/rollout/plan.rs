@@ -217,7 +217,8 @@ impl<'a> Trial<'a> {
         if work.is_empty() {
             return;
         }
-        self.auction.follow(&self.state, false);
+        let is_braked = false;
+        self.auction.follow(&self.state, is_braked);
         let outcomes = auction::plan(&mut self.auction, work);
         for command in auction::commands(outcomes, || self.draw()) {
             if let Command::Lrp(command) = command {
@@ -250,7 +251,8 @@ impl<'a> Trial<'a> {
                 LrpEvent::ActualCreated { key, presence, actual } => {
                     self.memory_mb += memory(&actual);
                     if presence == Presence::Ordinary {
-                        self.note(key, &actual, true);
+                        let is_new = true;
+                        self.note(key, &actual, is_new);
                     }
                 }
                 LrpEvent::ActualChanged { key, before, after, .. } => {

@@ -60,12 +60,7 @@ impl Faults {
             }
         }
         if let Err(unknown) = download.headers_with(|name| secrets.get(name).map(|_| String::new())) {
-            found.must(
-                false,
-                &format!("each variable in {place}.headers"),
-                "a key of secrets",
-                quote(&unknown.0),
-            );
+            found.reject(&format!("each variable in {place}.headers"), "a key of secrets", quote(&unknown.0));
         }
         self.messages.append(&mut found.messages);
     }

@@ -38,16 +38,16 @@ impl Faults {
         self.short_egress(extras);
         let kept = extras.image_volumes.as_deref().unwrap_or_default();
         for (place, path) in self.entries("image_volumes", kept, MOUNTS_MAX) {
-            self.path(&place, path, true);
+            self.absolute_path(&place, path);
         }
         for (_, (path, options)) in self.entries("paths", &Vec::from_iter(&extras.paths), PATHS_MAX) {
-            self.path("a key of paths", path, true);
+            self.absolute_path("a key of paths", path);
             self.path_options(path, options, extras, sent);
         }
         if let Some(OneOff { unmounted, compare, replace, .. }) = &extras.one_off {
             self.must(extras.like_docker, "one_off", "left out without like_docker", "set");
             for (place, path) in self.entries("one_off.unmounted", unmounted, MOUNTS_MAX) {
-                self.path(&place, path, true);
+                self.absolute_path(&place, path);
             }
             for path in replace.keys().chain(replace.values()) {
                 let is_volume = sent.volumes.iter().any(|it| it.path == *path && !it.name.is_empty());
@@ -75,8 +75,8 @@ impl Faults {
             self.number("cpu_millis", extras.cpu_millis, super::CPU_MILLIS);
         }
         for (_, (path, device)) in self.entries("devices", &Vec::from_iter(&extras.devices), MOUNTS_MAX) {
-            self.path("a key of devices", path, true);
-            self.path("a value of devices", device, true);
+            self.absolute_path("a key of devices", path);
+            self.absolute_path("a value of devices", device);
         }
         for (field, words) in [("group_add", &extras.group_add), ("dns_options", &extras.dns_options)] {
             for (place, word) in self.entries(field, words, MOUNTS_MAX) {

@@ -69,10 +69,16 @@ impl Faults {
         }
     }
 
-    /// Adds a fault unless `holds`. For a manifest it reads "`field` must be `form` but is `found`".
+    /// Rejects the field unless the condition `holds`.
     pub(super) fn must(&mut self, holds: bool, field: &str, form: &str, found: impl Display) {
+        if !holds {
+            self.reject(field, form, found);
+        }
+    }
+
+    /// Adds a fault. For a manifest it reads "`field` must be `form` but is `found`".
+    pub(super) fn reject(&mut self, field: &str, form: &str, found: impl Display) {
         match self.wording {
-            _ if holds => {}
             MessageStyle::Diego => self.field(field),
             MessageStyle::Manifest => self.messages.push(format!("{field} must be {form} but is {found}")),
         }
@@ -140,7 +146,7 @@ impl Faults {
             (Some(_), _) => self.action("action", action, rootfs),
             (None, _) if is_image(rootfs) => {}
             (None, MessageStyle::Diego) => self.messages.push("invalid action type".to_owned()),
-            (None, MessageStyle::Manifest) => self.must(false, "action", "an action such as run", "missing"),
+            (None, MessageStyle::Manifest) => self.reject("action", "an action such as run", "missing"),
         }
     }
 

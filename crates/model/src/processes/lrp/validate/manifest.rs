@@ -196,7 +196,7 @@ impl Faults {
             None | Some("start-first") => ReplacementOrder::StartFirst,
             Some("stop-first") => ReplacementOrder::StopFirst,
             Some(other) => {
-                self.must(false, "update.order", "start-first or stop-first", quote(other));
+                self.reject("update.order", "start-first or stop-first", quote(other));
                 usual.order
             }
         };
@@ -204,7 +204,7 @@ impl Faults {
             None | Some("revert") => OnFailure::Revert,
             Some("stop") => OnFailure::Stop,
             Some(other) => {
-                self.must(false, "update.on_failure", "revert or stop", quote(other));
+                self.reject("update.on_failure", "revert or stop", quote(other));
                 usual.on_failure
             }
         };

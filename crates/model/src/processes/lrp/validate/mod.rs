@@ -71,7 +71,8 @@ pub fn desired(lrp: &DesiredLrpCreate) -> Result<ValidDesired, Faults> {
 pub fn extended_desired(lrp: &DesiredLrpCreate, extras: &Extras) -> Result<ValidDesired, Faults> {
     let mut faults = Faults::new(MessageStyle::Diego);
     let desired = checked(lrp, extras, &mut faults);
-    faults.health_host(extras, false);
+    let has_http_check = false;
+    faults.health_host(extras, has_http_check);
     faults.none()?;
     Ok(desired.expect("an LRP without faults has a guid"))
 }

@@ -230,7 +230,7 @@ impl Faults {
                 ("", "") => self.messages.push(format!("{place} must have either name or host")),
                 (name, "") => self.directory_name(&format!("{place}.name"), name),
                 ("", "/") => {}
-                ("", host) => self.path(&format!("{place}.host"), host, true),
+                ("", host) => self.absolute_path(&format!("{place}.host"), host),
                 _ => self.messages.push(format!("{place} must have either name or host but has both")),
             }
             self.path(&format!("{place}.path"), &mount.path, has_image);
@@ -254,7 +254,7 @@ impl Faults {
         let mut earlier: Vec<Publish> = vec![];
         for (place, text) in self.entries("publish", publish, FIXED_PORTS_MAX) {
             let Ok(port) = text.parse::<Publish>() else {
-                self.must(false, &place, "[ADDRESS:]HOST_PORT:PORT[/udp] such as \"8080:80\"", quote(text));
+                self.reject(&place, "[ADDRESS:]HOST_PORT:PORT[/udp] such as \"8080:80\"", quote(text));
                 continue;
             };
             // A host process binds the port itself.
@@ -285,6 +285,11 @@ impl Faults {
             .enumerate()
             .map(|(index, entry)| (format!("{field}[{index}]"), entry))
             .collect()
+    }
+
+    pub(super) fn absolute_path(&mut self, field: &str, path: &str) {
+        let is_absolute = true;
+        self.path(field, path, is_absolute);
     }
 
     /// Refuses paths that leave their base, or are the base itself.
