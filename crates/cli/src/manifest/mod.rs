@@ -117,6 +117,7 @@ impl Manifest {
     pub(crate) fn locate(&self, mut failure: Failure) -> Failure {
         if let Failure::Message(message) = &mut failure {
             let named_fields = forms::named(&self.tree, &message.text);
+            message.text = forms::as_written(&self.tree, &message.text);
             if named_fields.is_empty() {
                 message.text = format!("{}\n  {}", message.text, self.place());
             }

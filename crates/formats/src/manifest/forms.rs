@@ -81,6 +81,16 @@ pub fn named(tree: &Tree, message: &str) -> Vec<(String, Position)> {
     found
 }
 
+/// Gives the fields in a message of the cluster the names that the file uses, such as `node` for `cell`.
+pub fn as_written(tree: &Tree, message: &str) -> String {
+    let mut written = message.to_owned();
+    for (path, _) in named(tree, message) {
+        let long_rule = format!("{} must ", long_form(&path));
+        written = written.replace(&long_rule, &format!("{path} must "));
+    }
+    written
+}
+
 fn search(tree: &Tree, path: &str, message: &str, found: &mut Vec<(String, Position)>) {
     match &tree.value {
         Value::Mapping(members) => {
@@ -199,5 +209,13 @@ mod tests {
         for (message, expected) in cases {
             assert_eq!(lines(message), expected, "{message}");
         }
+    }
+
+    #[test]
+    fn a_message_names_a_field_as_the_file_does() {
+        let message = "cell must be a machine of the cluster";
+        let written = |text| as_written(&tree_of(text).unwrap(), message);
+        assert_eq!(written("node: s9"), "node must be a machine of the cluster");
+        assert_eq!(written("cell: s9"), message);
     }
 }

@@ -86,6 +86,7 @@ const HABITS: [(&[&str], &str); 18] = [
     (&["environment", "variables"], "write 'env'"),
     (&["name", "id", "description"], "the key of a step is its name; use a comment for more"),
     (&["outputs", "output"], "a step appends NAME=VALUE to \"$CAPSTAN_OUTPUT\", and has stdout and lines"),
+    (&["node", "cell"], "write where: {name: NODE}"),
     (&["runs-on", "tags", "nodeSelector", "agent", "hosts"], "write where: {LABEL: VALUE}, or 'everywhere'"),
     (
         &["resources", "memory", "mem_limit", "cpu", "cpus", "cpu_weight"],
