@@ -246,7 +246,10 @@ impl Watch {
                 let output =
                     failed.map_or_else(|| "has not passed yet".to_owned(), |text| format!("fails: {text}"));
                 let advice = if self.is_down && is_slow { DOWN_ADVICE } else { "" };
-                return format!("its health check {output}{advice}");
+                return format!(
+                    "its health check {output}{}{advice}",
+                    earlier_crashes(&step.service, pending)
+                );
             }
         }
         match pending.crash_reason.as_str() {
@@ -254,6 +257,14 @@ impl Watch {
             reason => format!("starts again after: {reason}"),
         }
     }
+}
+
+/// A clause about the crashes of an instance, which are a better clue than its health check; empty without any.
+fn earlier_crashes(service: &str, record: &ExplainedRecord) -> String {
+    if record.crash_count == 0 {
+        return String::new();
+    }
+    format!("; {}", words::crashes(service, record.index, record.crash_count, &record.crash_reason))
 }
 
 /// Fails if the node to which a service is pinned has been removed, because no wait would help.
