@@ -183,6 +183,10 @@ impl BackupsCommand {
             Self::Start { kind, subject, .. } => {
                 format!("started a {} of {}", kind.name(), subject.described())
             }
+            // A running cluster keeps its state.
+            Self::Restore(RestoreOrder { request, .. }) if request.subject == BackupSubject::Cluster => {
+                "began to restore lost images".to_owned()
+            }
             Self::Restore(RestoreOrder { request, .. }) => {
                 let backup =
                     request.backup.as_ref().map(|id| format!(" from backup {id:.64}")).unwrap_or_default();
