@@ -102,10 +102,10 @@ impl Output {
         let text = self.text();
         let cut = text.split_once('\n').and_then(|(mark, rest)| {
             let dropped = mark.strip_prefix('[')?.split(' ').next()?.parse::<i64>().ok()?;
-            // Readers add to this number, so a larger one is only text.
+            // It was parsed as `i64`, because readers add to it. A line with a larger number is no mark, only text.
             let dropped = u64::try_from(dropped).ok()?;
-            // A stream that was cut is longer than this. If a shorter one begins with such a line, the job
-            // wrote that line.
+            // A cut leaves at least `STREAM_BYTES_LEFT` bytes, less up to 3 of a split character. If a shorter stream
+            // begins with such a line, the job wrote that line.
             let is_cut = mark == cut_mark(dropped) && rest.len() + 3 >= STREAM_BYTES_LEFT;
             is_cut.then(|| OutputTail { dropped, text: rest.to_owned() })
         });

@@ -318,7 +318,7 @@ impl LiveRequest {
     /// The state in which it ends, once none of its jobs is active.
     pub(super) fn end_state(&self) -> RequestState {
         if self.tally.complete == self.total_jobs() {
-            self.state_behind_marks()
+            self.end_state_if_all_complete()
         } else if self.ends_stopped() {
             RequestState::Stopped
         } else {

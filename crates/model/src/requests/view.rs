@@ -261,16 +261,16 @@ impl State {
         let place = live.chain().place(job).expect("indexes name jobs of their request's chain");
         let spec = live.chain().job(place);
         let row = live.job_at(place);
-        let may_end = || {
-            ownership::lingers(self, owner)
+        let may_finish_during_drain = || {
+            ownership::is_draining_but_up(self, owner)
                 && (live.is_unrepeatable(place) || ownership::may_run(self, live, owner))
         };
-        let survives = || {
+        let survives_restart = || {
             mutant!("restart-stops-steps", return false);
             self.awaits_successor(owner) && !live.grace(place).is_zero()
         };
         let (_, epoch) = live.runner(place);
-        let stops_for_handover = hands_over && !may_end() && !survives();
+        let stops_for_handover = hands_over && !may_finish_during_drain() && !survives_restart();
         RunningTry {
             live,
             place,

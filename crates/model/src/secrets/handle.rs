@@ -93,7 +93,8 @@ pub(crate) fn handle(
                 return Err(Rejection::too_many("rotations in a day", EARLIER_KEYS_MAX));
             }
             if let Some(replaced) = keys.current {
-                keys.earlier.insert(replaced, None);
+                let unused_since = None;
+                keys.earlier.insert(replaced, unused_since);
             }
             keys.current = Some(*key);
             Some(SecretsEvent::KeysChanged(Arc::new(keys)))

@@ -185,10 +185,10 @@ impl Secrets {
 
     /// Checks that the key of each secret is the current one, or an earlier one that is not marked as unused.
     pub(crate) fn check(&self) -> Result<(), Violation> {
-        let is_kept = |key| {
-            self.keys
-                .as_ref()
-                .is_some_and(|keys| keys.current == Some(key) || keys.earlier.get(&key) == Some(&None))
+        let is_kept = |key: KeyId| {
+            let Some(keys) = &self.keys else { return false };
+            let is_earlier_and_used = keys.earlier.get(&key).is_some_and(Option::is_none);
+            keys.current == Some(key) || is_earlier_and_used
         };
         let Some((name, secret)) = self.iter().find(|(_, secret)| !is_kept(secret.key)) else {
             return Ok(());
@@ -251,7 +251,7 @@ impl FromStr for SecretName {
     fn from_str(text: &str) -> Result<Self, InvalidId> {
         let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
         let is_part = |part: &str| !matches!(part, "" | "." | "..") && part.bytes().all(is_legal);
-        // `rotate` is a route beside the names.
+        // `rotate` is reserved: the API has a route with that word where a name would be.
         if text.len() <= Self::LEN_MAX && text.split('/').all(is_part) && text != "rotate" {
             return Ok(Self(text.into()));
         }

@@ -53,10 +53,10 @@ impl Outline {
                 // A step without others before it waits for the same reason as its group.
                 self.steps_before(step, live).or_else(|| match step.group {
                     Some(group) => waits[group].clone(),
-                    None => of_job(live, live.chain().source()),
+                    None => why_job_waits(live, live.chain().source()),
                 })
             } else {
-                of_job(live, step.first)
+                why_job_waits(live, step.first)
             };
             waits.push(reason);
         }
@@ -80,7 +80,7 @@ fn is_blocked(live: &LiveRequest, job: JobPlace) -> bool {
 }
 
 /// The reason of a job that only waits for a start.
-fn of_job(live: &LiveRequest, place: JobPlace) -> Option<Waits> {
+fn why_job_waits(live: &LiveRequest, place: JobPlace) -> Option<Waits> {
     let phase = live.job_at(place).phase;
     match phase {
         JobPhase::Running { .. }

@@ -100,7 +100,8 @@ impl State {
         match record.guardian {
             Some(_) if record.awaits_adoption() => Some(Adoption::Required),
             Some(_) => Some(Adoption::Done),
-            // After a recovery, its guardian may have forgotten tries whose ends this cluster lacks.
+            // The cluster takes no first report from a leaving node. After a recovery, its guardian may have forgotten
+            // tries whose ends this cluster lacks.
             None if record.leaving => None,
             None => self.allows_on(me.node, versions::V5).then_some(Adoption::Optional),
         }
@@ -123,7 +124,7 @@ impl State {
         let hosts = try_hosts.chain(workspace_hosts);
         let ended: BTreeSet<_> = hosts.filter(|host| !ownership::is_current(self, *host)).collect();
         let of_host =
-            |host| self.survivors(host).into_values().map(move |grace| DetachedWork { host, grace });
+            |host| self.detached_graces(host).into_values().map(move |grace| DetachedWork { host, grace });
         ended.into_iter().flat_map(of_host).collect()
     }
 
@@ -148,7 +149,7 @@ impl State {
     }
 
     /// The tries and workspaces of an ended host, with their grace periods. A workspace outlasts its tries.
-    fn survivors(&self, host: Incarnation) -> BTreeMap<(RequestId, HostOf), Duration> {
+    fn detached_graces(&self, host: Incarnation) -> BTreeMap<(RequestId, HostOf), Duration> {
         let survives = |request: &RequestId| {
             let row = self.requests.get(request).and_then(|live| live.hosts.get(&HostOf::Workspace));
             row.is_some_and(|row| row.survives)
@@ -197,14 +198,14 @@ fn adopt(state: &State, at: Timestamp, incarnation: Incarnation, guardian: Optio
     let node = incarnation.node;
     let known = state.record(node).and_then(|record| record.guardian);
     if let Some(known) = known {
-        let mut is_same = guardian == Some(known.id);
-        mutant!("any-guardian-adopts", is_same = guardian.is_some());
-        for part in state.survivors(known.served).into_keys() {
-            sometimes!("a workspace is adopted", is_same && part.1 == HostOf::Workspace);
-            sometimes!("detached work is lost with its guardian", !is_same);
+        let mut is_same_guardian = guardian == Some(known.id);
+        mutant!("any-guardian-adopts", is_same_guardian = guardian.is_some());
+        for part in state.detached_graces(known.served).into_keys() {
+            sometimes!("a workspace is adopted", is_same_guardian && part.1 == HostOf::Workspace);
+            sometimes!("detached work is lost with its guardian", !is_same_guardian);
             let is_missed =
                 mutant!("idle-workspace-not-adopted") && state.placed_under(known.served).next().is_none();
-            let successor = if is_same && !is_missed { Some(incarnation) } else { None };
+            let successor = if is_same_guardian && !is_missed { Some(incarnation) } else { None };
             draft.reattach(part, successor);
         }
     }
@@ -220,20 +221,21 @@ fn expire(state: &State, at: Timestamp, DetachedWork { host, mut grace }: Detach
         return vec![];
     }
     let mut draft = RequestDraft::new(state, at);
-    for (part, part_grace) in state.survivors(host) {
+    for (part, part_grace) in state.detached_graces(host) {
         if part_grace <= grace {
             sometimes!("detached work expires");
-            draft.reattach(part, None);
+            let no_successor = None;
+            draft.reattach(part, no_successor);
         }
     }
-    draft.vacate(host.node);
+    draft.evict_placed_jobs(host.node);
     draft.into_events().into_iter().map(Event::Workflow).collect()
 }
 
 /// After an adoption: ends the work that is left over, and starts the jobs that have waited.
 pub(crate) fn follow(state: &State, at: Timestamp, node: NodeId) -> Vec<Event> {
     let mut draft = RequestDraft::new(state, at);
-    draft.vacate(node);
+    draft.evict_placed_jobs(node);
     if let Some(record) = state.record(node) {
         let takes_unplaced_job = false;
         draft.hand_out_slots(record.incarnation, takes_unplaced_job);
@@ -242,7 +244,7 @@ pub(crate) fn follow(state: &State, at: Timestamp, node: NodeId) -> Vec<Event> {
 }
 
 impl RequestDraft<'_> {
-    /// Gives detached work to a successor, under the same epoch. Without one, [`Self::vacate`] ends it.
+    /// Gives detached work to a successor, under the same epoch. Without one, [`Self::evict_placed_jobs`] ends it.
     fn reattach(&mut self, (request, of): (RequestId, HostOf), successor: Option<Incarnation>) {
         let host = self.request(request).hosts.get(&of).map(|host| match successor {
             Some(incarnation) => Host { incarnation, ..*host },

@@ -216,7 +216,7 @@ impl RequestDraft<'_> {
 
     /// After a change of a node: ends the placed tries of its ended incarnations unless they have a grace period,
     /// and finds other hosts for the jobs that may no longer wait there.
-    pub(crate) fn vacate(&mut self, node: NodeId) {
+    pub(crate) fn evict_placed_jobs(&mut self, node: NodeId) {
         let mut changed = BTreeSet::from_iter(self.withdraw_offers(node));
         for (assigned_host, request, job) in self.live.assigned_to(node).collect::<Vec<_>>() {
             let job = self.place_of(request, job);
@@ -245,7 +245,7 @@ impl RequestDraft<'_> {
             changed.insert(request);
         }
         for request in changed {
-            self.settle(request);
+            self.advance_request(request);
         }
     }
 }

@@ -44,14 +44,20 @@ impl LiveRequests {
             .map(|(_, turn)| turn)
             .chain(self.first_waiters(machines, host.node));
         let earlier = others.filter(|other| *other < turn);
-        let mut earlier_needs = earlier.filter_map(|other| self.awaited_mb(machines, host, other));
+        let mut earlier_needs =
+            earlier.filter_map(|other| self.memory_needed_to_start(machines, host, other));
         // An earlier job goes first if it will fit once running tries have freed their memory.
         let fits_later = |awaited_mb: u32| (free + 1..=spare).contains(&u64::from(awaited_mb));
         u64::from(memory_mb) <= free && !earlier_needs.any(fits_later)
     }
 
     /// The free memory with which a waiting job could start on a host; `None` if it cannot run there.
-    fn awaited_mb(&self, machines: &State, host: Incarnation, (_, request, job): SlotOrder) -> Option<u32> {
+    fn memory_needed_to_start(
+        &self,
+        machines: &State,
+        host: Incarnation,
+        (_, request, job): SlotOrder,
+    ) -> Option<u32> {
         let (live, job) = self.find(request, job)?;
         match live.awaited_host(job) {
             Some(needs) => machines.can_host(host.node, needs).then(|| needs.peak_mb()),

@@ -66,14 +66,14 @@ impl RequestDraft<'_> {
     pub(super) fn new_offer(&self, request: RequestId, host: Incarnation) -> Option<Offer> {
         let knows_offers = self.machines.allows(versions::V5)
             && self.machines.workers.get(host.node).is_none_or(|worker| worker.newest >= versions::V5);
-        let is_finally = || self.live.shapes_around(request).any(|shape| *shape == FrameShape::Finally);
+        let is_finally = || self.live.enclosing_shapes(request).any(|shape| *shape == FrameShape::Finally);
         let is_proposer = self.proposer == Some(host);
         let needs_offer = knows_offers && (!is_proposer || is_finally());
         needs_offer.then_some(Offer::Open)
     }
 
     /// Decides whether the next try of a job is an offer.
-    pub(crate) fn offer(&mut self, request: RequestId, job: JobPlace) {
+    pub(crate) fn decide_offer(&mut self, request: RequestId, job: JobPlace) {
         if let Some(host) = self.request(request).host(job).filter(|host| !host.has_open_offer()) {
             self.assign(
                 request,
@@ -109,7 +109,7 @@ impl RequestDraft<'_> {
             }
             self.close_shared_offer(request, job, None);
             if matches!(self.binding(request, job), Binding::To(bound) if bound.incarnation == host) {
-                continue; // The files of its part are there.
+                continue; // Its part is already bound to this host, which has its files, so the offer cannot move.
             }
             sometimes!("an open offer moves");
             let error = format!("{} became unavailable before it started the job", self.machines.name(node));

@@ -38,14 +38,15 @@ pub(crate) fn may_start(machines: &State, owner: Incarnation) -> bool {
 }
 
 /// Whether an owner is drained and keeps running. It lets work end that cannot move.
-pub(crate) fn lingers(machines: &State, owner: Incarnation) -> bool {
+pub(crate) fn is_draining_but_up(machines: &State, owner: Incarnation) -> bool {
     is_current(machines, owner)
         && machines.record(owner.node).is_some_and(|record| record.draining && !record.leaving)
 }
 
 /// Whether an owner or a host may start the jobs of a request. A drain waits for the workspaces on its node.
 pub(crate) fn may_run(machines: &State, live: &LiveRequest, owner: Incarnation) -> bool {
-    may_start(machines, owner) || (lingers(machines, owner) && has_workspace_on(machines, live, owner.node))
+    may_start(machines, owner)
+        || (is_draining_but_up(machines, owner) && has_workspace_on(machines, live, owner.node))
 }
 
 /// Whether the workspace of a request is on this node. Before version 5, any workspace counts: also one that is
@@ -80,7 +81,7 @@ pub(crate) fn slots_left(machines: &State, live: &LiveRequests, owner: Incarnati
 /// reachable and unimpaired one with the most free slots, then the fewest requests, then the lowest id.
 fn choose(machines: &State, live: &LiveRequests, request: &LiveRequest) -> Option<Incarnation> {
     let avoids_unreachable = machines.allows(versions::V4);
-    able(machines, request.owner_types())
+    capable_owners(machines, request.owner_types())
         .min_by_key(|record| {
             let incarnation = record.incarnation;
             let is_unreachable = avoids_unreachable && machines.is_unreachable(incarnation.node);
@@ -97,7 +98,10 @@ fn choose(machines: &State, live: &LiveRequests, request: &LiveRequest) -> Optio
 }
 
 /// The live nodes that could run jobs of these types.
-fn able<'a>(machines: &'a State, job_types: &'a [Arc<str>]) -> impl Iterator<Item = &'a NodeRecord> {
+fn capable_owners<'a>(
+    machines: &'a State,
+    job_types: &'a [Arc<str>],
+) -> impl Iterator<Item = &'a NodeRecord> {
     let needs_slots = job_types.iter().any(|kind| takes_slot(kind));
     let can_run = move |record: &&NodeRecord| {
         let has_needed_slots = record.slots > 0 || !needs_slots;
@@ -114,7 +118,7 @@ pub(crate) fn offers(record: &NodeRecord, job_type: &str) -> bool {
 /// Whether some node could run a request that has no owner.
 fn can_run(machines: &State, job_types: &[Arc<str>]) -> bool {
     mutant!("suspended-forgotten", return false);
-    able(machines, job_types).next().is_some()
+    capable_owners(machines, job_types).next().is_some()
 }
 
 /// Whether none of a request's jobs runs on its owner.
@@ -129,13 +133,13 @@ impl LiveRequests {
     pub fn to_take_over<'a>(&'a self, machines: &'a State) -> impl Iterator<Item = RequestId> + 'a {
         let of_node = move |record: &'a Arc<NodeRecord>| {
             let incarnation = record.incarnation;
-            let gone = self.owned_by_earlier(incarnation);
+            let of_ended_incarnations = self.owned_by_earlier(incarnation);
             let must_move = move |live: &&LiveRequest| {
                 record.lost || (!may_run(machines, live, incarnation) && is_idle(live))
             };
             // A node that can get work keeps its requests, and need not be searched.
             let limit = if record.is_available() { 0 } else { usize::MAX };
-            gone.chain(self.owned_by(incarnation).filter(must_move).take(limit))
+            of_ended_incarnations.chain(self.owned_by(incarnation).filter(must_move).take(limit))
         };
         let unowned = self.indexes.unowned_with(|job_types| can_run(machines, job_types));
         machines.nodes.values().flat_map(of_node).map(LiveRequest::id).chain(unowned)
@@ -149,7 +153,7 @@ impl LiveRequests {
         owner: Incarnation,
     ) -> impl Iterator<Item = &'a LiveRequest> {
         let is_bound = move |live: &&LiveRequest| {
-            able(machines, live.owner_types()).all(|record| record.incarnation == owner)
+            capable_owners(machines, live.owner_types()).all(|record| record.incarnation == owner)
         };
         self.owned_by(owner).filter(is_bound)
     }
@@ -227,7 +231,7 @@ impl RequestDraft<'_> {
             for job in frontier {
                 self.make_runnable(request, job);
             }
-            self.settle(request);
+            self.advance_request(request);
         }
     }
 

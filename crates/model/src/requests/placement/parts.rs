@@ -144,12 +144,13 @@ impl HostNeeds {
 
     /// Whether a machine has the labels, the job types and the version. A part stays on such a host.
     pub(crate) fn fit(&self, state: &State, record: &NodeRecord) -> bool {
-        mutant!("part-labels-not-rechecked", return self.unmet(state, record).is_none());
-        state.matches(record.incarnation.node, &self.selector) && self.unmet(state, record).is_none()
+        mutant!("part-labels-not-rechecked", return self.missing_feature(state, record).is_none());
+        state.matches(record.incarnation.node, &self.selector)
+            && self.missing_feature(state, record).is_none()
     }
 
     /// Returns the first job type or feature that a machine lacks; `None` if it has all. Ignores labels.
-    fn unmet(&self, state: &State, record: &NodeRecord) -> Option<Obstacle<'_>> {
+    fn missing_feature(&self, state: &State, record: &NodeRecord) -> Option<Obstacle<'_>> {
         if let Some(missing) = self.job_types.iter().find(|job_type| !ownership::offers(record, job_type)) {
             return Some(Obstacle::NoJobType(missing));
         }
@@ -237,8 +238,9 @@ impl LiveRequest {
 impl State {
     /// The machines that can host a new part with these needs, with or without a free slot.
     pub(crate) fn hosts_for<'a>(&'a self, needs: &'a HostNeeds) -> impl Iterator<Item = &'a NodeRecord> {
-        let able = self.matching(&needs.selector).filter(|node| self.obstacle(*node, Some(needs)).is_none());
-        able.filter_map(|node| self.record(node))
+        let suitable =
+            self.matching(&needs.selector).filter(|node| self.obstacle(*node, Some(needs)).is_none());
+        suitable.filter_map(|node| self.record(node))
     }
 
     /// Whether a machine is one of [`Self::hosts_for`].
@@ -322,7 +324,7 @@ impl State {
             return Some(Obstacle::NoSlots);
         }
         let needs = needs?;
-        needs.unmet(self, record).or_else(|| needs.demand.as_ref()?.obstacle(self, node))
+        needs.missing_feature(self, record).or_else(|| needs.demand.as_ref()?.obstacle(self, node))
     }
 
     /// Whether the leader has marked the cell of a node as unreachable. That happens before the node is lost.

@@ -120,7 +120,7 @@ impl LiveRequests {
     }
 
     /// The shapes of the frames of a request and of its ancestors.
-    pub(super) fn shapes_around(&self, request: RequestId) -> impl Iterator<Item = &FrameShape> {
+    pub(super) fn enclosing_shapes(&self, request: RequestId) -> impl Iterator<Item = &FrameShape> {
         let family = std::iter::successors(self.get(&request), |live| self.get(&live.policy.parent?.request));
         family.filter_map(LiveRequest::shape)
     }
@@ -159,8 +159,8 @@ pub(crate) fn place_parts(state: &State, at: Timestamp, placements: &[PartPlacem
         if draft.binding(request, job) != Binding::Free {
             // The earlier host of its part can be used again.
             draft.make_runnable(request, job);
-            draft.settle(request);
-        } else if draft.has_room(host) && draft.fits(waiter.turn, &needs, host) {
+            draft.advance_request(request);
+        } else if draft.has_slot_for_new_part(host) && draft.fits(waiter.turn, &needs, host) {
             draft.start_on(request, job, host);
             let takes_unplaced_job = false;
             draft.hand_out_slots(host, takes_unplaced_job);
@@ -193,12 +193,12 @@ pub(crate) fn fail_unmatched(state: &State, at: Timestamp, fail: &FailUnmatched)
         let (_, why_no_host) = cache.get_or_insert_with(|| (needs.clone(), state.why_no_host(&needs)));
         if let Some(reason) = why_no_host {
             sometimes!("a part fails because no machine matches");
-            draft.refuse(
+            draft.fail_without_running(
                 request,
                 job,
                 &format!("after {} minutes, {reason}", UNMATCHED_WAIT_MAX.as_secs() / 60),
             );
-            draft.settle(request);
+            draft.advance_request(request);
         }
     }
     Ok((CommandOutput::Done, draft.into_events()))
@@ -221,7 +221,7 @@ impl RequestDraft<'_> {
                 sometimes!("a step finds its workspace lost");
                 let reason =
                     "the workspace was lost with its node; a retry of its group starts with the first step";
-                return self.refuse(request, job, reason);
+                return self.fail_without_running(request, job, reason);
             }
             Binding::Awaited(host) => {
                 sometimes!("a step waits for the adoption of its workspace");
@@ -231,7 +231,11 @@ impl RequestDraft<'_> {
                 if let Some(part) = live.policy.part(job)
                     && let Err(rejection) = part.needs.pin(self.machines)
                 {
-                    return self.refuse(request, job, &rejection.message(&self.machines.names_to_store()));
+                    return self.fail_without_running(
+                        request,
+                        job,
+                        &rejection.message(&self.machines.names_to_store()),
+                    );
                 }
                 self.assign(request, job, None);
                 self.queued.push((request, job));
@@ -246,7 +250,8 @@ impl RequestDraft<'_> {
                 if phase != JobPhase::Ready && !has_lock && has_memory && self.has_slot(host) {
                     return self.start(request, job);
                 }
-                self.vacancies.push((host, false));
+                let is_freed = false;
+                self.vacancies.push((host, is_freed));
             }
         }
         if phase != JobPhase::Ready {
@@ -255,7 +260,7 @@ impl RequestDraft<'_> {
     }
 
     /// Hands out the slots that this command has freed, and one of its owner to a lone job.
-    pub(crate) fn fill_vacancies(&mut self) {
+    pub(crate) fn hand_out_freed_slots(&mut self) {
         for (host, is_freed) in std::mem::take(&mut self.vacancies) {
             self.hand_out_slots(host, is_freed);
         }
@@ -263,8 +268,9 @@ impl RequestDraft<'_> {
         let Some(live) = self.live.get(&request).filter(|live| live.awaited_host(job).is_some()) else {
             return;
         };
-        // Owners are servers, and a list should use all machines.
-        let is_item = self.live.shapes_around(request).any(|shape| matches!(shape, FrameShape::Each { .. }));
+        // The items of a list do not prefer the owner: owners are servers, and a list should use all machines.
+        let is_item =
+            self.live.enclosing_shapes(request).any(|shape| matches!(shape, FrameShape::Each { .. }));
         if !is_item && let Some(owner) = live.progress.owner {
             let takes_unplaced_job = true;
             self.hand_out_slots(owner, takes_unplaced_job);
@@ -277,7 +283,7 @@ impl RequestDraft<'_> {
             mutant!("impaired-slot-handed-on", return false);
             self.machines.record(host.node).is_some_and(|record| record.is_impaired)
         };
-        if !self.live.has_waiting_parts() || !self.has_room(host) || is_impaired() {
+        if !self.live.has_waiting_parts() || !self.has_slot_for_new_part(host) || is_impaired() {
             return None;
         }
         let may_start = |turn: &SlotOrder| {
@@ -303,12 +309,12 @@ impl RequestDraft<'_> {
             workers.iter().filter_map(|(node, _)| Some(self.machines.record(node)?.incarnation));
         incarnations.any(|worker| {
             let is_idle = self.live.slots_taken(worker) == 0;
-            is_idle && self.has_room(worker) && self.fits(turn, needs, worker)
+            is_idle && self.has_slot_for_new_part(worker) && self.fits(turn, needs, worker)
         })
     }
 
     /// Whether an incarnation takes new parts, and has a free slot.
-    fn has_room(&self, host: Incarnation) -> bool {
+    fn has_slot_for_new_part(&self, host: Incarnation) -> bool {
         ownership::is_current(self.machines, host)
             && self.machines.takes_parts(host.node)
             && ownership::slots_left(self.machines, &self.live, host) > 0
@@ -327,13 +333,15 @@ impl RequestDraft<'_> {
     pub(crate) fn start_on(&mut self, request: RequestId, job: JobPlace, incarnation: Incarnation) {
         let live = self.request(request);
         let earlier = self.shared_host(request, job);
-        // A workspace never moves.
-        let moves = earlier.is_none_or(|host| !host.has_workspace);
-        let shared = if moves { live.shared_host(job) } else { None };
+        // A workspace never moves, so a job whose workspace already had a host gets this one only for itself.
+        let may_move_part = earlier.is_none_or(|host| !host.has_workspace);
+        let shared = if may_move_part { live.shared_host(job) } else { None };
         let shared = shared.filter(|(holder, _)| self.live.get(holder).is_some());
         let offer = self.new_offer(request, incarnation);
-        let survives = live.policy.frame.is_some()
-            && self.machines.record(incarnation.node).is_some_and(|it| it.guardian.is_some());
+        let is_step = live.policy.frame.is_some();
+        let has_guardian_service =
+            self.machines.record(incarnation.node).is_some_and(|record| record.guardian.is_some());
+        let survives = is_step && has_guardian_service;
         let Some((holder, of)) = shared else {
             let epoch = Epoch((live.job_at(job).try_no.0 + 1).into());
             self.assign(
@@ -360,7 +368,7 @@ impl RequestDraft<'_> {
     }
 
     /// Fails a waiting job with a try that runs nowhere. Like every try that cannot start, it is not retried.
-    fn refuse(&mut self, request: RequestId, job: JobPlace, reason: &str) {
+    fn fail_without_running(&mut self, request: RequestId, job: JobPlace, reason: &str) {
         self.assign(request, job, None);
         self.start(request, job);
         let report =

@@ -61,7 +61,7 @@ impl LiveRequests {
         let Some((newest, mode)) = superseding.max_by_key(|(age, _)| *age) else { return Vec::new() };
         let (_, _, newest_root) = newest;
         let is_in_finally =
-            |live: &LiveRequest| live.is_guarded() && live.job_at(GUARDED_JOB).phase == JobPhase::Complete;
+            |live: &LiveRequest| live.has_finally() && live.job_at(GUARDED_JOB).phase == JobPhase::Complete;
         let older = rivals.into_iter().filter(|live| age(live) < newest && !is_in_finally(live));
         older
             .filter(|live| mode == Supersede::Running || self.only_waits(live))

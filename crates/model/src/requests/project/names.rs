@@ -29,20 +29,20 @@ impl Sequence {
     pub fn in_project(mut self, project: &str, specs: &Specs) -> Self {
         let prefix = Prefix(project);
         let own_name = self.name.clone();
-        prefix.name(&mut self.name);
+        prefix.qualify_name(&mut self.name);
         if let Some(limit) = &mut self.options.limit {
-            prefix.name(&mut limit.name);
+            prefix.qualify_name(&mut limit.name);
         }
         for trigger in &mut self.options.triggers {
-            prefix.trigger(trigger);
+            prefix.qualify_trigger(trigger);
         }
         for node in &mut self.nodes {
-            prefix.node(node, specs);
+            prefix.qualify_node(node, specs);
         }
         if let Some(frame) = self.frame.as_mut().map(Arc::make_mut) {
-            prefix.secrets(&mut frame.environment.secrets);
+            prefix.qualify_secrets(&mut frame.environment.secrets);
             for step in &mut frame.steps {
-                step.change_all(&mut |step| prefix.step(step, &own_name));
+                step.change_all(&mut |step| prefix.qualify_step(step, &own_name));
             }
         }
         Self { project: Some(project.into()), ..self }
@@ -52,13 +52,13 @@ impl Sequence {
 struct Prefix<'a>(&'a str);
 
 impl Prefix<'_> {
-    fn name(&self, name: &mut Arc<str>) {
+    fn qualify_name(&self, name: &mut Arc<str>) {
         *name = qualified(self.0, name);
     }
 
     /// Puts a name without `/` into the project. A name that would get too long stays outside the project, and is
     /// refused later.
-    fn secret(&self, name: &mut SecretName) {
+    fn qualify_secret(&self, name: &mut SecretName) {
         if !name.as_str().contains('/')
             && let Ok(full) = format!("{}/{name}", self.0).parse()
         {
@@ -66,13 +66,13 @@ impl Prefix<'_> {
         }
     }
 
-    fn secrets(&self, SecretRefs { env, files }: &mut SecretRefs) {
+    fn qualify_secrets(&self, SecretRefs { env, files }: &mut SecretRefs) {
         for name in env.values_mut().chain(files.values_mut()) {
-            self.secret(name);
+            self.qualify_secret(name);
         }
     }
 
-    fn trigger(&self, trigger: &mut TriggerSpec) {
+    fn qualify_trigger(&self, trigger: &mut TriggerSpec) {
         let full = |name: &str| match name.rsplit_once('/') {
             Some((request_type, own)) => format!("{}/{own}", qualified(self.0, request_type)),
             None => name.to_owned(),
@@ -80,7 +80,7 @@ impl Prefix<'_> {
         trigger.name = full(&trigger.name).into();
         match &mut trigger.when {
             TriggerSource::Cron { .. } => {}
-            TriggerSource::Webhook { secret } => self.secret(secret),
+            TriggerSource::Webhook { secret } => self.qualify_secret(secret),
             TriggerSource::After { subject, .. } => {
                 let named = match subject.split_once('/') {
                     Some(("request", name)) if let Some((name, source)) = name.split_once('@') => {
@@ -95,36 +95,36 @@ impl Prefix<'_> {
         }
     }
 
-    fn node(&self, node: &mut Node, specs: &Specs) {
+    fn qualify_node(&self, node: &mut Node, specs: &Specs) {
         if let Some(lock) = &mut node.lock {
-            self.name(&mut lock.name);
+            self.qualify_name(&mut lock.name);
         }
         if let Some(secrets) = &mut node.secrets {
-            self.secrets(&mut Arc::make_mut(secrets).refs);
+            self.qualify_secrets(&mut Arc::make_mut(secrets).refs);
         }
         match &mut node.work {
             NodeWork::Job(_) => {}
-            NodeWork::Sequence(name) => self.name(name),
+            NodeWork::Sequence(name) => self.qualify_name(name),
             NodeWork::Conditional(condition) => {
                 let defined = condition.branches.values_mut().filter(|name| specs.sequence(name).is_some());
                 for name in defined {
-                    self.name(name);
+                    self.qualify_name(name);
                 }
             }
         }
     }
 
-    fn step(&self, step: &mut Step, request_type: &str) {
-        self.secrets(&mut step.environment.secrets);
+    fn qualify_step(&self, step: &mut Step, request_type: &str) {
+        self.qualify_secrets(&mut step.environment.secrets);
         // All pipelines that deploy a compose stack share its lock.
         if !step.has_job_type(COMPOSE_UP)
             && let Some(lock) = &mut step.lock
         {
-            self.name(&mut lock.name);
+            self.qualify_name(&mut lock.name);
         }
         match &mut step.action {
-            Action::Request { request_type, .. } => self.name(request_type),
-            Action::Job { job_type, args } if &**job_type == "lrp/apply" => self.manifest(args),
+            Action::Request { request_type, .. } => self.qualify_name(request_type),
+            Action::Job { job_type, args } if &**job_type == "lrp/apply" => self.qualify_manifest(args),
             Action::Job { job_type, args } if **job_type == *BUILD => {
                 let default = ImageBuild::default_name(request_type, &step.name);
                 let literal = |name: &str| Data::Text(Template::literal(name));
@@ -137,7 +137,7 @@ impl Prefix<'_> {
     }
 
     /// Adds the prefix to the secrets in the manifest of an `apply` step. Leaves a name with an expression as it is.
-    fn manifest(&self, args: &mut Data) {
+    fn qualify_manifest(&self, args: &mut Data) {
         let manifest = values(args, |key| key == "lrp");
         let secrets =
             manifest.flat_map(|manifest| values(manifest, |key| key == "secrets" || key == "secret_files"));
@@ -147,7 +147,7 @@ impl Prefix<'_> {
             }
             let Ok(literal) = value.render(&Scope::default()) else { continue };
             if let Some(mut name) = literal.to_text().and_then(|text| text.parse().ok()) {
-                self.secret(&mut name);
+                self.qualify_secret(&mut name);
                 *value = Data::Literal(JsonText::string(name.as_str()));
             }
         }

@@ -46,7 +46,7 @@ impl Sequence {
             }
             return Ok(());
         };
-        let checked = Rights { state, project, scope: None }.sequence(self);
+        let checked = Rights { state, project, scope: None }.check_sequence(self);
         checked.map_err(|error| BuildError::Invalid(format!("{}: {error}", self.name)))
     }
 }
@@ -55,22 +55,22 @@ pub(crate) fn check_try(state: &State, project: &str, job: &JobSpec, input: &Job
     let mut rights = Rights { state, project, scope: None };
     match input {
         JobInput::Job { secrets, .. } => {
-            rights.secrets(secrets.iter().flat_map(|secrets| secrets.refs.names()))?;
+            rights.check_secrets(secrets.iter().flat_map(|secrets| secrets.refs.names()))?;
             let args = job.args.iter().map(|(name, value)| (name.clone(), Data::Literal(value.clone())));
-            rights.job(&job.job_type, &Data::Mapping(args.collect()))
+            rights.check_job(&job.job_type, &Data::Mapping(args.collect()))
         }
         JobInput::Step(run) if run.skipped == Ok(false) => {
             rights.scope = Some(run.scope.clone());
-            rights.step(&run.step, &Environment::default())
+            rights.check_step(&run.step, &Environment::default())
         }
         JobInput::Step(_) | JobInput::Child => Ok(()),
     }
 }
 
 impl Rights<'_> {
-    fn sequence(&self, sequence: &Sequence) -> RightsCheck {
-        self.object(ObjectKind::RequestType, &sequence.name)?;
-        self.secrets(sequence.secrets().into_iter())?;
+    fn check_sequence(&self, sequence: &Sequence) -> RightsCheck {
+        self.check_object(ObjectKind::RequestType, &sequence.name)?;
+        self.check_secrets(sequence.secrets().into_iter())?;
         for trigger in &sequence.options.triggers {
             let TriggerSource::After { subject, .. } = &trigger.when else { continue };
             match subject.trim_end_matches(&subject_suffix(self.project)).split_once('/') {
@@ -83,32 +83,32 @@ impl Rights<'_> {
                         });
                     }
                 }
-                Some(("request", name)) => self.object(ObjectKind::RequestType, name)?,
-                Some(("lrp", name)) => self.object(ObjectKind::Lrp, name)?,
+                Some(("request", name)) => self.check_object(ObjectKind::RequestType, name)?,
+                Some(("lrp", name)) => self.check_object(ObjectKind::Lrp, name)?,
                 Some(("problem", name)) if let Some(guid) = name.strip_prefix("lrp/") => {
-                    self.object(ObjectKind::Lrp, guid)?;
+                    self.check_object(ObjectKind::Lrp, guid)?;
                 }
-                Some(("trigger", name)) => self.object(ObjectKind::Trigger, name)?,
+                Some(("trigger", name)) => self.check_object(ObjectKind::Trigger, name)?,
                 _ => return Err(StepError::EventOfCluster),
             }
         }
         for Node { lock, work, .. } in &sequence.nodes {
             if let Some(lock) = lock {
-                self.object(ObjectKind::Lock, &lock.name)?;
+                self.check_object(ObjectKind::Lock, &lock.name)?;
             }
             if let NodeWork::Job(job_type) = work {
-                self.job(job_type, &Data::Mapping(Vec::new()))?;
+                self.check_job(job_type, &Data::Mapping(Vec::new()))?;
             }
         }
         let Some(frame) = &sequence.frame else { return Ok(()) };
-        self.steps(&frame.steps, &frame.environment)
+        self.check_steps(&frame.steps, &frame.environment)
     }
 
-    fn steps(&self, steps: &[Step], defaults: &Environment) -> RightsCheck {
-        steps.iter().try_for_each(|step| self.step(step, defaults).map_err(StepError::in_step(step)))
+    fn check_steps(&self, steps: &[Step], defaults: &Environment) -> RightsCheck {
+        steps.iter().try_for_each(|step| self.check_step(step, defaults).map_err(StepError::in_step(step)))
     }
 
-    fn step(&self, step: &Step, defaults: &Environment) -> RightsCheck {
+    fn check_step(&self, step: &Step, defaults: &Environment) -> RightsCheck {
         // Artifacts and caches have no names outside of their request type.
         let Step {
             action,
@@ -142,62 +142,64 @@ impl Rights<'_> {
             umask: _,
             egress: _,
         } = &environment;
-        self.secrets(secrets.names())?;
+        self.check_secrets(secrets.names())?;
         if let Some(lock) = lock.as_ref().filter(|lock| &*lock.name != "compose") {
-            self.object(ObjectKind::Lock, &lock.name)?;
+            self.check_object(ObjectKind::Lock, &lock.name)?;
         }
         for mount in resources.iter().flat_map(|resources| &resources.volumes) {
             if let Some(object) = Object::of_mount(&mount.source) {
-                self.object(object.kind, &object.name)?;
+                self.check_object(object.kind, &object.name)?;
             }
         }
-        services.iter().try_for_each(|service| self.image(Some(&Data::Text(service.image.clone()))))?;
+        services.iter().try_for_each(|service| self.check_image(Some(&Data::Text(service.image.clone()))))?;
         match action {
             Action::Script(_) | Action::Program(_) if image.is_none() => {
-                self.object(ObjectKind::HostAccess, "a host process (a step without an image)")
+                self.check_object(ObjectKind::HostAccess, "a host process (a step without an image)")
             }
             Action::Script(_) | Action::Program(_) => {
-                self.image(image.clone().map(Data::Text).as_ref())?;
-                self.named(ObjectKind::Network, network.clone().map(Data::Text).as_ref())
+                self.check_image(image.clone().map(Data::Text).as_ref())?;
+                self.check_named(ObjectKind::Network, network.clone().map(Data::Text).as_ref())
             }
             Action::Job { job_type, args } => match &**job_type {
-                BUILD => self.named(ObjectKind::Image, args.field("name")),
+                BUILD => self.check_named(ObjectKind::Image, args.field("name")),
                 COMPOSE_FILES | COMPOSE_UP => {
                     let mut images = args.field("images").into_iter().flat_map(Data::fields);
-                    images.try_for_each(|(_, image)| self.image(Some(image)))?;
-                    self.named(ObjectKind::Domain, args.field("project"))
+                    images.try_for_each(|(_, image)| self.check_image(Some(image)))?;
+                    self.check_named(ObjectKind::Domain, args.field("project"))
                 }
-                _ => self.job(job_type, args),
+                _ => self.check_job(job_type, args),
             },
-            Action::Request { request_type, args: _ } => self.object(ObjectKind::RequestType, request_type),
-            Action::Group { steps, has_workspace: _ } => self.steps(steps, &environment),
+            Action::Request { request_type, args: _ } => {
+                self.check_object(ObjectKind::RequestType, request_type)
+            }
+            Action::Group { steps, has_workspace: _ } => self.check_steps(steps, &environment),
             Action::Approve(_) | Action::Sleep(_) => Ok(()),
         }
     }
 
     /// Checks a job of a type that both formats have. Any that is not listed runs a program on the host.
-    fn job(&self, job_type: &str, args: &Data) -> RightsCheck {
+    fn check_job(&self, job_type: &str, args: &Data) -> RightsCheck {
         match job_type {
             "noop" | "sleep" | "approval" | "http-request" => Ok(()),
             CONTAINER_JOB => {
-                self.image(args.field("image"))?;
-                self.named(ObjectKind::Network, args.field("network"))
+                self.check_image(args.field("image"))?;
+                self.check_named(ObjectKind::Network, args.field("network"))
             }
             "lrp/apply" | "lrp/desire" | "lrp/update" | "lrp/scale" | "lrp/wait-running" | "lrp/delete" => {
                 let of_manifest = |key| args.field("lrp")?.field(key);
                 let guid = args.field("processGuid").or(of_manifest("process_guid")).or(of_manifest("name"));
-                self.named(ObjectKind::Lrp, guid)
+                self.check_named(ObjectKind::Lrp, guid)
             }
-            _ => self.object(ObjectKind::HostAccess, &format!("a host process (job type {job_type})")),
+            _ => self.check_object(ObjectKind::HostAccess, &format!("a host process (job type {job_type})")),
         }
     }
 
-    fn secrets<'n>(&self, mut names: impl Iterator<Item = &'n SecretName>) -> RightsCheck {
-        names.try_for_each(|name| self.object(ObjectKind::Secret, name.as_str()))
+    fn check_secrets<'n>(&self, mut names: impl Iterator<Item = &'n SecretName>) -> RightsCheck {
+        names.try_for_each(|name| self.check_object(ObjectKind::Secret, name.as_str()))
     }
 
-    fn image(&self, reference: Option<&Data>) -> RightsCheck {
-        let Some(reference) = self.text(reference)? else { return Ok(()) };
+    fn check_image(&self, reference: Option<&Data>) -> RightsCheck {
+        let Some(reference) = self.render_name(reference)? else { return Ok(()) };
         let JobImage { image, .. } = JobImage::new(&reference, None)?;
         Object::of_image(self.state, Some(self.project), &image)
             .iter()
@@ -205,12 +207,12 @@ impl Rights<'_> {
             .map_err(|why| StepError::OutOfScope(Arc::new(why)))
     }
 
-    fn named(&self, kind: ObjectKind, name: Option<&Data>) -> RightsCheck {
-        self.text(name)?.map_or(Ok(()), |name| self.object(kind, &name))
+    fn check_named(&self, kind: ObjectKind, name: Option<&Data>) -> RightsCheck {
+        self.render_name(name)?.map_or(Ok(()), |name| self.check_object(kind, &name))
     }
 
     /// Renders a value as a string; `None` if it is missing, null, empty, or not known yet.
-    fn text(&self, value: Option<&Data>) -> Result<Option<String>, StepError> {
+    fn render_name(&self, value: Option<&Data>) -> Result<Option<String>, StepError> {
         let Some(value) = value else { return Ok(None) };
         let value = match &self.scope {
             Some(scope) => value.render(scope)?,
@@ -224,7 +226,7 @@ impl Rights<'_> {
         Ok(if text.is_empty() { None } else { Some(text) })
     }
 
-    fn object(&self, kind: ObjectKind, name: &str) -> RightsCheck {
+    fn check_object(&self, kind: ObjectKind, name: &str) -> RightsCheck {
         let projects = &self.state.auth.policy().projects;
         projects
             .check_use(self.project, &kind.named(name))

@@ -117,7 +117,7 @@ pub(crate) fn decide(state: &State, at: Timestamp, decide: &DecideApproval) -> R
     sometimes!("an approval is decided in a paused request", live.control.paused.is_some());
     draft.record(WorkflowEvent::ApprovalDecided { request, job: place, try_no: *try_no, decision });
     draft.end_try(request, place, *try_no, EndOfTry { report, cause });
-    draft.settle(request);
+    draft.advance_request(request);
     Ok((CommandOutput::Done, draft.into_events()))
 }
 
@@ -145,7 +145,7 @@ impl RequestDraft<'_> {
     ) {
         let report = TryReport::without_output(TryEnd::Failed, Arc::default(), since, self.at);
         self.end_try(request, job, try_no, EndOfTry { report, cause: Cause::Overdue });
-        self.settle(request);
+        self.advance_request(request);
     }
 }
 

@@ -192,7 +192,7 @@ pub(crate) fn start_child(state: &State, at: Timestamp, start: &StartChild) -> R
     handle::check_policy(create, policy, data)?;
     handle::check_unused(state, create.id)?;
     let root = handle::find(state, live.root())?;
-    let first = root.total_jobs() + root.control.jobs_below;
+    let first_job_number = root.total_jobs() + root.control.jobs_below;
     let jobs = u32::try_from(create.chain.len()).expect("a chain is bounded");
     let depth = live.policy.parent.map_or(0, |parent| parent.depth) + 1;
     let too_many = |what: &str, count_max: u32| {
@@ -201,14 +201,14 @@ pub(crate) fn start_child(state: &State, at: Timestamp, start: &StartChild) -> R
     if depth > CHILD_DEPTH_MAX {
         return too_many("levels of groups, lists and requests", CHILD_DEPTH_MAX);
     }
-    if first + jobs > FAMILY_JOBS_MAX {
+    if first_job_number + jobs > FAMILY_JOBS_MAX {
         return too_many("jobs in a request and its children", FAMILY_JOBS_MAX);
     }
     let parent =
         Parent { request: id.request, job, job_id: id.job, try_no: id.try_no, root: root.id(), depth };
     let request = Arc::new(CreateRequest {
         user: live.created.user.clone(),
-        chain: create.chain.numbered_from(first),
+        chain: create.chain.numbered_from(first_job_number),
         specs: live.created.specs,
         trace_parent: live.created.trace_parent,
         ..(**create).clone()
@@ -227,7 +227,7 @@ pub(crate) fn start_child(state: &State, at: Timestamp, start: &StartChild) -> R
     }
     draft.record(WorkflowEvent::FamilyGrew { request: parent.root, jobs });
     draft.create(request, policy, data.clone());
-    if live.progress.stopped_at.is_some() || live.closes(job) {
+    if live.progress.stopped_at.is_some() || live.is_stopped_before_finally(job) {
         sometimes!("a child starts after a stop of its parent");
         let force = false;
         draft.stop(create.id, force);
@@ -236,7 +236,7 @@ pub(crate) fn start_child(state: &State, at: Timestamp, start: &StartChild) -> R
             draft.pause(create.id, &pause.by);
         }
         draft.begin(create.id);
-        draft.settle(id.request);
+        draft.advance_request(id.request);
     }
     Ok((CommandOutput::Done, draft.into_events()))
 }
@@ -246,11 +246,11 @@ impl RequestDraft<'_> {
     pub(super) fn end_as(&mut self, request: RequestId, state: RequestState) {
         let live = self.request(request);
         let is_v5 = self.machines.allows(versions::V5);
-        let delegated = live
+        let outcome_for_parent = live
             .policy
             .parent
             .map(|parent| (parent, live.report(state, self.at, is_v5), live.is_rejected(is_v5)));
-        let is_child = delegated.is_some();
+        let is_child = outcome_for_parent.is_some();
         let step_error = live.control.error.clone();
         let error = match state {
             RequestState::Failed if is_v5 => Some(live.error()),
@@ -261,7 +261,9 @@ impl RequestDraft<'_> {
         };
         let deadline = if is_v5 { live.control.timed_out_at.or(live.deadline()) } else { None };
         self.record(WorkflowEvent::RequestEnded { request, state, at: self.at, is_child, error });
-        let Some((Parent { request, job, try_no, .. }, report, is_rejected)) = delegated else { return };
+        let Some((Parent { request, job, try_no, .. }, report, is_rejected)) = outcome_for_parent else {
+            return;
+        };
         if let Some(until) = deadline
             && self.request(request).holds_back_finally(job)
         {
@@ -273,7 +275,7 @@ impl RequestDraft<'_> {
         }
         let cause = Cause::Child { is_rejected, repeats_error: step_error.as_ref() == Some(&report.error) };
         self.end_try(request, job, try_no, EndOfTry { report, cause });
-        self.settle(request);
+        self.advance_request(request);
     }
 
     /// The ids of a request's live children.

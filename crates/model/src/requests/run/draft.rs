@@ -115,20 +115,22 @@ impl<'a> RequestDraft<'a> {
         for job in frontier {
             self.make_runnable(request, job);
         }
-        self.settle(request);
+        self.advance_request(request);
     }
 
-    /// Ends a try, and queues the jobs that become runnable. [`Self::settle`] starts them.
+    /// Ends a try, and queues the jobs that become runnable. [`Self::advance_request`] starts them.
     pub(crate) fn end_try(&mut self, request: RequestId, job: JobPlace, try_no: TryNo, ended: EndOfTry) {
         let EndOfTry { mut report, cause } = ended;
         let live = self.request(request);
-        retry::bound_data(self.machines, live, job, &mut report);
-        let stored_cause = if self.machines.allows(versions::V6) { cause.to_store(&report) } else { None };
+        retry::enforce_data_limits(self.machines, live, job, &mut report);
+        let stored_cause =
+            if self.machines.allows(versions::V6) { cause.to_try_cause(&report) } else { None };
         let then = retry::after_try(live, job, &mut report, cause, self.at);
-        let then = live.conclude_step(job, &mut report, then);
+        let then = live.apply_step_rules(job, &mut report, then);
         let held_slot = takes_slot(&live.chain().job(job).job_type);
         if held_slot && let Some(runner) = live.runs_on(job) {
-            self.vacancies.push((runner, true));
+            let is_freed = true;
+            self.vacancies.push((runner, is_freed));
         }
         let error = match report.end {
             TryEnd::Complete => None,
@@ -177,11 +179,11 @@ impl<'a> RequestDraft<'a> {
 
     /// Starts runnable jobs and hands out free slots. Then ends the request if no job is left to run, or
     /// hands it over if its owner may no longer run it.
-    pub(crate) fn settle(&mut self, request: RequestId) {
+    pub(crate) fn advance_request(&mut self, request: RequestId) {
         while let Some((request, job)) = self.runnable.pop_front() {
             self.launch(request, job);
         }
-        self.fill_vacancies();
+        self.hand_out_freed_slots();
         // The end of a child may have ended it.
         let Some(live) = self.live.get(&request) else { return };
         if let Some(owner) = live.progress.owner {
@@ -189,9 +191,10 @@ impl<'a> RequestDraft<'a> {
             self.hand_out_slots(owner, takes_unplaced_job);
         }
         let live = self.request(request);
-        let stopped = live.progress.stopped_at.is_some();
+        let is_stopped = live.progress.stopped_at.is_some();
         let owner = live.progress.owner;
-        if stopped || owner.is_some_and(|owner| ownership::may_run(self.machines, live, owner)) {
+        let owner_may_continue = || owner.is_some_and(|owner| ownership::may_run(self.machines, live, owner));
+        if is_stopped || owner_may_continue() {
             if live.is_over() {
                 self.end(request);
             }
@@ -219,7 +222,8 @@ impl<'a> RequestDraft<'a> {
     pub(crate) fn end(&mut self, request: RequestId) {
         let live = self.request(request);
         let state = match live.end_state() {
-            // Only such a request keeps the outputs of its complete items for a retry.
+            // A failed item fails the request, because only a failed request keeps the outputs of its complete items
+            // for a retry.
             RequestState::Complete if self.machines.allows(versions::V5) && live.has_failed_item() => {
                 RequestState::Failed
             }
@@ -228,7 +232,7 @@ impl<'a> RequestDraft<'a> {
         self.end_as(request, state);
     }
 
-    /// Queues a job that may start if its owner has room. [`Self::settle`] starts it.
+    /// Queues a job that may start if its owner has room. [`Self::advance_request`] starts it.
     pub(crate) fn make_runnable(&mut self, request: RequestId, job: JobPlace) {
         self.runnable.push_back((request, job));
     }
@@ -240,8 +244,8 @@ impl<'a> RequestDraft<'a> {
             return self.launch_placed(request, job);
         }
         let owner = live.progress.owner.filter(|owner| ownership::may_run(self.machines, live, *owner));
-        let may_start = may_start_jobs(live) || self.only_ends_step(live, job);
-        // After a stop it never starts; in a pause or without an owner it starts later.
+        let may_start = may_start_jobs(live) || self.is_final_noop_of_step(live, job);
+        // The job stays as it is. After a stop it never starts; after a pause, or with a new owner, it is queued again.
         let Some(owner) = owner else { return };
         if !may_start || !live.may_launch(job) {
             return;
@@ -284,7 +288,7 @@ impl<'a> RequestDraft<'a> {
 
     /// Starts the next try of a job on the owner, or on its host.
     pub(crate) fn start(&mut self, request: RequestId, job: JobPlace) {
-        self.offer(request, job);
+        self.decide_offer(request, job);
         let (_, current) = self.job(request, job);
         let try_no = TryNo(current.try_no.0 + 1);
         self.record(WorkflowEvent::TryStarted { request, job, try_no, at: self.at });

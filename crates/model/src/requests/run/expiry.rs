@@ -61,7 +61,7 @@ impl RequestDraft<'_> {
     fn expire_request(&mut self, request: RequestId) {
         self.record(WorkflowEvent::RequestTimedOut { request, at: self.at });
         let force = false;
-        self.wind_up(request, force);
+        self.stop_remaining_work(request, force);
     }
 
     /// Ends an approval at once. Other tries are stopped by their owner, which reports the end.
@@ -82,7 +82,7 @@ impl RequestDraft<'_> {
 impl LiveRequests {
     /// When a request times out, as its users see it.
     pub fn deadline_of(&self, live: &LiveRequest) -> Option<Timestamp> {
-        if live.is_guarded() { self.guarded_child(live.id())?.deadline() } else { live.deadline() }
+        if live.has_finally() { self.guarded_child(live.id())?.deadline() } else { live.deadline() }
     }
 
     /// The earliest timeout, or start of a request that waits for its time.

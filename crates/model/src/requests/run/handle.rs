@@ -99,7 +99,7 @@ pub(crate) fn finish_try(state: &State, at: Timestamp, finish: &FinishTry) -> Re
     let mut report = report.clone();
     let names = state.names_to_store();
     let node = id.incarnation.node;
-    // An executor knows only the id of its machine.
+    // Put the name of the machine into the error. The executor that wrote it knows only the id.
     if report.end == TryEnd::CutOff && names.get(node).is_some() {
         report.error = TryReport::cut_off_error(names.node(node)).into();
     }
@@ -128,7 +128,7 @@ pub(crate) fn finish_try(state: &State, at: Timestamp, finish: &FinishTry) -> Re
         _ => Cause::Reported,
     };
     draft.end_try(id.request, place, id.try_no, EndOfTry { report, cause });
-    draft.settle(id.request);
+    draft.advance_request(id.request);
     Ok((CommandOutput::Done, draft.into_events()))
 }
 
@@ -147,7 +147,7 @@ pub(crate) fn start_retry(state: &State, at: Timestamp, start: &StartRetry) -> R
         JobPhase::RetryWait { until } if until <= at && may_start => {
             let mut draft = RequestDraft::of_report(state, at, start.id.incarnation);
             draft.make_runnable(start.id.request, place);
-            draft.settle(start.id.request);
+            draft.advance_request(start.id.request);
             Ok((CommandOutput::Done, draft.into_events()))
         }
         _ => {
@@ -169,7 +169,7 @@ pub(crate) fn take_over(state: &State, at: Timestamp) -> Vec<WorkflowEvent> {
 /// no longer host, and takes over requests.
 pub(crate) fn follow_node(state: &State, at: Timestamp, node: NodeId) -> Vec<WorkflowEvent> {
     let mut draft = RequestDraft::new(state, at);
-    draft.vacate(node);
+    draft.evict_placed_jobs(node);
     draft.take_over_some();
     draft.into_events()
 }
@@ -181,7 +181,7 @@ pub(crate) fn follow_all_nodes(state: &State, at: Timestamp) -> Vec<WorkflowEven
         draft.accept_all(node);
     }
     for node in state.requests.hosts() {
-        draft.vacate(node);
+        draft.evict_placed_jobs(node);
     }
     draft.take_over_some();
     draft.into_events()

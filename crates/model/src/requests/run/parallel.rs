@@ -66,16 +66,16 @@ impl Parallels {
         let mut lasts = BTreeSet::new();
         for (at, spec) in (0..).map(ParallelPlace).zip(&specs) {
             let Some(begin) = jobs.get(spec.begin.at()) else { return Err(InvalidChain::Sequences) };
-            let mut sound = spec.running_max > 0 && !spec.expansions.is_empty();
-            sound &= parallels.by_begin.insert(spec.begin, at).is_none();
+            let mut is_valid = spec.running_max > 0 && !spec.expansions.is_empty();
+            is_valid &= parallels.by_begin.insert(spec.begin, at).is_none();
             for (number, expansion) in (0..).zip(&spec.expansions) {
-                sound &= comes_after(spec.begin, begin, *expansion, jobs, sequences)
+                is_valid &= comes_after(spec.begin, begin, *expansion, jobs, sequences)
                     && parents[expansion.first.at()] == 1
                     && parallels.by_first.insert(expansion.first, (at, number)).is_none()
                     && lasts.insert(expansion.last);
                 parallels.by_last.insert(expansion.last, at);
             }
-            if !sound {
+            if !is_valid {
                 return Err(InvalidChain::Parallel { begin: begin.id });
             }
         }

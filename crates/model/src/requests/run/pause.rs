@@ -68,7 +68,7 @@ impl RequestDraft<'_> {
         for job in frontier {
             self.make_runnable(request, job);
         }
-        self.settle(request);
+        self.advance_request(request);
         for child in self.children(request) {
             self.resume(child, by);
         }

@@ -44,9 +44,10 @@ pub(crate) enum Cause {
 
 impl Cause {
     /// The cause in the log of the try.
-    pub(super) fn to_store(self, report: &TryReport) -> Option<TryCause> {
+    pub(super) fn to_try_cause(self, report: &TryReport) -> Option<TryCause> {
         match self {
-            // A host that reports its own lost lease has also sent the output.
+            // `NodeLost` warns readers that output may be missing. A host that has lost its lease, but still reports
+            // the try, ends it as `CutOff` and sends the output, so that try gets no such warning.
             Self::Lost if report.end == TryEnd::Failed => Some(TryCause::NodeLost),
             Self::Child { repeats_error: true, .. } => Some(TryCause::InnerStep),
             _ => None,
@@ -98,6 +99,7 @@ pub(super) fn after_try(
     let spec = live.chain().job(job);
     let current = live.job_at(job);
     let runs_again = cause == Cause::Lost && runs_again(spec, current);
+    let could_not_start = report.started_at == Timestamp::ZERO;
     match report.end {
         TryEnd::Complete => AfterTry::Complete,
         // No job starts in a sequence that will be reset, so the job waits for the reset.
@@ -112,9 +114,7 @@ pub(super) fn after_try(
         TryEnd::KilledStopping => AfterTry::Failed,
         TryEnd::Failed | TryEnd::Unknown | TryEnd::CutOff if runs_again => AfterTry::RunAgain,
         // A job that could not be started will not start the next time either.
-        TryEnd::Failed | TryEnd::Unknown | TryEnd::CutOff if report.started_at == Timestamp::ZERO => {
-            AfterTry::Failed
-        }
+        TryEnd::Failed | TryEnd::Unknown | TryEnd::CutOff if could_not_start => AfterTry::Failed,
         TryEnd::Failed | TryEnd::Unknown | TryEnd::CutOff => {
             after_failure(spec, current, live.policy.job_backoff(job), at)
         }
@@ -132,18 +132,18 @@ fn runs_again(spec: &JobSpec, current: &Job) -> bool {
 
 /// Corrects the report of a try that timed out. Such a try cannot be complete, even if it reports so.
 fn fail_overdue(live: &LiveRequest, job: JobPlace, report: &mut TryReport) {
-    let not_begun = report.started_at == Timestamp::ZERO && report.end == TryEnd::Failed;
+    let could_not_start = report.started_at == Timestamp::ZERO && report.end == TryEnd::Failed;
     if live.progress.stopped_at.is_none() || report.end == TryEnd::Complete {
         report.end = TryEnd::Failed;
     }
-    // The reason why it could not start is more useful.
-    if !not_begun {
-        report.error = overdue(live, job);
+    // A try that could not start keeps its own error, which is more useful than the timeout.
+    if !could_not_start {
+        report.error = timeout_error(live, job);
     }
 }
 
 /// The error in the log of a try that timed out.
-fn overdue(live: &LiveRequest, job: JobPlace) -> Arc<str> {
+fn timeout_error(live: &LiveRequest, job: JobPlace) -> Arc<str> {
     let after = live.policy.try_timeout(job).map_or("", |timeout| &**timeout.text());
     let undecided = matches!(live.job_at(job).phase, JobPhase::Awaiting { .. });
     let why = if undecided { ": nobody decided" } else { "" };
@@ -183,7 +183,7 @@ pub(super) fn wait_after(wait: Option<&Wait>, backoff: Option<&Backoff>, waits: 
 }
 
 /// Fails a try that would give its job, or a job after it, more data than the bound, or State more than it can hold.
-pub(super) fn bound_data(state: &State, live: &LiveRequest, job: JobPlace, report: &mut TryReport) {
+pub(super) fn enforce_data_limits(state: &State, live: &LiveRequest, job: JobPlace, report: &mut TryReport) {
     let stored = &*live.job_at(job).data;
     if stored.is_empty() && report.job_data.is_empty() {
         return;
@@ -207,7 +207,8 @@ pub(super) fn bound_data(state: &State, live: &LiveRequest, job: JobPlace, repor
         report.job_data.clear();
         fail(report, &format!("the job would have more than {JOB_DATA_BYTES_MAX} bytes of job data"));
     } else {
-        let is_over = |next: &&JobPlace| bytes + size_beside(live, **next, &merged) > JOB_DATA_BYTES_MAX;
+        let is_over =
+            |next: &&JobPlace| bytes + size_of_kept_data(live, **next, &merged) > JOB_DATA_BYTES_MAX;
         if let Some(over) = successors.iter().find(is_over) {
             let name = &live.chain().job(*over).name;
             fail(report, &format!("job {name} would get more than {JOB_DATA_BYTES_MAX} bytes of job data"));
@@ -216,7 +217,7 @@ pub(super) fn bound_data(state: &State, live: &LiveRequest, job: JobPlace, repor
 }
 
 /// The size of the data that a job keeps when its parent passes on `merged`. Names in both get the new value.
-fn size_beside(live: &LiveRequest, job: JobPlace, merged: &JsonMap) -> usize {
+fn size_of_kept_data(live: &LiveRequest, job: JobPlace, merged: &JsonMap) -> usize {
     let data = &live.job_at(job).data;
     let kept = data.iter().filter(|(name, _)| !merged.contains_key(*name));
     kept.map(|(name, value)| name.len() + value.as_str().len()).sum()

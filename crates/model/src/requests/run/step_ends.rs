@@ -34,7 +34,7 @@ impl LiveRequest {
     }
 
     /// Lets the request continue behind a step that may fail, and leaves only final outputs in the report.
-    pub(super) fn conclude_step(&self, job: JobPlace, report: &mut TryReport, then: AfterTry) -> AfterTry {
+    pub(super) fn apply_step_rules(&self, job: JobPlace, report: &mut TryReport, then: AfterTry) -> AfterTry {
         let Some(step) = self.step(job) else { return then };
         let is_final = matches!(then, AfterTry::Complete | AfterTry::Failed | AfterTry::Stopped);
         // The outputs of a group are those of its complete steps, however it has ended.
@@ -55,7 +55,7 @@ impl LiveRequest {
                 report.job_data.insert(inner.output_key(STATE), JsonText::string("SKIPPED"));
             }
         }
-        let mut is_guarded = self.is_guarded() && job == GUARDED_JOB;
+        let mut precedes_finally = self.has_finally() && job == GUARDED_JOB;
         if is_final && step.outputs.contains(STATE) {
             let state = match then {
                 AfterTry::Complete if report.skipped => "SKIPPED",
@@ -64,13 +64,13 @@ impl LiveRequest {
                 _ => "FAIL",
             };
             report.job_data.insert(step.output_key(STATE), JsonText::string(state));
-            if is_guarded {
+            if precedes_finally {
                 report.job_data.insert(step.output_key("error"), JsonText::string(&report.error));
             }
         }
-        mutant!("finally-lost-at-takeover", is_guarded &= self.progress.epoch.0 <= 1);
+        mutant!("finally-lost-at-takeover", precedes_finally &= self.progress.epoch.0 <= 1);
         match then {
-            AfterTry::Failed | AfterTry::Stopped if is_guarded => AfterTry::Complete,
+            AfterTry::Failed | AfterTry::Stopped if precedes_finally => AfterTry::Complete,
             AfterTry::Failed if step.continue_on_error || self.shape() == Some(&FrameShape::Finally) => {
                 AfterTry::Complete
             }
@@ -80,7 +80,7 @@ impl LiveRequest {
 
     /// The state of a request whose jobs are all complete. Some of them may have failed before `finally`, or
     /// in it.
-    pub(crate) fn state_behind_marks(&self) -> RequestState {
+    pub(crate) fn end_state_if_all_complete(&self) -> RequestState {
         if !matches!(self.shape(), Some(FrameShape::Guarded | FrameShape::Finally)) {
             return RequestState::Complete;
         }
@@ -94,9 +94,9 @@ impl LiveRequest {
 
     /// Whether a job is an item that never starts, because another one has failed.
     pub(super) fn is_abandoned(&self, job: JobPlace) -> bool {
-        self.tally.failed > 0
-            && matches!(self.shape(), Some(FrameShape::Each { .. }))
-            && self.job_at(job).try_no == TryNo(0)
+        let is_item = matches!(self.shape(), Some(FrameShape::Each { .. }));
+        let has_never_started = || self.job_at(job).try_no == TryNo(0);
+        self.tally.failed > 0 && is_item && has_never_started()
     }
 
     /// Whether it can complete although this job fails. The failure of an item always fails its step.
@@ -129,21 +129,24 @@ impl LiveRequest {
 impl RequestDraft<'_> {
     /// Whether a job is the `noop` behind the inner steps or the items of a step. A pause or a stop must not hold it
     /// back: the step would time out or count as stopped, although all its work is done.
-    pub(super) fn only_ends_step(&self, live: &LiveRequest, job: JobPlace) -> bool {
+    pub(super) fn is_final_noop_of_step(&self, live: &LiveRequest, job: JobPlace) -> bool {
         self.machines.allows(versions::V5)
             && live.policy.is_end_of_step(job)
             && live.control.timed_out_at.is_none()
-            && live.policy.parent.is_some_and(|parent| !self.request(parent.request).is_guarded())
+            && live.policy.parent.is_some_and(|parent| !self.request(parent.request).has_finally())
     }
 
     /// Records why a request fails. Of steps the first failure counts. In Spin Cycle's format the last one does, because
     /// the retry of a sequence undoes earlier ones. Before version 5, only children record one, and always the first.
     pub(super) fn note_failure(&mut self, request: RequestId, job: JobPlace, error: &str) {
         let live = self.request(request);
+        let is_first_failure = live.control.error.is_none();
+        let is_spin_cycle_format = live.policy.frame.is_none();
+        let is_child_request = live.policy.parent.is_some();
         let may_record = if self.machines.allows(versions::V5) {
-            live.control.error.is_none() || live.policy.frame.is_none()
+            is_first_failure || is_spin_cycle_format
         } else {
-            live.control.error.is_none() && live.policy.parent.is_some()
+            is_first_failure && is_child_request
         };
         if may_record && let Some(error) = live.failure(job, error) {
             self.record(WorkflowEvent::FailureNoted { request, error });

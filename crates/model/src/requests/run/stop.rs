@@ -19,17 +19,17 @@ pub(crate) const GUARDED_JOB: JobPlace = JobPlace(1);
 
 impl LiveRequest {
     /// Whether it has `finally`.
-    pub(crate) fn is_guarded(&self) -> bool {
+    pub(crate) fn has_finally(&self) -> bool {
         matches!(self.shape(), Some(FrameShape::Guarded))
     }
 
     /// Whether it is paused, and `finally` comes after this job.
     pub(super) fn holds_back_finally(&self, job: JobPlace) -> bool {
-        self.is_guarded() && job == GUARDED_JOB && self.control.paused.is_some()
+        self.has_finally() && job == GUARDED_JOB && self.control.paused.is_some()
     }
 
     /// Whether a stop has ended the steps of this job, while the request itself continues for `finally`.
-    pub(super) fn closes(&self, job: JobPlace) -> bool {
+    pub(super) fn is_stopped_before_finally(&self, job: JobPlace) -> bool {
         self.control.is_closing && job == GUARDED_JOB
     }
 }
@@ -62,19 +62,19 @@ impl RequestDraft<'_> {
             if force {
                 self.stop_children(request, force);
             }
-        } else if live.is_guarded() && live.progress.started_at.is_some() && !force {
-            self.close(request);
+        } else if live.has_finally() && live.progress.started_at.is_some() && !force {
+            self.stop_before_finally(request);
         } else {
             self.record(WorkflowEvent::RequestStopped { request, at: self.at });
-            self.wind_up(request, force);
+            self.stop_remaining_work(request, force);
         }
     }
 
     /// Ends the waiting work of a request that is being stopped.
-    pub(super) fn wind_up(&mut self, request: RequestId, force: bool) {
+    pub(super) fn stop_remaining_work(&mut self, request: RequestId, force: bool) {
         self.withdraw_all(request);
         self.stop_children(request, force);
-        self.settle(request);
+        self.advance_request(request);
     }
 
     fn stop_children(&mut self, request: RequestId, force: bool) {
@@ -86,7 +86,7 @@ impl RequestDraft<'_> {
 
     /// Stops the steps before `finally`, and lets `finally` run. It also resumes a paused request, or `finally` would
     /// never start.
-    fn close(&mut self, request: RequestId) {
+    fn stop_before_finally(&mut self, request: RequestId) {
         if !self.request(request).control.is_closing {
             self.record(WorkflowEvent::RequestClosing { request });
         }

@@ -27,7 +27,7 @@ pub(crate) fn push(state: &State, at: Timestamp, push: &PushSpecs) -> Decision {
     let project = push.project.as_deref();
     let is_unaffected = push.checked.is_some() && has_only_foreign_changes(store, push.expected, project);
     if !is_unaffected {
-        require(store, push.expected)?;
+        require_version(store, push.expected)?;
     }
     let needs_new_check = match push.checked {
         Some(checked) => checked != store.newest(),
@@ -70,7 +70,7 @@ fn with_other_files(store: &SpecStore, pushed: &[SpecFile], project: Option<&str
 pub(crate) fn revert(state: &State, at: Timestamp, revert: &RevertSpecs) -> Decision {
     let store = &state.specs;
     let version = store.version(revert.to).ok_or(Rejection::NoSuchSpecs { version: revert.to })?;
-    require(store, revert.expected)?;
+    require_version(store, revert.expected)?;
     if store.has_projects() || version.has_projects() {
         return Err(Rejection::BuiltFromOtherSpecs { current: store.current_id() });
     }
@@ -89,7 +89,7 @@ pub(crate) fn require_current(state: &State, seen: Option<SpecsId>) -> Result<()
 }
 
 /// Refuses a change unless the current version is the expected one.
-fn require(store: &SpecStore, expected: Option<SpecsId>) -> Result<(), Rejection> {
+fn require_version(store: &SpecStore, expected: Option<SpecsId>) -> Result<(), Rejection> {
     mutant!("specs-cas-ignored", return Ok(()));
     let current = store.current_id();
     if current == expected { Ok(()) } else { Err(Rejection::OtherSpecs { current }) }
@@ -105,9 +105,9 @@ fn append(
 ) -> Decision {
     let store = &state.specs;
     let parent = store.current_id();
-    let answer = |changed| CommandOutput::SpecsPushed { version: id, changed };
+    let output = |changed| CommandOutput::SpecsPushed { version: id, changed };
     if parent == Some(id) {
-        return Ok((answer(false), vec![]));
+        return Ok((output(false), vec![]));
     }
     sometimes!("a version of the specs has the content of an older one", store.version(id).is_some());
     let number = VersionNumber(store.newest().0 + 1);
@@ -117,13 +117,13 @@ fn append(
     let mut after = store.clone();
     after.evolve_pushed(&version, &texts, &mut RowSink::new(state.index()));
     let mut events = vec![Event::SpecsPushed { version, texts }];
-    events.extend(trim(state, after)?.into_iter().map(|number| Event::SpecsDropped { number }));
-    Ok((answer(true), events))
+    events.extend(versions_to_drop(state, after)?.into_iter().map(|number| Event::SpecsDropped { number }));
+    Ok((output(true), events))
 }
 
 /// The versions to remove to keep the bounds: the oldest first, but neither the current one nor the specs of
 /// live requests.
-fn trim(state: &State, mut store: SpecStore) -> Result<Vec<VersionNumber>, Rejection> {
+fn versions_to_drop(state: &State, mut store: SpecStore) -> Result<Vec<VersionNumber>, Rejection> {
     let is_full = |store: &SpecStore, count: usize, bytes: u64| {
         store.versions.len() > count || store.text_bytes() > bytes
     };
@@ -136,7 +136,7 @@ fn trim(state: &State, mut store: SpecStore) -> Result<Vec<VersionNumber>, Rejec
     let mut needed: BTreeSet<SpecsId> = state.requests.iter().filter_map(|live| live.created.specs).collect();
     needed.extend(store.current_id());
     let mut oldest_first: Vec<_> = store.versions().cloned().collect();
-    let spared = before_last_pushes(&store);
+    let spared = rollback_targets(&store);
     // The sort is stable, so it only moves the spared versions to the end.
     oldest_first.sort_by_key(|version| spared.contains(&version.number));
     let mut scratch = RowSink::new(state.index());
@@ -164,7 +164,7 @@ fn trim(state: &State, mut store: SpecStore) -> Result<Vec<VersionNumber>, Rejec
 }
 
 /// The versions that undo the last push of each project, and of the other files. Busy projects must not displace them.
-fn before_last_pushes(store: &SpecStore) -> Vec<VersionNumber> {
+fn rollback_targets(store: &SpecStore) -> Vec<VersionNumber> {
     let Some(current) = store.current().filter(|current| current.has_projects()) else { return Vec::new() };
     let projects: BTreeSet<Option<&str>> =
         current.files.iter().map(|file| split_path(&file.path).0).collect();

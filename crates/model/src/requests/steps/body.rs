@@ -51,7 +51,7 @@ impl Template {
 fn in_json(part: &Expression, scope: &Scope, is_in_string: bool) -> Result<String, StepError> {
     if !is_in_string {
         let value = part.evaluate(scope)?.to_plain();
-        // It may be several elements of a list.
+        // Check the JSON inside brackets, because the value may be several elements of a list, as in `1, 2`.
         return serde_json::from_str(&format!("[{value}]"))
             .map(|IgnoredAny| value)
             .map_err(|_| StepError::BodyNotJson(part.source().into()));

@@ -98,7 +98,7 @@ impl StepsBuilder {
     /// not checked, because they may have values that are wrong for this request.
     fn check(&mut self, step: &Step) -> Result<bool, StepError> {
         let scope = &self.scope;
-        let is_known = |expression: &Expression| self.frame.knows(expression, scope);
+        let is_known = |expression: &Expression| self.frame.can_evaluate_now(expression, scope);
         if let Some(condition) = &step.condition
             && !(is_known(condition) && condition.holds(scope)?)
         {

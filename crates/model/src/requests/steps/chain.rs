@@ -147,7 +147,7 @@ impl Frame {
     /// is a [`GROUP`], which waits for nothing, and either skips it or starts it in a frame of its own. The same
     /// holds for a step whose `where` reads outputs, or whose image is an output: not every worker pulls stored images.
     fn job_type(&self, step: &Step, scope: &Scope) -> Arc<str> {
-        let is_known = |expression: &Expression| self.knows(expression, scope);
+        let is_known = |expression: &Expression| self.can_evaluate_now(expression, scope);
         // `None` if it is not known yet whether the step runs.
         let runs = match &step.condition {
             None => Some(true),
@@ -162,9 +162,9 @@ impl Frame {
             let Some(image) = step.image(self.environment.image.as_ref()) else { return false };
             image.only_expression().is_some_and(|expression| !is_known(expression))
         };
-        let is_image_open =
+        let is_image_undecided =
             self.workspace == Workspace::None && self.shape != FrameShape::Single && has_unknown_image();
-        let is_machine_open = is_image_open
+        let is_machine_undecided = is_image_undecided
             || self
                 .selector(step)
                 .is_some_and(|selector| runs.is_none() || !selector.expressions().into_iter().all(is_usable));
@@ -177,8 +177,8 @@ impl Frame {
             _ if runs.is_none() && waits_for_lock_or_resources => GROUP,
             Action::Approve(message) if runs.is_some() && message.expressions().all(is_usable) => "approval",
             Action::Approve(_) => GROUP,
-            Action::Script(_) | Action::Program(_) if is_machine_open => GROUP,
-            Action::Job { job_type, .. } if is_machine_open && takes_slot(job_type) => GROUP,
+            Action::Script(_) | Action::Program(_) if is_machine_undecided => GROUP,
+            Action::Job { job_type, .. } if is_machine_undecided && takes_slot(job_type) => GROUP,
             Action::Job { job_type, .. } if runs.is_some() || &**job_type == "http-request" => job_type,
             Action::Job { .. } => GROUP,
             Action::Sleep(_) => "sleep",
@@ -190,7 +190,7 @@ impl Frame {
     }
 
     /// Whether an expression has its value before any step of this frame has run, and there is time to compute it.
-    pub(super) fn knows(&self, expression: &Expression, scope: &Scope) -> bool {
+    pub(super) fn can_evaluate_now(&self, expression: &Expression, scope: &Scope) -> bool {
         !scope.budget.is_low()
             && expression.references().iter().all(|path| match path[0] {
                 "args" => true,

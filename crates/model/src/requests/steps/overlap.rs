@@ -8,9 +8,9 @@ use crate::{
     requests::{build::chain::JobPlace, job::CONTAINER_JOB, request::LiveRequest},
 };
 
-/// Whether the container of a job may own the files of its workspace. It may not if the work user needs them beside this
-/// job, or beside a container that may prolong its loan. On an old host, the work user also needs them to deliver inputs
-/// and caches.
+/// Whether the container of a job may own the files of its workspace. It may not if a step that runs as the work user
+/// can overlap this job, or overlap a container that can overlap it and so keep owning the files. On an old host, the
+/// work user also needs the files to deliver inputs and caches.
 pub(super) fn may_own(state: &State, live: &LiveRequest, job: JobPlace, is_old_host: bool) -> bool {
     let Some(frame) = live.policy.frame.as_ref().filter(|frame| frame.may_own(job, is_old_host)) else {
         return false;

@@ -101,18 +101,18 @@ impl StepRun {
         let mut run = self.clone();
         run.scope.budget = Budget::quick();
         let result = evaluate(&mut run);
-        run.scope.budget.has_sufficed().then_some(result)
+        run.scope.budget.is_within_limit().then_some(result)
     }
 
     /// The secrets that it needs. Defaults do not count for steps that run no process of the user.
     pub fn secret_refs(&self) -> Option<&SecretRefs> {
-        let has_none = match &self.step.action {
+        let needs_no_secrets = match &self.step.action {
             _ if self.step.has_job_type(COMPOSE_UP) => false,
             Action::Job { job_type, .. } => &**job_type == "sleep" || job_type.starts_with("lrp/"),
             action => !action.has_process(),
         };
         let will_run = self.skipped == Ok(false);
-        if will_run && !has_none { Some(&self.step.environment.secrets) } else { None }
+        if will_run && !needs_no_secrets { Some(&self.step.environment.secrets) } else { None }
     }
 
     /// The network that its container joins, unless an expression fails.
@@ -171,9 +171,9 @@ impl StepRun {
 
     fn shell_command(&self, script: &str) -> Vec<String> {
         // Many images have no bash.
-        let usual = if self.step.environment.image.is_some() { "sh" } else { "bash" };
+        let default_shell = if self.step.environment.image.is_some() { "sh" } else { "bash" };
         let mut words: Vec<&str> =
-            self.step.environment.shell.as_deref().unwrap_or(usual).split_whitespace().collect();
+            self.step.environment.shell.as_deref().unwrap_or(default_shell).split_whitespace().collect();
         let program = words.first().and_then(|path| path.rsplit('/').next()).unwrap_or_default();
         match (program, words.len()) {
             // The last word is `$0`, with which a shell begins its messages.

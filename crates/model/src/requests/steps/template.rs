@@ -90,7 +90,7 @@ impl Template {
             if !behind_scheme.contains(['/', '?', '#']) {
                 return Ok(value);
             }
-            // No encoding keeps these from changing the path.
+            // Refuse `.` and `..` in the path: even percent-encoded, they would change it.
             if matches!(&*value, "." | "..") && !behind_scheme.contains(['?', '#']) {
                 return Err(StepError::DotSegment(value));
             }
@@ -117,7 +117,7 @@ impl Template {
 
 /// The offset of the `}}` that ends an expression: the first outside of strings and mappings.
 fn closing_braces(rest: &str) -> Option<usize> {
-    // Far beyond the longest expression.
+    // Search only the first 8 KiB, which is far more than the longest expression.
     let code = without_strings(&rest[..rest.floor_char_boundary(8 * 1024)]);
     let mut depth = 0_usize;
     for (at, c) in code.char_indices() {

@@ -133,23 +133,23 @@ impl<'a> StepTry<'a> {
                     skipped: Default::default(),
                 }
             };
-            return self.child(shape, vec![item]);
+            return self.build_child(shape, vec![item]);
         }
         match &step.action {
-            Action::Group { steps, .. } => self.child(
+            Action::Group { steps, .. } => self.build_child(
                 if &*step.name == FINALLY { FrameShape::Finally } else { FrameShape::Steps },
                 steps.clone(),
             ),
             Action::Request { request_type, args } => {
                 Ok(StepWork::Request { request_type: request_type.clone(), args: args.render_fields(scope)? })
             }
-            _ => self.alone(),
+            _ => self.single_step_child(),
         }
     }
 
     /// Copies all that a step needs out of its request, so that it can run without State. The step must start no child.
     pub fn into_run(self) -> StepRun {
-        let (mut skipped, condition) = match self.decide_early() {
+        let (mut skipped, condition) = match self.decide_skip_for_worker() {
             Some(skipped) => (skipped.map_err(|error| error.to_string()), None),
             None => (Ok(false), self.step.condition.clone()),
         };
@@ -162,7 +162,7 @@ impl<'a> StepTry<'a> {
             _ => Default::default(),
         };
         let caches = self.caches();
-        let needs_cache_user = !caches.is_empty() && self.host_knows(versions::V6);
+        let needs_cache_user = !caches.is_empty() && self.host_supports(versions::V6);
         let cache_user = if needs_cache_user { self.cache_user() } else { None };
         let Step { name, action, outputs, services, transfers, resources, grace, cache_names, .. } =
             self.step.clone();
@@ -195,7 +195,7 @@ impl<'a> StepTry<'a> {
     /// Evaluates [`Self::is_skipped`] for a worker, which should not get the values and secrets of a skipped step.
     /// `None` leaves the `if` to the machine that starts the try. Assignments must be quick, so that is the result for
     /// a server, and for an expensive `if`.
-    fn decide_early(&self) -> Option<Result<bool, StepError>> {
+    fn decide_skip_for_worker(&self) -> Option<Result<bool, StepError>> {
         let worker = self.state.workers.get(self.live.runs_on(self.job)?.node)?;
         let condition = match &self.step.condition {
             Some(condition) if worker.newest >= versions::V5 => condition,
@@ -203,11 +203,11 @@ impl<'a> StepTry<'a> {
         };
         let scope = Scope { budget: Budget::quick(), ..self.scope.clone() };
         let skipped = condition.holds(&scope).map(|holds| !holds).map_err(StepError::from);
-        scope.budget.has_sufficed().then_some(skipped)
+        scope.budget.is_within_limit().then_some(skipped)
     }
 
     /// Whether the binary on its machine has this cluster version. Only workers get their tries from another binary.
-    fn host_knows(&self, version: u32) -> bool {
+    fn host_supports(&self, version: u32) -> bool {
         let worker = self.live.runs_on(self.job).and_then(|runner| self.state.workers.get(runner.node));
         worker.is_none_or(|worker| worker.newest >= version)
     }
@@ -216,24 +216,28 @@ impl<'a> StepTry<'a> {
         let uses_container = self.environment.image.is_some()
             || self.step.called() == CONTAINER_JOB
             || self.step.action.is_build();
+        let is_old_host = !self.host_supports(versions::V6);
         uses_container
-            && self.host_knows(versions::V5)
-            && overlap::may_own(self.state, self.live, self.job, !self.host_knows(versions::V6))
+            && self.host_supports(versions::V5)
+            && overlap::may_own(self.state, self.live, self.job, is_old_host)
     }
 
     /// Builds a child request that has only this step, without its `if`.
-    fn alone(&self) -> Result<StepWork, StepError> {
-        self.child(FrameShape::Single, vec![Step { condition: None, needs: Vec::new(), ..self.step.clone() }])
+    fn single_step_child(&self) -> Result<StepWork, StepError> {
+        self.build_child(
+            FrameShape::Single,
+            vec![Step { condition: None, needs: Vec::new(), ..self.step.clone() }],
+        )
     }
 
-    fn child(&self, shape: FrameShape, steps: Vec<Step>) -> Result<StepWork, StepError> {
+    fn build_child(&self, shape: FrameShape, steps: Vec<Step>) -> Result<StepWork, StepError> {
         let is_group = matches!(shape, FrameShape::Steps | FrameShape::Finally);
-        // Apply would refuse it too, but only after thousands of items have each built their child.
+        // Refuse a list with too many jobs now. Apply would do so only after thousands of items have built their child.
         let root = self.state.requests.get(&self.live.root());
         let earlier = root.map_or(0, |root| root.total_jobs() + root.control.jobs_below);
         let items = if let FrameShape::Each { items, .. } = &shape { items.len() } else { 0 };
         if items > 0
-            && earlier as usize + items * least_jobs(&steps[0], &self.scope) > FAMILY_JOBS_MAX as usize
+            && earlier as usize + items * min_job_count(&steps[0], &self.scope) > FAMILY_JOBS_MAX as usize
         {
             return Err(StepError::TooManyJobs);
         }
@@ -355,7 +359,7 @@ fn outputs_before(state: &State, live: &LiveRequest, job: JobPlace) -> JsonMap {
 }
 
 /// The jobs that a step is sure to need, as far as the lists inside it are known already.
-fn least_jobs(step: &Step, scope: &Scope) -> usize {
+fn min_job_count(step: &Step, scope: &Scope) -> usize {
     let count = |inner: &Step| match &inner.each {
         _ if inner.condition.is_some() => 1,
         Some(each) if each.is_everywhere || each.condition.is_some() => 1,
@@ -367,9 +371,9 @@ fn least_jobs(step: &Step, scope: &Scope) -> usize {
                 Ok(items) if !has_default => items.len(),
                 _ => 1,
             };
-            count.saturating_mul(least_jobs(inner, &scope)).max(1)
+            count.saturating_mul(min_job_count(inner, &scope)).max(1)
         }
-        None => least_jobs(inner, scope),
+        None => min_job_count(inner, scope),
     };
     let inner_steps = if step.condition.is_none() { step.inner() } else { &[] };
     inner_steps.iter().map(count).fold(1, usize::saturating_add).min(FAMILY_JOBS_MAX as usize)
@@ -378,8 +382,9 @@ fn least_jobs(step: &Step, scope: &Scope) -> usize {
 /// The items of an `each`.
 pub(super) fn items(list: &Data, scope: &Scope) -> Result<Vec<JsonText>, StepError> {
     let mut items = list.render(scope)?.elements().map_err(StepError::NotAList)?;
-    // Splitting an empty string gives one, and a script would take `/srv/$item` for the whole directory.
-    if matches!(list, Data::Text(text) if text.expressions().any(Expression::splits)) {
+    // Drop the empty items of a `split`. Splitting an empty string gives one empty item, and with it `/srv/$item` in
+    // a script would be the whole directory.
+    if matches!(list, Data::Text(text) if text.expressions().any(Expression::uses_split)) {
         items.retain(|item| item.to_text().is_none_or(|text| !text.trim().is_empty()));
     }
     if items.len() > ITEMS_MAX {

@@ -127,7 +127,7 @@ impl<'a> End<'a> {
     }
 
     /// Adds the release, the restore or the drain that is under way, from [`versions::V7`] on.
-    fn during(self, state: &State, occasion: Option<String>) -> Self {
+    fn with_planned_work(self, state: &State, occasion: Option<String>) -> Self {
         let occasion = if state.allows(versions::V7) { occasion } else { None };
         Self { reason: occasions::mention(&self.reason, occasion).into(), ..self }
     }
@@ -137,7 +137,7 @@ impl<'a> End<'a> {
         let node = actual.and_then(ActualRecord::instance).map(|instance| instance.cell.node);
         let occasion =
             state.lrps.desired(key.guid.as_str()).and_then(|lrp| occasions::of_lrp(state, lrp, node));
-        Self::new("lrp", &key.guid, "CRASHED", reason).during(state, occasion)
+        Self::new("lrp", &key.guid, "CRASHED", reason).with_planned_work(state, occasion)
     }
 
     fn of(state: &'a State, event: &'a Event) -> Option<Self> {
@@ -183,7 +183,7 @@ impl<'a> End<'a> {
                 }
                 let machine = state.allows(versions::V5).then(|| (node, state.name(node)));
                 Self { machine, ..end("node", &node, "LOST", "") }
-                    .during(state, occasions::of_node(state, node))
+                    .with_planned_work(state, occasions::of_node(state, node))
             }
             Event::Trigger(TriggerEvent::Incident { name, reason: Some(reason) }) => {
                 Self { cause: reason.cause.clone(), ..end("problem", name, "OPEN", &reason.description) }
@@ -220,9 +220,9 @@ impl<'a> End<'a> {
         let node = state.named(name)?;
         let record = state.record(node)?;
         let was_held = record.lost_at.and_then(|at| state.triggers.alerts_held_until(node, at)).is_some();
-        let is_missed = if record.leaving { has_pinned_instance(state, node) } else { was_held };
+        let counts_as_lost = if record.leaving { has_pinned_instance(state, node) } else { was_held };
         let lost = Self { machine: Some((node, name.into())), ..Self::new("node", &node, "LOST", "") };
-        is_missed.then(|| lost.during(state, occasions::of_node(state, node)))
+        counts_as_lost.then(|| lost.with_planned_work(state, occasions::of_node(state, node)))
     }
 
     /// Returns a pending start for each trigger that this end fires, except those that also follow its cause.

@@ -176,7 +176,7 @@ fn fire(state: &State, at: Timestamp, Fire { trigger: name, cause, request }: &F
             cascade,
         }));
     }
-    // First the trigger, because the request may end in this entry.
+    // The change of the trigger comes before the events of its request, which may already end in this entry.
     events.insert(0, changed(name, trigger));
     events.extend(created.into_iter().map(Event::Workflow));
     Ok((reply, events))

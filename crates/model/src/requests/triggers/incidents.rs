@@ -103,7 +103,7 @@ struct ProblemSighting {
     first: Duration,
     last: Duration,
     /// The absence after which it is over.
-    patience: Duration,
+    absence_to_resolve: Duration,
 }
 
 impl Triggers {
@@ -136,11 +136,11 @@ impl IncidentWatch {
         for name in found.keys().chain(open.keys()) {
             let mut is_flapping = self.ended_at.contains_key(name);
             mutant!("flapping-not-folded", is_flapping = false);
-            let patience = if is_flapping { FLAPPING } else { DEBOUNCE };
+            let absence_to_resolve = if is_flapping { FLAPPING } else { DEBOUNCE };
             let seen = self.sightings.entry(name.clone()).or_insert(ProblemSighting {
                 first: now,
                 last: now,
-                patience,
+                absence_to_resolve,
             });
             if found.contains_key(name) {
                 seen.last = now;
@@ -160,7 +160,7 @@ impl IncidentWatch {
                     open_count += 1;
                     changes.push((name.clone(), Some(reason.clone())));
                 }
-                (true, None) if now - seen.last >= seen.patience => {
+                (true, None) if now - seen.last >= seen.absence_to_resolve => {
                     self.ended_at.insert(name.clone(), now);
                     changes.push((name.clone(), None));
                 }
@@ -179,11 +179,11 @@ impl IncidentWatch {
     ) -> Vec<(Arc<str>, Option<IncidentReason>)> {
         let earlier = std::mem::take(&mut self.changed_facts);
         let mut revisions = Vec::new();
-        for (name, told) in &triggers.incidents {
+        for (name, reported) in &triggers.incidents {
             let Some(present) = found.get(name) else { continue };
             let mut has_gained = false;
-            let mut kept = told.facts.clone();
-            for fact in told.facts.symmetric_difference(&present.facts) {
+            let mut kept = reported.facts.clone();
+            for fact in reported.facts.symmetric_difference(&present.facts) {
                 let key = (name.clone(), *fact);
                 let since = earlier.get(&key).copied().unwrap_or(now);
                 self.changed_facts.insert(key, since);
@@ -197,13 +197,14 @@ impl IncidentWatch {
             if has_gained {
                 let mut worse = present.clone();
                 worse.facts.extend(kept.into_iter().take(FACTS_MAX));
-                // Whoever was told of it before must also be told of its end.
-                if told.cause.is_none() {
+                // An incident that was reported without a cause gets none later. With one, the triggers that follow
+                // that cause would not fire for its end.
+                if reported.cause.is_none() {
                     worse.cause = None;
                 }
                 revisions.push((name.clone(), Some(worse)));
-            } else if kept != told.facts && !kept.is_empty() {
-                revisions.push((name.clone(), Some(IncidentReason { facts: kept, ..told.clone() })));
+            } else if kept != reported.facts && !kept.is_empty() {
+                revisions.push((name.clone(), Some(IncidentReason { facts: kept, ..reported.clone() })));
             }
         }
         revisions

@@ -189,12 +189,12 @@ impl Schedule {
         }
         // Look at the changes of daylight saving in 2027. Any recent year will do: the linter has no clock.
         let mut changes = self.zone.following(jiff::Timestamp::from_second(1_798_761_600).ok()?).take(2);
-        let is_hit = changes.any(|change| {
+        let runs_in_changed_hour = changes.any(|change| {
             let before = self.zone.to_offset(change.timestamp() - SignedDuration::from_secs(1));
             let hour = before.min(change.offset()).to_datetime(change.timestamp()).hour();
             self.cron.pattern.hour_match(hour.unsigned_abs().into()).unwrap_or(false)
         });
-        is_hit.then(|| "daylight saving skips an hour of this schedule once a year, and repeats it once; use fixed times or UTC".to_owned())
+        runs_in_changed_hour.then(|| "daylight saving skips an hour of this schedule once a year, and repeats it once; use fixed times or UTC".to_owned())
     }
 
     /// A moment in the schedule's zone, as in `Sat 19 Dec 02:30 CET`.

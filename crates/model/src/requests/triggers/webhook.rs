@@ -96,14 +96,15 @@ impl TriggerSpec {
         let Ok(Push { commits, total_commits, forced }) = serde_json::from_str(body.as_str()) else {
             return true;
         };
-        let is_whole = (1..GITHUB_COMMITS).contains(&commits.len())
+        let lists_all_commits = (1..GITHUB_COMMITS).contains(&commits.len())
             && total_commits.is_none_or(|total| total <= commits.len())
             && forced != Some(true);
         let mut selection = Selection::new(&self.paths);
-        !is_whole
+        !lists_all_commits
             || commits.iter().any(|Commit { added, modified, removed }| {
                 let mut files = [added, modified, removed].into_iter().flatten().flatten().peekable();
-                files.peek().is_none() || files.any(|file| selection.select(file) == Some(true))
+                let lists_no_files = files.peek().is_none();
+                lists_no_files || files.any(|file| selection.select(file) == Some(true))
             })
     }
 }

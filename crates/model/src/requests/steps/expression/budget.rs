@@ -32,7 +32,7 @@ impl Budget {
         Self((WORK_BYTES_MAX - QUICK_BYTES).into())
     }
 
-    pub(in crate::requests::steps) fn has_sufficed(&self) -> bool {
+    pub(in crate::requests::steps) fn is_within_limit(&self) -> bool {
         self.0.load(Relaxed) <= WORK_BYTES_MAX
     }
 

@@ -7,7 +7,7 @@ use minijinja::{Value, value::ValueKind};
 
 use super::{
     Fault,
-    value::{check_whole, fields, is_absent, is_list, parse_number, to_json, without_digits},
+    value::{check_no_secret, fields, is_absent, is_list, normalize_number, parse_number, to_json},
 };
 
 /// Words that stand for a boolean in some programs, and for themselves in others.
@@ -26,7 +26,7 @@ pub(super) fn boolean(value: &Value) -> Option<bool> {
 
 /// A number, or a string that spells one.
 pub(super) fn number(value: &Value) -> Option<Value> {
-    let plain = without_digits(value);
+    let plain = normalize_number(value);
     if plain.is_number() { Some(plain) } else { parse_number(value.as_str()?) }
 }
 
@@ -46,28 +46,28 @@ pub(super) fn truth(value: &Value) -> Result<bool, Fault> {
             "the string {value} is not true or false; compare it with == or !="
         )));
     }
-    Ok(boolean(value).unwrap_or_else(|| without_digits(value).is_true()))
+    Ok(boolean(value).unwrap_or_else(|| normalize_number(value).is_true()))
 }
 
 pub(super) fn equal(a: &Value, b: &Value) -> Result<bool, Fault> {
     if a.is_undefined() || b.is_undefined() {
         return Err(Fault::Missing);
     }
-    check_whole(a).and(check_whole(b))?;
+    check_no_secret(a).and(check_no_secret(b))?;
     if let (Some(a), Some(b)) = (boolean(a), boolean(b)) {
         return Ok(a == b);
     }
     let pairs: Vec<(Value, Value)> = match (a.kind(), b.kind()) {
         (ValueKind::String, ValueKind::String) => return Ok(a == b),
-        (ValueKind::String, _) => return spells(a, b),
-        (_, ValueKind::String) => return spells(b, a),
+        (ValueKind::String, _) => return string_equals(a, b),
+        (_, ValueKind::String) => return string_equals(b, a),
         (ValueKind::Map, ValueKind::Map) if a.try_iter()?.eq(b.try_iter()?) => {
             fields(a).zip(fields(b)).map(|((_, a), (_, b))| (a, b)).collect()
         }
         _ if is_list(a) && is_list(b) && a.try_iter()?.count() == b.try_iter()?.count() => {
             a.try_iter()?.zip(b.try_iter()?).collect()
         }
-        _ => return Ok(without_digits(a) == without_digits(b)),
+        _ => return Ok(normalize_number(a) == normalize_number(b)),
     };
     for (a, b) in &pairs {
         if !equal(a, b)? {
@@ -78,9 +78,9 @@ pub(super) fn equal(a: &Value, b: &Value) -> Result<bool, Fault> {
 }
 
 /// Whether a string equals a value of another type.
-fn spells(string: &Value, other: &Value) -> Result<bool, Fault> {
+fn string_equals(string: &Value, other: &Value) -> Result<bool, Fault> {
     let text = string.as_str().unwrap_or_default().trim();
-    let plain = without_digits(other);
+    let plain = normalize_number(other);
     let is_json = || {
         let parsed = serde_json::from_str::<serde_json::Value>(text);
         parsed.is_ok_and(|parsed| to_json(other).is_ok_and(|json| json.to_value() == parsed))
@@ -109,7 +109,7 @@ pub(super) fn order(a: &Value, b: &Value) -> Result<Ordering, Fault> {
     if is_absent(a) || is_absent(b) {
         return Err(Fault::Missing);
     }
-    check_whole(a).and(check_whole(b))?;
+    check_no_secret(a).and(check_no_secret(b))?;
     let as_numbers = number(a).zip(number(b)).map(|(a, b)| a.cmp(&b));
     let as_versions = version(a).zip(version(b)).map(|(a, b)| a.cmp(&b));
     match (as_numbers, as_versions, a.as_str().zip(b.as_str())) {

@@ -13,7 +13,7 @@ use super::{
     Fault, Scope,
     compare::{boolean, equal, number, order, quote, truth},
     filters::{self, ENGINE},
-    value::{check_whole, is_absent, is_list, to_text, weigh, without_digits},
+    value::{charge_size, check_no_secret, is_absent, is_list, normalize_number, to_text},
 };
 
 /// The most levels of a syntax tree. Each operator of a chain adds one, and each level needs room on the stack.
@@ -59,8 +59,8 @@ impl Evaluation<'_> {
                 computed?
             }
         };
-        check_whole(&value)?;
-        weigh(&value, &self.scope.budget)?;
+        check_no_secret(&value)?;
+        charge_size(&value, &self.scope.budget)?;
         Ok(value)
     }
 
@@ -159,7 +159,7 @@ impl Evaluation<'_> {
                     Err(Fault::Invalid("'or' joins two conditions; write x in ['a', 'b']".to_owned()))
                 }
                 Ok(_) => self.holds(right).map(Value::from),
-                // The missing value would make no difference.
+                // The left side is missing, but the right side decides alone, as in `missing or true`.
                 Err(Fault::Missing) if !has_fallback && self.holds(right)? == is_or => Ok(is_or.into()),
                 Err(fault) => Err(fault),
             };
@@ -274,7 +274,7 @@ fn add(a: Value, b: Value, role: Role) -> Result<Value, Fault> {
             )));
         }
         Some(numbers) if !are_strings => numbers,
-        _ => (without_digits(&a), without_digits(&b)),
+        _ => (normalize_number(&a), normalize_number(&b)),
     };
     calculate("a + b", context! { a, b })
 }

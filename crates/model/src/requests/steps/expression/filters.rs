@@ -14,7 +14,9 @@ use super::{
     Fault, VALUE_BYTES_MAX,
     budget::Budget,
     compare::{boolean, equal, number, order, truth, version},
-    value::{check_whole, from_json, is_absent, is_list, to_json, to_text, weigh, without_digits},
+    value::{
+        charge_size, check_no_secret, from_json, is_absent, is_list, normalize_number, to_json, to_text,
+    },
 };
 use crate::requests::json::JsonText;
 
@@ -41,7 +43,7 @@ pub(super) fn apply(name: &str, value: &Value, args: &[Value], budget: &Budget) 
         ("default", _) if value.is_none() => built_in(Value::UNDEFINED),
         ("default", _) => built_in(value.clone()),
         ("tojson", []) if !value.is_undefined() => Ok(to_json(value)?.as_str().into()),
-        // A later `default` may still replace it.
+        // A missing value passes through all other filters, so that a later `default` may still replace it.
         _ if is_absent(value) => Ok(Value::UNDEFINED),
         _ if args.iter().any(Value::is_undefined) => Err(Fault::Missing),
         ("fromjson", []) => {
@@ -65,7 +67,7 @@ pub(super) fn apply(name: &str, value: &Value, args: &[Value], budget: &Budget) 
             select(value, &path.to_string(), test, name == "selectattr", budget)
         }
         ("min" | "max", []) => elements(value)?.try_fold(Value::UNDEFINED, |best, next| {
-            weigh(&best, budget)?;
+            charge_size(&best, budget)?;
             if is_absent(&best) {
                 return Ok(next);
             }
@@ -78,7 +80,7 @@ pub(super) fn apply(name: &str, value: &Value, args: &[Value], budget: &Budget) 
         }),
         ("sort", _) => sort(value, args, budget)?.map_or_else(|| built_in(value.clone()), Ok),
         ("unique", _) => keys(value, args, budget).and_then(|_| built_in(value.clone())),
-        // It compares each character with all that it removes.
+        // `trim` compares each character of the value with each of `characters`, so it costs their product.
         ("trim", [characters]) => {
             budget.spend(value.len().unwrap_or(0) * characters.len().unwrap_or(0) / 16)?;
             built_in(value.clone())
@@ -118,7 +120,7 @@ pub(super) fn contains(whole: &Value, part: &Value, budget: &Budget) -> Result<b
         Some(text) => Ok(!part.is_none() && text.contains(&to_json(part)?.to_plain())),
         None => {
             for element in whole.try_iter()? {
-                weigh(part, budget)?;
+                charge_size(part, budget)?;
                 if equal(&element, part)? {
                     return Ok(true);
                 }
@@ -144,7 +146,7 @@ fn field(value: &Value, path: &str, budget: &Budget) -> Result<Value, Fault> {
     let keys =
         path.split_terminator('.').map(|part| part.parse::<u64>().map_or(Value::from(part), Value::from));
     let found = keys.fold(value.clone(), |value, key| value.get_item(&key).unwrap_or_default());
-    check_whole(&found).map(|()| found)
+    check_no_secret(&found).map(|()| found)
 }
 
 /// Keeps the elements for whose field at `path` a test has the `wanted` result.
@@ -153,11 +155,11 @@ fn select(list: &Value, path: &str, args: &[Value], wanted: bool, budget: &Budge
     // With an index, the difference of two lists does not take quadratic time.
     let index: BTreeSet<Value> = match (name.as_deref(), args) {
         (Some("in"), [whole]) if is_list(whole) => {
-            whole.try_iter()?.map(|value| without_digits(&value)).collect()
+            whole.try_iter()?.map(|value| normalize_number(&value)).collect()
         }
         _ => BTreeSet::new(),
     };
-    index.iter().try_for_each(check_whole)?;
+    index.iter().try_for_each(check_no_secret)?;
     let is_indexed = |value: &Value| {
         // The index is sorted by kind first, so its ends tell whether all its values have this kind.
         let kind = Some(value.kind());
@@ -172,12 +174,12 @@ fn select(list: &Value, path: &str, args: &[Value], wanted: bool, budget: &Budge
         has_field = has_field.max(Some(!value.is_undefined()));
         let passes = match name.as_deref() {
             // Without a path, it removes empty strings and nulls.
-            None if path.is_empty() || value.is_undefined() => without_digits(&value).is_true(),
+            None if path.is_empty() || value.is_undefined() => normalize_number(&value).is_true(),
             None => truth(&value)?,
             Some(name) if value.is_undefined() => matches!(name, "undefined" | "ne"),
             Some(_) if is_indexed(&value) => index.contains(&value),
             Some(name) => {
-                args.iter().try_for_each(|arg| weigh(arg, budget))?;
+                args.iter().try_for_each(|arg| charge_size(arg, budget))?;
                 test(name, &value, args, budget)?
             }
         };

@@ -156,7 +156,7 @@ impl Expression {
     }
 
     /// Whether it uses the filter `split`.
-    pub(super) fn splits(&self) -> bool {
+    pub(super) fn uses_split(&self) -> bool {
         without_strings(&self.0).split('|').skip(1).any(|rest| word(rest.trim_start()) == "split")
     }
 

@@ -28,7 +28,7 @@ impl Object for Digits {
 }
 
 /// Turns [`Digits`] into a plain number, for arithmetic and comparisons. Other values stay as they are.
-pub(super) fn without_digits(value: &Value) -> Value {
+pub(super) fn normalize_number(value: &Value) -> Value {
     value.downcast_object_ref().and_then(|Digits(text)| parse_number(text)).unwrap_or_else(|| value.clone())
 }
 
@@ -53,7 +53,7 @@ pub(super) fn fields(value: &Value) -> impl Iterator<Item = (Value, Value)> {
 }
 
 /// Fails for a string that had a secret. The other parts of its list or mapping can be used.
-pub(super) fn check_whole(value: &Value) -> Result<(), Fault> {
+pub(super) fn check_no_secret(value: &Value) -> Result<(), Fault> {
     if value.as_str().is_some_and(|text| text.contains(WITHHELD)) {
         let reason = "the output contains a secret of its step, so it was not stored; give this step the secret itself, or move a value that is not secret to 'env'";
         return Err(Fault::Invalid(reason.to_owned()));
@@ -62,16 +62,17 @@ pub(super) fn check_whole(value: &Value) -> Result<(), Fault> {
 }
 
 /// Counts a value against the budget.
-pub(super) fn weigh(value: &Value, budget: &Budget) -> Result<(), Fault> {
+pub(super) fn charge_size(value: &Value, budget: &Budget) -> Result<(), Fault> {
     let text = value.as_str().or_else(|| value.downcast_object_ref().map(|Digits(text)| &**text));
     if text.is_some_and(|text| text.len() > 2 * VALUE_BYTES_MAX) {
         return Err(Fault::too_large());
     }
     budget.spend(ELEMENT_BYTES + text.map_or(0, str::len))?;
     if is_list(value) {
-        return value.try_iter()?.try_for_each(|element| weigh(&element, budget));
+        return value.try_iter()?.try_for_each(|element| charge_size(&element, budget));
     }
-    fields(value).try_for_each(|(key, field)| weigh(&key, budget).and_then(|()| weigh(&field, budget)))
+    fields(value)
+        .try_for_each(|(key, field)| charge_size(&key, budget).and_then(|()| charge_size(&field, budget)))
 }
 
 /// Converts JSON into a value. The JSON must be a [`JsonText`], or a part of one.
@@ -116,7 +117,7 @@ pub(super) fn to_json(value: &Value) -> Result<JsonText, Fault> {
 }
 
 fn write(value: &Value, json: &mut String) -> Result<(), Fault> {
-    check_whole(value)?;
+    check_no_secret(value)?;
     match value.kind() {
         ValueKind::Undefined => return Err(Fault::Missing),
         ValueKind::Seq | ValueKind::Iterable => {
