@@ -205,7 +205,7 @@ fn declare_arg(word: &str, args: &Variables, variables: &mut Variables) {
 
 /// Removes quotes, and replaces `$NAME`, `${NAME}`, `${NAME:-DEFAULT}` and `${NAME:+OTHER}`, the innermost first.
 fn expand(text: &str, variables: &Variables) -> String {
-    // Quotes mark where a value begins, so that it does not continue a name before it.
+    // Each value is inserted behind a `'`, so that it does not continue the name of a variable before it.
     let mut text = text.to_owned();
     let mut before = text.len();
     while let Some(at) = text[..before].rfind('$')

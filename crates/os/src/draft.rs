@@ -61,7 +61,7 @@ impl DraftFile {
 impl Drop for DraftFile {
     fn drop(&mut self) {
         if is_at(&self.file, &self.path) {
-            // The next draft removes it otherwise.
+            // An error is harmless: the next `create` with this path removes the file.
             let _ = fs::remove_file(&self.path);
         }
     }

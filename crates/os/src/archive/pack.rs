@@ -62,11 +62,11 @@ impl<'a> Packer<'a> {
     /// Appends an entry and all below it, as far as they are selected. The archive stays valid after
     /// [`ArchiveError::Entry`].
     fn visit(&mut self, parent: &File, name: &OsStr, path: &Path) -> Result<(), ArchiveError> {
-        let Some(is_taken) = (self.select)(path) else { return Ok(()) };
+        let Some(is_selected) = (self.select)(path) else { return Ok(()) };
         if path.iter().count() > PATH_DEPTH_MAX {
-            return Err(at(path)(EntryError::TooDeep));
+            return Err(error_at(path)(EntryError::TooDeep));
         }
-        if is_taken {
+        if is_selected {
             self.append(parent, name, path)?;
         }
         match open(parent, name, OFlags::DIRECTORY).and_then(|directory| Ok((names(&directory)?, directory)))
@@ -74,13 +74,13 @@ impl<'a> Packer<'a> {
             Ok((names, directory)) => self.visit_all(&directory, &names, path),
             // Other steps of a workspace may remove their files at any time.
             Err(Errno::NOTDIR | Errno::LOOP | Errno::NOENT) => Ok(()),
-            Err(Errno::ACCESS) if !is_taken => Ok(()),
-            Err(errno) => Err(at(path)(errno)),
+            Err(Errno::ACCESS) if !is_selected => Ok(()),
+            Err(errno) => Err(error_at(path)(errno)),
         }
     }
 
     fn append(&mut self, parent: &File, name: &OsStr, path: &Path) -> Result<(), ArchiveError> {
-        let entry = open(parent, name, OFlags::PATH).map_err(at(path))?;
+        let entry = open(parent, name, OFlags::PATH).map_err(error_at(path))?;
         let metadata = entry.metadata()?;
         self.totals.add(metadata.len(), parent)?;
         let bytes = if metadata.is_file() { metadata.len() } else { 0 };
@@ -93,7 +93,7 @@ impl<'a> Packer<'a> {
             header.set_entry_type(EntryType::Directory);
             Ok(self.tar.append_data(&mut header, path, io::empty())?)
         } else if metadata.is_symlink() {
-            let target = readlinkat(parent, name, Vec::new()).map_err(at(path))?;
+            let target = readlinkat(parent, name, Vec::new()).map_err(error_at(path))?;
             let target = Path::new(OsStr::from_bytes(target.to_bytes()));
             let below_top = self.top_paths.iter().find_map(|top| target.strip_prefix(top).ok());
             let relative = below_top.map(|below_top| {
@@ -102,12 +102,13 @@ impl<'a> Packer<'a> {
                 PathBuf::from_iter(joined.components())
             });
             let target = relative.as_deref().unwrap_or(target);
-            check_link(path, target).map_err(at(path))?;
+            check_link(path, target).map_err(error_at(path))?;
             header.set_entry_type(EntryType::Symlink);
             Ok(self.tar.append_link(&mut header, path, target)?)
         } else if metadata.is_file() {
             // A log may still grow or shrink, and the entry must have the size in its header.
-            let mut content = open(parent, name, OFlags::RDONLY).map_err(at(path))?.take(metadata.len());
+            let mut content =
+                open(parent, name, OFlags::RDONLY).map_err(error_at(path))?.take(metadata.len());
             header.set_entry_type(EntryType::Regular);
             self.tar.append_data(
                 &mut header,
@@ -115,14 +116,14 @@ impl<'a> Packer<'a> {
                 (&mut content).chain(io::repeat(0)).take(metadata.len()),
             )?;
             let was_read_fully = content.limit() == 0;
-            if was_read_fully { Ok(()) } else { Err(at(path)(EntryError::Truncated)) }
+            if was_read_fully { Ok(()) } else { Err(error_at(path)(EntryError::Truncated)) }
         } else {
-            Err(at(path)(EntryError::Special))
+            Err(error_at(path)(EntryError::Special))
         }
     }
 }
 
-fn at<E: Into<EntryError>>(path: &Path) -> impl Fn(E) -> ArchiveError {
+fn error_at<E: Into<EntryError>>(path: &Path) -> impl Fn(E) -> ArchiveError {
     move |error| ArchiveError::Entry(path.to_owned(), error.into())
 }
 

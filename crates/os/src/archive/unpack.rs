@@ -71,9 +71,11 @@ impl Unpacker {
         if path.iter().count() > PATH_DEPTH_MAX {
             return Err(EntryError::TooDeep);
         }
-        let parent = above.iter().try_fold(self.top.try_clone()?, |at, name| enter(&at, name, MODE_MASK))?;
+        let parent = above
+            .iter()
+            .try_fold(self.top.try_clone()?, |at, name| open_or_create_directory(&at, name, MODE_MASK))?;
         if entry.header().entry_type() == EntryType::Directory {
-            return enter(&parent, name, entry.header().mode()?).map(drop);
+            return open_or_create_directory(&parent, name, entry.header().mode()?).map(drop);
         }
         let replaced = self.write_draft(entry, &parent, path).and_then(|content_hash| {
             let path_hash = self.hasher.hash_one(path);
@@ -83,7 +85,7 @@ impl Unpacker {
             }
             Ok(renameat(&parent, &self.draft, &parent, name)?)
         });
-        // There may be no draft yet.
+        // After a failure, remove the temporary file. That fails harmlessly if it was not created yet.
         replaced.inspect_err(|_| _ = unlinkat(&parent, &self.draft, AtFlags::empty()))
     }
 
@@ -122,7 +124,7 @@ impl Unpacker {
 }
 
 /// Opens a directory. If it is missing, creates it with this mode.
-fn enter(parent: &File, name: &OsStr, mode: u32) -> Result<File, EntryError> {
+fn open_or_create_directory(parent: &File, name: &OsStr, mode: u32) -> Result<File, EntryError> {
     let is_new = match mkdirat(parent, name, Mode::RWXU) {
         Err(Errno::EXIST) => false,
         made => made.map(|()| true)?,
