@@ -161,7 +161,8 @@ fn ordered(items: &[Item], boxes: usize) -> Vec<Vec<usize>> {
         if fewest == 0 {
             break;
         }
-        reorder(items, &mut layers, attempt % 2 == 0);
+        let is_forward = attempt % 2 == 0;
+        reorder(items, &mut layers, is_forward);
         let found = crossings(items, &layers);
         if found < fewest {
             best = layers.clone();
@@ -178,10 +179,10 @@ fn reorder(items: &[Item], layers: &mut [Vec<usize>], is_forward: bool) {
     for step in 0..count {
         let layer = &mut layers[if is_forward { step } else { count - 1 - step }];
         layer.sort_by_cached_key(|at| {
-            let near = if is_forward { &items[*at].before } else { &items[*at].after };
-            let sum: usize = near.iter().map(|next| places[*next]).sum();
+            let neighbours = if is_forward { &items[*at].before } else { &items[*at].after };
+            let sum: usize = neighbours.iter().map(|next| places[*next]).sum();
             // In thousandths of a place.
-            if near.is_empty() { places[*at] * 1_000 } else { sum * 1_000 / near.len() }
+            if neighbours.is_empty() { places[*at] * 1_000 } else { sum * 1_000 / neighbours.len() }
         });
         for (place, at) in layer.iter().enumerate() {
             places[*at] = place;
@@ -238,13 +239,14 @@ fn inversions(values: &[usize]) -> usize {
 fn tops(items: &[Item], layers: &[Vec<usize>]) -> Vec<i64> {
     let mut tops = vec![0; items.len()];
     for step in 0..=2 * MOVES {
-        if step % 2 == 0 {
+        let is_forward = step % 2 == 0;
+        if is_forward {
             for layer in layers {
-                settle(items, layer, true, &mut tops);
+                align_with_neighbours(items, layer, is_forward, &mut tops);
             }
         } else {
             for layer in layers.iter().rev() {
-                settle(items, layer, false, &mut tops);
+                align_with_neighbours(items, layer, is_forward, &mut tops);
             }
         }
     }
@@ -254,17 +256,17 @@ fn tops(items: &[Item], layers: &[Vec<usize>]) -> Vec<i64> {
 
 /// Moves the items of a layer to the mean height of their neighbours on one side. Those that would overlap
 /// become a block, which moves to the mean of their desired places.
-fn settle(items: &[Item], layer: &[usize], is_forward: bool, tops: &mut [i64]) {
+fn align_with_neighbours(items: &[Item], layer: &[usize], is_forward: bool, tops: &mut [i64]) {
     let preferred_top = |at: usize| {
         let item = &items[at];
-        let (near, port) =
+        let (neighbours, port) =
             if is_forward { (&item.before, item.shape.enter) } else { (&item.after, item.shape.leave) };
-        if near.is_empty() {
+        if neighbours.is_empty() {
             return tops[at];
         }
         let port_of = |shape: &BoxShape| if is_forward { shape.leave } else { shape.enter };
-        let sum: i64 = near.iter().map(|next| tops[*next] + port_of(&items[*next].shape)).sum();
-        sum.div_euclid(near.len() as i64) - port
+        let sum: i64 = neighbours.iter().map(|next| tops[*next] + port_of(&items[*next].shape)).sum();
+        sum.div_euclid(neighbours.len() as i64) - port
     };
     let preferred_tops: Vec<i64> = layer.iter().map(|at| preferred_top(*at)).collect();
     // Each block: the sum of the desired places, less the space that the items above need, and the

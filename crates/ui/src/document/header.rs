@@ -31,33 +31,33 @@ pub fn navigation() -> impl Iterator<Item = &'static str> {
     SECTIONS.into_iter().map(|(_, address, ..)| address).chain(MORE.map(|(address, _)| address))
 }
 
-fn is_offered(around: Option<&PageContext>, address: &'static str) -> bool {
-    around.is_none_or(|around| !around.denied.contains(&address))
+fn is_offered(context: Option<&PageContext>, address: &'static str) -> bool {
+    context.is_none_or(|context| !context.denied.contains(&address))
 }
 
-pub(super) fn header(section: Option<Section>, around: Option<&PageContext>) -> Markup {
+pub(super) fn header(section: Option<Section>, context: Option<&PageContext>) -> Markup {
     let current = |of: Section| (section == Some(of)).then_some("page");
     html! {
         header {
             a.brand href="/ui/" { "Capstan" }
             nav aria-label="Sections" {
                 @for (of, address, name, keys) in SECTIONS {
-                    @if is_offered(around, address) {
+                    @if is_offered(context, address) {
                         a href=(address) data-key=(keys) aria-current=[current(of)] {
                             (name)
-                            @if of == Section::Cluster { (notices::findings(around)) }
+                            @if of == Section::Cluster { (notices::findings(context)) }
                         }
                     } @else if of == Section::Cluster {
                         // The script updates this element.
-                        span hidden { (notices::findings(around)) }
+                        span hidden { (notices::findings(context)) }
                     }
                 }
                 details.menu {
                     summary aria-current=[current(Section::More)] { "More" }
-                    (more(around))
+                    (more(context))
                 }
             }
-            (notices::lag(around))
+            (notices::lag(context))
             // The script writes "live", or the time of the state that the page shows.
             span id="live" data-own {}
             button.plain type="button" data-choice="zone" title="Show times in your zone, or in UTC" { "UTC" }
@@ -69,16 +69,23 @@ pub(super) fn header(section: Option<Section>, around: Option<&PageContext>) -> 
     }
 }
 
-fn more(around: Option<&PageContext>) -> Markup {
+/// The header of a document that shows no data of the cluster. It marks no section as the current one.
+pub(super) fn without_context() -> Markup {
+    let current_section = None;
+    let context = None;
+    header(current_section, context)
+}
+
+fn more(context: Option<&PageContext>) -> Markup {
     html! {
         div {
-            @for (address, name) in MORE { @if is_offered(around, address) { a href=(address) { (name) } } }
+            @for (address, name) in MORE { @if is_offered(context, address) { a href=(address) { (name) } } }
             hr;
             button.plain type="button" data-choice="theme" { "Theme: system" }
             button.plain type="button" data-key="y" data-copy-link { "Copy link" }
             button.plain type="button" data-key="?" data-dialog="keys" { "Keys" }
             hr;
-            @match around.and_then(|around| around.user.as_ref()) {
+            @match context.and_then(|context| context.user.as_ref()) {
                 Some(user) => {
                     p { "Signed in as " b { (user) } }
                     button.plain type="button" data-sign-out { "Sign out" }

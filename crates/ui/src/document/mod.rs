@@ -47,17 +47,17 @@ pub struct PageContext {
 }
 
 /// The HTML document of a page.
-pub fn document(page: &Page, around: &PageContext) -> String {
+pub fn document(page: &Page, context: &PageContext) -> String {
     let title = format!("{} · Capstan", page.title);
-    let notices = notices::notices(around, around.now);
-    let main = html! { main id="main" tabindex="-1" data-version=(around.version) { (page.content()) } };
-    whole(&title, header::header(Some(page.section), Some(around)), notices, main)
+    let notices = notices::notices(context, context.now);
+    let main = html! { main id="main" tabindex="-1" data-version=(context.version) { (page.content()) } };
+    html_document(&title, header::header(Some(page.section), Some(context)), notices, main)
 }
 
 /// A document without a page, and without any data of the cluster.
 pub fn frame() -> String {
     let main = html! { main id="main" tabindex="-1" data-frame {} };
-    whole("Capstan", header::header(None, None), notices::empty(), main)
+    html_document("Capstan", header::without_context(), notices::empty(), main)
 }
 
 /// A page for a caller without the right to see data, such as the reason of a refusal. The script does
@@ -65,10 +65,10 @@ pub fn frame() -> String {
 pub fn refusal(page: &Page) -> String {
     let title = format!("{} · Capstan", page.title);
     let main = html! { main id="main" tabindex="-1" { (page.content()) } };
-    whole(&title, header::header(None, None), notices::empty(), main)
+    html_document(&title, header::without_context(), notices::empty(), main)
 }
 
-fn whole(title: &str, header: Markup, notices: Markup, main: Markup) -> String {
+fn html_document(title: &str, header: Markup, notices: Markup, main: Markup) -> String {
     let document = html! {
         (DOCTYPE)
         html lang="en" {
@@ -106,7 +106,7 @@ mod tests {
         UtcTime::parse(text).unwrap()
     }
 
-    fn around() -> PageContext {
+    fn context() -> PageContext {
         PageContext {
             denied: Vec::new(),
             version: "v1".to_owned(),
@@ -124,14 +124,14 @@ mod tests {
         }
     }
 
-    fn shown(around: &PageContext) -> String {
+    fn shown(context: &PageContext) -> String {
         let blocks = vec![Block::new("one", html! { "content" })];
-        document(&Page { title: "upgrade-fleet".to_owned(), section: Section::Requests, blocks }, around)
+        document(&Page { title: "upgrade-fleet".to_owned(), section: Section::Requests, blocks }, context)
     }
 
     #[test]
     fn a_document_has_its_page_between_navigation_and_dialogs() {
-        let shown = shown(&around());
+        let shown = shown(&context());
         assert!(shown.starts_with("<!DOCTYPE html>"), "{shown}");
         for part in [
             "<title>upgrade-fleet · Capstan</title>",
@@ -161,7 +161,7 @@ mod tests {
 
     #[test]
     fn the_script_finds_its_elements() {
-        let leaderless = PageContext { leaderless_since: Some(around().now), ..around() };
+        let leaderless = PageContext { leaderless_since: Some(context().now), ..context() };
         let shown = shown(&leaderless);
         let mut ids = assets::script().content.split("byId(\"").skip(1).peekable();
         assert!(ids.peek().is_some());
@@ -174,7 +174,7 @@ mod tests {
     /// The content security policy of the pages forbids inline styles and scripts.
     #[test]
     fn nothing_is_inline() {
-        for html in [shown(&around()), frame()] {
+        for html in [shown(&context()), frame()] {
             assert!(!html.contains("style=") && !html.contains("<style"), "{html}");
             assert_eq!(html.matches("<script").count(), html.matches("<script src=\"/ui/assets/").count());
         }
@@ -182,12 +182,12 @@ mod tests {
 
     #[test]
     fn a_page_says_what_its_node_lacks() {
-        let healthy = shown(&around());
+        let healthy = shown(&context());
         let ill = PageContext {
             leaderless_since: Some(time("2026-11-21T02:51:07Z")),
             behind: 311,
             findings: 2,
-            ..around()
+            ..context()
         };
         let shown = shown(&ill);
         for part in [
@@ -204,15 +204,15 @@ mod tests {
 
     #[test]
     fn the_state_changes_only_with_its_facts() {
-        let html = |around: &PageContext| match around.state() {
+        let html = |context: &PageContext| match context.state() {
             Value::Array(step) if step[0] == "state" => step[1]["html"].as_str().unwrap().to_owned(),
             other => panic!("{other}"),
         };
-        let leaderless = PageContext { leaderless_since: Some(time("2026-11-21T02:51:07Z")), ..around() };
+        let leaderless = PageContext { leaderless_since: Some(time("2026-11-21T02:51:07Z")), ..context() };
         let later = PageContext { now: time("2026-11-21T02:59:00Z"), ..leaderless.clone() };
         assert_eq!(leaderless.state(), later.state());
-        assert_ne!(leaderless.state(), around().state());
-        let document = shown(&around());
+        assert_ne!(leaderless.state(), context().state());
+        let document = shown(&context());
         for element in ["notices", "lost", "lag", "findings"] {
             let id = format!("id=\"{element}\"");
             assert!(html(&leaderless).contains(&id), "the state has no {element}");

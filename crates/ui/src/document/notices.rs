@@ -23,28 +23,28 @@ impl PageContext {
 }
 
 /// The notices above a page.
-pub(super) fn notices(around: &PageContext, now: UtcTime) -> Markup {
+pub(super) fn notices(context: &PageContext, now: UtcTime) -> Markup {
     html! {
         div id="notices" role="status" {
-            @if let Some(lost_at) = around.leaderless_since {
+            @if let Some(lost_at) = context.leaderless_since {
                 p.notice id="leaderless" {
                     (icon(StatusStyle::Bad, "problem")) " No leader for " (since(lost_at, now))
-                    ". This page shows the state of " (at(around.state_at)) ". Changes are not possible."
+                    ". This page shows the state of " (at(context.state_at)) ". Changes are not possible."
                 }
             }
         }
-        (lost(&format!("Node {} does not respond.", around.node), &around.others))
+        (connection_lost(&format!("Node {} does not respond.", context.node), &context.others))
     }
 }
 
 /// The same elements as [`notices`], without any data of the cluster.
 pub(super) fn empty() -> Markup {
-    html! { div id="notices" role="status" {} (lost("The node does not respond.", &[])) }
+    html! { div id="notices" role="status" {} (connection_lost("The node does not respond.", &[])) }
 }
 
 /// The notice that the script shows when calls fail. It writes the error into the first element, and the
 /// address of the page into the links.
-fn lost(message: &str, others: &[(String, String)]) -> Markup {
+fn connection_lost(message: &str, others: &[(String, String)]) -> Markup {
     html! {
         p.notice id="lost" role="alert" hidden {
             (icon(StatusStyle::Bad, "problem")) " " b data-usual=(message) { (message) }
@@ -57,14 +57,14 @@ fn lost(message: &str, others: &[(String, String)]) -> Markup {
 }
 
 /// How far this node is behind; beside the word "live".
-pub(super) fn lag(around: Option<&PageContext>) -> Markup {
-    let behind = around.map_or(0, |around| around.behind);
+pub(super) fn lag(context: Option<&PageContext>) -> Markup {
+    let behind = context.map_or(0, |context| context.behind);
     html! { span.again id="lag" { @if behind > 0 { (behind) " entries behind" } } }
 }
 
 /// The number of problems, beside the word "Cluster".
-pub(super) fn findings(around: Option<&PageContext>) -> Markup {
-    let findings = around.map_or(0, |around| around.findings);
+pub(super) fn findings(context: Option<&PageContext>) -> Markup {
+    let findings = context.map_or(0, |context| context.findings);
     let words = count(findings as u64, "problem");
     html! {
         span id="findings" {

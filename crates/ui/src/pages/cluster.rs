@@ -63,6 +63,7 @@ pub fn page(shown: &Cluster) -> Page {
     Page { title: "Cluster".to_owned(), section: Section::Cluster, blocks }
 }
 
+/// `best` is the status of the node that knows most about the others: the leader, if there is one.
 fn blocks(shown: &Cluster, best: &ClusterStatus) -> Vec<Block> {
     let votes = Votes::of(best, &shown.views);
     let [filter, machines] = machines::blocks(shown, best.workers);
@@ -214,19 +215,19 @@ fn row(shown: &Cluster, seen: &ObservedNode<'_>) -> Row {
 
 fn backups(views: &[NodeView], best: &ClusterStatus) -> Markup {
     let facts = views.iter().filter_map(|view| Some((view.id, view.status.as_ref()?.diagnosis.as_ref()?)));
-    let made = facts.filter_map(|(node, facts)| Some((node, facts.backups.as_ref()?)));
-    let made: Vec<_> = made.collect();
+    let backups_by_node: Vec<_> =
+        facts.filter_map(|(node, facts)| Some((node, facts.backups.as_ref()?))).collect();
     let repository = best.diagnosis.as_ref().and_then(|facts| facts.repository.as_ref());
     let has_repository = repository.is_some_and(|health| health.enabled);
     html! {
         h2 { "Backups" }
         @if has_repository {
             p { "The cluster saves its state, stacks and volumes in a repository. " code { "capstan backup ls" } " lists them." }
-        } @else if made.is_empty() {
+        } @else if backups_by_node.is_empty() {
             @let save = "capstan backup save capstan.backup";
             (empty("No node makes backups by itself. To make one now:", Some(save)))
         }
-        @for (node, backups) in made {
+        @for (node, backups) in backups_by_node {
             p {
                 a href={ "/ui/nodes/" (node) } { "Node " (best.name_of(node)) } " makes one every "
                 (words::duration(Duration::from_secs(backups.every_seconds)))

@@ -66,14 +66,14 @@ pub(super) fn blocks(shown: &Audit) -> Vec<Block> {
         Ok(found) => {
             let records = &found.page.records;
             let list = if records.is_empty() {
-                Block::new("audit", nothing(found))
+                Block::new("audit", empty_notice(found))
             } else {
                 Block::list("audit", records.iter().map(row).collect(), |rows| {
                     html! { ol.sentences id="audit-rows" { (rows) } }
                 })
             };
-            let filters = html! { (filters) (order(shown, found)) };
-            vec![Block::new("filters", filters), list, Block::new("others", others(shown, found))]
+            let filters = html! { (filters) (position_line(shown, found)) };
+            vec![Block::new("filters", filters), list, Block::new("others", footer(shown, found))]
         }
     }
 }
@@ -96,14 +96,14 @@ fn filters(shown: &Audit) -> Markup {
 }
 
 /// Says whether the page shows the newest records, and otherwise links to them.
-fn order(shown: &Audit, found: &Records) -> Markup {
+fn position_line(shown: &Audit, found: &Records) -> Markup {
     let newest = shown.address("", None);
     let first = if found.is_first { found.page.records.first() } else { None };
     // The script of the page puts this address into the address bar.
-    let kept = first.map(|first| shown.address("first", Some(first.number)));
+    let permalink = first.map(|first| shown.address("first", Some(first.number)));
     html! {
         p.facts {
-            span data-address=[kept] {
+            span data-address=[permalink] {
                 @match found.newer {
                     0 if found.is_first => "newest first",
                     0 => { a href=(newest) { "show the newest" } }
@@ -136,7 +136,7 @@ fn linked(record: &AuditRecord) -> Markup {
     html! { (before) a href={ "/ui/requests/" (id) } { (id) } (after) }
 }
 
-fn nothing(found: &Records) -> Markup {
+fn empty_notice(found: &Records) -> Markup {
     if found.page.next.is_some() {
         return empty("None of the records that were searched matches. Older ones may match.", None);
     }
@@ -145,7 +145,7 @@ fn nothing(found: &Records) -> Markup {
 }
 
 /// The link to older records, and the command that shows the same.
-fn others(shown: &Audit, found: &Records) -> Markup {
+fn footer(shown: &Audit, found: &Records) -> Markup {
     let filters = [("caller", &*shown.caller), ("operation", &*shown.operation)];
     let given = filters.iter().filter(|(_, value)| !value.is_empty());
     let options: String = given.map(|(name, value)| format!(" --{name}={}", quoted(value))).collect();

@@ -46,7 +46,7 @@ pub struct Machines {
 
 impl Machines {
     /// Whether the table of servers says all: the reader selects nothing, and there is nothing to select by.
-    fn are_plain(&self, workers: u64) -> bool {
+    fn is_table_redundant(&self, workers: u64) -> bool {
         let has_labels = self.list.machines.iter().any(|machine| !machine.labels.is_empty());
         workers == 0 && !has_labels && self.selector.is_empty() && self.states.is_empty()
     }
@@ -75,7 +75,7 @@ pub(in crate::pages) fn state(state: MachineState) -> (StatusStyle, &'static str
 /// The filter and the table. `workers` is the number of all workers.
 pub(super) fn blocks(shown: &Cluster, workers: u64) -> [Block; 2] {
     let Machines { selector, states, list } = &shown.machines;
-    if shown.machines.are_plain(workers) {
+    if shown.machines.is_table_redundant(workers) {
         return ["machines-head", "machines"].map(|id| Block::new(id, html! {}));
     }
     let head = html! {

@@ -139,7 +139,8 @@ fn backdrop(project: &ComposeProject, history: &StackHistory) -> Backdrop {
         let first = minute_of(slow.begin);
         let period = first..first + slow.minutes;
         if is_in_view(&period) {
-            bands.push((period, false));
+            let is_outage = false;
+            bands.push((period, is_outage));
         }
     }
     Backdrop {
@@ -212,10 +213,10 @@ pub(super) fn timeline(project: &ComposeProject, history: &StackHistory) -> Mark
 
 fn row(project: &ComposeProject, happening: &Happening, now: Minute) -> Markup {
     let Happening { begin, minutes, style, word, text } = happening;
-    let may_last = minute_of(*begin) + minutes > now;
+    let is_ongoing = minute_of(*begin) + minutes > now;
     html! {
         tr {
-            td { (at(*begin)) div.dim { "for " (words::duration(Duration::from_secs(60) * *minutes)) @if may_last { ", up to this minute" } } }
+            td { (at(*begin)) div.dim { "for " (words::duration(Duration::from_secs(60) * *minutes)) @if is_ongoing { ", up to this minute" } } }
             td { (badge(*style, word)) " " (text) }
             td { (releases_during(project, *begin, *minutes)) }
             td { a.go href={ "?at=" (begin) "&minutes=" (minutes) "#history" } { "Show" } }

@@ -32,7 +32,8 @@ pub(in crate::pages) fn fold<'a>(
     for (event, sentence) in events {
         let gist = sentence.gist(event);
         if let Some(Part::Process { guid, index: None }) = gist.first() {
-            // The events before a change of the process belong to another update.
+            // This event changes a whole process. Older events belong to another update, so they must not join the
+            // other lines of that process.
             for line in lines.iter_mut().filter(|line| line.gist != gist) {
                 if line.sentence.process() == Some(guid.as_str()) {
                     line.gist.clear();

@@ -109,14 +109,14 @@ pub fn page(shown: &Events) -> Page {
             };
             let events = &found.page.events;
             let events = if events.is_empty() {
-                Block::new("events", nothing(filters, found))
+                Block::new("events", empty_notice(filters, found))
             } else {
                 list::marked_block("events", events, &found.types, &found.args, mark)
             };
             vec![
-                Block::new("top", top(filters, &[order(filters, found)])),
+                Block::new("top", top(filters, &[position_line(filters, found)])),
                 events,
-                Block::new("others", others(filters, found)),
+                Block::new("others", footer(filters, found)),
             ]
         }
     };
@@ -152,10 +152,10 @@ fn top(filters: &Filters, facts: &[Markup]) -> Markup {
 }
 
 /// Which events these are, and the way to the newest ones.
-fn order(filters: &Filters, found: &EventResults) -> Markup {
+fn position_line(filters: &Filters, found: &EventResults) -> Markup {
     let newest = filters.address(&[]);
     // The script of the page puts this address into the address bar.
-    let (kept, order) = match &found.place {
+    let (permalink, order) = match &found.place {
         PagePosition::Newest { newer } => {
             let first = found.page.events.first().map(|first| filters.address(&[("first", &first.id)]));
             let order = match *newer {
@@ -167,22 +167,22 @@ fn order(filters: &Filters, found: &EventResults) -> Markup {
         }
         PagePosition::Around(moment) => {
             let moment_text = moment.to_string();
-            let kept = (filters.at != moment_text).then(|| filters.address(&[("at", &moment_text)]));
+            let permalink = (filters.at != moment_text).then(|| filters.address(&[("at", &moment_text)]));
             let order = html! {
                 "around " time datetime=(moment) { (clock(*moment)) } " · "
                 a href=(newest) { "show the newest" }
             };
-            (kept, order)
+            (permalink, order)
         }
         PagePosition::Before(_) | PagePosition::After(_) => {
             (None, html! { a href=(newest) { "show the newest" } })
         }
     };
-    html! { span data-address=[kept] { (order) } }
+    html! { span data-address=[permalink] { (order) } }
 }
 
 /// In place of an empty list.
-fn nothing(filters: &Filters, found: &EventResults) -> Markup {
+fn empty_notice(filters: &Filters, found: &EventResults) -> Markup {
     let words = if found.page.next.is_some() {
         "None of the events that were searched matches. Older ones may match."
     } else if filters.are_given() {
@@ -195,7 +195,7 @@ fn nothing(filters: &Filters, found: &EventResults) -> Markup {
 }
 
 /// Links to the other events, and the command that shows the same.
-fn others(filters: &Filters, found: &EventResults) -> Markup {
+fn footer(filters: &Filters, found: &EventResults) -> Markup {
     let is_newest = matches!(found.place, PagePosition::Newest { .. });
     let newer = if is_newest { None } else { found.page.newer.as_ref() };
     html! {

@@ -58,7 +58,7 @@ impl Boxes<'_> {
             text x=(TEXT_LEFT) y="25" {
                 (name(node))
                 tspan.small {
-                    @if has_called(node) { " · " (text::cut(node.called, SMALL, NAME_WIDTH_MAX)) }
+                    @if has_subtitle(node) { " · " (text::cut(node.called, SMALL, NAME_WIDTH_MAX)) }
                     @if !styles.is_empty() { " · " (count(StatusStyle::Good)) " complete" }
                     @if count(StatusStyle::Bad) > 0 { " · " tspan.bad { (count(StatusStyle::Bad)) " failed" } }
                 }
@@ -74,7 +74,7 @@ impl Boxes<'_> {
             svg id=(id) x=(frame.x) y=(frame.y) width=(frame.width) height=(frame.height) {
                 a class=(class) href=((self.link)(job_of(&node.steps, style))) {
                     title {
-                        (node.name) @if has_called(node) { " (" (node.called) ")" } ": "
+                        (node.name) @if has_subtitle(node) { " (" (node.called) ")" } ": "
                         @if node.tally.total() > 1 { (node.tally.words()) } @else { (word(style)) }
                         @if let Some(max) = node.steps[0].parallel { ", at most " (max) " at a time" }
                     }
@@ -128,7 +128,7 @@ fn name(node: &Node<'_>) -> Markup {
 }
 
 /// Whether the job type or the sequence says more than the name.
-fn has_called(node: &Node<'_>) -> bool {
+fn has_subtitle(node: &Node<'_>) -> bool {
     !node.called.is_empty() && node.called != node.name
 }
 

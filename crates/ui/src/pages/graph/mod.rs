@@ -134,15 +134,15 @@ impl Picture<'_> {
                 continue;
             }
             let left = frame.x + PADDING;
-            if let Some(field) = place.field {
+            if let Some(grid) = place.grid {
                 let elements = Elements {
                     steps: &node.elements,
                     is_list: node.times.is_some(),
                     links_max: self.links_max,
                     link: self.boxes.link,
                 };
-                let top = frame.y + frame.height - PADDING - field.height();
-                self.squares.extend(elements.rows(field, &id, (left, top)));
+                let top = frame.y + frame.height - PADDING - grid.height();
+                self.squares.extend(elements.rows(grid, &id, (left, top)));
             }
             self.groups.push(frame);
             self.rows.push(self.boxes.head(node, id, Rectangle { height: BOX_HEIGHT, ..frame }));

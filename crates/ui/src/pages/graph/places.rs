@@ -56,7 +56,7 @@ pub(super) struct NodeLayout {
     /// The nodes inside a group, below its head.
     pub(super) inside: Area,
     /// The squares of a list, at its bottom.
-    pub(super) field: Option<Field>,
+    pub(super) grid: Option<Field>,
 }
 
 impl Rectangle {
@@ -67,13 +67,14 @@ impl Rectangle {
 
 impl Area {
     /// The area of a request. Each square stands for this many elements.
-    pub(super) fn of_request(graph: &Graph<'_>, each: usize) -> Self {
+    pub(super) fn of_request(graph: &Graph<'_>, elements_per_square: usize) -> Self {
         let columns: Vec<Vec<usize>> = (0..graph.nodes.len()).map(|node| vec![node]).collect();
-        Self::new(graph, &columns, each)
+        Self::new(graph, &columns, elements_per_square)
     }
 
-    fn new(graph: &Graph<'_>, columns: &[Vec<usize>], each: usize) -> Self {
-        let mut places: Vec<NodeLayout> = graph.nodes.iter().map(|node| NodeLayout::of(node, each)).collect();
+    fn new(graph: &Graph<'_>, columns: &[Vec<usize>], elements_per_square: usize) -> Self {
+        let mut places: Vec<NodeLayout> =
+            graph.nodes.iter().map(|node| NodeLayout::of(node, elements_per_square)).collect();
         let mut column_of = vec![0; places.len()];
         let mut shapes = Vec::new();
         for (at, column) in columns.iter().enumerate() {
@@ -119,7 +120,7 @@ impl Area {
 }
 
 impl NodeLayout {
-    fn of(node: &Node<'_>, each: usize) -> Self {
+    fn of(node: &Node<'_>, elements_per_square: usize) -> Self {
         if node.is_box() {
             let remark = text::width(node.called, SMALL) + text::width(" · 59m 59s", SMALL);
             let texts = name_width(node).max(remark.min(NAME_WIDTH_MAX)).max(TEXT_WIDTH_MIN);
@@ -129,18 +130,18 @@ impl NodeLayout {
                 ..Self::default()
             };
         }
-        let mut inside = Area::new(&node.inside, &columns(&node.inside), each);
-        let field = (!node.elements.is_empty()).then(|| Field::new(node.elements.len(), each));
+        let mut inside = Area::new(&node.inside, &columns(&node.inside), elements_per_square);
+        let grid = (!node.elements.is_empty()).then(|| Field::new(node.elements.len(), elements_per_square));
         let head = TEXT_LEFT - PADDING + name_width(node) + text::width(&widest_remark(node), SMALL);
-        let width = head.max(inside.width).max(field.map_or(0, Field::width));
+        let width = head.max(inside.width).max(grid.map_or(0, Field::width));
         inside.widen(width);
-        let field = field.map(|field| field.fit(width));
-        let parts = [inside.height, field.map_or(0, Field::height)];
+        let grid = grid.map(|grid| grid.fit(width));
+        let parts = [inside.height, grid.map_or(0, Field::height)];
         let content: i64 =
             parts.into_iter().filter(|height| *height > 0).map(|height| height + PADDING).sum();
         let frame =
             Rectangle { width: width + 2 * PADDING, height: BOX_HEIGHT + content, ..Rectangle::default() };
-        Self { frame, inside, field }
+        Self { frame, inside, grid }
     }
 
     fn widen(&mut self, width: i64) {
