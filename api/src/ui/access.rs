@@ -25,57 +25,57 @@ use crate::{
 
 /// # Errors
 /// Failed reads, and [`InputError::Name`] for an `after` that is not the id of a token.
-pub(super) async fn page(reading: &PageInput) -> Result<Page, ApiError> {
-    let refused = reading.missing_role(Operation::Administer, None, None);
-    let view = match (&*text(reading, "view"), &refused) {
-        ("tokens", None) => Screen::Tokens(Ok(tokens(reading)?)),
+pub(super) async fn page(input: &PageInput) -> Result<Page, ApiError> {
+    let refused = input.missing_role(Operation::Administer, None, None);
+    let view = match (&*parameter(input, "view"), &refused) {
+        ("tokens", None) => Screen::Tokens(Ok(tokens(input)?)),
         ("tokens", Some(refused)) => Screen::Tokens(Err(refused.clone())),
-        ("audit", None) => Screen::Audit(Ok(audit(reading).await?)),
+        ("audit", None) => Screen::Audit(Ok(audit(input).await?)),
         ("audit", Some(refused)) => Screen::Audit(Err(refused.clone())),
         _ => Screen::You,
     };
-    let status = auth::to_wire(reading.view.state().auth.policy(), &reading.caller, None);
-    let rights = Operation::ALL.map(|operation| right(reading, operation)).into();
-    Ok(ui::page(&Access { status, rights, refused, view, now: reading.now }))
+    let status = auth::to_wire(input.view.state().auth.policy(), &input.caller, None);
+    let rights = Operation::ALL.map(|operation| right(input, operation)).into();
+    Ok(ui::page(&Access { status, rights, refused, view, now: input.now }))
 }
 
-fn text(reading: &PageInput, name: &str) -> String {
-    query::first(&reading.query, name).map(Cow::into_owned).unwrap_or_default()
+fn parameter(input: &PageInput, name: &str) -> String {
+    query::first(&input.query, name).map(Cow::into_owned).unwrap_or_default()
 }
 
-fn right(reading: &PageInput, operation: Operation) -> Right {
+fn right(input: &PageInput, operation: Operation) -> Right {
     // The specs of most requests have no ACL.
     let acl = Acl::default();
-    let refused = reading.missing_role(operation, Some(&acl), None);
-    let project_names = reading.policy().projects.iter().map(|(name, _)| name.to_string());
+    let refused = input.missing_role(operation, Some(&acl), None);
+    let project_names = input.policy().projects.iter().map(|(name, _)| name.to_string());
     let projects =
-        project_names.filter(|name| reading.may(operation, Some(&acl), Some(name.as_str()))).collect();
+        project_names.filter(|name| input.may(operation, Some(&acl), Some(name.as_str()))).collect();
     Right { operation: operation.name().to_owned(), refused, projects }
 }
 
-fn tokens(reading: &PageInput) -> Result<Tokens, InputError> {
-    let after = text(reading, "after");
+fn tokens(input: &PageInput) -> Result<Tokens, InputError> {
+    let after = parameter(input, "after");
     let is_later = !after.is_empty();
     let after = if is_later { Some(after.parse::<TokenId>().map_err(InputError::Name)?) } else { None };
-    let given = query::parameters(&reading.query).filter(|(name, _)| name == "role");
+    let given = query::parameters(&input.query).filter(|(name, _)| name == "role");
     let roles: BTreeSet<String> = given
         .flat_map(|(_, roles)| roles.split(',').map(|role| role.trim().to_owned()).collect::<Vec<_>>())
         .filter(|role| !role.is_empty())
         .collect();
-    let name = text(reading, "name").trim().to_owned();
+    let name = parameter(input, "name").trim().to_owned();
     Ok(Tokens {
-        list: auth::page(&reading.view.state().auth, after, ROWS_MAX),
+        list: auth::page(&input.view.state().auth, after, ROWS_MAX),
         is_later,
-        new: NewToken { name, roles: roles.into_iter().collect(), days: text(reading, "days") },
+        new: NewToken { name, roles: roles.into_iter().collect(), days: parameter(input, "days") },
     })
 }
 
-async fn audit(reading: &PageInput) -> Result<Audit, ApiError> {
-    let caller = text(reading, "caller");
-    let operation = text(reading, "operation");
-    let found = match wanted(&reading.query) {
+async fn audit(input: &PageInput) -> Result<Audit, ApiError> {
+    let caller = parameter(input, "caller");
+    let operation = parameter(input, "operation");
+    let found = match parse_audit_query(&input.query) {
         Ok((wanted, first)) => {
-            Ok(archive::read(reading.view.clone(), move |view| records(view, &wanted, first)).await?)
+            Ok(archive::read(input.view.clone(), move |view| records(view, &wanted, first)).await?)
         }
         Err(error) => Err(error.to_string()),
     };
@@ -83,7 +83,7 @@ async fn audit(reading: &PageInput) -> Result<Audit, ApiError> {
 }
 
 /// The filters, and the number of the first record on a page that began with the newest.
-fn wanted(query: &str) -> Result<(model::AuditFilter, Option<u64>), InputError> {
+fn parse_audit_query(query: &str) -> Result<(model::AuditFilter, Option<u64>), InputError> {
     Ok((audit::wanted(query)?, query::parsed(query, "first", "is not the number of a record")?))
 }
 

@@ -61,71 +61,71 @@ impl Watch {
         let cluster = &api.parts.cluster;
         let status = cluster.status();
         let behind = behind(status.committed, status.applied);
-        let mut seen = self.seen();
-        seen.leaderless_since = match seen.leaderless_since {
+        let mut watched = self.lock();
+        watched.leaderless_since = match watched.leaderless_since {
             _ if cluster.is_acknowledged() => None,
             None => Some(lease_end(api)),
             since => since,
         };
-        ClusterCondition { leaderless_since: seen.leaderless_since, behind, findings: seen.lasting }
+        ClusterCondition { leaderless_since: watched.leaderless_since, behind, findings: watched.lasting }
     }
 
     /// Looks for problems in the background, if that is due.
     pub(super) fn poll(&self, ui: &Arc<Ui>) {
-        let mut seen = self.seen();
-        if seen.poll_at > Instant::now() {
+        let mut watched = self.lock();
+        if watched.poll_at > Instant::now() {
             return;
         }
-        seen.poll_at = Instant::now() + FINDINGS_EVERY;
+        watched.poll_at = Instant::now() + FINDINGS_EVERY;
         let ui = Arc::clone(ui);
         drop(runtime::spawn(async move {
             let views = nodes::views(&ui.api).await;
             let statuses: Vec<_> = views.iter().filter_map(|view| view.status.as_ref()).collect();
             let findings = doctor::fold(doctor::findings(&statuses, utc(ui.api.parts.clock.wall())));
-            let mut seen = ui.watch.seen();
-            seen.lasting = doctor::lasting(&seen.last, findings.clone()).len();
-            if seen.lasting < findings.len() {
-                // The page of the cluster shows new problems at once, so their number follows soon.
-                seen.poll_at = Instant::now() + doctor::LASTS_MIN;
+            let mut watched = ui.watch.lock();
+            watched.lasting = doctor::lasting(&watched.last, findings.clone()).len();
+            if watched.lasting < findings.len() {
+                // A new problem counts only after a second poll. Poll early, because the cluster page already shows it.
+                watched.poll_at = Instant::now() + doctor::LASTS_MIN;
             }
-            seen.last = findings;
+            watched.last = findings;
         }));
     }
 
-    fn seen(&self) -> MutexGuard<'_, WatchState> {
+    fn lock(&self) -> MutexGuard<'_, WatchState> {
         self.0.lock().expect("no holder of this lock panics")
     }
 }
 
 /// The facts that the document shows around a page.
-pub(super) fn around(reading: &PageInput, condition: ClusterCondition, version: String) -> PageContext {
-    let state = reading.view.state();
+pub(super) fn around(input: &PageInput, condition: ClusterCondition, version: String) -> PageContext {
+    let state = input.view.state();
     let ClusterCondition { leaderless_since, behind, findings } = condition;
-    let caller = &reading.caller.name;
+    let caller = &input.caller.name;
     let is_denied = |address: &&str| {
-        Screen::at(address.trim_start_matches("/ui/")).is_ok_and(|screen| screen.admit(reading).is_err())
+        Screen::at(address.trim_start_matches("/ui/")).is_ok_and(|screen| screen.check_access(input).is_err())
     };
     PageContext {
         version,
         user: (!caller.is_empty()).then(|| caller.to_string()),
-        node: state.names().node(reading.api.parts.cluster.node_id()),
-        others: others(reading, state)
+        node: state.names().node(input.api.parts.cluster.node_id()),
+        others: others(input, state)
             .into_iter()
             .map(|(id, url)| (state.names().node(NodeId(id)), url))
             .collect(),
         leaderless_since,
         state_at: utc(state.log_time()),
         behind,
-        // Readers without this right must not learn the status of nodes.
-        findings: if reading.objects.is_all() { findings } else { 0 },
+        // Readers who may not see all objects must not learn the status of nodes.
+        findings: if input.objects.is_all() { findings } else { 0 },
         denied: navigation().filter(is_denied).collect(),
-        now: reading.now,
+        now: input.now,
     }
 }
 
 /// The ids of the other nodes, each with a URL that a browser can open.
-pub(super) fn others(reading: &PageInput, state: &State) -> Vec<(u64, String)> {
-    let this_node = reading.api.parts.cluster.node_id();
+pub(super) fn others(input: &PageInput, state: &State) -> Vec<(u64, String)> {
+    let this_node = input.api.parts.cluster.node_id();
     let others = state.nodes.iter().filter(|(id, _)| **id != this_node && !state.is_gone(**id));
     let address = |address: &str| {
         let is_plain = is_loopback(address) || state.settings.plain_http() == PlainHttp::Anywhere;

@@ -37,18 +37,18 @@ use crate::{
     },
 };
 
-pub(super) async fn page(reading: &PageInput) -> Result<Page, ApiError> {
-    let state = reading.view.state();
-    let planned = query::non_empty(&reading.query, "drain");
+pub(super) async fn page(input: &PageInput) -> Result<Page, ApiError> {
+    let state = input.view.state();
+    let planned = query::non_empty(&input.query, "drain");
     let planned = planned.map(|id| nodes::find(state, &id)).transpose()?;
     let servers = nodes::servers(state);
-    let machines = selected(state, &reading.query);
+    let machines = selected(state, &input.query);
     let listed = machines.list.machines.iter().map(|machine| NodeId(machine.id));
     let named: BTreeSet<NodeId> = servers.iter().copied().chain(listed).collect();
-    let hosts = reading.ui.hosts.of(&reading.api, state, named.clone());
-    let (views, hosts) = join(nodes::views(&reading.api), hosts).await;
+    let hosts = input.ui.hosts.of(&input.api, state, named.clone());
+    let (views, hosts) = join(nodes::views(&input.api), hosts).await;
     let statuses: Vec<&ClusterStatus> = views.iter().filter_map(|view| view.status.as_ref()).collect();
-    let findings = doctor::fold(doctor::findings(&statuses, reading.now));
+    let findings = doctor::fold(doctor::findings(&statuses, input.now));
     // Drained workers may be many, so the page shows only the one that the reader asks for.
     let planned_worker = planned.filter(|node| state.is_worker(*node));
     let mut drains = Vec::new();
@@ -66,8 +66,8 @@ pub(super) async fn page(reading: &PageInput) -> Result<Page, ApiError> {
         machines,
         findings,
         drains,
-        refused: reading.refusal(Operation::WriteCluster, None, None),
-        now: reading.now,
+        refused: input.refusal(Operation::WriteCluster, None, None),
+        now: input.now,
     }))
 }
 
@@ -89,8 +89,9 @@ fn selected(state: &State, query: &str) -> Machines {
 /// The work of a drained node, or the plan of its drain.
 fn drain(state: &State, node: NodeId, record: &NodeRecord) -> Drain {
     let cell = record.incarnation;
-    let is_on = record.draining;
-    let places = if is_on { present_places(state, record) } else { planned_places(state, record) };
+    let is_draining = record.draining;
+    let places =
+        if is_draining { current_destinations(state, record) } else { planned_destinations(state, record) };
     let mut moves = BTreeMap::<String, u64>::new();
     let mut staying = Vec::new();
     for (key, place) in places {
@@ -108,7 +109,7 @@ fn drain(state: &State, node: NodeId, record: &NodeRecord) -> Drain {
         node: node.0,
         name: machines::name(state, node),
         jobs: machines::jobs(state, cell),
-        is_on,
+        is_on: is_draining,
         requests: state.requests.owned_count(cell).into(),
         bound_count: bound.len() as u64,
         bound: bound.into_iter().take(NAMED_MAX).collect(),
@@ -123,16 +124,17 @@ fn drain(state: &State, node: NodeId, record: &NodeRecord) -> Drain {
 /// The new cell of an instance, or the reason why there is none. The text is empty while the cell is unknown.
 type PlannedCell = Result<String, String>;
 
-fn named(state: &State, cell: Incarnation) -> String {
+fn cell_name(state: &State, cell: Incarnation) -> String {
     state.names().cell(cell.node)
 }
 
 /// The places that the instances of a node would get if it were drained.
-fn planned_places(state: &State, record: &NodeRecord) -> Vec<(ActualKey, PlannedCell)> {
+fn planned_destinations(state: &State, record: &NodeRecord) -> Vec<(ActualKey, PlannedCell)> {
     let outcomes = after_drain(state, record.incarnation).into_iter();
     let places = outcomes.filter_map(|outcome| match outcome.item {
         Item::Instance { key, .. } => {
-            let place = outcome.result.map(|cell| named(state, cell)).map_err(|reason| reason.to_string());
+            let place =
+                outcome.result.map(|cell| cell_name(state, cell)).map_err(|reason| reason.to_string());
             Some((key, place))
         }
         Item::Task { .. } => None,
@@ -141,7 +143,7 @@ fn planned_places(state: &State, record: &NodeRecord) -> Vec<(ActualKey, Planned
 }
 
 /// The places of the instances that a drained node still runs, and that may leave it.
-fn present_places(state: &State, record: &NodeRecord) -> Vec<(ActualKey, PlannedCell)> {
+fn current_destinations(state: &State, record: &NodeRecord) -> Vec<(ActualKey, PlannedCell)> {
     let from = record.incarnation;
     let places = state
         .lrps
@@ -150,20 +152,20 @@ fn present_places(state: &State, record: &NodeRecord) -> Vec<(ActualKey, Planned
         .map(|record| {
             let group = state.lrps.group(record.key);
             let replacement = group.and_then(|group| group.get(Presence::Ordinary));
-            let place =
-                replacement.map_or(Ok(String::new()), |replacement| place_of(state, replacement, from));
+            let place = replacement
+                .map_or(Ok(String::new()), |replacement| replacement_cell(state, replacement, from));
             (record.key.clone(), place)
         });
     places.collect()
 }
 
 /// The place of the record that replaces an instance of the cell `from`, unless that is the instance itself.
-fn place_of(state: &State, replacement: &ActualRecord, from: Incarnation) -> PlannedCell {
+fn replacement_cell(state: &State, replacement: &ActualRecord, from: Incarnation) -> PlannedCell {
     match &replacement.phase {
         InstancePhase::Claimed { instance, .. } | InstancePhase::Running { instance, .. }
             if instance.cell != from =>
         {
-            Ok(named(state, instance.cell))
+            Ok(cell_name(state, instance.cell))
         }
         InstancePhase::Unclaimed { placement_error } if !placement_error.is_empty() => {
             Err(placement_error.to_string())

@@ -28,24 +28,23 @@ use crate::{
     ops::{self, instance_output::first_page},
 };
 
-/// A page reads the output of so many tasks.
+/// The most tasks whose output a page reads.
 const TASKS_SHOWN: usize = 16;
 const BACKUPS_SHOWN: usize = 5;
 
-pub(super) fn list(reading: &PageInput) -> Page {
-    let stacks =
-        releases::projects(reading.view.state(), |name| reading.objects.has(ObjectKind::Domain, name));
+pub(super) fn list(input: &PageInput) -> Page {
+    let stacks = releases::projects(input.view.state(), |name| input.objects.has(ObjectKind::Domain, name));
     let summaries = stacks.iter().filter(|stack| !stack.is_removed()).map(releases::Project::summary);
     let rows = summaries.map(|project| {
         let has_outage =
-            !project.unready.is_empty() && !activity::health(reading, &project, false).outages.is_empty();
+            !project.unready.is_empty() && !activity::health(input, &project, false).outages.is_empty();
         (project, has_outage)
     });
-    ui::list(&named::select(reading, rows, |(project, _)| &project.name))
+    ui::list(&named::select(input, rows, |(project, _)| &project.name))
 }
 
-pub(super) async fn one(reading: &PageInput, name: &str) -> Result<Page, ApiError> {
-    let state = reading.view.state();
+pub(super) async fn one(input: &PageInput, name: &str) -> Result<Page, ApiError> {
+    let state = input.view.state();
     let project = releases::project(state, name).map_err(Rejection::from)?.detail();
     let lrps = || {
         project
@@ -61,20 +60,20 @@ pub(super) async fn one(reading: &PageInput, name: &str) -> Result<Page, ApiErro
     let volumes = state.volumes.iter().filter(|(name, _)| {
         let belongs_to_stack = project.record.volumes.contains_key(name.as_str())
             || lrps().any(|(_, lrp)| lrp.definition.sandbox.mounts(name));
-        belongs_to_stack && reading.objects.has(ObjectKind::Volume, name.as_str())
+        belongs_to_stack && input.objects.has(ObjectKind::Volume, name.as_str())
     });
     let volumes = volumes.map(|(name, volume)| ops::volumes::to_wire(state, name, volume)).collect();
     let mut outputs = Vec::new();
     for (service, task) in project.record.tasks.iter().take(TASKS_SHOWN) {
-        outputs.push(output(reading, name, service, task));
+        outputs.push(task_output(input, name, service, task));
     }
     let tasks = join_all(outputs).await;
-    let refused = reading.missing_role(Operation::WriteLrps, None, reading.owner(ObjectKind::Domain, name));
-    let backups = backups(state, name, reading.api.parts.clock.wall());
-    let health = activity::health(reading, &project, !urls.is_empty());
-    let focus = activity::focus(&reading.query)?;
+    let refused = input.missing_role(Operation::WriteLrps, None, input.owner(ObjectKind::Domain, name));
+    let backups = backups(state, name, input.api.parts.clock.wall());
+    let health = activity::health(input, &project, !urls.is_empty());
+    let focus = activity::focus(&input.query)?;
     let (history, output) =
-        join(activity::history(reading, &project, focus.clone()), activity::output(reading, &project, focus))
+        join(activity::history(input, &project, focus.clone()), activity::output(input, &project, focus))
             .await;
     Ok(ui::page(&ComposeDetail {
         project,
@@ -100,28 +99,28 @@ fn backups(state: &State, stack: &str, now: Timestamp) -> Option<StackBackups> {
     })
 }
 
-async fn output(reading: &PageInput, project: &str, service: &str, task: &ComposeTask) -> TaskOutput {
+async fn task_output(input: &PageInput, project: &str, service: &str, task: &ComposeTask) -> TaskOutput {
     let guid = capstan_model::processes::compose::guid_of(project, service);
     let since = task.output_since.and_then(|at| at.unix_nanos().try_into().ok()).map(Timestamp);
     let read = async {
         let (Ok(parsed), Some(since)) = (guid.parse(), since) else { return Ok(Vec::new()) };
-        if !reading.objects.has(ObjectKind::Task, &guid) {
+        if !input.objects.has(ObjectKind::Task, &guid) {
             return Ok(Vec::new());
         }
         let key = ActualKey::new(&parsed, ReadOutput::TASK_INDEX);
         let from = OutputFrom::Lines { since: None, tail: Some(1) };
         let last = ReadOutput { key: key.clone(), from, stream: None, grep: None, version: None };
-        let state = reading.view.state();
-        // A short task ends before its client has seen its cell.
+        let state = input.view.state();
+        // The record lacks the cell if the task ended before its client saw it. Then search for its output.
         let node = match parse_cell_id(&task.cell_id).or_else(|| Some(state.tasks.get(&guid)?.cell()?.node)) {
             Some(node) => node,
             None => {
-                let located = first_page(&reading.api, &reading.view, &last).await;
+                let located = first_page(&input.api, &input.view, &last).await;
                 let (node, _page) = located.map_err(|error| error.to_string())?;
                 node
             }
         };
-        tasks::newest(&reading.api, since, node, key).await.map_err(|error| error.message(&state.names()))
+        tasks::newest(&input.api, since, node, key).await.map_err(|error| error.message(&state.names()))
     };
     let lines = read.await;
     TaskOutput { service: service.to_owned(), guid, failure: task.failure.clone(), lines }

@@ -37,8 +37,8 @@ use crate::{
 
 /// # Errors
 /// Failed reads. The page itself explains a wrong filter.
-pub(super) async fn page(reading: &PageInput) -> Result<Page, ApiError> {
-    let query = &*reading.query;
+pub(super) async fn page(input: &PageInput) -> Result<Page, ApiError> {
+    let query = &*input.query;
     let text = |name: &str| query::first(query, name).map(Cow::into_owned).unwrap_or_default();
     let kinds: Vec<_> =
         query::parameters(query).filter(|(name, _)| name == "kind").map(|(_, kind)| kind).collect();
@@ -49,12 +49,11 @@ pub(super) async fn page(reading: &PageInput) -> Result<Page, ApiError> {
         node: text("node"),
         at: text("at"),
     };
-    let found = match EventsQuery::read(reading.view.state(), query, reading.now) {
+    let found = match EventsQuery::read(input.view.state(), query, input.now) {
         Ok(wanted) => {
-            let ui = Arc::clone(&reading.ui);
-            let visible = reading.objects.clone();
-            Ok(archive::read(reading.view.clone(), move |view| wanted.find(&ui.listed, view, &visible))
-                .await?)
+            let ui = Arc::clone(&input.ui);
+            let visible = input.objects.clone();
+            Ok(archive::read(input.view.clone(), move |view| wanted.find(&ui.listed, view, &visible)).await?)
         }
         Err(message) => Err(message),
     };
@@ -85,14 +84,14 @@ impl EventsQuery {
 
     fn find(
         &self,
-        remembered: &RequestCache,
+        cache: &RequestCache,
         view: &View,
         visible: &VisibleObjects,
     ) -> Result<EventResults, LoadError> {
         let steps = Steps::new(view);
         let find = |place, limit| {
             select(view, &self.filter, place, limit, |event| {
-                is_visible(view, visible, event) && steps.have(event)
+                is_visible(view, visible, event) && steps.should_show(event)
             })
         };
         let (place, mut page) = match self.start {
@@ -112,7 +111,7 @@ impl EventsQuery {
         };
         steps.name_elements(&mut page.events);
         let types = types(view, &page.events)?;
-        let args = args(remembered, view, &page.events)?;
+        let args = args(cache, view, &page.events)?;
         Ok(EventResults { place, page, types, args })
     }
 }
@@ -142,9 +141,9 @@ pub(super) fn types(view: &View, events: &[PastEvent]) -> Result<Types, LoadErro
 }
 
 /// The args of the requests that were created, changed or ended.
-fn args(remembered: &RequestCache, view: &View, events: &[PastEvent]) -> Result<Args, LoadError> {
+fn args(cache: &RequestCache, view: &View, events: &[PastEvent]) -> Result<Args, LoadError> {
     let request_events = events.iter().filter(|event| event.event.starts_with("request_"));
-    let listed = remembered.list(view, &requests(view, request_events)?)?.into_iter();
+    let listed = cache.list(view, &requests(view, request_events)?)?.into_iter();
     Ok(listed.map(|listed| (listed.request.id, listed.args)).collect())
 }
 

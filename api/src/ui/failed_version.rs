@@ -35,23 +35,23 @@ struct LastLines {
 
 /// Returns the last lines of the instance that made an update fail. Empty without a failure, and if the lines
 /// cannot be read.
-pub(super) async fn last_lines(reading: &PageInput, desired: &DesiredRecord, update: &LrpUpdate) -> String {
+pub(super) async fn last_lines(input: &PageInput, desired: &DesiredRecord, update: &LrpUpdate) -> String {
     let Some(failed) = &update.failed else { return String::new() };
     let Some(index) = failed.index(desired.guid.as_str()) else { return String::new() };
-    let now = timestamp(reading.now);
+    let now = timestamp(input.now);
     let failed_at = timestamp(failed.at);
-    let remembered = &reading.ui.failed_versions.0;
+    let cache = &input.ui.failed_versions.0;
     let failure = (desired.tag.epoch, failed_at);
-    if let Some(known) = remembered.get(failure).filter(|known| known.stale_at.is_none_or(|at| now < at)) {
+    if let Some(known) = cache.get(failure).filter(|known| known.stale_at.is_none_or(|at| now < at)) {
         return known.text.clone();
     }
     let key = ActualKey::new(&desired.guid, index);
     let version = Some(failed.version);
-    let read = instance_output::last_lines(&reading.api, &reading.view, &key, version, SEARCHED_LINES);
+    let read = instance_output::last_lines(&input.api, &input.view, &key, version, SEARCHED_LINES);
     let lines = timeout(READ_WITHIN, read).await.ok().and_then(Result::ok);
     let is_final = lines.is_some() && now.since(failed_at) > SETTLED_AFTER;
     let text = crash::last_lines(lines.iter().flatten());
     let stale_at = if is_final { None } else { Some(now.after(AGAIN_AFTER)) };
-    remembered.add(failure, LastLines { text: text.clone(), stale_at });
+    cache.add(failure, LastLines { text: text.clone(), stale_at });
     text
 }

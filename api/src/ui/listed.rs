@@ -70,7 +70,7 @@ pub(crate) fn find(
 #[derive(Default)]
 pub(crate) struct RequestCache {
     /// Of live requests: whether an author wrote the job at each place of the chain.
-    written: Recent<RequestId, Box<[bool]>>,
+    authored: Recent<RequestId, Box<[bool]>>,
     ended: Recent<RequestId, FinishedFacts>,
 }
 
@@ -96,16 +96,16 @@ impl RequestCache {
         let id = summary.id;
         let request = shapes::summary(summary, &view.state().nodes);
         if let Some(live) = view.state().requests.get(&id) {
-            let written = self.written.get(id).unwrap_or_else(|| {
+            let authored = self.authored.get(id).unwrap_or_else(|| {
                 let chain = live.chain();
-                self.written.add(id, written(chain.len(), &Outline::of(chain)))
+                self.authored.add(id, authored(chain.len(), &Outline::of(chain)))
             });
             return Ok(ListedRequest {
                 request,
-                args: about(live.policy.title.as_deref(), &live.created.args),
+                args: title_or_args(live.policy.title.as_deref(), &live.created.args),
                 jobs: match steps(view, id)? {
                     Some(steps) => count_steps(&steps),
-                    None => count(&written, live.jobs().map(|(_, job)| job.state())),
+                    None => count(&authored, live.jobs().map(|(_, job)| job.state())),
                 },
                 is_paused: live.control.paused.is_some(),
                 is_queued: !live.may_begin(),
@@ -139,10 +139,10 @@ fn read_ended(view: &View, id: RequestId) -> Result<Option<FinishedFacts>, LoadE
     let steps = steps(view, id)?;
     let has_failed = detail.summary.state == RequestState::Failed;
     Ok(Some(FinishedFacts {
-        args: about(detail.summary.title.as_deref(), &detail.created.args),
+        args: title_or_args(detail.summary.title.as_deref(), &detail.created.args),
         jobs: match &steps {
             Some(steps) => count_steps(steps),
-            None => count(&written(detail.jobs.len(), &outline), detail.jobs.iter().map(|job| job.state)),
+            None => count(&authored(detail.jobs.len(), &outline), detail.jobs.iter().map(|job| job.state)),
         },
         failure: if has_failed { Some(failure(view, &detail, &outline, steps.as_ref())?) } else { None },
     }))
@@ -164,18 +164,18 @@ fn count_steps(steps: &RequestOutline) -> JobCounts {
 }
 
 /// Whether an author wrote the job at each of `len` places.
-fn written(len: usize, outline: &Outline) -> Box<[bool]> {
-    let mut written = vec![false; len];
+fn authored(len: usize, outline: &Outline) -> Box<[bool]> {
+    let mut authored = vec![false; len];
     for step in outline.steps.iter().filter(|step| step.kind == StepKind::Job) {
-        written[step.first.0 as usize] = true;
+        authored[step.first.0 as usize] = true;
     }
-    written.into()
+    authored.into()
 }
 
 /// Counts the jobs that an author wrote. `states` has those of all jobs by place.
-fn count(written: &[bool], states: impl Iterator<Item = JobState>) -> JobCounts {
+fn count(authored: &[bool], states: impl Iterator<Item = JobState>) -> JobCounts {
     let mut jobs = JobCounts::default();
-    for (_, state) in written.iter().zip(states).filter(|(is_written, _)| **is_written) {
+    for (_, state) in authored.iter().zip(states).filter(|(is_authored, _)| **is_authored) {
         jobs.total += 1;
         match state {
             JobState::Complete => jobs.complete += 1,
@@ -188,7 +188,7 @@ fn count(written: &[bool], states: impl Iterator<Item = JobState>) -> JobCounts 
 }
 
 /// The title, or else the args that the caller gave, such as `host=db7 force=true`.
-pub(super) fn about(title: Option<&str>, args: &[RequestArg]) -> String {
+pub(super) fn title_or_args(title: Option<&str>, args: &[RequestArg]) -> String {
     if let Some(title) = title {
         return title.to_owned();
     }
@@ -208,13 +208,13 @@ fn failure(
     let id = detail.summary.id;
     let chain = &detail.created.chain;
     // Jobs of the author come first. One that Capstan added fails only if it would pass on too much data.
-    let first_in = |state: JobState| {
-        let written = outline.steps.iter().filter(|step| step.kind == StepKind::Job).map(|step| step.first);
-        written.chain(chain.places()).find(|place| detail.jobs[place.0 as usize].state == state)
+    let first_job_in = |state: JobState| {
+        let authored = outline.steps.iter().filter(|step| step.kind == StepKind::Job).map(|step| step.first);
+        authored.chain(chain.places()).find(|place| detail.jobs[place.0 as usize].state == state)
     };
-    let failed = first_in(JobState::Failed);
+    let failed = first_job_in(JobState::Failed);
     // A timeout stops the running jobs. A job may also stop by itself.
-    let place = failed.or_else(|| first_in(JobState::Stopped));
+    let place = failed.or_else(|| first_job_in(JobState::Stopped));
     let step = steps.and_then(first_failed);
     let step_job = step.as_ref().and_then(|step| step.id.parse().ok());
     let job = step_job.or(place.map(|place| chain.job(place).id));
@@ -255,9 +255,9 @@ fn reason(log: &JobLog) -> String {
 fn last_lines(log: &JobLog) -> String {
     let errors = log.stderr.text();
     let text = if errors.lines().any(is_in_summary) { errors } else { log.stdout.text() };
-    let written = text.lines().rev().filter(|line| is_in_summary(line));
+    let newest_first = text.lines().rev().filter(|line| is_in_summary(line));
     let mut lines: Vec<String> =
-        written.take(LINES_MAX).map(|line| shortened(line, LINE_CHARS_MAX)).collect();
+        newest_first.take(LINES_MAX).map(|line| shortened(line, LINE_CHARS_MAX)).collect();
     lines.reverse();
     lines.join("\n")
 }

@@ -37,13 +37,13 @@ struct Follower {
     ui: Arc<Ui>,
     open: OpenStream,
     page: Arc<OpenPage>,
-    _counted: Arc<()>,
+    _reader_guard: Arc<()>,
     applied: watch::Receiver<u64>,
     shown: BrowserContent,
     /// The earliest time of the next poll for changes.
     poll_at: Instant,
     /// The time of the next heartbeat.
-    beat_at: Instant,
+    heartbeat_at: Instant,
 }
 
 /// Streams the changes of the page at `page`. The parameter `version` names the version that the browser
@@ -63,13 +63,13 @@ pub(crate) async fn follow(ui: &Arc<Ui>, head: &RequestHead<'_>) -> Result<Respo
         applied: api.parts.cluster.watch(),
         ui: Arc::clone(ui),
         page,
-        _counted: ui.open_pages.count_reader(),
+        _reader_guard: ui.open_pages.count_reader(),
         shown: BrowserContent::named(&version),
         poll_at: Instant::now(),
-        beat_at: open.next_heartbeat(),
+        heartbeat_at: open.next_heartbeat(),
         open,
     };
-    Ok(response::in_pieces(response::LINES, Pieces::unfold(follower, Follower::piece)))
+    Ok(response::in_pieces(response::LINES, Pieces::unfold(follower, Follower::next_chunk)))
 }
 
 /// The page that an HTTP request names.
@@ -86,7 +86,7 @@ fn page(head: &RequestHead<'_>) -> Result<(Address, Screen), InputError> {
 
 impl Follower {
     /// Waits for the next change of the page, or for the next heartbeat, and returns its lines.
-    async fn piece(mut self) -> Result<Option<(Bytes, Self)>, StreamError> {
+    async fn next_chunk(mut self) -> Result<Option<(Bytes, Self)>, StreamError> {
         loop {
             // Most log entries of a busy cluster arrive during this pause, and do not wake the follower.
             tokio::select! {
@@ -107,16 +107,16 @@ impl Follower {
                 () = self.open.ended() => return Err(StreamError::Draining),
                 update = self.page.poll(&self.ui) => update,
             };
-            let is_heartbeat_due = self.beat_at <= Instant::now();
-            let lines = self.shown.follow(&update);
+            let is_heartbeat_due = self.heartbeat_at <= Instant::now();
+            let lines = self.shown.catch_up(&update);
             let lines = if lines.is_empty() && is_heartbeat_due { HEARTBEAT.to_vec() } else { lines };
             if !lines.is_empty() {
                 // The token of the reader may have been revoked while this version was made.
                 self.open.may_continue_stale(&self.open.cluster().view())?;
-                self.beat_at = self.open.next_heartbeat();
+                self.heartbeat_at = self.open.next_heartbeat();
                 return Ok(Some((lines.into(), self)));
             }
-            let wakes_at = self.beat_at.min(Instant::now() + POLL_INTERVAL);
+            let wakes_at = self.heartbeat_at.min(Instant::now() + POLL_INTERVAL);
             let wakes_at = update.refreshes_at.map_or(wakes_at, |at| at.min(wakes_at));
             drop(update);
             tokio::select! {

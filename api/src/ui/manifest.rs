@@ -12,12 +12,12 @@ use crate::http::{
     query,
 };
 
-pub(super) fn page(reading: &PageInput, guid: &str) -> Result<Page, ApiError> {
-    let state = reading.view.state();
+pub(super) fn page(input: &PageInput, guid: &str) -> Result<Page, ApiError> {
+    let state = input.view.state();
     let desired = state.lrps.desired(guid).ok_or_else(|| LrpRefusal::NoSuchLrp { guid: guid.to_owned() })?;
     let target = state.lrps.rollout(guid).map_or(version::FIRST, |rollout| rollout.wanted);
     let kept: Vec<u32> = state.lrps.versions_of(&desired.guid).map(|(number, _)| number).collect();
-    let given = query::first(&reading.query, "manifest").unwrap_or_default();
+    let given = query::first(&input.query, "manifest").unwrap_or_default();
     let version = if given.is_empty() { Some(target) } else { given.parse().ok() };
     let numbered_manifest =
         version.and_then(|version| Some((version, rollout::manifest(state, &desired.guid, version)?)));

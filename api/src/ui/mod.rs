@@ -153,12 +153,12 @@ pub(crate) async fn show(ui: &Arc<Ui>, head: &RequestHead<'_>) -> Result<Respons
     let _permit = ui.api.memory.admit(head.account(), Work::Page, PAGE_BYTES).await?;
     let index = view.index();
     let is_asked = browsers::is_asked(head.headers);
-    let reading = PageInput::new(Arc::clone(ui), view, head.caller(), head.query.to_owned(), is_asked);
+    let input = PageInput::new(Arc::clone(ui), view, head.caller(), head.query.to_owned(), is_asked);
     let shown = |page: &Page| {
         let condition = ui.watch.condition(&ui.api);
-        document::document(page, &around(&reading, condition, SentPage::of(page).version()))
+        document::document(page, &around(&input, condition, SentPage::of(page).version()))
     };
-    let response = match pages::read(&reading, &screen).await {
+    let response = match pages::read(&input, &screen).await {
         Ok(page) => html(StatusCode::OK, shown(&page)),
         Err(error) => error.render(ApiFamily::Ui, &ui.api.names(), |status, _, message| {
             let page = problem::page(status.as_u16(), &message);

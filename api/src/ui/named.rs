@@ -21,44 +21,44 @@ use crate::{
     ops,
 };
 
-pub(super) async fn triggers(reading: &PageInput) -> Result<Page, ApiError> {
-    let state = reading.view.state();
-    let specs = reading.api.specs_in_use(state).await?.specs;
+pub(super) async fn triggers(input: &PageInput) -> Result<Page, ApiError> {
+    let state = input.view.state();
+    let specs = input.api.specs_in_use(state).await?.specs;
     let visible =
-        state.triggers.iter().filter(|(name, _)| reading.requests.has_type(&specs, request_type(name)));
-    let NameMatches { name, first, more } = select(reading, visible, |(name, _)| name);
+        state.triggers.iter().filter(|(name, _)| input.requests.has_type(&specs, request_type(name)));
+    let NameMatches { name, first, more } = select(input, visible, |(name, _)| name);
     let listed = first.into_iter().map(|(name, trigger)| {
         let entry = ops::triggers::to_wire(state, name, trigger, 1);
         let acl = acl_of(&specs, &entry.request, state.auth.policy());
         let project = project_of_type(&specs, &entry.request);
-        ListedTrigger { entry, refused: reading.missing_role(Operation::Start, acl.as_ref(), project) }
+        ListedTrigger { entry, refused: input.missing_role(Operation::Start, acl.as_ref(), project) }
     });
-    Ok(triggers::page(&NameMatches { name, first: listed.collect(), more }, reading.now))
+    Ok(triggers::page(&NameMatches { name, first: listed.collect(), more }, input.now))
 }
 
-pub(super) async fn secrets(reading: &PageInput) -> Result<Page, ApiError> {
-    let state = reading.view.state();
-    let specs = reading.api.specs_in_use(state).await?.specs;
-    let visible = ops::secrets::list(state, &specs, &reading.objects).secrets;
-    Ok(secrets::page(&select(reading, visible.into_iter(), |secret| &secret.name)))
+pub(super) async fn secrets(input: &PageInput) -> Result<Page, ApiError> {
+    let state = input.view.state();
+    let specs = input.api.specs_in_use(state).await?.specs;
+    let visible = ops::secrets::list(state, &specs, &input.objects).secrets;
+    Ok(secrets::page(&select(input, visible.into_iter(), |secret| &secret.name)))
 }
 
-pub(super) fn volumes(reading: &PageInput) -> Page {
-    let state = reading.view.state();
+pub(super) fn volumes(input: &PageInput) -> Page {
+    let state = input.view.state();
     let visible =
-        state.volumes.iter().filter(|(name, _)| reading.objects.has(ObjectKind::Volume, name.as_str()));
-    let NameMatches { name, first, more } = select(reading, visible, |(name, _)| name.as_str());
+        state.volumes.iter().filter(|(name, _)| input.objects.has(ObjectKind::Volume, name.as_str()));
+    let NameMatches { name, first, more } = select(input, visible, |(name, _)| name.as_str());
     let shown = first.into_iter().map(|(name, volume)| ops::volumes::to_wire(state, name, volume));
     volumes::page(&NameMatches { name, first: shown.collect(), more })
 }
 
 /// Returns the first objects whose names contain the parameter `name`, and counts the other matches.
 pub(super) fn select<T>(
-    reading: &PageInput,
+    input: &PageInput,
     objects: impl Iterator<Item = T>,
     name_of: impl Fn(&T) -> &str,
 ) -> NameMatches<T> {
-    let name = query::first(&reading.query, "name").unwrap_or_default().trim().to_owned();
+    let name = query::first(&input.query, "name").unwrap_or_default().trim().to_owned();
     let mut matching = objects.filter(|object| name_of(object).contains(&name)).fuse();
     let first = matching.by_ref().take(ROWS_MAX).collect();
     let more = matching.count();

@@ -34,20 +34,20 @@ use crate::{
 /// The events on the page.
 const EVENTS_MAX: usize = 10;
 
-pub(super) async fn page(reading: &PageInput, id: &str) -> Result<Page, ApiError> {
-    let state = reading.view.state();
+pub(super) async fn page(input: &PageInput, id: &str) -> Result<Page, ApiError> {
+    let state = input.view.state();
     let node = nodes::find(state, id)?;
     let machine = machines::to_wire(state, node).ok_or(InputError::NoSuchNode { id: node.to_string() })?;
     let incarnation = state.record(node).map(|record| record.incarnation);
-    let ui = Arc::clone(&reading.ui);
-    let of_disk =
-        archive::read(reading.view.clone(), move |view| Work::read(&ui.listed, view, node, incarnation));
-    let usage = usage_history::of_machine(&reading.api, state, node);
-    let hosts = reading.ui.hosts.of(&reading.api, state, [node]);
+    let ui = Arc::clone(&input.ui);
+    let read_work =
+        archive::read(input.view.clone(), move |view| Work::read(&ui.listed, view, node, incarnation));
+    let usage = usage_history::of_machine(&input.api, state, node);
+    let hosts = input.ui.hosts.of(&input.api, state, [node]);
     let (server, cell, usage, mut hosts, work) =
-        join5(server(reading, node), cell(reading, node), usage, hosts, of_disk).await;
+        join5(server(input, node), cell(input, node), usage, hosts, read_work).await;
     let Work { requests, events, types } = work?;
-    let address = others(reading, state).into_iter().find(|(other, _)| *other == node.0);
+    let address = others(input, state).into_iter().find(|(other, _)| *other == node.0);
     Ok(ui::page(&Node {
         machine,
         host: hosts.remove(&node.0).unwrap_or_default(),
@@ -58,27 +58,27 @@ pub(super) async fn page(reading: &PageInput, id: &str) -> Result<Page, ApiError
         requests,
         events: events.events,
         types,
-        refused: reading.refusal(Operation::WriteCluster, None, None),
-        now: reading.now,
+        refused: input.refusal(Operation::WriteCluster, None, None),
+        now: input.now,
     }))
 }
 
 /// The view of a server, and the best status of all servers; `None` for a worker.
-async fn server(reading: &PageInput, node: NodeId) -> Option<(NodeView, ClusterStatus)> {
-    if reading.view.state().is_worker(node) {
+async fn server(input: &PageInput, node: NodeId) -> Option<(NodeView, ClusterStatus)> {
+    if input.view.state().is_worker(node) {
         return None;
     }
-    let views = nodes::views(&reading.api).await;
+    let views = nodes::views(&input.api).await;
     let statuses: Vec<&ClusterStatus> = views.iter().filter_map(|view| view.status.as_ref()).collect();
     let best = doctor::best(&statuses)?.clone();
     Some((views.into_iter().find(|view| view.id == node.0)?, best))
 }
 
 /// The cell of the node; `None` if it has none.
-async fn cell(reading: &PageInput, node: NodeId) -> Option<CellDetail> {
-    let state = reading.view.state();
+async fn cell(input: &PageInput, node: NodeId) -> Option<CellDetail> {
+    let state = input.view.state();
     let cell = state.lrps.cell_on(node)?;
-    Some(cells::detail(&reading.api, state, node, cell).await)
+    Some(cells::detail(&input.api, state, node, cell).await)
 }
 
 /// The parts of the page whose data are on disk.
@@ -90,7 +90,7 @@ struct Work {
 
 impl Work {
     fn read(
-        remembered: &RequestCache,
+        cache: &RequestCache,
         view: &View,
         node: NodeId,
         incarnation: Option<Incarnation>,
@@ -110,6 +110,6 @@ impl Work {
         let filter = EventFilter { node: Some(node), ..EventFilter::default() };
         let events = ops::events::past::past(view, &filter, EventPlace::Newest, EVENTS_MAX)?;
         let types = types(view, &events.events)?;
-        Ok(Self { requests: remembered.list(view, &listed)?, events, types })
+        Ok(Self { requests: cache.list(view, &listed)?, events, types })
     }
 }

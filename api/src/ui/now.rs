@@ -63,7 +63,7 @@ const COUNTED_MAX: usize = 500;
 const OUTPUTS_MAX: usize = 10;
 
 /// The parts of the page about requests.
-struct OfRequests {
+struct RequestSections {
     failed: CountedList<ListedRequest>,
     /// Of the failed requests on the page, in their order.
     policy: Vec<Arc<RequestPolicy>>,
@@ -71,65 +71,65 @@ struct OfRequests {
     day: Day,
 }
 
-pub(super) async fn page(reading: &PageInput) -> Result<Page, ApiError> {
-    let since = query::first(&reading.query, "since").map_or_else(|| SINCE.to_owned(), Cow::into_owned);
+pub(super) async fn page(input: &PageInput) -> Result<Page, ApiError> {
+    let since = query::first(&input.query, "since").map_or_else(|| SINCE.to_owned(), Cow::into_owned);
     let failed_since = match when::parse(&since) {
-        Ok(when) => timestamp(when.from(reading.now)),
+        Ok(when) => timestamp(when.from(input.now)),
         Err(fault) => return Err(query::refused("since", &since, &format!("is {fault}")).into()),
     };
-    let ui = Arc::clone(&reading.ui);
-    let visible = reading.requests.clone();
-    let now = timestamp(reading.now);
-    let read = move |view: &View| of_requests(&ui.listed, view, &visible, failed_since, now);
-    let (requests, findings) = join(archive::read(reading.view.clone(), read), findings(reading)).await;
-    let OfRequests { failed, policy, running, day } = requests?;
+    let ui = Arc::clone(&input.ui);
+    let visible = input.requests.clone();
+    let now = timestamp(input.now);
+    let read = move |view: &View| read_requests(&ui.listed, view, &visible, failed_since, now);
+    let (requests, findings) = join(archive::read(input.view.clone(), read), findings(input)).await;
+    let RequestSections { failed, policy, running, day } = requests?;
     // Without specs, only callers with an admin role may decide or retry.
-    let specs = reading.api.specs_in_use(reading.view.state()).await.ok().map(|in_use| in_use.specs);
+    let specs = input.api.specs_in_use(input.view.state()).await.ok().map(|in_use| in_use.specs);
     let specs = specs.as_deref();
     let denied = failed.first.iter().zip(policy).filter(|(listed, policy)| {
-        let acl = acl(reading, specs, &listed.request.kind, format_of(policy));
-        !reading.may(Operation::Start, acl.as_ref(), policy.project.as_deref())
+        let acl = acl(input, specs, &listed.request.kind, format_of(policy));
+        !input.may(Operation::Start, acl.as_ref(), policy.project.as_deref())
     });
     let denied_retries = denied.map(|(listed, _)| listed.request.id.clone()).collect();
-    let (approvals, approvals_next) = approvals(reading, specs);
-    let approvals = archive::read(reading.view.clone(), |view| with_later_runs(view, approvals)).await?;
-    let state = reading.view.state();
-    let lrps = ops::lrps::summary::summaries(state, &reading.objects, now, true, None, COUNTED_MAX);
+    let (approvals, approvals_next) = approvals(input, specs);
+    let approvals = archive::read(input.view.clone(), |view| mark_superseded(view, approvals)).await?;
+    let state = input.view.state();
+    let only_problems = true;
+    let lrps = ops::lrps::summary::summaries(state, &input.objects, now, only_problems, None, COUNTED_MAX);
     let has_more_lrps = lrps.len() == COUNTED_MAX;
-    let updates =
-        updates::waiting_or_failed(state, &reading.objects, failed_since).take(COUNTED_MAX).collect();
-    let triggers = ops::triggers::list(state, specs, &reading.requests).triggers;
+    let updates = updates::waiting_or_failed(state, &input.objects, failed_since).take(COUNTED_MAX).collect();
+    let triggers = ops::triggers::list(state, specs, &input.requests).triggers;
     let attention = Attention::of(findings, updates, lrps, triggers);
     let lrps = attention.processes.into_iter().filter_map(|lrp| listed_lrp(state, lrp)).collect();
     Ok(ui::page(&Now {
         approvals,
         approvals_next,
-        updates: open_updates(reading, attention.updates).await,
+        updates: open_updates(input, attention.updates).await,
         failed,
         denied_retries,
-        may_start: reading.may_start_any(specs),
+        may_start: input.may_start_any(specs),
         since,
         lrps: CountedList::of(lrps, has_more_lrps),
         findings: attention.findings,
         triggers: CountedList::of(attention.triggers, false),
         running,
         day,
-        now: reading.now,
+        now: input.now,
     }))
 }
 
 /// The problems that the doctor finds now.
-async fn findings(reading: &PageInput) -> Vec<Finding> {
-    if !reading.objects.is_all() {
-        let is_visible = |guid: &str| reading.objects.has(ObjectKind::Lrp, guid);
-        return ops::problems::sites_down(reading.view.state(), is_visible, timestamp(reading.now))
+async fn findings(input: &PageInput) -> Vec<Finding> {
+    if !input.objects.is_all() {
+        let is_visible = |guid: &str| input.objects.has(ObjectKind::Lrp, guid);
+        return ops::problems::sites_down(input.view.state(), is_visible, timestamp(input.now))
             .iter()
             .map(Outage::finding)
             .collect();
     }
-    let views = nodes::views(&reading.api).await;
+    let views = nodes::views(&input.api).await;
     let statuses: Vec<&ClusterStatus> = views.iter().filter_map(|view| view.status.as_ref()).collect();
-    doctor::findings(&statuses, reading.now)
+    doctor::findings(&statuses, input.now)
 }
 
 fn listed_lrp(state: &State, summary: LrpSummary) -> Option<ListedLrp> {
@@ -140,10 +140,10 @@ fn listed_lrp(state: &State, summary: LrpSummary) -> Option<ListedLrp> {
 
 /// Lists the updates that wait or have failed, and adds the last output of the newest failures.
 async fn open_updates(
-    reading: &PageInput,
+    input: &PageInput,
     open: Vec<(OpenUpdate, Option<LrpSummary>)>,
 ) -> CountedList<ListedUpdate> {
-    let state = reading.view.state();
+    let state = input.view.state();
     let open: Vec<_> = open
         .into_iter()
         .filter_map(|(open, lrp)| Some((state.lrps.desired(&open.process_guid)?, open.update, lrp)))
@@ -151,7 +151,7 @@ async fn open_updates(
     let waiting = open.iter().filter(|(_, update, _)| update.stage == UpdateStage::Waiting).count();
     let mut reads = Vec::new();
     for (desired, update, _) in open.iter().take(SHOWN_MAX.min(waiting + OUTPUTS_MAX)) {
-        reads.push(failed_version::last_lines(reading, desired, update));
+        reads.push(failed_version::last_lines(input, desired, update));
     }
     let mut last_lines = join_all(reads).await.into_iter();
     let has_more = open.len() == COUNTED_MAX;
@@ -162,37 +162,35 @@ async fn open_updates(
         update,
         lrp: lrp.and_then(|lrp| listed_lrp(state, lrp)),
         last_lines: last_lines.next().unwrap_or_default(),
-        refused: reading.refusal(
+        refused: input.refusal(
             Operation::WriteLrps,
             None,
-            reading.owner(ObjectKind::Lrp, desired.guid.as_str()),
+            input.owner(ObjectKind::Lrp, desired.guid.as_str()),
         ),
     });
     CountedList::of(listed.collect(), has_more)
 }
 
 /// The approvals of all requests, and the cursor behind those on the page.
-fn approvals(reading: &PageInput, specs: Option<&Specs>) -> (CountedList<Approval>, Option<String>) {
-    let state = reading.view.state();
-    let after = query::first(&reading.query, "approvals");
-    let page = approvals::pending(state, &reading.requests, after.as_deref(), SHOWN_MAX);
+fn approvals(input: &PageInput, specs: Option<&Specs>) -> (CountedList<Approval>, Option<String>) {
+    let state = input.view.state();
+    let after = query::first(&input.query, "approvals");
+    let page = approvals::pending(state, &input.requests, after.as_deref(), SHOWN_MAX);
     // The approvals after this page are only counted.
-    let rest = page
-        .next
-        .as_deref()
-        .map(|next| approvals::pending(state, &reading.requests, Some(next), COUNTED_MAX));
+    let rest =
+        page.next.as_deref().map(|next| approvals::pending(state, &input.requests, Some(next), COUNTED_MAX));
     let rest = rest.unwrap_or_default();
     let first = page.approvals.into_iter().map(|awaited| {
         let live = awaited.request_id.parse::<RequestId>().ok().and_then(|id| state.requests.get(&id));
-        let acl = live.and_then(|live| acl(reading, specs, &awaited.request_type, format_of(&live.policy)));
+        let acl = live.and_then(|live| acl(input, specs, &awaited.request_type, format_of(&live.policy)));
         Approval {
-            refused: reading.refusal(
+            refused: input.refusal(
                 Operation::Start,
                 acl.as_ref(),
                 live.and_then(|live| live.policy.project.as_deref()),
             ),
             args: live
-                .map(|live| listed::about(live.policy.title.as_deref(), &live.created.args))
+                .map(|live| listed::title_or_args(live.policy.title.as_deref(), &live.created.args))
                 .unwrap_or_default(),
             awaited,
             passed_by: None,
@@ -204,7 +202,7 @@ fn approvals(reading: &PageInput, specs: Option<&Specs>) -> (CountedList<Approva
 }
 
 /// Notes in each approval the later request that supersedes its own, if there is one.
-fn with_later_runs(
+fn mark_superseded(
     view: &View,
     mut approvals: CountedList<Approval>,
 ) -> Result<CountedList<Approval>, LoadError> {
@@ -218,13 +216,13 @@ fn with_later_runs(
 
 /// Reads the failed and the running requests, and the chart. A failure counts until a retry or a later run
 /// supersedes it.
-fn of_requests(
-    remembered: &RequestCache,
+fn read_requests(
+    cache: &RequestCache,
     view: &View,
     visible: &VisibleObjects,
     failed_since: Timestamp,
     now: Timestamp,
-) -> Result<OfRequests, LoadError> {
+) -> Result<RequestSections, LoadError> {
     let present_hour = now.before(Duration::from_nanos(now.0 % nanos(HOUR)));
     let from = present_hour.before(HOUR * (HOURS as u32 - 1));
     let ended = |state: RequestState, since: Timestamp| {
@@ -251,19 +249,15 @@ fn of_requests(
     };
     let oldest: Vec<RequestSummary> = roots().take(SHOWN_MAX).map(LiveRequest::summary).collect();
     let policy = open.iter().take(SHOWN_MAX).map(|request| model::policy(view.state(), view, request.id));
-    Ok(OfRequests {
+    Ok(RequestSections {
         policy: policy.collect::<Result<_, _>>()?,
         failed: CountedList {
-            first: remembered.list(view, &open[..open.len().min(SHOWN_MAX)])?,
+            first: cache.list(view, &open[..open.len().min(SHOWN_MAX)])?,
             count: open.len(),
-            has_more: is_cut(&failed),
+            has_more: is_truncated(&failed),
         },
-        running: CountedList {
-            first: remembered.list(view, &oldest)?,
-            count: roots().count(),
-            has_more: false,
-        },
-        day: day(view, visible, from, &failed, &stopped)?,
+        running: CountedList { first: cache.list(view, &oldest)?, count: roots().count(), has_more: false },
+        day: hourly_counts(view, visible, from, &failed, &stopped)?,
     })
 }
 
@@ -272,13 +266,13 @@ fn nanos(time: Duration) -> u64 {
 }
 
 /// Whether there may be more than were found.
-fn is_cut(found: &RequestMatches) -> bool {
+fn is_truncated(found: &RequestMatches) -> bool {
     found.requests.len() == COUNTED_MAX || found.searched_to.is_some()
 }
 
 /// Counts the requests that ended in each hour. The archive numbers requests in the order of their ends, so
 /// the totals need no search. Only failed and stopped requests are read.
-fn day(
+fn hourly_counts(
     view: &View,
     visible: &VisibleObjects,
     from: Timestamp,
@@ -303,7 +297,7 @@ fn day(
         Some(usize::try_from(hour).unwrap_or(HOURS).min(HOURS - 1))
     };
     if !visible.is_all() {
-        // The numbers of the archive count all projects.
+        // The totals above include all projects, so count the requests that this reader may see instead.
         let visible_requests =
             find(view, &visible.narrow(Filter { since: Some(from), ..Filter::default() }), None, usize::MAX)?;
         hours.fill(Hour::default());
@@ -317,5 +311,5 @@ fn day(
     for hour in stopped.requests.iter().filter_map(hour_of) {
         hours[hour].stopped += 1;
     }
-    Ok(Day { from: utc(from), hours, has_more: is_cut(failed) || is_cut(stopped) })
+    Ok(Day { from: utc(from), hours, has_more: is_truncated(failed) || is_truncated(stopped) })
 }

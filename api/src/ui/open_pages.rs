@@ -139,7 +139,7 @@ impl OpenPages {
         caller: Caller,
     ) -> Result<Arc<OpenPage>, InputError> {
         let key = (address.clone(), Arc::clone(&caller.name), Arc::clone(&caller.roles));
-        let mut pages = self.read_now();
+        let mut pages = self.lock_and_prune();
         if let Some(page) = pages.get(&key).and_then(Weak::upgrade) {
             sometimes!("two readers share an open page");
             return Ok(page);
@@ -153,16 +153,16 @@ impl OpenPages {
     }
 
     /// Locks the open pages, and removes those that have no reader any more.
-    fn read_now(&self) -> MutexGuard<'_, BTreeMap<Key, Weak<OpenPage>>> {
+    fn lock_and_prune(&self) -> MutexGuard<'_, BTreeMap<Key, Weak<OpenPage>>> {
         let mut pages = self.pages.lock().expect("no holder of this lock panics");
         pages.retain(|_, page| page.strong_count() > 0);
         pages
     }
 
     /// Waits until a page that takes about this long may be rendered.
-    async fn turn(&self, cost: Duration) {
-        let open = self.read_now().len();
-        self.pace.turn(cost, open).await;
+    async fn wait_for_turn(&self, cost: Duration) {
+        let open = self.lock_and_prune().len();
+        self.pace.wait_for_turn(cost, open).await;
     }
 }
 
@@ -175,10 +175,10 @@ impl OpenPage {
         if let Some(known) = &mut *newest {
             // Another reader may have made a version during the wait.
             if known.rendered_at > called_at || known.is_current(&self.screen, &ui.api) {
-                return self.shown(known, ui);
+                return self.update_from(known, ui);
             }
             sleep_until(known.rendered_at + VERSION_EVERY).await;
-            ui.open_pages.turn(known.cost).await;
+            ui.open_pages.wait_for_turn(known.cost).await;
         }
         // Only the first version needs a memory permit. The throttle spreads later versions over time.
         let account = Account::Caller(Arc::clone(&self.caller.name));
@@ -187,9 +187,9 @@ impl OpenPage {
             Some(_) => None,
         };
         let rendered_at = Instant::now();
-        let reading = self.reading(ui);
-        let (read, cost) = measured(pages::read(&reading, &self.screen)).await;
-        let state = reading.view.state().clone();
+        let input = self.page_input(ui);
+        let (read, cost) = measured(pages::read(&input, &self.screen)).await;
+        let state = input.view.state().clone();
         let refresh = match &read {
             Ok(_) => self.screen.refreshes_after(&state),
             Err(_) => Some(RETRY_AFTER),
@@ -198,7 +198,7 @@ impl OpenPage {
         let version = Version::after((*newest).as_ref().map(|newest| &newest.version), page);
         let condition = ui.watch.condition(&ui.api);
         let known = newest.insert(NewestVersion {
-            notices: notices(&reading, condition, &version),
+            notices: notices(&input, condition, &version),
             version,
             state,
             rendered_at,
@@ -206,21 +206,21 @@ impl OpenPage {
             cost,
             condition,
         });
-        self.shown(known, ui)
+        self.update_from(known, ui)
     }
 
     /// The newest version, with the present condition of this node.
-    fn shown(&self, newest: &mut NewestVersion, ui: &Arc<Ui>) -> PageUpdate {
+    fn update_from(&self, newest: &mut NewestVersion, ui: &Arc<Ui>) -> PageUpdate {
         let condition = ui.watch.condition(&ui.api);
         if condition != newest.condition {
             newest.condition = condition;
-            newest.notices = notices(&self.reading(ui), condition, &newest.version);
+            newest.notices = notices(&self.page_input(ui), condition, &newest.version);
         }
         let NewestVersion { version, notices, refreshes_at, .. } = newest;
         PageUpdate { version: Arc::clone(version), notices: notices.clone(), refreshes_at: *refreshes_at }
     }
 
-    fn reading(&self, ui: &Arc<Ui>) -> PageInput {
+    fn page_input(&self, ui: &Arc<Ui>) -> PageInput {
         let Address { query, is_asked, .. } = &self.address;
         let view = ui.api.parts.cluster.view();
         let caller = self.caller.clone();
@@ -271,7 +271,7 @@ impl BrowserContent {
     }
 
     /// The lines that a browser needs to show the same as `update`. Records that the browser has them.
-    pub(super) fn follow(&mut self, update: &PageUpdate) -> Vec<u8> {
+    pub(super) fn catch_up(&mut self, update: &PageUpdate) -> Vec<u8> {
         let mut lines = self.change_to(&update.version).map(Vec::from).unwrap_or_default();
         if self.notices != update.notices {
             lines.extend_from_slice(&update.notices);
@@ -299,8 +299,8 @@ impl BrowserContent {
     }
 }
 
-fn notices(reading: &PageInput, condition: ClusterCondition, version: &Version) -> Bytes {
-    line(&around(reading, condition, version.name.clone()).state())
+fn notices(input: &PageInput, condition: ClusterCondition, version: &Version) -> Bytes {
+    line(&around(input, condition, version.name.clone()).state())
 }
 
 fn line(steps: &Value) -> Bytes {

@@ -25,7 +25,7 @@ impl RenderThrottle {
 
     /// Waits for the turn of a rendering that takes about `cost`, on a node with `open` pages. Callers get
     /// their turns in order.
-    pub(super) async fn turn(&self, cost: Duration, open: usize) {
+    pub(super) async fn wait_for_turn(&self, cost: Duration, open: usize) {
         let open = u32::try_from(open).unwrap_or(u32::MAX).max(1);
         let pause = (cost * SHARE).min(TURN_WITHIN / open);
         let mut free_at = self.0.lock().await;
@@ -44,9 +44,9 @@ mod tests {
     async fn a_costly_page_delays_the_next_one() {
         let pace = RenderThrottle::new();
         let started = Instant::now();
-        pace.turn(Duration::from_millis(5), 2).await;
+        pace.wait_for_turn(Duration::from_millis(5), 2).await;
         assert_eq!(started.elapsed(), Duration::ZERO, "nothing was rendered before");
-        pace.turn(Duration::ZERO, 2).await;
+        pace.wait_for_turn(Duration::ZERO, 2).await;
         assert!(started.elapsed() >= Duration::from_millis(200), "{:?}", started.elapsed());
     }
 
@@ -55,7 +55,7 @@ mod tests {
         const OPEN: usize = 100;
         let pace = RenderThrottle::new();
         let started = Instant::now();
-        join_all((0..OPEN).map(|_| pace.turn(Duration::from_secs(1), OPEN))).await;
+        join_all((0..OPEN).map(|_| pace.wait_for_turn(Duration::from_secs(1), OPEN))).await;
         assert!(started.elapsed() <= TURN_WITHIN, "{:?}", started.elapsed());
     }
 }

@@ -114,7 +114,7 @@ impl Screen {
     }
 
     /// The operation that its readers must be allowed to do, as for the calls with the same data.
-    fn needs(&self) -> Operation {
+    fn required_operation(&self) -> Operation {
         match self {
             Self::Requests | Self::Request(_) | Self::Start(_) | Self::Triggers | Self::Access => {
                 Operation::ReadRequests
@@ -137,12 +137,14 @@ impl Screen {
     }
 
     /// Checks the roles of the reader. The pages that accept scoped roles filter their lists.
-    pub(super) fn admit(&self, reading: &PageInput) -> Result<(), Denial> {
-        let policy = reading.policy();
-        let caller = &reading.caller;
+    pub(super) fn check_access(&self, input: &PageInput) -> Result<(), Denial> {
+        let policy = input.policy();
+        let caller = &input.caller;
         match self {
-            Self::Cluster | Self::Node(_) | Self::Specs => authorise(policy, caller, self.needs(), None),
-            // The first page after a sign-in, also with a role such as `deploy@shop`.
+            Self::Cluster | Self::Node(_) | Self::Specs => {
+                authorise(policy, caller, self.required_operation(), None)
+            }
+            // This is the first page after a sign-in, so a scoped role such as `deploy@shop` must be able to open it.
             Self::Now if policy.has_scoped_role(caller) => {
                 authorise_somewhere(policy, caller, Operation::ReadRequests)
             }
@@ -161,7 +163,7 @@ impl Screen {
             | Self::Variables
             | Self::Secrets
             | Self::Volumes
-            | Self::Access => authorise_somewhere(policy, caller, self.needs()),
+            | Self::Access => authorise_somewhere(policy, caller, self.required_operation()),
         }
     }
 
@@ -227,8 +229,8 @@ impl Screen {
             // A removed task has no cell in the state, and finding its output is expensive.
             Self::Task(guid) => state.tasks.get(guid).map(|_| OUTPUT_EVERY),
             Self::Now | Self::Processes | Self::Cluster | Self::Node(_) => Some(NODES_EVERY),
-            // The state of a last request and the users of a secret or a volume: most entries may change
-            // them, and few do.
+            // These pages show the last request of a trigger, or the users of a secret or a volume. Most log entries
+            // could change those but few do, so the pages poll.
             Self::Triggers | Self::Secrets | Self::Volumes => Some(NODES_EVERY),
             // Comparing releases with LRPs costs too much for every change of an instance.
             Self::ComposeProjects | Self::ComposeProject(_) => Some(NODES_EVERY),
@@ -251,8 +253,8 @@ fn live_request<'a>(state: &'a State, id: &str) -> Option<&'a LiveRequest> {
 ///
 /// # Errors
 /// [`InputError::Denied`] if its reader lacks the role, and those of the page.
-pub(super) async fn read(reading: &PageInput, screen: &Screen) -> Result<Page, ApiError> {
-    screen.admit(reading).map_err(InputError::from)?;
+pub(super) async fn read(input: &PageInput, screen: &Screen) -> Result<Page, ApiError> {
+    screen.check_access(input).map_err(InputError::from)?;
     let object = match screen {
         Screen::Request(id) => Some((ObjectKind::Request, id)),
         Screen::Process(guid) => Some((ObjectKind::Lrp, guid)),
@@ -261,28 +263,28 @@ pub(super) async fn read(reading: &PageInput, screen: &Screen) -> Result<Page, A
         _ => None,
     };
     if let Some((kind, name)) = object {
-        check_object(&reading.api, &reading.view, &reading.caller, screen.needs(), kind, name).await?;
+        check_object(&input.api, &input.view, &input.caller, screen.required_operation(), kind, name).await?;
     }
     match screen {
-        Screen::Now => now::page(reading).await,
-        Screen::Requests => requests::page(reading).await,
-        Screen::Request(id) => request::page(reading, id).await,
-        Screen::Start(request_type) => start::page(reading, request_type).await,
-        Screen::Processes => processes::page(reading).await,
-        Screen::Process(guid) if query::has(&reading.query, "manifest") => manifest::page(reading, guid),
-        Screen::Process(guid) => process::page(reading, guid).await,
-        Screen::ComposeProjects => Ok(compose::list(reading)),
-        Screen::ComposeProject(name) => compose::one(reading, name).await,
-        Screen::Tasks => tasks::list(reading),
-        Screen::Task(guid) => tasks::one(reading, guid).await,
-        Screen::Cluster => cluster::page(reading).await,
-        Screen::Node(id) => node::page(reading, id).await,
-        Screen::Events => events::page(reading).await,
-        Screen::Specs => specs::page(reading).await,
-        Screen::Variables => variables::page(reading).await,
-        Screen::Triggers => named::triggers(reading).await,
-        Screen::Secrets => named::secrets(reading).await,
-        Screen::Volumes => Ok(named::volumes(reading)),
-        Screen::Access => access::page(reading).await,
+        Screen::Now => now::page(input).await,
+        Screen::Requests => requests::page(input).await,
+        Screen::Request(id) => request::page(input, id).await,
+        Screen::Start(request_type) => start::page(input, request_type).await,
+        Screen::Processes => processes::page(input).await,
+        Screen::Process(guid) if query::has(&input.query, "manifest") => manifest::page(input, guid),
+        Screen::Process(guid) => process::page(input, guid).await,
+        Screen::ComposeProjects => Ok(compose::list(input)),
+        Screen::ComposeProject(name) => compose::one(input, name).await,
+        Screen::Tasks => tasks::list(input),
+        Screen::Task(guid) => tasks::one(input, guid).await,
+        Screen::Cluster => cluster::page(input).await,
+        Screen::Node(id) => node::page(input, id).await,
+        Screen::Events => events::page(input).await,
+        Screen::Specs => specs::page(input).await,
+        Screen::Variables => variables::page(input).await,
+        Screen::Triggers => named::triggers(input).await,
+        Screen::Secrets => named::secrets(input).await,
+        Screen::Volumes => Ok(named::volumes(input)),
+        Screen::Access => access::page(input).await,
     }
 }

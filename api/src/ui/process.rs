@@ -50,26 +50,26 @@ pub(crate) use self::{output::Tails, past::HistoryCache};
 /// The most instances whose last lines are on the page because they crash again and again.
 const CRASHING_MAX: usize = 3;
 
-pub(super) async fn page(reading: &PageInput, guid: &str) -> Result<Page, ApiError> {
-    let state = reading.view.state();
+pub(super) async fn page(input: &PageInput, guid: &str) -> Result<Page, ApiError> {
+    let state = input.view.state();
     let no_such_lrp = || InputError::from(LrpRefusal::NoSuchLrp { guid: guid.to_owned() });
     let guid: ProcessGuid = guid.parse().map_err(|_| no_such_lrp())?;
     let mut explanation = explain::explained(state, &guid).ok_or_else(no_such_lrp)?;
     let first = explanation.records.first().map_or(0, |record| record.index);
-    let index = query::index(&reading.query)?.unwrap_or(first);
+    let index = query::index(&input.query)?.unwrap_or(first);
     let indices = ui::indices_around(index);
-    let (past, versions) = try_join(past::read(reading, &guid, &indices), versions(reading, &guid)).await?;
-    let crashing = crashing(state, &guid, timestamp(reading.now));
+    let (past, versions) = try_join(past::read(input, &guid, &indices), versions(input, &guid)).await?;
+    let crashing = crashing(state, &guid, timestamp(input.now));
     let key = ActualKey::new(&guid, index);
     let (usage, (), output, crashes) = join4(
-        usage_history::of_instance(&reading.api, state, &key),
-        explain::add_reports(&reading.api, &mut explanation, indices.clone()),
-        output::selected(reading, &key),
-        last_lines(reading, &guid, &crashing),
+        usage_history::of_instance(&input.api, state, &key),
+        explain::add_reports(&input.api, &mut explanation, indices.clone()),
+        output::selected(input, &key),
+        last_lines(input, &guid, &crashing),
     )
     .await;
     let failed_lines = match state.lrps.desired(guid.as_str()).zip(explanation.update.as_ref()) {
-        Some((desired, update)) => failed_version::last_lines(reading, desired, update).await,
+        Some((desired, update)) => failed_version::last_lines(input, desired, update).await,
         None => String::new(),
     };
     let nodes = named_nodes(&explanation, &indices, &past);
@@ -91,8 +91,8 @@ pub(super) async fn page(reading: &PageInput, guid: &str) -> Result<Page, ApiErr
         again_after: AGAIN_AFTER,
         versions,
         can_restart: state.allows(UPDATES),
-        refused: reading.refusal(Operation::WriteLrps, None, reading.owner(ObjectKind::Lrp, guid.as_str())),
-        now: reading.now,
+        refused: input.refusal(Operation::WriteLrps, None, input.owner(ObjectKind::Lrp, guid.as_str())),
+        now: input.now,
     }))
 }
 
@@ -116,11 +116,11 @@ fn named_nodes(
 }
 
 /// The newest versions with their differences; none if no manifest was applied yet.
-async fn versions(reading: &PageInput, guid: &ProcessGuid) -> Result<Vec<Version>, ArchiveError> {
-    if reading.view.state().lrps.rollout(guid.as_str()).is_none() {
+async fn versions(input: &PageInput, guid: &ProcessGuid) -> Result<Vec<Version>, ArchiveError> {
+    if input.view.state().lrps.rollout(guid.as_str()).is_none() {
         return Ok(Vec::new());
     }
-    let view = reading.view.clone();
+    let view = input.view.clone();
     let guid = guid.clone();
     let compared = busy::run_blocking(move || {
         let found = versions::versions(view.state(), &guid, VERSIONS_MAX + 1);
@@ -142,9 +142,9 @@ fn crashing(state: &State, guid: &ProcessGuid, now: Timestamp) -> Vec<u32> {
 }
 
 /// Reads the last lines of the first [`CRASHING_MAX`] of these instances.
-async fn last_lines(reading: &PageInput, guid: &ProcessGuid, indices: &[u32]) -> Vec<CrashingInstance> {
+async fn last_lines(input: &PageInput, guid: &ProcessGuid, indices: &[u32]) -> Vec<CrashingInstance> {
     let read = indices.iter().take(CRASHING_MAX).map(|index| async move {
-        let read = output::newest(reading, guid, *index..index + 1, None, SEARCHED_LINES).await;
+        let read = output::newest(input, guid, *index..index + 1, None, SEARCHED_LINES).await;
         // The panel with the output shows the reason for missing lines.
         let (lines, _problems) = read.unwrap_or_default();
         CrashingInstance {

@@ -25,18 +25,18 @@ const STEP: usize = 200;
 /// The most steps of one page. If a domain has few processes among many, its page may not be full.
 const STEPS_MAX: usize = 50;
 
-pub(super) async fn page(reading: &PageInput) -> Result<Page, ApiError> {
-    let state = reading.view.state();
-    let filter = filter(&reading.query)?;
+pub(super) async fn page(input: &PageInput) -> Result<Page, ApiError> {
+    let state = input.view.state();
+    let filter = filter(&input.query)?;
     let is_first = filter.after.is_none();
-    let (list, next) = find(reading, &filter, ROWS_MAX);
+    let (list, next) = find(input, &filter, ROWS_MAX);
     let problem_filter = Filter { only_problems: true, ..filter.clone() };
     let (problems, more_problems) = if is_first && !filter.only_problems {
-        find(reading, &problem_filter, PROBLEMS_MAX)
+        find(input, &problem_filter, PROBLEMS_MAX)
     } else {
         (Vec::new(), None)
     };
-    let (running, wanted) = instances(reading);
+    let (running, wanted) = instances(input);
     let updates = updates::of(state, problems.iter().chain(&list));
     let details = problems.iter().chain(&list).filter_map(|lrp| details(state, &lrp.process_guid)).collect();
     Ok(ui::page(&Processes {
@@ -52,7 +52,7 @@ pub(super) async fn page(reading: &PageInput) -> Result<Page, ApiError> {
         tasks: state
             .tasks
             .iter()
-            .filter(|task| reading.objects.has(ObjectKind::Task, task.guid.as_str()))
+            .filter(|task| input.objects.has(ObjectKind::Task, task.guid.as_str()))
             .count(),
     }))
 }
@@ -70,13 +70,14 @@ fn details(state: &State, guid: &str) -> Option<(String, Details)> {
 }
 
 /// The running and the wanted instances of all processes that the reader sees.
-fn instances(reading: &PageInput) -> (u64, u64) {
-    let state = reading.view.state();
-    if reading.objects.is_all() {
+fn instances(input: &PageInput) -> (u64, u64) {
+    let state = input.view.state();
+    if input.objects.is_all() {
         let counts = state.lrps.counts();
         return (counts.running + counts.evacuating, counts.desired_instances);
     }
-    let visible = summaries(state, &reading.objects, timestamp(reading.now), false, None, usize::MAX);
+    let only_problems = false;
+    let visible = summaries(state, &input.objects, timestamp(input.now), only_problems, None, usize::MAX);
     let running = visible.iter().map(|lrp| u64::from(lrp.running)).sum();
     let wanted = visible.iter().map(|lrp| u64::from(lrp.wanted)).sum();
     (running, wanted)
@@ -89,13 +90,13 @@ pub(super) fn filter(query: &str) -> Result<Filter, ApiError> {
 }
 
 /// The first processes that a filter selects, and the guid after which the others begin.
-fn find(reading: &PageInput, filter: &Filter, limit: usize) -> (Vec<LrpSummary>, Option<String>) {
-    let state = reading.view.state();
-    let now = timestamp(reading.now);
+fn find(input: &PageInput, filter: &Filter, limit: usize) -> (Vec<LrpSummary>, Option<String>) {
+    let state = input.view.state();
+    let now = timestamp(input.now);
     let mut found = Vec::new();
     let mut after = filter.after.clone();
     for _ in 0..STEPS_MAX {
-        let step = summaries(state, &reading.objects, now, filter.only_problems, after.as_deref(), STEP);
+        let step = summaries(state, &input.objects, now, filter.only_problems, after.as_deref(), STEP);
         let is_last = step.len() < STEP;
         for summary in step {
             if found.len() == limit {

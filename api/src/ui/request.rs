@@ -50,7 +50,7 @@ const STOPS_MAX: usize = 1_000;
 
 /// # Errors
 /// Failed reads. A request that does not exist has a page of its own.
-pub(super) async fn page(reading: &PageInput, id: &str) -> Result<Page, ApiError> {
+pub(super) async fn page(input: &PageInput, id: &str) -> Result<Page, ApiError> {
     let Ok(request) = id.parse::<RequestId>() else {
         let created_at = None;
         let request_type = None;
@@ -58,16 +58,16 @@ pub(super) async fn page(reading: &PageInput, id: &str) -> Result<Page, ApiError
             RemovedRequest { id: id.to_owned(), created_at, kept_days: 0, is_old: false, request_type };
         return Ok(ui::gone(&gone));
     };
-    let address = Address::read(query::parameters(&reading.query));
+    let address = Address::read(query::parameters(&input.query));
     let wanted = address.clone();
-    let read = archive::read(reading.view.clone(), move |view| Rows::read(view, request, &wanted)).await?;
-    let Some(rows) = read else { return gone(reading, request).await };
-    let specs = reading.api.specs_in_use(reading.view.state()).await.ok().map(|in_use| in_use.specs);
-    let acl = acl(reading, specs.as_deref(), &rows.detail.kind, rows.format);
-    let outputs = Outputs { reading, request };
+    let read = archive::read(input.view.clone(), move |view| Rows::read(view, request, &wanted)).await?;
+    let Some(rows) = read else { return removed_request_page(input, request).await };
+    let specs = input.api.specs_in_use(input.view.state()).await.ok().map(|in_use| in_use.specs);
+    let acl = acl(input, specs.as_deref(), &rows.detail.kind, rows.format);
+    let outputs = Outputs { input, request };
     let (statuses, ends, job_output, outputs) = tokio::join!(
-        statuses(reading, request),
-        outputs.ends(&rows.outline),
+        statuses(input, request),
+        outputs.last_lines_by_job(&rows.outline),
         outputs.of_job(&rows.tries, &address),
         outputs.all(&rows.tries, &address),
     );
@@ -86,9 +86,9 @@ pub(super) async fn page(reading: &PageInput, id: &str) -> Result<Page, ApiError
         events: rows.events,
         retry_refused: rows.retry_refused,
         stopped_by: rows.stopped_by,
-        may_start: reading.missing_role(Operation::Start, acl.as_ref(), rows.project.as_deref()),
-        may_stop: reading.missing_role(Operation::Stop, acl.as_ref(), rows.project.as_deref()),
-        now: reading.now,
+        may_start: input.missing_role(Operation::Start, acl.as_ref(), rows.project.as_deref()),
+        may_stop: input.missing_role(Operation::Stop, acl.as_ref(), rows.project.as_deref()),
+        now: input.now,
     };
     Ok(ui::page(&shown, &address))
 }
@@ -103,12 +103,12 @@ pub(super) fn format_of(policy: &RequestPolicy) -> SpecFormat {
 
 /// The ACL that decides about changes of a request. Without specs, only admins may make them.
 pub(super) fn acl(
-    reading: &PageInput,
+    input: &PageInput,
     specs: Option<&Specs>,
     request_type: &str,
     format: SpecFormat,
 ) -> Option<Acl> {
-    let policy = reading.view.state().auth.policy();
+    let policy = input.view.state().auth.policy();
     if format == SpecFormat::AdHoc { Acl::of_ad_hoc(policy) } else { acl_of(specs?, request_type, policy) }
 }
 
@@ -156,7 +156,8 @@ impl Rows {
         } else {
             EventPage::default()
         };
-        let retry_refused = if address.view == Screen::Retry { refused_retry(view, request)? } else { None };
+        let retry_refused =
+            if address.view == Screen::Retry { why_not_retriable(view, request)? } else { None };
         let stopped_by = if detail.state == "STOPPED" { stopped_by(view, request)? } else { None };
         let policy = model::policy(view.state(), view, request)?;
         let artifacts = artifacts(view, request)?.unwrap_or_default();
@@ -181,7 +182,7 @@ fn events_of(request: RequestId) -> EventFilter {
 }
 
 /// Why a request cannot be retried.
-fn refused_retry(view: &View, request: RequestId) -> Result<Option<String>, LoadError> {
+fn why_not_retriable(view: &View, request: RequestId) -> Result<Option<String>, LoadError> {
     Ok(match model::finished_for_retry(view, request)? {
         Some(finished) => finished.retry().err().map(|refused| refused.to_string()),
         None => Some(format!("request {request} has not ended: wait for it, or stop it, then retry")),
@@ -198,8 +199,8 @@ fn stopped_by(view: &View, request: RequestId) -> Result<Option<String>, LoadErr
 }
 
 /// The reports of running jobs, by job.
-async fn statuses(reading: &PageInput, request: RequestId) -> BTreeMap<String, String> {
-    let requests = &reading.view.state().requests;
+async fn statuses(input: &PageInput, request: RequestId) -> BTreeMap<String, String> {
+    let requests = &input.view.state().requests;
     let nodes = machines::called_for(&Vec::from_iter(requests.family(request)));
     if nodes.is_empty() {
         return BTreeMap::new();
@@ -207,7 +208,7 @@ async fn statuses(reading: &PageInput, request: RequestId) -> BTreeMap<String, S
     // A node reports on one request or on all, and children are requests of their own.
     let has_children = requests.children(request).next().is_some();
     let only = if has_children { None } else { Some(request) };
-    let reported = reading.api.parts.live_status.statuses(nodes, only);
+    let reported = input.api.parts.live_status.statuses(nodes, only);
     let reported = timeout(STATUS_WITHIN, reported).await.unwrap_or_default();
     let of_family = reported
         .into_iter()
@@ -221,13 +222,13 @@ type Lines = Result<Vec<JobOutputLine>, String>;
 /// Reads the output of jobs.
 #[derive(Clone, Copy)]
 struct Outputs<'a> {
-    reading: &'a PageInput,
+    input: &'a PageInput,
     request: RequestId,
 }
 
 impl Outputs<'_> {
     /// Reads the last lines of the jobs that show them in the outline, by job.
-    async fn ends(self, outline: &RequestOutline) -> BTreeMap<String, Vec<JobOutputLine>> {
+    async fn last_lines_by_job(self, outline: &RequestOutline) -> BTreeMap<String, Vec<JobOutputLine>> {
         let reads = ui::jobs_with_ends(outline).into_iter().map(|job| async move {
             let mut lines = self.read(&job, None, usize::MAX).await.ok()?;
             lines.retain(|line| is_in_summary(&line.text));
@@ -239,10 +240,9 @@ impl Outputs<'_> {
     /// The output of the open try.
     async fn of_job(self, tries: &[JobTry], address: &Address) -> Lines {
         match address.shown_job().filter(|job| tries.iter().any(|tried| tried.job == *job)) {
-            Some(job) if address.grep.is_some() => self
-                .search(job, address.try_no)
-                .await
-                .map_err(|error| error.message(&self.reading.api.names())),
+            Some(job) if address.grep.is_some() => {
+                self.search(job, address.try_no).await.map_err(|error| error.message(&self.input.api.names()))
+            }
             Some(job) => self.read(job, address.try_no, LINES_MAX).await,
             None => Ok(Vec::new()),
         }
@@ -256,27 +256,27 @@ impl Outputs<'_> {
 
     async fn search(self, job: &str, try_no: Option<u32>) -> Result<Vec<JobOutputLine>, ApiError> {
         let Ok(job) = job.parse::<JobId>() else { return Ok(Vec::new()) };
-        let PageInput { api, view, query, .. } = self.reading;
+        let PageInput { api, view, query, .. } = self.input;
         first_lines(api, view, self.request, job, try_no.map(TryNo), LineFilter::of(query)?, LINES_MAX).await
     }
 
     async fn read(self, job: &str, try_no: Option<u32>, lines_max: usize) -> Lines {
         let Ok(job) = job.parse::<JobId>() else { return Ok(Vec::new()) };
-        let PageInput { api, view, .. } = self.reading;
+        let PageInput { api, view, .. } = self.input;
         let lines = last_lines(api, view, self.request, job, try_no.map(TryNo), lines_max).await;
         lines.map_err(|error| error.message(&api.names()))
     }
 }
 
 /// The page of a request that the cluster does not have. Its id says when it was created.
-async fn gone(reading: &PageInput, request: RequestId) -> Result<Page, ApiError> {
+async fn removed_request_page(input: &PageInput, request: RequestId) -> Result<Page, ApiError> {
     let [a, b, c, d, ..] = request.0;
     let created_secs = u32::from_be_bytes([a, b, c, d]);
     let created_at = UtcTime::from_unix_nanos(u64::from(created_secs) * 1_000_000_000);
-    let kept = reading.view.state().settings.archive_age_max();
-    let age_nanos = reading.now.unix_nanos() - created_at.unix_nanos();
+    let kept = input.view.state().settings.archive_age_max();
+    let age_nanos = input.now.unix_nanos() - created_at.unix_nanos();
     let newest = move |view: &View| past(view, &events_of(request), EventPlace::Newest, EVENTS_MAX);
-    let events = archive::read(reading.view.clone(), newest).await?.events;
+    let events = archive::read(input.view.clone(), newest).await?.events;
     let request_type = events.iter().find_map(|event| event.data.get("type")?.as_str().map(str::to_owned));
     Ok(ui::gone(&RemovedRequest {
         id: request.to_string(),

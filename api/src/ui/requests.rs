@@ -55,41 +55,44 @@ enum RequestSearch {
     },
 }
 
-/// The place of a part in the list.
+/// The position of a page in the list.
 #[derive(Clone, Copy)]
-struct Part {
+struct PageCursors {
     first: Option<ArchiveCursor>,
     after: Option<ArchiveCursor>,
 }
 
-pub(super) async fn page(reading: &PageInput) -> Result<Page, ApiError> {
-    if query::has(&reading.query, "start") {
-        return startable(reading).await;
+pub(super) async fn page(input: &PageInput) -> Result<Page, ApiError> {
+    if query::has(&input.query, "start") {
+        return startable(input).await;
     }
-    let find = text(&reading.query);
-    let part = Part { first: place(&reading.query, "first")?, after: place(&reading.query, "after")? };
-    let list = match RequestSearch::read(&find, reading.now) {
+    let find = search_text(&input.query);
+    let cursors = PageCursors {
+        first: parse_cursor(&input.query, "first")?,
+        after: parse_cursor(&input.query, "after")?,
+    };
+    let list = match RequestSearch::read(&find, input.now) {
         Ok(wanted) => {
-            let ui = Arc::clone(&reading.ui);
-            let visible = reading.requests.clone();
-            let read = move |view: &View| list(&ui.listed, view, &visible, wanted, part);
-            Ok(archive::read(reading.view.clone(), read).await?)
+            let ui = Arc::clone(&input.ui);
+            let visible = input.requests.clone();
+            let read = move |view: &View| list(&ui.listed, view, &visible, wanted, cursors);
+            Ok(archive::read(input.view.clone(), read).await?)
         }
         Err(message) => Err(message),
     };
-    let kept_days = reading.view.state().settings.archive_age_max().as_secs() / DAY_SECS;
-    let names = names(reading, &find);
-    let specs = reading.api.specs_in_use(reading.view.state()).await.ok().map(|in_use| in_use.specs);
-    let may_start = reading.may_start_any(specs.as_deref());
-    Ok(ui::page(&Requests { find, list, names, may_start, kept_days, now: reading.now }))
+    let kept_days = input.view.state().settings.archive_age_max().as_secs() / DAY_SECS;
+    let names = names(input, &find);
+    let specs = input.api.specs_in_use(input.view.state()).await.ok().map(|in_use| in_use.specs);
+    let may_start = input.may_start_any(specs.as_deref());
+    Ok(ui::page(&Requests { find, list, names, may_start, kept_days, now: input.now }))
 }
 
 /// The processes, machines and tasks whose names contain a word, in any case. The shortest names come first.
-fn names(reading: &PageInput, word: &str) -> FoundNames {
+fn names(input: &PageInput, word: &str) -> FoundNames {
     if word.is_empty() || word.contains(':') {
         return FoundNames::default();
     }
-    let state = reading.view.state();
+    let state = input.view.state();
     let processes = state.lrps.desired_after(None).map(|lrp| (NameKind::Process, lrp.guid.as_str()));
     let machines = state.labels.iter().map(|(_, labels)| (NameKind::Machine, &*labels.name));
     let tasks = state.tasks.iter().map(|task| (NameKind::Task, task.guid.as_str()));
@@ -98,11 +101,11 @@ fn names(reading: &PageInput, word: &str) -> FoundNames {
     };
     let mut found: Vec<_> =
         processes.chain(machines).chain(tasks).filter(|(_, name)| has_word(name)).collect();
-    // The permission to read requests does not include these.
+    // The page needs only the permission to read requests, so check that the reader may see each object.
     found.retain(|(kind, name)| match kind {
-        NameKind::Process => reading.objects.has(ObjectKind::Lrp, name),
-        NameKind::Task => reading.objects.has(ObjectKind::Task, name),
-        NameKind::Machine => reading.objects.is_all(),
+        NameKind::Process => input.objects.has(ObjectKind::Lrp, name),
+        NameKind::Task => input.objects.has(ObjectKind::Task, name),
+        NameKind::Machine => input.objects.is_all(),
     });
     found.sort_by_key(|(_, name)| name.len());
     FoundNames {
@@ -111,18 +114,18 @@ fn names(reading: &PageInput, word: &str) -> FoundNames {
     }
 }
 
-async fn startable(reading: &PageInput) -> Result<Page, ApiError> {
-    let specs = reading.api.specs_in_use(reading.view.state()).await?.specs;
-    let startable = ops::requests::types::entries(&specs, &reading.requests).into_iter().map(|entry| {
-        let acl = acl_of(&specs, &entry.name, reading.view.state().auth.policy());
+async fn startable(input: &PageInput) -> Result<Page, ApiError> {
+    let specs = input.api.specs_in_use(input.view.state()).await?.specs;
+    let startable = ops::requests::types::entries(&specs, &input.requests).into_iter().map(|entry| {
+        let acl = acl_of(&specs, &entry.name, input.view.state().auth.policy());
         let project = project_of_type(&specs, &entry.name);
-        StartableType { entry, refused: reading.refusal(Operation::Start, acl.as_ref(), project) }
+        StartableType { entry, refused: input.refusal(Operation::Start, acl.as_ref(), project) }
     });
     Ok(ui::start_page(&startable.collect::<Vec<_>>()))
 }
 
 /// Builds the text of the search field from the parameter `find` and the filters in the query.
-fn text(query: &str) -> String {
+fn search_text(query: &str) -> String {
     let words = query::parameters(query).filter_map(|(name, value)| match &*name {
         _ if value.trim().is_empty() => None,
         "find" => Some(value.trim().to_owned()),
@@ -134,7 +137,7 @@ fn text(query: &str) -> String {
     words.collect::<Vec<_>>().join(" ")
 }
 
-fn place(query: &str, name: &str) -> Result<Option<ArchiveCursor>, InputError> {
+fn parse_cursor(query: &str, name: &str) -> Result<Option<ArchiveCursor>, InputError> {
     query::parsed(query, name, "is not a cursor of a list of requests")
 }
 
@@ -155,11 +158,11 @@ impl RequestSearch {
 /// Reads one page of requests. The first page keeps beginning at the cursor `first`, and only counts newer
 /// requests.
 fn list(
-    remembered: &RequestCache,
+    cache: &RequestCache,
     view: &View,
     visible: &VisibleObjects,
     wanted: RequestSearch,
-    part: Part,
+    cursors: PageCursors,
 ) -> Result<List, LoadError> {
     let (filter, is_of_one_type) = match wanted {
         RequestSearch::Matching { filter: Some(filter), is_of_one_type } => {
@@ -168,13 +171,13 @@ fn list(
         RequestSearch::WithIds(Some(ids)) => {
             let mut found = model::requests_by_id(view.state(), view, ids, ROWS_MAX)?;
             found.retain(|request| visible.has_request(view, request.id));
-            return Ok(List { requests: remembered.list(view, &found)?, ..List::default() });
+            return Ok(List { requests: cache.list(view, &found)?, ..List::default() });
         }
         RequestSearch::Matching { filter: None, .. } | RequestSearch::WithIds(None) => {
             return Ok(List::default());
         }
     };
-    let Part { first, after } = part;
+    let PageCursors { first, after } = cursors;
     // The search asks for one more row, which shows whether others follow.
     let mut found = listed::find(view, &filter, after, ROWS_MAX + 1)?;
     let mut newer = 0;
@@ -194,7 +197,7 @@ fn list(
     let older = if has_more { bottom } else { searched_to };
     let cursor = |place: Option<ArchiveCursor>| place.map(|place| place.to_string());
     Ok(List {
-        requests: remembered.list(view, &found.requests)?,
+        requests: cache.list(view, &found.requests)?,
         is_of_one_type,
         first: cursor(first),
         newer,
@@ -217,17 +220,17 @@ mod tests {
             ("find=since%3A2h&user=ann&pretty", "since:2h user:ann"),
         ];
         for (query, expected) in cases {
-            assert_eq!(text(query), expected, "{query}");
+            assert_eq!(search_text(query), expected, "{query}");
         }
     }
 
     #[test]
     fn a_wrong_cursor_is_refused() {
         let cursor = "7-9m4e2mr0ui3e8a215n4g";
-        let read = place(&format!("after={cursor}"), "after").unwrap();
+        let read = parse_cursor(&format!("after={cursor}"), "after").unwrap();
         assert_eq!(read.map(|place| place.to_string()).as_deref(), Some(cursor));
-        assert_eq!(place("x=1", "after").unwrap(), None);
-        let refused = place("after=3", "after").unwrap_err().to_string();
+        assert_eq!(parse_cursor("x=1", "after").unwrap(), None);
+        let refused = parse_cursor("after=3", "after").unwrap_err().to_string();
         assert_eq!(refused, "parameter after: \"3\" is not a cursor of a list of requests");
     }
 

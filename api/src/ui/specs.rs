@@ -26,32 +26,32 @@ use crate::{
 
 /// # Errors
 /// The address names a version or a file that is not kept.
-pub(super) async fn page(reading: &PageInput) -> Result<Page, ApiError> {
-    let store = &reading.view.state().specs;
-    let given = |name: &str| query::non_empty(&reading.query, name);
+pub(super) async fn page(input: &PageInput) -> Result<Page, ApiError> {
+    let store = &input.view.state().specs;
+    let given = |name: &str| query::non_empty(&input.query, name);
     if let (Some(from), Some(to)) = (given("from"), given("to")) {
-        let difference = difference(reading, find(store, &from)?, find(store, &to)?);
+        let difference = difference(input, find(store, &from)?, find(store, &to)?);
         // Comparing long files takes a while.
         let work = move || ui::difference_page(&difference);
         return Ok(busy::run_blocking(work).await?);
     }
-    let Some(version) = given("version") else { return Ok(ui::page(&all(reading).await)) };
+    let Some(version) = given("version") else { return Ok(ui::page(&all(input).await)) };
     let record = find(store, &version)?;
     let Some(path) = given("file") else {
         let find = given("find").map(Cow::into_owned).unwrap_or_default();
-        return Ok(ui::version_page(&one(reading, record, find)));
+        return Ok(ui::version_page(&one(input, record, find)));
     };
     let text = store.files(record).find(|(known, _)| ***known == *path).map(|(_, text)| text.to_string());
     let text = text.ok_or_else(|| query::refused("file", &path, "is not a file of this version"))?;
     let from = given("line").and_then(|line| line.parse().ok()).unwrap_or(1);
-    let version = kept(store, record);
+    let version = version_to_wire(store, record);
     let path = path.into_owned();
     Ok(ui::file_page(&SpecFile { version, path, text, from }))
 }
 
-async fn all(reading: &PageInput) -> Specs {
-    let state = reading.view.state();
-    let in_use = reading.api.specs_in_use(state).await;
+async fn all(input: &PageInput) -> Specs {
+    let state = input.view.state();
+    let in_use = input.api.specs_in_use(state).await;
     let findings = match &in_use {
         Ok(in_use) => in_use.specs.warnings().iter().map(finding).collect(),
         Err(_) => Vec::new(),
@@ -59,8 +59,8 @@ async fn all(reading: &PageInput) -> Specs {
     let requests = in_use.map_err(|error| error.to_string()).map(|in_use| {
         let requests = in_use.specs.sequences().filter(|sequence| sequence.is_request);
         let request = requests.map(|request| {
-            let acl = Acl::of_request(request, reading.policy());
-            let refused = reading.missing_role(Operation::Start, Some(&acl), request.project.as_deref());
+            let acl = Acl::of_request(request, input.policy());
+            let refused = input.missing_role(Operation::Start, Some(&acl), request.project.as_deref());
             RequestType { name: request.name.to_string(), refused }
         });
         request.collect()
@@ -68,21 +68,21 @@ async fn all(reading: &PageInput) -> Specs {
     Specs { list: versions(&state.specs), requests, findings }
 }
 
-fn one(reading: &PageInput, record: &VersionRecord, find: String) -> Version {
-    let store = &reading.view.state().specs;
+fn one(input: &PageInput, record: &VersionRecord, find: String) -> Version {
+    let store = &input.view.state().specs;
     let wanted = find.to_lowercase();
     let files = record.files.iter().filter(|file| file.path.to_lowercase().contains(&wanted));
     Version {
-        version: kept(store, record),
+        version: version_to_wire(store, record),
         current: current(store),
         files: files.map(|file| VersionFile { path: file.path.to_string(), bytes: file.bytes }).collect(),
         find,
-        may_revert: reading.may(Operation::WriteSpecs, None, None),
+        may_revert: input.may(Operation::WriteSpecs, None, None),
     }
 }
 
-fn difference(reading: &PageInput, from: &VersionRecord, to: &VersionRecord) -> Difference {
-    let store = &reading.view.state().specs;
+fn difference(input: &PageInput, from: &VersionRecord, to: &VersionRecord) -> Difference {
+    let store = &input.view.state().specs;
     let files = changed(store, from, to);
     // The revert button is refused if the files of a project differ, because it would leave out these changes.
     let changed_project = files.iter().find_map(|file| {
@@ -92,11 +92,11 @@ fn difference(reading: &PageInput, from: &VersionRecord, to: &VersionRecord) -> 
     let project_refusal = changed_project
         .map(|name| format!("changes project {name}: use capstan spec revert, with or without --project"));
     Difference {
-        from: kept(store, from),
-        to: kept(store, to),
+        from: version_to_wire(store, from),
+        to: version_to_wire(store, to),
         current: current(store),
         files,
-        refused: reading.missing_role(Operation::WriteSpecs, None, None).or(project_refusal),
+        refused: input.missing_role(Operation::WriteSpecs, None, None).or(project_refusal),
     }
 }
 
@@ -120,7 +120,7 @@ fn current(store: &SpecStore) -> String {
 }
 
 /// Shows a version, without its parent if that was removed.
-fn kept(store: &SpecStore, record: &VersionRecord) -> SpecsVersion {
+fn version_to_wire(store: &SpecStore, record: &VersionRecord) -> SpecsVersion {
     let parent = record.parent.filter(|parent| store.version(*parent).is_some());
     SpecsVersion { parent: parent.map(|parent| parent.to_string()), ..to_wire(record) }
 }

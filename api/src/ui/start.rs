@@ -42,31 +42,30 @@ use crate::{
 
 /// # Errors
 /// Unusable specs, and failed reads.
-pub(super) async fn page(reading: &PageInput, request_type: &str) -> Result<Page, ApiError> {
-    let in_use = reading.api.specs_in_use(reading.view.state()).await?;
-    let mut offered = ops::requests::types::entries(&in_use.specs, &reading.requests);
+pub(super) async fn page(input: &PageInput, request_type: &str) -> Result<Page, ApiError> {
+    let in_use = input.api.specs_in_use(input.view.state()).await?;
+    let mut offered = ops::requests::types::entries(&in_use.specs, &input.requests);
     let Some(at) = offered.iter().position(|entry| entry.name == request_type) else {
         let near = nearest(request_type, offered.iter().map(|entry| entry.name.as_str()));
         return Ok(start::unknown(request_type, near));
     };
     let declared = offered.swap_remove(at).args;
-    let may_start = reading.missing_role(
+    let start_refusal = input.missing_role(
         Operation::Start,
-        acl_of(&in_use.specs, request_type, reading.view.state().auth.policy()).as_ref(),
+        acl_of(&in_use.specs, request_type, input.view.state().auth.policy()).as_ref(),
         project_of_type(&in_use.specs, request_type),
     );
-    let from = query::first(&reading.query, "from").and_then(|id| id.parse::<RequestId>().ok());
+    let from = query::first(&input.query, "from").and_then(|id| id.parse::<RequestId>().ok());
     let (given, mut wrong) = match from {
-        Some(from) => (args_of(reading, from).await?, HashMap::new()),
-        None => start::given(query::parameters(&reading.query)),
+        Some(from) => (args_of(input, from).await?, HashMap::new()),
+        None => start::given(query::parameters(&input.query)),
     };
     // Without args there is only one plan, so the call needs no `?plan`. Job types may run a program for it.
-    let asks_for_plan = query::has(&reading.query, "plan") || declared.is_empty();
-    let is_wanted = reading.is_asked && asks_for_plan;
+    let asks_for_plan = query::has(&input.query, "plan") || declared.is_empty();
+    let wants_plan = input.is_asked && asks_for_plan;
     let specs = Arc::clone(&in_use.specs);
-    // `may_start` holds the refusal, if there is one.
-    let plan = if is_wanted && wrong.is_empty() && may_start.is_none() {
-        Some(plan(reading, in_use, request_type, &given).await.map_err(|error| error.to_string()))
+    let plan = if wants_plan && wrong.is_empty() && start_refusal.is_none() {
+        Some(plan(input, in_use, request_type, &given).await.map_err(|error| error.to_string()))
     } else {
         None
     };
@@ -84,33 +83,33 @@ pub(super) async fn page(reading: &PageInput, request_type: &str) -> Result<Page
         args: args.collect(),
         from: from.map(|from| from.to_string()),
         plan,
-        may_start,
+        may_start: start_refusal,
     };
-    Ok(start::page(&form, &Address::read(query::parameters(&reading.query))))
+    Ok(start::page(&form, &Address::read(query::parameters(&input.query))))
 }
 
 /// The args that the caller of a request gave. The map is empty for an unknown request.
-async fn args_of(reading: &PageInput, request: RequestId) -> Result<Map<String, Value>, ApiError> {
-    let visible = reading.requests.clone();
+async fn args_of(input: &PageInput, request: RequestId) -> Result<Map<String, Value>, ApiError> {
+    let visible = input.requests.clone();
     let read = move |view: &View| {
         let detail = model::request(view.state(), view, request)?;
         let is_visible = detail.is_some() && visible.has_request(view, request);
         Ok(if is_visible { detail } else { None })
     };
-    let Some(detail) = archive::read(reading.view.clone(), read).await? else { return Ok(Map::new()) };
+    let Some(detail) = archive::read(input.view.clone(), read).await? else { return Ok(Map::new()) };
     let args = detail.created.args.iter().filter(|arg| arg.given);
     Ok(args.map(|arg| (arg.name.to_string(), arg.value.to_value())).collect())
 }
 
 /// Builds the request as a start would, and stores nothing.
 async fn plan(
-    reading: &PageInput,
+    input: &PageInput,
     in_use: VersionedSpecs,
     request_type: &str,
     args: &Map<String, Value>,
 ) -> Result<PlanPreview, InputError> {
     let args = ops::requests::create::args_of(args);
-    let built = build_in_time(&reading.api.parts, in_use, (request_type, &args), Instant::now()).await?;
+    let built = build_in_time(&input.api.parts, in_use, (request_type, &args), Instant::now()).await?;
     let of_job = |spec: &JobSpec| (spec.id.to_string(), shapes::values(&spec.args));
     Ok(PlanPreview {
         outline: outline_of_plan(&built),

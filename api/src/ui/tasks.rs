@@ -36,38 +36,37 @@ use crate::{
 /// The most lines of output on the page of a task.
 const LINES_MAX: usize = 200;
 
-pub(super) fn list(reading: &PageInput) -> Result<Page, ApiError> {
-    let state = reading.view.state();
-    let filter = filter(&reading.query)?;
+pub(super) fn list(input: &PageInput) -> Result<Page, ApiError> {
+    let state = input.view.state();
+    let filter = filter(&input.query)?;
     let is_wanted = |task: &Task| {
         let has_problem =
             task.phase == TaskPhase::Pending || task.completed().is_some_and(|end| end.outcome.failed);
         filter.after.as_deref().is_none_or(|after| task.guid.as_str() > after)
             && filter.domain.as_deref().is_none_or(|domain| *task.definition.domain == *domain)
             && (has_problem || !filter.only_problems)
-            && reading.objects.has(ObjectKind::Task, task.guid.as_str())
+            && input.objects.has(ObjectKind::Task, task.guid.as_str())
     };
     let wanted = state.tasks.iter().filter(|task| is_wanted(task));
     let mut list: Vec<ListedTask> = wanted.take(ROWS_MAX + 1).map(|task| listed(state, task)).collect();
     let has_more = list.len() > ROWS_MAX;
     list.truncate(ROWS_MAX);
-    Ok(ui::page(&Tasks { filter, list, has_more, now: reading.now }))
+    Ok(ui::page(&Tasks { filter, list, has_more, now: input.now }))
 }
 
-pub(super) async fn one(reading: &PageInput, guid: &str) -> Result<Page, ApiError> {
-    let state = reading.view.state();
+pub(super) async fn one(input: &PageInput, guid: &str) -> Result<Page, ApiError> {
+    let state = input.view.state();
     let no_such_task = || LrpRefusal::NoSuchTask { guid: guid.to_owned() };
     let parsed: Guid = guid.parse().map_err(|_| no_such_task())?;
     let task = state.tasks.get(guid);
     let key = ActualKey::new(&parsed, ReadOutput::TASK_INDEX);
     let output = match task.map(|task| (task, task.cell())) {
         Some((_, None)) => Ok(Vec::new()),
-        Some((task, Some(cell))) => newest(&reading.api, task.created_at, cell.node, key)
+        Some((task, Some(cell))) => newest(&input.api, task.created_at, cell.node, key)
             .await
             .map_err(|error| error.message(&state.names())),
         None => {
-            let lines =
-                instance_output::last_lines(&reading.api, &reading.view, &key, None, LINES_MAX).await?;
+            let lines = instance_output::last_lines(&input.api, &input.view, &key, None, LINES_MAX).await?;
             if lines.is_empty() {
                 return Err(no_such_task().into());
             }

@@ -31,19 +31,19 @@ use crate::{
 /// The most changes on the page of a variable.
 const CHANGES_MAX: usize = 10;
 
-pub(super) async fn page(reading: &PageInput) -> Result<Page, ApiError> {
-    let variables = &reading.view.state().variables;
-    let text = |name: &str| query::first(&reading.query, name).map(Cow::into_owned).unwrap_or_default();
+pub(super) async fn page(input: &PageInput) -> Result<Page, ApiError> {
+    let variables = &input.view.state().variables;
+    let text = |name: &str| query::first(&input.query, name).map(Cow::into_owned).unwrap_or_default();
     let name = text("name").trim().to_owned();
     let refused =
-        reading.missing_role(Operation::WriteVariables, None, reading.owner(ObjectKind::Variable, &name));
+        input.missing_role(Operation::WriteVariables, None, input.owner(ObjectKind::Variable, &name));
     if !name.is_empty() {
-        let PageInput { api, view, caller, .. } = reading;
+        let PageInput { api, view, caller, .. } = input;
         check_object(api, view, caller, Operation::Read, ObjectKind::Variable, &name).await?;
         let (entry, changes) = match name.parse::<VariableName>() {
             Ok(name) => {
                 let entry = variables.get(&name).map(|variable| entry(&name, variable));
-                (Ok(entry), archive::read(reading.view.clone(), move |view| changes(view, &name)).await?)
+                (Ok(entry), archive::read(input.view.clone(), move |view| changes(view, &name)).await?)
             }
             Err(error) => (Err(error.to_string()), Vec::new()),
         };
@@ -52,10 +52,10 @@ pub(super) async fn page(reading: &PageInput) -> Result<Page, ApiError> {
     let prefix = text("prefix");
     let after = text("after");
     let may_write_somewhere =
-        authorise_somewhere(reading.policy(), &reading.caller, Operation::WriteVariables).is_ok();
+        authorise_somewhere(input.policy(), &input.caller, Operation::WriteVariables).is_ok();
     let refused = if may_write_somewhere { None } else { refused };
     let cursor = if after.is_empty() { None } else { Some(after.as_str()) };
-    let list = variables::page(variables, &reading.objects, &prefix, cursor, ROWS_MAX);
+    let list = variables::page(variables, &input.objects, &prefix, cursor, ROWS_MAX);
     Ok(ui::page(&Variables { prefix, after, list, refused }))
 }
 

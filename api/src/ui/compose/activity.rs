@@ -48,64 +48,64 @@ pub(super) fn focus(query: &str) -> Result<Option<Range<Timestamp>>, InputError>
 
 /// The services of a stack that the reader may see, each with its name and its LRP.
 fn services<'a>(
-    reading: &'a PageInput,
+    input: &'a PageInput,
     project: &'a ComposeProject,
 ) -> impl Iterator<Item = (&'a String, &'a DesiredRecord)> {
     let visible = project
         .running
         .iter()
-        .filter(|(_, service)| reading.objects.has(ObjectKind::Lrp, &service.process_guid));
+        .filter(|(_, service)| input.objects.has(ObjectKind::Lrp, &service.process_guid));
     visible.filter_map(|(name, service)| {
-        Some((name, &**reading.view.state().lrps.desired(&service.process_guid)?))
+        Some((name, &**input.view.state().lrps.desired(&service.process_guid)?))
     })
 }
 
 /// The outages and the summaries of the services, as the page Now words them. A stack with sites also depends on
 /// the proxy.
-pub(super) fn health(reading: &PageInput, project: &ComposeProject, has_sites: bool) -> StackHealth {
-    let state = reading.view.state();
-    let now = timestamp(reading.now);
+pub(super) fn health(input: &PageInput, project: &ComposeProject, has_sites: bool) -> StackHealth {
+    let state = input.view.state();
+    let now = timestamp(input.now);
     let stack_guids: BTreeSet<&str> = project.running.values().map(|it| &*it.process_guid).collect();
     let proxy = if has_sites { state.lrps.desired(PROXY) } else { None };
     let proxy = proxy.filter(|proxy| is_proxy(state, &proxy.guid)).map(|proxy| &**proxy);
-    let needed = proxy.into_iter().chain(services(reading, project).map(|(_, lrp)| lrp));
+    let needed = proxy.into_iter().chain(services(input, project).map(|(_, lrp)| lrp));
     let outages =
         needed.filter_map(|lrp| problems::outage(state, lrp, |guid| stack_guids.contains(guid), now));
     let summarise = |lrp| summary::to_wire(state, lrp, &state.lrps.summary(lrp, state.log_time().max(now)));
     StackHealth {
         outages: outages.map(|outage| outage.finding()).collect(),
-        services: services(reading, project).map(|(name, lrp)| (name.clone(), summarise(lrp))).collect(),
+        services: services(input, project).map(|(name, lrp)| (name.clone(), summarise(lrp))).collect(),
     }
 }
 
 pub(super) async fn history(
-    reading: &PageInput,
+    input: &PageInput,
     project: &ComposeProject,
     focus: Option<Range<Timestamp>>,
 ) -> Result<StackHistory, InputError> {
-    let state = reading.view.state();
-    let routes = services(reading, project).flat_map(|(_, lrp)| routes::of(&state.lrps, lrp).flatten());
+    let state = input.view.state();
+    let routes = services(input, project).flat_map(|(_, lrp)| routes::of(&state.lrps, lrp).flatten());
     let routes = routes.filter(|route| route.redirect.is_none() && state.certificates.config().is_some());
     let sites: BTreeSet<String> = routes.map(|route| route.site.to_string()).collect();
-    let shown: Vec<_> = services(reading, project).take(SHOWN_MAX).collect();
+    let shown: Vec<_> = services(input, project).take(SHOWN_MAX).collect();
     let query = TrendQuery {
         sites: sites.iter().take(SHOWN_MAX).cloned().collect(),
         services: shown.iter().map(|(_, lrp)| lrp.guid.to_string()).collect(),
     };
     let omitted = sites.len() + project.running.len() - query.sites.len() - shown.len();
-    let mut trends = reading.api.parts.instance_usage.trends(query).await;
+    let mut trends = input.api.parts.instance_usage.trends(query).await;
 
-    let end = minute_of(timestamp(reading.now)) + 1;
+    let end = minute_of(timestamp(input.now)) + 1;
     let minutes = match &focus {
         Some(period) => {
             let first = minute_of(period.start);
             let last = minute_of(period.end);
-            let around = ((last - first) / 2).max(AROUND_MINUTES_MIN);
+            let margin = ((last - first) / 2).max(AROUND_MINUTES_MIN);
             // The graphs end now at the latest, but include the first minute of the period.
             let latest_end = end.max(first + 1);
-            first.saturating_sub(around)..last.saturating_add(around).min(latest_end)
+            first.saturating_sub(margin)..last.saturating_add(margin).min(latest_end)
         }
-        None => end.saturating_sub(span(&reading.query, &trends, end)?)..end,
+        None => end.saturating_sub(graph_minutes(&input.query, &trends, end)?)..end,
     };
     let is_unmeasured = !sites.is_empty() && !metrics::are_measured(state);
     let mut history = StackHistory {
@@ -140,7 +140,7 @@ pub(super) async fn history(
 }
 
 /// The minutes of the graphs. By default, that is the shortest span with all that the servers have measured.
-fn span(query: &str, trends: &Trends, end: Minute) -> Result<u32, InputError> {
+fn graph_minutes(query: &str, trends: &Trends, end: Minute) -> Result<u32, InputError> {
     if let Some(last) = query::non_empty(query, "last") {
         let chosen = SPANS.into_iter().find(|(value, ..)| *value == last).map(|(.., minutes)| minutes);
         let values = SPANS.map(|(value, ..)| value).join(", ");
@@ -154,21 +154,21 @@ fn span(query: &str, trends: &Trends, end: Minute) -> Result<u32, InputError> {
 }
 
 pub(super) async fn output(
-    reading: &PageInput,
+    input: &PageInput,
     project: &ComposeProject,
     focus: Option<Range<Timestamp>>,
 ) -> Result<StackOutput, InputError> {
     let from = focus.as_ref().map(|period| period.start);
-    let service = query::non_empty(&reading.query, "service").map(String::from);
+    let service = query::non_empty(&input.query, "service").map(String::from);
     if let Some(unknown) = service.as_ref().filter(|name| !project.running.contains_key(*name)) {
         return Err(query::refused("service", unknown, "is not a service of this stack"));
     }
-    let wanted = services(reading, project)
-        .filter(|(name, _)| service.as_ref().is_none_or(|service| service == *name));
+    let wanted =
+        services(input, project).filter(|(name, _)| service.as_ref().is_none_or(|service| service == *name));
     let wanted: Vec<_> = wanted.collect();
     let mut reads = Vec::new();
     for (_, lrp) in wanted.iter().take(SHOWN_MAX) {
-        reads.push(lines_of(reading, lrp, from));
+        reads.push(lines_of(input, lrp, from));
     }
 
     let mut shown = StackOutput {
@@ -201,16 +201,16 @@ pub(super) async fn output(
 /// Reads the first lines of a service since `from`, or else its newest ones. Also returns the reasons why some are
 /// missing.
 async fn lines_of(
-    reading: &PageInput,
+    input: &PageInput,
     lrp: &DesiredRecord,
     from: Option<Timestamp>,
 ) -> (Vec<InstanceLine>, Vec<String>) {
     // The indices of a global service are the ids of its nodes.
-    let first = reading.view.state().lrps.groups_of(&lrp.guid).next().map_or(0, |(key, _)| key.index);
+    let first = input.view.state().lrps.groups_of(&lrp.guid).next().map_or(0, |(key, _)| key.index);
     let indices = indices_around(first);
     let read = match from {
-        Some(since) => output::first_since(reading, &lrp.guid, indices, since, LINES_MAX).await,
-        None => output::newest(reading, &lrp.guid, indices, None, LINES_MAX).await,
+        Some(since) => output::first_since(input, &lrp.guid, indices, since, LINES_MAX).await,
+        None => output::newest(input, &lrp.guid, indices, None, LINES_MAX).await,
     };
     read.unwrap_or_else(|error| (Vec::new(), vec![error.to_string()]))
 }

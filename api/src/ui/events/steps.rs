@@ -26,7 +26,7 @@ use crate::ui::listed;
 pub(super) struct Steps<'a> {
     view: &'a View,
     /// `None` for a request that cannot be read.
-    of: RefCell<BTreeMap<RequestId, Option<AuthoredRequest>>>,
+    requests: RefCell<BTreeMap<RequestId, Option<AuthoredRequest>>>,
 }
 
 /// A request as its author wrote it.
@@ -38,13 +38,13 @@ struct AuthoredRequest {
 
 impl<'a> Steps<'a> {
     pub(super) fn new(view: &'a View) -> Self {
-        Self { view, of: RefCell::default() }
+        Self { view, requests: RefCell::default() }
     }
 
     /// Whether to show an event. Only events of jobs that the builder added are left out.
-    pub(super) fn have(&self, event: &PublicEvent) -> bool {
+    pub(super) fn should_show(&self, event: &PublicEvent) -> bool {
         let PublicEvent::Job(JobNews::Ended { job, .. }) = event else { return true };
-        // Only these names need a scan of the whole job chain.
+        // Only a job with such a name can be one that the builder added. Others need no scan of the job chain.
         if !job.name.ends_with("_begin") && !job.name.ends_with("_end") {
             return true;
         }
@@ -76,7 +76,7 @@ impl<'a> Steps<'a> {
 
     /// Reads a request once, and inspects it; `None` if it cannot be read.
     fn inspect<T>(&self, request: RequestId, extract: impl FnOnce(&AuthoredRequest) -> T) -> Option<T> {
-        let mut cache = self.of.borrow_mut();
+        let mut cache = self.requests.borrow_mut();
         let authored = cache.entry(request).or_insert_with(|| self.read(request));
         authored.as_ref().map(extract)
     }
@@ -84,7 +84,7 @@ impl<'a> Steps<'a> {
     fn read(&self, request: RequestId) -> Option<AuthoredRequest> {
         let created = match self.view.state().requests.get(&request) {
             Some(live) => Arc::clone(&live.created),
-            None => archive::finished_request(self.view, request).ok()??.created,
+            None => archive::finished_request(self.view, request).ok().flatten()?.created,
         };
         let outline = Outline::of(&created.chain);
         let written = outline.steps.iter().filter(|step| step.kind == StepKind::Job);

@@ -55,23 +55,23 @@ struct Tail {
 }
 
 /// The output that the address selects: without `index` or with `all`, that of all instances on the page.
-pub(super) async fn selected(reading: &PageInput, key: &ActualKey) -> Result<Output, InputError> {
-    let version = output_query::version(&reading.query)?;
-    let is_all = !query::has(&reading.query, "index") || query::bare_flag(&reading.query, "all")?;
-    let pattern = query::first(&reading.query, "grep").unwrap_or_default().into_owned();
+pub(super) async fn selected(input: &PageInput, key: &ActualKey) -> Result<Output, InputError> {
+    let version = output_query::version(&input.query)?;
+    let is_all = !query::has(&input.query, "index") || query::bare_flag(&input.query, "all")?;
+    let pattern = query::first(&input.query, "grep").unwrap_or_default().into_owned();
     let mut output =
         Output { is_merged: is_all && version.is_none(), version, grep: pattern, ..Output::default() };
     let indices =
         if output.is_merged { indices_around(key.index) } else { key.index..key.index.saturating_add(1) };
     // The page keeps its search field, so that the reader can correct the pattern.
-    let read = match (output_query::grep(&reading.query), version) {
+    let read = match (output_query::grep(&input.query), version) {
         (Err(error), _) => Err(error.to_string()),
         (Ok(grep), None) => {
-            newest(reading, &key.guid, indices, grep, LINES_MAX).await.map_err(|error| error.to_string())
+            newest(input, &key.guid, indices, grep, LINES_MAX).await.map_err(|error| error.to_string())
         }
         (Ok(grep), Some(_)) => {
-            let read = last_matches(&reading.api, &reading.view, key, version, LINES_MAX, grep).await;
-            read.map_err(|error| error.message(&reading.api.names())).map(|(node, lines)| {
+            let read = last_matches(&input.api, &input.view, key, version, LINES_MAX, grep).await;
+            read.map_err(|error| error.message(&input.api.names())).map(|(node, lines)| {
                 let lines =
                     lines.into_iter().map(|line| InstanceLine { index: key.index, node: node.0, line });
                 (lines.collect(), Vec::new())
@@ -84,7 +84,7 @@ pub(super) async fn selected(reading: &PageInput, key: &ActualKey) -> Result<Out
 
 /// The last lines of these indices, the oldest first, and the reasons why some are missing.
 pub(in crate::ui) async fn newest(
-    reading: &PageInput,
+    input: &PageInput,
     guid: &ProcessGuid,
     indices: Range<u32>,
     grep: Option<String>,
@@ -94,22 +94,22 @@ pub(in crate::ui) async fn newest(
     let tail = Some(lines_max as u64);
     let query =
         MergeQuery { guid: guid.clone(), indices, since: None, tail, stream: None, grep, follow: true };
-    let shared = reading.ui.tails.of(&query);
+    let shared = input.ui.tails.get_or_insert(&query);
     let mut kept = shared.lock().await;
-    let now = reading.api.parts.clock.wall();
+    let now = input.api.parts.clock.wall();
     let mut tail = match kept.take().filter(|tail| now.since(tail.used_at) < STALE_AFTER) {
         Some(mut tail) => {
-            tail.merge.poll(&reading.view, now).await?;
+            tail.merge.poll(&input.view, now).await?;
             tail
         }
         None => {
             let merge =
-                Merge::open(Arc::clone(&reading.api.parts.output), &reading.view, query, None, now).await?;
+                Merge::open(Arc::clone(&input.api.parts.output), &input.view, query, None, now).await?;
             Tail { merge, used_at: now, lines: Vec::new(), problems: BTreeMap::new() }
         }
     };
     tail.catch_up(lines_max).await;
-    tail.used_at = reading.api.parts.clock.wall();
+    tail.used_at = input.api.parts.clock.wall();
     let newest = (tail.lines.clone(), tail.described_problems(&guid));
     // If the instances write faster than the page reads, the next version skips to their last lines.
     *kept = if tail.merge.is_caught_up() { Some(tail) } else { None };
@@ -118,7 +118,7 @@ pub(in crate::ui) async fn newest(
 
 /// As [`newest`], for the first lines from a time on.
 pub(in crate::ui) async fn first_since(
-    reading: &PageInput,
+    input: &PageInput,
     guid: &ProcessGuid,
     indices: Range<u32>,
     since: Timestamp,
@@ -133,8 +133,8 @@ pub(in crate::ui) async fn first_since(
         grep: None,
         follow: true,
     };
-    let now = reading.api.parts.clock.wall();
-    let merge = Merge::open(Arc::clone(&reading.api.parts.output), &reading.view, query, None, now).await?;
+    let now = input.api.parts.clock.wall();
+    let merge = Merge::open(Arc::clone(&input.api.parts.output), &input.view, query, None, now).await?;
     let mut tail = Tail { merge, used_at: now, lines: Vec::new(), problems: BTreeMap::new() };
     for _ in 0..ROUNDS_MAX {
         if tail.merge.is_caught_up() || tail.lines.len() >= lines_max {
@@ -162,7 +162,7 @@ impl Tail {
                 LrpOutputRecord::Readable { index, node } => {
                     self.problems.remove(&(index, node));
                 }
-                // A page has fewer instances than a merge may have.
+                // `Truncated` does not occur, because a page has fewer instances than the limit of a merge.
                 LrpOutputRecord::Truncated { .. }
                 | LrpOutputRecord::Cursor { .. }
                 | LrpOutputRecord::Unknown => {}
@@ -183,7 +183,7 @@ impl Tail {
 
 impl Tails {
     /// Returns the cache entry of a query, or a new one, and marks it as the most recently used.
-    fn of(&self, query: &MergeQuery) -> SharedTail {
+    fn get_or_insert(&self, query: &MergeQuery) -> SharedTail {
         let mut tails = self.0.lock().expect("no holder of this lock panics");
         let position = tails.iter().position(|(cached_query, _)| cached_query == query);
         let cached = position.and_then(|position| tails.remove(position));

@@ -73,17 +73,17 @@ struct PageHistory {
 
 /// The events about instances of an LRP.
 pub(super) async fn read(
-    reading: &PageInput,
+    input: &PageInput,
     guid: &ProcessGuid,
     indices: &Range<u32>,
 ) -> Result<InstanceHistory, ArchiveError> {
     let subject = Subject { guid: guid.clone(), indices: indices.clone() };
-    let cached = reading.ui.pasts.of(&subject);
+    let cached = input.ui.pasts.get_or_insert(&subject);
     let mut cached = cached.lock().await;
     let mut history = std::mem::take(&mut *cached);
-    let now = timestamp(reading.now);
-    let (updated, past) = archive::read(reading.view.clone(), move |view| {
-        let known_since = history.read_on(view, &subject, now)?;
+    let now = timestamp(input.now);
+    let (updated, past) = archive::read(input.view.clone(), move |view| {
+        let known_since = history.refresh(view, &subject, now)?;
         let past = InstanceHistory { news: history.news.iter().cloned().collect(), known_since };
         Ok((history, past))
     })
@@ -94,7 +94,7 @@ pub(super) async fn read(
 
 impl HistoryCache {
     /// Returns the cache entry of a subject, or a new one, and marks it as the most recently used.
-    fn of(&self, subject: &Subject) -> SharedHistory {
+    fn get_or_insert(&self, subject: &Subject) -> SharedHistory {
         let mut pasts = self.0.lock().expect("no holder of this lock panics");
         let position = pasts.iter().position(|(cached_subject, _)| cached_subject == subject);
         let cached = position.and_then(|position| pasts.remove(position));
@@ -110,18 +110,18 @@ impl HistoryCache {
 impl PageHistory {
     /// Reads the events since the last call, and some of the older ones. Returns the time from which on all
     /// events are known.
-    fn read_on(&mut self, view: &View, subject: &Subject, now: Timestamp) -> Result<UtcTime, LoadError> {
+    fn refresh(&mut self, view: &View, subject: &Subject, now: Timestamp) -> Result<UtcTime, LoadError> {
         let stored = view.state().history.range();
         let day_ago = now.before(DAY);
         let first = history::first_since(view, &stored, day_ago)?;
         let search = |range: Range<u64>, place: EventPlace| {
-            history::find_events(view, range, place, NEWS_MAX, |event| subject.has(event))
+            history::find_events(view, range, place, NEWS_MAX, |event| subject.matches_event(event))
         };
-        // Another version of the page may have read a newer state.
+        // `self.next` may be beyond this view, because another rendering of the page may have read a newer state.
         let from = self.next.unwrap_or(first).clamp(first, stored.end);
         let newest = search(from..stored.end, EventPlace::Newest)?;
         if newest.older.is_some() || self.next.is_none() {
-            // Nothing may be missing between the events, so earlier ones are read again.
+            // On the first search, or if it left a gap after the cached events, start again from the newest events.
             *self = Self { older: newest.older, ..Self::default() };
         } else if let Some(older) = self.older
             && self.may_search()
@@ -142,8 +142,8 @@ impl PageHistory {
             (Some(_), oldest) => oldest.map_or(utc(now), |news| news.at),
             (None, _) if first == stored.start && first > 0 => {
                 // Earlier events were deleted.
-                let kept = history::events_from(view, first, 1)?;
-                utc(kept.first().map_or(now, |event| event.at).max(day_ago))
+                let oldest_stored = history::events_from(view, first, 1)?;
+                utc(oldest_stored.first().map_or(now, |event| event.at).max(day_ago))
             }
             (None, _) => utc(day_ago),
         })
@@ -155,7 +155,7 @@ impl PageHistory {
 }
 
 impl Subject {
-    fn has(&self, event: &PublicEvent) -> bool {
+    fn matches_event(&self, event: &PublicEvent) -> bool {
         let key = match event {
             PublicEvent::Lrp(
                 LrpEvent::ActualCreated { key, .. }
@@ -170,13 +170,13 @@ impl Subject {
 
 /// The steps of instances in events, the oldest first. The events are newest first.
 fn steps(events: &[RecordedEvent]) -> Vec<InstanceNews> {
-    let mut kept: Option<&ActualKey> = None;
+    let mut evacuating_key: Option<&ActualKey> = None;
     let mut steps = Vec::new();
     for event in events.iter().rev() {
         let PublicEvent::Lrp(change) = &event.event else { continue };
-        let step = step(change, event.at, kept.take());
+        let step = step(change, event.at, evacuating_key.take());
         if let LrpEvent::ActualCreated { key, presence: Presence::Evacuating, .. } = change {
-            kept = Some(key);
+            evacuating_key = Some(key);
         }
         let at = utc(event.at);
         steps.extend(step.map(|(index, version, step)| InstanceNews { index, version, at, step }));
@@ -184,9 +184,13 @@ fn steps(events: &[RecordedEvent]) -> Vec<InstanceNews> {
     steps
 }
 
-/// The index, the version and the step. `kept` is the index whose running instance was kept on its drained cell
-/// by the event before this one.
-fn step(event: &LrpEvent, at: Timestamp, kept: Option<&ActualKey>) -> Option<(u32, u32, InstanceStep)> {
+/// The index, the version and the step. `evacuating_key` is the index whose running instance was kept on its drained
+/// cell by the event before this one.
+fn step(
+    event: &LrpEvent,
+    at: Timestamp,
+    evacuating_key: Option<&ActualKey>,
+) -> Option<(u32, u32, InstanceStep)> {
     match event {
         LrpEvent::ActualCreated { key, presence: Presence::Ordinary, actual } => {
             // The old instance of an update continues if its version is wanted again.
@@ -198,7 +202,7 @@ fn step(event: &LrpEvent, at: Timestamp, kept: Option<&ActualKey>) -> Option<(u3
                 (None, Some(instance)) => InstanceStep::Placed { node: instance.cell.node.0 },
                 (Some(_), Some(_)) if !before.is_running() => InstanceStep::Healthy,
                 // The instance continues to run on its drained cell.
-                (Some(_), None) if kept == Some(key) => return None,
+                (Some(_), None) if evacuating_key == Some(key) => return None,
                 (Some(_), None) if has_crashed(before, after, at) => {
                     InstanceStep::Crashed { reason: excerpt(&after.crash_reason) }
                 }
@@ -337,13 +341,13 @@ mod tests {
     fn a_node_remembers_the_pages_that_were_used_last() {
         let pasts = HistoryCache::default();
         let subject = |index: u32| Subject { guid: "web".parse().unwrap(), indices: index..index + 1 };
-        let first = pasts.of(&subject(0));
+        let first = pasts.get_or_insert(&subject(0));
         for index in 1..PAGES_MAX as u32 {
-            pasts.of(&subject(index));
+            pasts.get_or_insert(&subject(index));
         }
-        assert!(Arc::ptr_eq(&first, &pasts.of(&subject(0))), "it was used again");
-        pasts.of(&subject(1_000));
-        assert!(Arc::ptr_eq(&first, &pasts.of(&subject(0))), "another one was dropped");
+        assert!(Arc::ptr_eq(&first, &pasts.get_or_insert(&subject(0))), "it was used again");
+        pasts.get_or_insert(&subject(1_000));
+        assert!(Arc::ptr_eq(&first, &pasts.get_or_insert(&subject(0))), "another one was dropped");
         assert_eq!(pasts.0.lock().unwrap().len(), PAGES_MAX);
     }
 }
