@@ -27,7 +27,7 @@ const USERS_MAX: usize = 100;
 
 pub(crate) fn list(state: &State, specs: &Specs, visible: &VisibleObjects) -> SecretList {
     let users = users::all(state, specs);
-    let mut outdated = outdated(state);
+    let mut outdated = outdated_instances(state);
     let entry =
         |(name, secret): (&SecretName, &std::sync::Arc<capstan_model::secrets::Secret>)| SecretEntry {
             name: name.to_string(),
@@ -53,7 +53,7 @@ fn describe<'a>(users: impl Iterator<Item = &'a SecretUser>) -> Vec<String> {
 
 /// The instances that were running before a secret got its value. State does not record the revision that an
 /// instance got, so this misses one that was starting at that moment.
-fn outdated(state: &State) -> BTreeMap<SecretName, Vec<OutdatedInstances>> {
+fn outdated_instances(state: &State) -> BTreeMap<SecretName, Vec<OutdatedInstances>> {
     let mut outdated = BTreeMap::<SecretName, Vec<OutdatedInstances>>::new();
     for lrp in state.lrps.all_desired() {
         for name in users::secrets_of_lrp(state, lrp) {

@@ -40,7 +40,8 @@ pub(crate) enum Workload {
 }
 
 impl Workload {
-    /// Whether a unit may belong to this workload. A kept unit has no guid in its name, so it may belong to any.
+    /// Whether a unit may belong to this workload. A unit that survived a restart of its node (`Kept`) has no
+    /// guid in its name, so it may belong to any.
     fn may_own(&self, unit: &UnitName) -> bool {
         match (self, unit) {
             (Self::Lrp(workload_guid), UnitName::Instance { guid, .. })
@@ -86,7 +87,7 @@ impl Workload {
 
 /// Asks a node for all that it stops. `None` if it has never started, or was removed.
 pub(crate) async fn on_node(api: &Context, state: &State, node: NodeId) -> Option<StoppingWork> {
-    ask(api, state, node, None).await
+    fetch_stopping_work(api, state, node, None).await
 }
 
 /// Asks the nodes on which the workload has run lately. Workers are too many to ask them all.
@@ -97,7 +98,8 @@ pub(crate) async fn of_workload(
 ) -> Result<Vec<StoppingWork>, ApiError> {
     let searched = workload.clone();
     let nodes = archive::read(view.clone(), move |view| recent_hosts(view, &searched)).await?;
-    let responses = nodes.into_iter().map(|node| ask(api, view.state(), node, Some(workload)));
+    let responses =
+        nodes.into_iter().map(|node| fetch_stopping_work(api, view.state(), node, Some(workload)));
     Ok(join_all(responses).await.into_iter().flatten().collect())
 }
 
@@ -128,7 +130,12 @@ fn recent_hosts(view: &View, workload: &Workload) -> Result<BTreeSet<NodeId>, Lo
 
 /// Asks a node for the units that it runs although the state has no record of them there. `only` limits them to one
 /// workload. `None` if the node has never started, or was removed.
-async fn ask(api: &Context, state: &State, node: NodeId, only: Option<&Workload>) -> Option<StoppingWork> {
+async fn fetch_stopping_work(
+    api: &Context,
+    state: &State,
+    node: NodeId,
+    only: Option<&Workload>,
+) -> Option<StoppingWork> {
     if state.record(node).is_none() || state.is_gone(node) {
         return None;
     }
@@ -156,10 +163,10 @@ async fn ask(api: &Context, state: &State, node: NodeId, only: Option<&Workload>
 fn is_down(state: &State, node: NodeId) -> bool {
     let cell = state.lrps.cell_on(node);
     let is_restarting = cell.is_some_and(|cell| state.lrps.is_away(cell.incarnation));
-    let is_silent = cell.is_some_and(|cell| cell.silent);
+    let is_cell_silent = cell.is_some_and(|cell| cell.silent);
     let is_lost = state.record(node).is_some_and(|record| record.lost);
     let is_revoked = state.workers.get(node).is_some_and(|worker| worker.is_revoked);
-    let is_unreachable = is_silent || is_lost;
+    let is_unreachable = is_cell_silent || is_lost;
     is_revoked || (is_unreachable && !is_restarting)
 }
 

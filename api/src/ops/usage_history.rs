@@ -10,13 +10,15 @@ use capstan_types::cluster::UsageHistory;
 use crate::{context::Context, ops::machines};
 
 pub(crate) async fn of_machine(api: &Context, state: &State, node: NodeId) -> UsageHistory {
-    fetch(api, state, node, None).await
+    let instance = None;
+    fetch(api, state, node, instance).await
 }
 
 /// Fetches the usage of an instance. If the index has two instances, the running one counts. `None` if there is no
 /// such index.
 pub(crate) async fn of_instance(api: &Context, state: &State, key: &ActualKey) -> Option<UsageHistory> {
-    let (_, actual) = state.lrps.group(key)?.resolved(None)?;
+    let any_domain = None;
+    let (_, actual) = state.lrps.group(key)?.resolved(any_domain)?;
     let instance = match actual.instance() {
         Some(instance) if !actual.is_idle() => instance,
         _ => return Some(unavailable("the instance does not run".to_owned())),

@@ -51,19 +51,20 @@ pub(crate) fn pinned_to(state: &State, node: NodeId) -> Vec<String> {
 /// The volumes of the instances that a drain moves.
 pub(crate) fn left_by_drain(state: &State, node: NodeId) -> Vec<String> {
     let pinned = pinned_to(state, node);
-    let moves = |name: &&VolumeName| {
+    let owner_moves = |name: &&VolumeName| {
         let Some(key) = volumes::instance::owner(name.as_str()) else { return false };
         let is_pinned = pinned.iter().any(|guid| guid == key.guid.as_str());
         state.lrps.is_desired(&key) && !is_pinned
     };
     let attached = state.volumes.on_node(node).filter(|(_, volume)| volume.is_attached);
-    attached.map(|(name, _)| name).filter(moves).map(ToString::to_string).collect()
+    attached.map(|(name, _)| name).filter(owner_moves).map(ToString::to_string).collect()
 }
 
 /// The volumes of removed nodes, by name.
 pub fn lost_volumes(state: &State) -> impl Iterator<Item = (&VolumeName, &Volume)> {
     let lost = || state.volumes.iter().filter(|(_, volume)| state.is_gone(volume.node));
-    // Advice is about the first volume, so those that a restore has set aside come last: they matter least.
+    // The advice to the operator names the first volume. Those that a restore has set aside matter least, so they
+    // come last.
     let others = lost().filter(|(name, _)| !is_set_aside(name.as_str()));
     others.chain(lost().filter(|(name, _)| is_set_aside(name.as_str())))
 }

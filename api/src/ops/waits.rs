@@ -18,10 +18,10 @@ pub(crate) fn all(state: &State, now: Timestamp) -> Vec<ClusterWait> {
     let unavailable = state.lrps.closed_cells().map(|cell| cell.node).filter(|node| state.is_worker(*node));
     let nodes = state.members.present().map(|(node, _)| node).chain(unavailable);
     let mut waits = Vec::from_iter(nodes.filter_map(|node| of_node(state, node)).take(LISTED_MAX));
-    waits.extend(of_holds(state, now).take(LISTED_MAX));
-    waits.extend(of_releases(state).take(LISTED_MAX));
-    waits.extend(of_backup_jobs(state, now).take(LISTED_MAX));
-    waits.extend(of_volumes(state).take(LISTED_MAX));
+    waits.extend(alert_hold_waits(state, now).take(LISTED_MAX));
+    waits.extend(release_waits(state).take(LISTED_MAX));
+    waits.extend(backup_job_waits(state, now).take(LISTED_MAX));
+    waits.extend(volume_removal_waits(state).take(LISTED_MAX));
     waits
 }
 
@@ -34,7 +34,7 @@ pub(crate) fn of_node(state: &State, node: NodeId) -> Option<ClusterWait> {
         let reason = remaining_work(state, node)?;
         return Some(wait(operation, reason, show));
     }
-    if let Some(replacement) = of_replacement(state, node) {
+    if let Some(replacement) = replacement_wait(state, node) {
         return Some(replacement);
     }
     let is_draining = state.record(node)?.draining && !state.is_held() && !is_away(state, node);
@@ -46,22 +46,23 @@ pub(crate) fn of_node(state: &State, node: NodeId) -> Option<ClusterWait> {
 }
 
 /// What the replacement of a node waits for. `None` if no member replaces it.
-fn of_replacement(state: &State, node: NodeId) -> Option<ClusterWait> {
-    let (heir, _) = state.members.present().find(|(_, heir)| heir.replaces == Some(node))?;
+fn replacement_wait(state: &State, node: NodeId) -> Option<ClusterWait> {
+    let (successor, _) = state.members.present().find(|(_, successor)| successor.replaces == Some(node))?;
     let name = state.name(node);
-    let heir_name = state.name(heir);
-    let operation = format!("the replacement of node {name} by {heir_name}");
+    let successor_name = state.name(successor);
+    let operation = format!("the replacement of node {name} by {successor_name}");
     let volumes: Vec<String> = state.volumes.kept_on(node).map(ToString::to_string).collect();
     let Some(first) = volumes.first() else {
-        let reason = format!("{heir_name} must have all data before {name} leaves");
+        let reason = format!("{successor_name} must have all data before {name} leaves");
         return Some(wait(operation, reason, "capstan node ls".to_owned()));
     };
-    // The data of a machine that is gone comes back from a backup.
+    // Volumes cannot be copied from a node that is unreachable or lost. Their data comes back from a backup.
     let next = match is_away(state, node) {
         true => format!("capstan node remove {name} --lost"),
-        false => format!("capstan volume move {first} --node {heir_name} --copy"),
+        false => format!("capstan volume move {first} --node {successor_name} --copy"),
     };
-    let reason = format!("{name} still has {}: {}", count(volumes.len() as u64, "volume"), named(&volumes));
+    let reason =
+        format!("{name} still has {}: {}", count(volumes.len() as u64, "volume"), abbreviated_list(&volumes));
     let mut replacement = wait(operation, reason, next);
     replacement.needs_operator = true;
     Some(replacement)
@@ -79,7 +80,7 @@ fn remaining_work(state: &State, node: NodeId) -> Option<String> {
         let replacement = state.lrps.group(record.key).and_then(|group| group.instance.as_deref());
         let error = replacement.map(|actual| placement_error(&actual.phase));
         match error.filter(|error| !error.is_empty()) {
-            // Only the first instance without a place is named with its error.
+            // Only the first instance that cannot be placed is named with its error.
             Some(error) if parts.is_empty() => {
                 parts.push(format!("{} finds no other node: {error}", record.key.guid));
             }
@@ -88,7 +89,7 @@ fn remaining_work(state: &State, node: NodeId) -> Option<String> {
     }
     moving.dedup();
     if !moving.is_empty() {
-        parts.push(format!("instances of {} have yet to move", named(&moving)));
+        parts.push(format!("instances of {} have yet to move", abbreviated_list(&moving)));
     }
     let running = [
         (state.tasks.count_on(incarnation).into(), "task"),
@@ -105,7 +106,7 @@ fn remaining_work(state: &State, node: NodeId) -> Option<String> {
 }
 
 /// The waits for nodes whose drain holds back their alerts.
-fn of_holds(state: &State, now: Timestamp) -> impl Iterator<Item = ClusterWait> {
+fn alert_hold_waits(state: &State, now: Timestamp) -> impl Iterator<Item = ClusterWait> {
     let now = state.log_time().max(now);
     state.triggers.held_nodes(now).filter(|(node, _)| state.is_known(*node)).map(move |(node, until)| {
         let name = state.name(node);
@@ -119,7 +120,7 @@ fn of_holds(state: &State, now: Timestamp) -> impl Iterator<Item = ClusterWait> 
     })
 }
 
-fn of_releases(state: &State) -> impl Iterator<Item = ClusterWait> {
+fn release_waits(state: &State) -> impl Iterator<Item = ClusterWait> {
     state.compose.iter().filter_map(|(stack, stored)| {
         let run = stored.run()?;
         let next = format!("capstan compose -p {stack} ps");
@@ -133,20 +134,20 @@ fn of_releases(state: &State) -> impl Iterator<Item = ClusterWait> {
             _ if state.is_held() => "the restored cluster is not released yet".to_owned(),
             ReleaseStage::Undoing => "it goes back to the release before it".to_owned(),
             _ if services.is_empty() => "its next step has not begun".to_owned(),
-            _ => format!("{} must become healthy or complete", named(&services)),
+            _ => format!("{} must become healthy or complete", abbreviated_list(&services)),
         };
         Some(wait(format!("release {} of {stack}", run.number), reason, next))
     })
 }
 
-fn of_backup_jobs(state: &State, now: Timestamp) -> impl Iterator<Item = ClusterWait> {
+fn backup_job_waits(state: &State, now: Timestamp) -> impl Iterator<Item = ClusterWait> {
     state.backups.open_jobs().filter_map(move |job| {
         let operation = format!("the {} of {}", job.kind.name(), job.subject.described());
         Some(wait(operation, job.obstacle(state, now)?, "capstan backup ls".to_owned()))
     })
 }
 
-fn of_volumes(state: &State) -> impl Iterator<Item = ClusterWait> {
+fn volume_removal_waits(state: &State) -> impl Iterator<Item = ClusterWait> {
     let removing =
         state.volumes.iter().filter(|(_, volume)| volume.is_removing && !state.is_gone(volume.node));
     removing.filter(|(_, volume)| is_away(state, volume.node)).map(|(name, volume)| {
@@ -163,7 +164,7 @@ fn wait(operation: String, reason: String, next: String) -> ClusterWait {
     wait
 }
 
-fn named(names: &[String]) -> String {
+fn abbreviated_list(names: &[String]) -> String {
     if names.len() <= NAMED_MAX {
         return names.join(", ");
     }

@@ -25,22 +25,27 @@ use crate::{
 };
 
 pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
-    let wanted = PageQuery::of(head.query)?;
-    let after = wanted.after.as_deref().map(page_key).transpose()?;
+    let page_query = PageQuery::of(head.query)?;
+    let after = page_query.after.as_deref().map(page_key).transpose()?;
     let view = read::view(&api.parts.cluster, head).await?;
     let visible = VisibleObjects::objects(&view, head);
-    let build = move |view: &View| page(view, &wanted, after.as_ref(), &visible);
+    let build = move |view: &View| page(view, &page_query, after.as_ref(), &visible);
     api.build_list(head, view, StatePart::Lrps, build).await
 }
 
-fn page(view: &View, wanted: &PageQuery, after: Option<&ActualKey>, visible: &VisibleObjects) -> Response {
+fn page(
+    view: &View,
+    page_query: &PageQuery,
+    after: Option<&ActualKey>,
+    visible: &VisibleObjects,
+) -> Response {
     let groups = view.state().lrps.groups_after(after);
     let groups = groups.filter(|(key, _)| visible.has(ObjectKind::Lrp, key.guid.as_str()));
     let records = groups.filter_map(|(key, group)| {
-        let (presence, actual) = group.resolved(wanted.domain())?;
+        let (presence, actual) = group.resolved(page_query.domain())?;
         Some((format!("{}/{}", key.guid, key.index), shapes::actual(key, presence, actual)))
     });
-    at_index(wanted.response(records), view.index())
+    at_index(page_query.response(records), view.index())
 }
 
 /// Lists the instances of one LRP. An unknown LRP, or a malformed guid, has an empty list.

@@ -10,7 +10,7 @@ use crate::{
     receptor::response,
 };
 
-/// Drained cells are listed, silent ones are not.
+/// Drained cells are listed, unreachable ones are not.
 pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let view = read::view(&api.parts.cluster, head).await?;
     let present = view.state().lrps.cells().filter(|(_, cell)| !cell.silent);

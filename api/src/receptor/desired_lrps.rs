@@ -40,16 +40,18 @@ pub(crate) async fn create(api: &Context, head: &RequestHead<'_>, body: &[u8]) -
     ops::nodes::resolve_cell(api, &mut lrp.cell).await?;
     placement_tags::add_to(lrp.everywhere.as_mut().unwrap_or(&mut lrp.selector), body)?;
     let view = api.parts.cluster.view();
-    let mut later = LaterFields::read(body, view.state(), &lrp.process_guid);
-    let extras = extras::read(body, &lrp.rootfs, true, &mut later)?;
+    let mut later_fields = LaterFields::read(body, view.state(), &lrp.process_guid);
+    let is_lrp = true;
+    let extras = extras::read(body, &lrp.rootfs, is_lrp, &mut later_fields)?;
     let ValidDesired { process_guid: guid, mut definition, mut changeable } =
         validate::extended_desired(&lrp, &extras).map_err(LrpRefusal::Lrp)?;
-    later.complete("setup", definition.setup.as_mut())?;
-    later.complete("action", Some(&mut definition.action))?;
-    later.complete("monitor", definition.monitor.as_mut())?;
-    let unenforced = enforcement::unenforced(view.state(), guid.as_str(), &definition, &later.dropped());
+    later_fields.apply_to("setup", definition.setup.as_mut())?;
+    later_fields.apply_to("action", Some(&mut definition.action))?;
+    later_fields.apply_to("monitor", definition.monitor.as_mut())?;
+    let unenforced =
+        enforcement::unenforced(view.state(), guid.as_str(), &definition, &later_fields.dropped());
     if view.state().allows(versions::V7) {
-        changeable.dropped_fields = later.dropped();
+        changeable.dropped_fields = later_fields.dropped();
     }
     drop(view);
     let created = enforcement::name_unenforced(empty(StatusCode::CREATED), &unenforced);
@@ -62,32 +64,34 @@ pub(crate) async fn create(api: &Context, head: &RequestHead<'_>, body: &[u8]) -
 }
 
 pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
-    let wanted = PageQuery::of(head.query)?;
+    let page_query = PageQuery::of(head.query)?;
     let view = read::view(&api.parts.cluster, head).await?;
     let visible = VisibleObjects::objects(&view, head);
     let caller = head.caller();
-    api.build_list(head, view, StatePart::Lrps, move |view| page(view, &wanted, &visible, &caller)).await?
+    api.build_list(head, view, StatePart::Lrps, move |view| page(view, &page_query, &visible, &caller))
+        .await?
 }
 
 fn page(
     view: &View,
-    wanted: &PageQuery,
+    page_query: &PageQuery,
     visible: &VisibleObjects,
     caller: &Caller,
 ) -> Result<Response, ApiError> {
-    let lrps = view.state().lrps.desired_after(wanted.after.as_deref());
+    let lrps = view.state().lrps.desired_after(page_query.after.as_deref());
     let lrps = lrps.filter(|desired| visible.has(ObjectKind::Lrp, desired.guid.as_str()));
-    let mut of_domain = lrps.filter(|desired| wanted.includes(&desired.definition.domain)).peekable();
+    let mut of_domain = lrps.filter(|desired| page_query.includes(&desired.definition.domain)).peekable();
     // A caller who may not read the domain gets a refusal. With an empty list, `compose down` would report success
     // for the services of another project.
-    if let Some(domain) = wanted.domain()
+    if let Some(domain) = page_query.domain()
         && of_domain.peek().is_none()
     {
         let policy = view.state().auth.policy();
         let domain = ObjectKind::Domain.named(domain);
         authorise_on(policy, caller, Operation::Read, None, &domain).map_err(InputError::from)?;
     }
-    let page = wanted.response(of_domain.map(|desired| (desired.guid.to_string(), shapes::desired(desired))));
+    let page =
+        page_query.response(of_domain.map(|desired| (desired.guid.to_string(), shapes::desired(desired))));
     Ok(at_index(page, view.index()))
 }
 
@@ -114,7 +118,7 @@ pub(crate) async fn update(
 ) -> Result<Response, ApiError> {
     let update = validate::update(&go_json::from_body(body)?).map_err(LrpRefusal::Lrp)?;
     let guid = process_guid(guid)?;
-    let if_tag = tag::wanted(head.headers)?;
+    let if_tag = tag::parse_if_match(head.headers)?;
     let update = UpdateDesired { guid, update, draw: generate(&*api.parts.entropy), if_tag };
     let command = Command::Lrp(LrpCommand::Update(Box::new(update)));
     propose(api, head, body, command, empty(StatusCode::NO_CONTENT)).await
@@ -128,7 +132,7 @@ pub(crate) async fn remove(
     body: &[u8],
 ) -> Result<Response, ApiError> {
     let guid = process_guid(guid)?;
-    let if_tag = tag::wanted(head.headers)?;
+    let if_tag = tag::parse_if_match(head.headers)?;
     let command = Command::Lrp(LrpCommand::Remove { guid, if_tag });
     propose(api, head, body, command, empty(StatusCode::NO_CONTENT)).await
 }

@@ -10,15 +10,15 @@ use super::{
     later_fields::{LaterFields, is_set},
 };
 
-/// Clients of earlier releases may send these names with a meaning of their own.
+/// Fields of Capstan with names so common that clients of earlier releases may send them with another meaning.
 const COMMON_NAMES: [&str; 7] = ["devices", "dns", "egress", "internal", "max_restarts", "networks", "paths"];
 
-/// Returns the extras. Adds the fields that it ignores to `later`.
+/// Returns the extras. Adds the fields that it ignores to `later_fields`.
 pub(super) fn read(
     body: &[u8],
     rootfs: &str,
     is_lrp: bool,
-    later: &mut LaterFields,
+    later_fields: &mut LaterFields,
 ) -> Result<Extras, InvalidJson> {
     let mut fields: BTreeMap<String, Box<RawValue>> = go_json::from_body(body)?;
     let sent_count = fields.len();
@@ -30,11 +30,11 @@ pub(super) fn read(
             diego_fields.into_iter().find(|(known, _)| known.eq_ignore_ascii_case(name))
         {
             let value: Value = serde_json::from_str(value.get()).unwrap_or_default();
-            let is_used = later.is_on && applies;
+            let is_used = later_fields.is_on && applies;
             if is_set(&value) && !is_used {
-                later.dropped.insert(name);
+                later_fields.dropped.insert(name);
             }
-            // Without checks, Diego runs the monitor.
+            // A `check_definition` without `checks` counts as unset, because Diego then runs the monitor.
             let content = if value.is_object() { &value["checks"] } else { &value };
             return is_used && is_set(content);
         }
@@ -48,7 +48,7 @@ pub(super) fn read(
         let parsed_alone = go_json::from_body::<Extras>(format!(r#"{{"{name}":{value}}}"#).as_bytes());
         let is_used = parsed_alone.is_ok_and(|extras| has_image || extras.is_empty());
         if !is_used {
-            later.dropped.insert(name);
+            later_fields.dropped.insert(name);
         }
         is_used
     });
@@ -70,8 +70,11 @@ mod tests {
             json!({ "DNS": "8.8.8.8", "internal": true, "max_pids": 0, "routes": { "volume_mounts": 1 } });
         let read = |rootfs| {
             let body = body.to_string();
-            let mut later = LaterFields::read(body.as_bytes(), &State::default(), "web");
-            (read(body.as_bytes(), rootfs, true, &mut later).unwrap(), Vec::from_iter(later.dropped))
+            let mut later_fields = LaterFields::read(body.as_bytes(), &State::default(), "web");
+            (
+                read(body.as_bytes(), rootfs, true, &mut later_fields).unwrap(),
+                Vec::from_iter(later_fields.dropped),
+            )
         };
         let (extras, ignored) = read("docker:///web");
         assert_eq!((extras.internal, ignored), (true, vec!["dns"]));

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::go_json::{self, InvalidJson};
 
-/// No hash is longer, and a wrong one only has to differ.
+/// Longer checksums are truncated. No valid hash is this long, so a truncated one still makes the download fail.
 const CHECKSUM_CHARS_MAX: usize = 128;
 
 /// The later fields in the body of a new LRP or task.
@@ -32,8 +32,8 @@ impl LaterFields {
         let is_on = enforcement::is_on(state, guid);
         let mut fields = Self { body, is_on, version: state.version(), dropped: BTreeSet::new() };
         let has_readiness_checks = is_set(&fields.body["check_definition"]["readiness_checks"]);
-        fields.drop_if(is_set(&fields.body["volume_mounts"]), "volume_mounts");
-        fields.drop_if(is_on && has_readiness_checks, "readiness_checks");
+        fields.mark_dropped_if(is_set(&fields.body["volume_mounts"]), "volume_mounts");
+        fields.mark_dropped_if(is_on && has_readiness_checks, "readiness_checks");
         fields
     }
 
@@ -42,20 +42,20 @@ impl LaterFields {
     }
 
     /// Adds the later fields to a valid action, which the body has under `name`.
-    pub(super) fn complete(&mut self, name: &str, action: Option<&mut Action>) -> Result<(), InvalidJson> {
+    pub(super) fn apply_to(&mut self, name: &str, action: Option<&mut Action>) -> Result<(), InvalidJson> {
         let sent = field(&self.body, name).clone();
-        self.complete_action(name, action, &sent)
+        self.apply_to_action(name, action, &sent)
     }
 
     /// Adds the later fields in `sent` to an action and to those inside it. `place` is its path, for error
     /// messages.
-    fn complete_action(
+    fn apply_to_action(
         &mut self,
         place: &str,
         action: Option<&mut Action>,
         sent: &Value,
     ) -> Result<(), InvalidJson> {
-        // Only the first kind counts.
+        // An action may have several kinds, such as `run` and `download`. Only the first one counts.
         let Some(kind) = action.and_then(|action| action.kinds.first_mut()) else { return Ok(()) };
         let place = format!("{place}.{}", kind.name());
         let sent = field(sent, kind.name());
@@ -63,15 +63,15 @@ impl LaterFields {
             ActionKind::Download(download) => self.add_checksum(&place, download, sent)?,
             ActionKind::Upload(_) => {}
             ActionKind::Run(run) => {
-                let is_silent = is_set(&sent["suppress_log_output"]);
-                run.suppress_log_output = is_silent && self.is_on;
-                self.drop_if(is_silent && !self.is_on, "suppress_log_output");
-                self.drop_if(is_set(&field(sent, "resource_limits")["nproc"]), "nproc");
+                let suppresses_output = is_set(&sent["suppress_log_output"]);
+                run.suppress_log_output = suppresses_output && self.is_on;
+                self.mark_dropped_if(suppresses_output && !self.is_on, "suppress_log_output");
+                self.mark_dropped_if(is_set(&field(sent, "resource_limits")["nproc"]), "nproc");
             }
             ActionKind::Timeout(Timeout { action, .. })
             | ActionKind::EmitProgress(EmitProgress { action, .. })
             | ActionKind::Try(Try { action, .. }) => {
-                self.complete_action(
+                self.apply_to_action(
                     &format!("{place}.action"),
                     action.as_deref_mut(),
                     field(sent, "action"),
@@ -80,7 +80,7 @@ impl LaterFields {
             ActionKind::Parallel(list) | ActionKind::Serial(list) | ActionKind::Codependent(list) => {
                 for (index, action) in list.actions.iter_mut().enumerate() {
                     let place = format!("{place}.actions[{index}]");
-                    self.complete_action(&place, action.as_mut(), &field(sent, "actions")[index])?;
+                    self.apply_to_action(&place, action.as_mut(), &field(sent, "actions")[index])?;
                 }
             }
         }
@@ -110,14 +110,14 @@ impl LaterFields {
             return Err(InvalidJson(format!("{place} must have either checksum or checksum_value")));
         }
         let required_version = if algorithm == "sha256" { versions::V4 } else { versions::V7 };
-        self.drop_if(self.version < required_version, "checksum_value");
+        self.mark_dropped_if(self.version < required_version, "checksum_value");
         if self.version >= required_version {
             download.checksum = checksum.into();
         }
         Ok(())
     }
 
-    fn drop_if(&mut self, is_dropped: bool, name: &'static str) {
+    fn mark_dropped_if(&mut self, is_dropped: bool, name: &'static str) {
         if is_dropped {
             self.dropped.insert(name);
         }

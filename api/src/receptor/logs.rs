@@ -39,14 +39,14 @@ pub(crate) async fn get(
 ) -> Result<Response, ApiError> {
     let grep = output_query::grep(head.query)?;
     let is_filtered = grep.is_some();
-    let mut response = of_instance(api, head, guid, index, grep).await?;
+    let mut response = instance_logs(api, head, guid, index, grep).await?;
     if is_filtered {
         response.headers_mut().insert(headers::FILTERED, HeaderValue::from_static("grep"));
     }
     Ok(response)
 }
 
-async fn of_instance(
+async fn instance_logs(
     api: &Context,
     head: &RequestHead<'_>,
     guid: &str,
@@ -151,11 +151,14 @@ enum WaitOutcome {
 
 impl Reader {
     fn pieces(self, first: OutputPage) -> Pieces {
-        Pieces::unfold((self, NextPage::Page(first)), |(reader, next)| reader.piece(next).boxed())
+        Pieces::unfold((self, NextPage::Page(first)), |(reader, next)| reader.next_chunk(next).boxed())
     }
 
     /// Returns the next chunk of the response, and the state for the chunk after it. `None` ends the response.
-    async fn piece(mut self, mut next: NextPage) -> Result<Option<(Bytes, (Self, NextPage))>, StreamError> {
+    async fn next_chunk(
+        mut self,
+        mut next: NextPage,
+    ) -> Result<Option<(Bytes, (Self, NextPage))>, StreamError> {
         loop {
             match next {
                 NextPage::Nothing => return Ok(None),
@@ -196,7 +199,7 @@ impl Reader {
                 () = sleep(POLL_INTERVAL) => {}
             }
             let may_write_more = self.may_write_more()?;
-            // This read comes after the check, so that it includes the last lines of an index that has ended.
+            // Read after `may_write_more`, so that no line is missed that an instance wrote just before it ended.
             let page = self.read(place).await?;
             if page.next != place {
                 return Ok(WaitOutcome::Page(page));

@@ -44,18 +44,16 @@ async fn propose(
 ) -> Result<Response, ApiError> {
     auth::commands::check(api, head, &command, None).await?;
     let mut options = auth::options(head, body)?;
-    // Stopping a writer is the way to keep it from filling the disk.
+    // Scaling to zero counts as freeing space, because it is the way to stop an LRP that fills the disk.
     let scales_to_zero =
         matches!(&command, Command::Lrp(LrpCommand::Update(change)) if change.update.instances == Some(0));
     options.frees_space |= scales_to_zero;
     let committed = api.parts.cluster.propose(command, options).await?;
-    Ok(at_index(
-        match committed.reply {
-            Ok(_) => done,
-            Err(rejection) => error::response(&rejection.into(), &api.names()),
-        },
-        committed.index,
-    ))
+    let response = match committed.reply {
+        Ok(_) => done,
+        Err(rejection) => error::response(&rejection.into(), &api.names()),
+    };
+    Ok(at_index(response, committed.index))
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ pub(crate) fn etag(tag: ModificationTag) -> HeaderValue {
 }
 
 /// Reads the condition of a write: `If-Match: "<epoch>/<index>"`. `None` without the header, and for `*`.
-pub(crate) fn wanted(headers: &HeaderMap) -> Result<Option<ModificationTag>, LrpRefusal> {
+pub(crate) fn parse_if_match(headers: &HeaderMap) -> Result<Option<ModificationTag>, LrpRefusal> {
     let mut values = headers.get_all(IF_MATCH).iter();
     let Some(value) = values.next() else { return Ok(None) };
     let is_only_value = values.next().is_none();
@@ -50,13 +50,13 @@ mod tests {
         let tag = ModificationTag { epoch: 0x0123_4567_89ab_4def_8123_4567_89ab_cdef, index: 7 };
         assert_eq!(etag(tag), "\"01234567-89ab-4def-8123-456789abcdef/7\"");
         let sent = HeaderMap::from_iter([(IF_MATCH, etag(tag))]);
-        assert_eq!(wanted(&sent).unwrap(), Some(tag));
+        assert_eq!(parse_if_match(&sent).unwrap(), Some(tag));
     }
 
     #[test]
     fn anything_else_is_refused() {
-        assert_eq!(wanted(&HeaderMap::new()).unwrap(), None);
-        assert_eq!(wanted(&if_match(&["*"])).unwrap(), None);
+        assert_eq!(parse_if_match(&HeaderMap::new()).unwrap(), None);
+        assert_eq!(parse_if_match(&if_match(&["*"])).unwrap(), None);
         let epoch = "01234567-89ab-4def-8123-456789abcdef";
         let tag = format!("\"{epoch}/7\"");
         let cases: [&[&str]; 7] = [
@@ -69,7 +69,7 @@ mod tests {
             &[&tag, &tag],
         ];
         for values in cases {
-            assert!(wanted(&if_match(values)).is_err(), "{values:?}");
+            assert!(parse_if_match(&if_match(values)).is_err(), "{values:?}");
         }
     }
 }

@@ -37,11 +37,13 @@ pub(crate) async fn create(api: &Context, head: &RequestHead<'_>, body: &[u8]) -
     ops::nodes::resolve_cell(api, &mut task.cell).await?;
     placement_tags::add_to(&mut task.selector, body)?;
     let view = api.parts.cluster.view();
-    let mut later = LaterFields::read(body, view.state(), &task.task_guid);
-    let extras = extras::read(body, &task.rootfs, false, &mut later)?;
+    let mut later_fields = LaterFields::read(body, view.state(), &task.task_guid);
+    let is_lrp = false;
+    let extras = extras::read(body, &task.rootfs, is_lrp, &mut later_fields)?;
     let (guid, mut definition) = validate::extended_task(&task, &extras).map_err(LrpRefusal::Task)?;
-    later.complete("action", Some(&mut definition.action))?;
-    let unenforced = enforcement::unenforced(view.state(), guid.as_str(), &definition, &later.dropped());
+    later_fields.apply_to("action", Some(&mut definition.action))?;
+    let unenforced =
+        enforcement::unenforced(view.state(), guid.as_str(), &definition, &later_fields.dropped());
     drop(view);
     let location = format!("/v1/tasks/{guid}");
     let created = enforcement::name_unenforced(empty(StatusCode::CREATED), &unenforced);

@@ -69,7 +69,8 @@ fn tree(routes: &[&'static Route], depth: usize) -> Matcher {
             None => branches.push((next_segment(route), vec![route])),
         }
     }
-    // A fixed segment takes precedence over a parameter. Monitoring is rare, so routes with work come first.
+    // A fixed segment takes precedence over a parameter. Among fixed ones, branches with only local routes (such as
+    // `/health` and `/metrics`) come last, because they are called rarely.
     branches.sort_by_key(|(segment, routes)| match segment {
         NextSegment::Fixed(_) => (0, Reverse(routes.iter().any(|route| route.work != RouteWork::Local))),
         NextSegment::Parameter => (1, Reverse(false)),
@@ -129,15 +130,18 @@ fn end(routes: Vec<&'static Route>) -> impl Filter<Extract = (RoutingResult,), E
     warp::path::end().and(warp::path::full()).and(warp::method()).map(
         move |path: FullPath, method: Method| {
             // warp ignores a trailing slash, but our paths are literal.
-            let is_slashed = path.as_str().ends_with('/');
-            let of_path = || routes.iter().copied().filter(|route| route.path.ends_with('/') == is_slashed);
+            let has_trailing_slash = path.as_str().ends_with('/');
+            let routes_of_path =
+                || routes.iter().copied().filter(|route| route.path.ends_with('/') == has_trailing_slash);
             // Spin Cycle knows no HEAD.
             let is_head = method == Method::HEAD && api_family != ApiFamily::SpinCycle;
             let method = if is_head { "GET" } else { method.as_str() };
-            match of_path().find(|route| route.method == method) {
+            match routes_of_path().find(|route| route.method == method) {
                 Some(route) => Ok(RouteMatch { route, params: Default::default() }),
-                None if of_path().next().is_none() => Err(Box::new(InputError::UnknownRoute)),
-                None => Err(Box::new(InputError::MethodNotAllowed { allow: allow(of_path(), api_family) })),
+                None if routes_of_path().next().is_none() => Err(Box::new(InputError::UnknownRoute)),
+                None => {
+                    Err(Box::new(InputError::MethodNotAllowed { allow: allow(routes_of_path(), api_family) }))
+                }
             }
         },
     )

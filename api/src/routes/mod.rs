@@ -263,6 +263,7 @@ impl Route {
         Self { body_format, ..self }
     }
 
+    /// Documents the parameters in the query and in headers.
     const fn with(self, parameters: &'static [Parameter]) -> Self {
         Self { parameters, ..self }
     }
@@ -275,6 +276,7 @@ impl Route {
         Self { responses, ..self }
     }
 
+    /// Documents further error statuses.
     const fn refuses(self, refusals: &'static [u16]) -> Self {
         Self { refusals, ..self }
     }

@@ -60,7 +60,7 @@ pub(super) struct Activity {
     /// Milliseconds after `opened`.
     since: AtomicU64,
     /// The unread bytes of the last body; the maximum when unknown.
-    rest_bytes: AtomicU64,
+    unread_bytes: AtomicU64,
     /// Whether the client takes the end of the connection for the end of the response.
     is_open_ended: AtomicBool,
 }
@@ -71,7 +71,7 @@ impl Activity {
             opened: Instant::now(),
             phase: AtomicU8::new(ConnectionPhase::Idle as u8),
             since: AtomicU64::new(0),
-            rest_bytes: AtomicU64::new(0),
+            unread_bytes: AtomicU64::new(0),
             is_open_ended: AtomicBool::new(false),
         }
     }
@@ -102,7 +102,7 @@ impl Activity {
             ConnectionPhase::Idle => IDLE_MAX,
             ConnectionPhase::Head => HEAD_MAX,
             ConnectionPhase::Serving => return false,
-            // Streams send heartbeats more often.
+            // An idle stream does not stall, because it sends heartbeats more often than this.
             ConnectionPhase::Answering | ConnectionPhase::Streaming => STALL_MAX,
             ConnectionPhase::Closing => REST_OF_BODY_MAX,
         };
@@ -110,18 +110,18 @@ impl Activity {
     }
 
     /// Whether a part of the last request body was left unread.
-    pub(super) fn has_rest(&self) -> bool {
-        self.rest_bytes.load(Ordering::Relaxed) > 0
+    pub(super) fn has_unread_body(&self) -> bool {
+        self.unread_bytes.load(Ordering::Relaxed) > 0
     }
 
     /// Whether the unread rest is too long to reuse the connection.
-    pub(super) fn has_long_rest(&self) -> bool {
-        self.rest_bytes.load(Ordering::Relaxed) > REST_WITH_HEAD_MAX
+    pub(super) fn has_large_unread_body(&self) -> bool {
+        self.unread_bytes.load(Ordering::Relaxed) > REST_WITH_HEAD_MAX
     }
 
     /// Forgets unread bytes. The client has sent them all if the connection is in use again or idle.
-    pub(super) fn forget_rest(&self) {
-        self.rest_bytes.store(0, Ordering::Relaxed);
+    pub(super) fn clear_unread_body(&self) {
+        self.unread_bytes.store(0, Ordering::Relaxed);
     }
 
     fn touch(&self) {
@@ -172,17 +172,17 @@ pub(super) struct WatchedStream<S> {
     activity: Arc<Activity>,
     closes_with_reset: bool,
     /// The most bytes that the client may still send after the last response.
-    rest_bytes_max: usize,
+    drain_bytes_left: usize,
 }
 
 impl<S: ResetOnClose> WatchedStream<S> {
     pub(super) fn new(stream: S, activity: Arc<Activity>) -> Self {
-        Self { stream, activity, closes_with_reset: false, rest_bytes_max: REST_BYTES_MAX }
+        Self { stream, activity, closes_with_reset: false, drain_bytes_left: REST_BYTES_MAX }
     }
 
     /// Makes the connection close with a reset while its end would mark the end of a response. So the client can
     /// tell a broken response from a complete one.
-    fn keep_breaks_visible(&mut self) {
+    fn update_reset_on_close(&mut self) {
         let wanted = self.activity.is_open_ended.load(Ordering::Relaxed);
         if wanted != self.closes_with_reset {
             self.closes_with_reset = wanted;
@@ -196,17 +196,17 @@ impl<S: ResetOnClose> WatchedStream<S> {
 impl<S: AsyncRead + Unpin> WatchedStream<S> {
     /// Reads and drops the rest of a body until the client closes. Closing on unread bytes resets the
     /// connection, and the reset overtakes the response.
-    fn poll_drop_rest(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+    fn poll_drain_body(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut dropped = [0; 16 * 1024];
         loop {
             let mut dropped = ReadBuf::new(&mut dropped);
             let read = ready!(Pin::new(&mut self.stream).poll_read(cx, &mut dropped));
             let bytes = dropped.filled().len();
             // A client that is gone has its response, or does not want it.
-            if read.is_err() || bytes == 0 || bytes >= self.rest_bytes_max {
+            if read.is_err() || bytes == 0 || bytes >= self.drain_bytes_left {
                 return Poll::Ready(Ok(()));
             }
-            self.rest_bytes_max -= bytes;
+            self.drain_bytes_left -= bytes;
         }
     }
 }
@@ -231,7 +231,7 @@ impl<S: AsyncWrite + ResetOnClose + Unpin> WatchedStream<S> {
         &mut self,
         write: impl FnOnce(Pin<&mut S>) -> Poll<io::Result<usize>>,
     ) -> Poll<io::Result<usize>> {
-        self.keep_breaks_visible();
+        self.update_reset_on_close();
         let written = ready!(write(Pin::new(&mut self.stream)))?;
         self.activity.note_written();
         Poll::Ready(Ok(written))
@@ -245,21 +245,21 @@ impl<S: AsyncRead + AsyncWrite + ResetOnClose + Unpin> AsyncWrite for WatchedStr
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         ready!(Pin::new(&mut self.stream).poll_flush(cx))?;
-        self.keep_breaks_visible();
+        self.update_reset_on_close();
         self.activity.note_flushed();
         Poll::Ready(Ok(()))
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if self.activity.phase() != ConnectionPhase::Closing {
-            self.keep_breaks_visible();
+            self.update_reset_on_close();
             ready!(Pin::new(&mut self.stream).poll_shutdown(cx))?;
-            if !self.activity.has_rest() {
+            if !self.activity.has_unread_body() {
                 return Poll::Ready(Ok(()));
             }
             self.activity.enter(ConnectionPhase::Closing);
         }
-        self.poll_drop_rest(cx)
+        self.poll_drain_body(cx)
     }
 
     fn poll_write_vectored(
@@ -291,7 +291,7 @@ pub(super) struct WatchedBody<B: Body> {
 impl<B: Body> WatchedBody<B> {
     /// The body of an HTTP request. Records the number of unread bytes.
     pub(super) fn received(body: B, activity: Arc<Activity>) -> Self {
-        activity.forget_rest();
+        activity.clear_unread_body();
         Self { body, sender: Sender::Client, has_ended: false, activity }
     }
 
@@ -333,7 +333,7 @@ impl<B: Body> Drop for WatchedBody<B> {
         match self.sender {
             Sender::Client => {
                 let rest = if has_ended { Some(0) } else { self.body.size_hint().exact() };
-                self.activity.rest_bytes.store(rest.unwrap_or(u64::MAX), Ordering::Relaxed);
+                self.activity.unread_bytes.store(rest.unwrap_or(u64::MAX), Ordering::Relaxed);
             }
             Sender::Node => {
                 if has_ended {

@@ -98,9 +98,9 @@ async fn accept_all(listener: TcpListener, api: Api, options: Options, mut stop:
                     let stop = stop.clone();
                     tokio::spawn(connection(stream, client, api, tls, stop, permit));
                 }
-                Err(_) => refuse(stream),
+                Err(_) => respond_busy(stream),
             },
-            Err(error) => recover(&error).await,
+            Err(error) => back_off_after(&error).await,
         }
     }
     drop(listener);
@@ -172,7 +172,7 @@ async fn serve_calls<S>(
         async move {
             let mut response = responding.await;
             // After a 503 the client reconnects, so that a proxy or load balancer can choose another node.
-            if activity.has_long_rest() || response.status() == StatusCode::SERVICE_UNAVAILABLE {
+            if activity.has_large_unread_body() || response.status() == StatusCode::SERVICE_UNAVAILABLE {
                 response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }
             Ok::<_, Infallible>(response.map(|body| match body.size_hint().exact() {
@@ -202,7 +202,7 @@ async fn serve_calls<S>(
             _ = stop.wait_for(|stop| *stop), if !stopping => {
                 stopping = true;
                 if activity.phase() == ConnectionPhase::Idle {
-                    activity.forget_rest();
+                    activity.clear_unread_body();
                 }
                 connection.as_mut().graceful_shutdown();
             }
@@ -219,11 +219,11 @@ async fn serve_calls<S>(
 
 /// Returns 503 without waiting for the client. Reads an HTTP request that has already arrived, because
 /// closing with unread bytes resets the connection.
-fn refuse(stream: TcpStream) {
+fn respond_busy(stream: TcpStream) {
     let sent = stream.into_std().and_then(|mut stream| {
         let written = stream.write(BUSY)?;
         stream.shutdown(Shutdown::Write)?;
-        // The call may not have arrived yet.
+        // The read fails if the HTTP request has not arrived yet, which is harmless.
         let _ = stream.read(&mut vec![0; HEAD_BYTES_MAX]);
         Ok(written)
     });
@@ -232,7 +232,7 @@ fn refuse(stream: TcpStream) {
 }
 
 /// Pauses after an error of this machine. An error of one connection needs no pause.
-async fn recover(error: &io::Error) {
+async fn back_off_after(error: &io::Error) {
     use io::ErrorKind::{ConnectionAborted, ConnectionRefused, ConnectionReset, Interrupted};
     if matches!(error.kind(), ConnectionAborted | ConnectionRefused | ConnectionReset | Interrupted) {
         return;

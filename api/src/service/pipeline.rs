@@ -53,7 +53,7 @@ use crate::{
 const CALLS_MAX: usize = 16_384;
 
 /// The delay of some calls and responses in simulations.
-const LATE: Duration = Duration::from_millis(15);
+const SIMULATED_DELAY: Duration = Duration::from_millis(15);
 
 /// The stages that each HTTP request passes: access checks, limits, handler and metrics.
 pub(super) struct Pipeline {
@@ -92,7 +92,9 @@ impl Pipeline {
         let mut caller = None;
         let outcome = match (self.preflight(api_family, head), self.check_browser(api_family, head)) {
             (Some(response), _) => Ok(response),
-            (None, Ok(())) => self.serve_known(api_family, route_match, head, body, &mut caller).await,
+            (None, Ok(())) => {
+                self.authorise_and_serve(api_family, route_match, head, body, &mut caller).await
+            }
             (None, Err(refusal)) => {
                 tracing::info!(parent: &request_id::span(), %refusal, "rejected a request of a browser");
                 Err(refusal.into())
@@ -147,16 +149,16 @@ impl Pipeline {
         if is_receptor && self.access.cors {
             return Ok(());
         }
-        let open_to = || {
+        let host_names_if_unprotected = || {
             let needs_token = self.cluster().view().state().auth.policy().required;
             let needs_password = is_receptor && self.access.is_guarded();
             if needs_token || needs_password { None } else { Some(&self.names) }
         };
-        Ok(browsers::check(head.method, head.headers, open_to)?)
+        Ok(browsers::check(head.method, head.headers, host_names_if_unprotected)?)
     }
 
     /// Identifies the caller, checks the permission, and runs the handler. `caller` gets the caller's name.
-    async fn serve_known<S, B, E>(
+    async fn authorise_and_serve<S, B, E>(
         &self,
         api_family: ApiFamily,
         route_match: Result<RouteMatch, InputError>,
@@ -175,7 +177,7 @@ impl Pipeline {
             Err(_) => Permission::Known,
         };
         if permission == Permission::Open {
-            return self.serve_found(route_match?, head, body).await;
+            return self.run_handler(route_match?, head, body).await;
         }
         let scoped =
             route_match.as_ref().map_or(ProjectAccess::Shared, |route_match| route_match.route.scoped);
@@ -218,7 +220,7 @@ impl Pipeline {
         })?;
         *caller = Some(Arc::clone(&identity.caller.name));
         let response =
-            self.serve_found(route_match?, &RequestHead { by: Some(&identity), ..*head }, body).await;
+            self.run_handler(route_match?, &RequestHead { by: Some(&identity), ..*head }, body).await;
         // Check the caller of a read again: the read may have brought this node a revocation that was acknowledged
         // before the call. Apply checks writes.
         if head.method.is_safe() {
@@ -248,7 +250,7 @@ impl Pipeline {
         Ok(identity)
     }
 
-    async fn serve_found<S, B, E>(
+    async fn run_handler<S, B, E>(
         &self,
         route_match: RouteMatch,
         head: &RequestHead<'_>,
@@ -276,9 +278,10 @@ impl Pipeline {
             None => Bytes::new(),
         };
         if buggify!("buggify: a call is taken up late") {
-            tokio::time::sleep(LATE).await;
+            tokio::time::sleep(SIMULATED_DELAY).await;
         }
-        // A large body owns its lease, which must also cover what the handler has parsed from it.
+        // A large body owns its memory lease. This clone holds the lease until the handler returns, so that it also
+        // covers the data that the handler has parsed from the body.
         let has_lease = body.len() > SMALL_BYTES_MAX || route.body_format == BodyFormat::Specs;
         let _leased = has_lease.then(|| body.clone());
         let mut response = (route.handler)(&self.handlers, HttpRequest { head, params, body }).await;
@@ -288,7 +291,7 @@ impl Pipeline {
             response = response.and_then(|response| Ok(memory.count(|| head.account(), response)?));
         }
         if buggify!("buggify: an answer leaves late") {
-            tokio::time::sleep(LATE).await;
+            tokio::time::sleep(SIMULATED_DELAY).await;
         }
         response
     }

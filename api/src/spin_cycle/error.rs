@@ -19,7 +19,7 @@ pub(crate) fn response(error: &ApiError, names: &MachineNames) -> Response {
 fn write(error: &ApiError, status: StatusCode, message: String) -> Response {
     match error {
         ApiError::Input(InputError::UnknownRoute | InputError::MethodNotAllowed { .. }) => {
-            framework(status, status.canonical_reason())
+            framework_error(status, status.canonical_reason())
         }
         ApiError::Input(
             InputError::UriTooLong { .. }
@@ -40,7 +40,7 @@ fn write(error: &ApiError, status: StatusCode, message: String) -> Response {
             | InputError::TooManyCalls { .. },
         )
         | ApiError::Refused(Rejection::NotAuthenticated(_) | Rejection::Denied(_)) => {
-            framework(status, Some(&message))
+            framework_error(status, Some(&message))
         }
         _ => {
             let body = HandlerError { message, request_id: String::new(), http_status: status.as_u16() };
@@ -49,7 +49,7 @@ fn write(error: &ApiError, status: StatusCode, message: String) -> Response {
     }
 }
 
-fn framework(status: StatusCode, message: Option<&str>) -> Response {
+fn framework_error(status: StatusCode, message: Option<&str>) -> Response {
     let body = FrameworkError { message: message.unwrap_or_default().to_owned() };
     json::response(status, &body, json::JsonLayout::Compact)
 }

@@ -24,7 +24,7 @@ impl JsonLayout {
     }
 
     /// The strings before, between and after the elements of a list.
-    pub(crate) fn of_lists(self) -> (&'static str, &'static str, &'static str) {
+    pub(crate) fn list_delimiters(self) -> (&'static str, &'static str, &'static str) {
         match self {
             Self::Compact => ("[", ",", "]\n"),
             Self::Pretty => ("[\n", ",\n", "\n]\n"),
@@ -33,7 +33,7 @@ impl JsonLayout {
 
     /// Some elements of a list, with separators.
     pub(crate) fn encode_elements(self, elements: &[impl Serialize]) -> Vec<u8> {
-        let (begin, _, end) = self.of_lists();
+        let (begin, _, end) = self.list_delimiters();
         let mut list = encode(&elements, self);
         list.truncate(list.len() - end.len());
         list.split_off(begin.len())
@@ -80,7 +80,7 @@ mod tests {
     fn a_list_made_of_parts_is_as_the_whole_would_be() {
         let elements = [json!({"a": [1]}), json!("<"), json!([])];
         for layout in [JsonLayout::Compact, JsonLayout::Pretty] {
-            let (begin, between, end) = layout.of_lists();
+            let (begin, between, end) = layout.list_delimiters();
             let parts =
                 elements.chunks(2).map(|part| String::from_utf8(layout.encode_elements(part)).unwrap());
             let list = [begin, &parts.collect::<Vec<_>>().join(between), end].concat();

@@ -32,17 +32,17 @@ const PIECE_REQUESTS: usize = 1_000;
 pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let filters::RequestQuery { filter, page } = filters::read(head.query)?;
     let view = read::view(&api.parts.cluster, head).await?;
-    let Some(filter) = filter else { return Ok(whole(head, &view, &[])) };
+    let Some(filter) = filter else { return Ok(unstreamed_response(head, &view, &[])) };
     let filter = VisibleObjects::requests(&view, head).narrow(filter);
     let limit = page.limit.map_or(PIECE_REQUESTS, |limit| limit.min(PIECE_REQUESTS));
     let summaries = find(&view, &filter, Page { limit: Some(limit), ..page }).await?;
     let last = match summaries.last() {
         Some(last) if summaries.len() == limit => last,
-        _ => return Ok(whole(head, &view, &summaries)),
+        _ => return Ok(unstreamed_response(head, &view, &summaries)),
     };
     if page.limit == Some(limit) {
         let next = to_wire(last.place());
-        let mut response = whole(head, &view, &summaries);
+        let mut response = unstreamed_response(head, &view, &summaries);
         response.headers_mut().insert(headers::NEXT, next);
         return Ok(response);
     }
@@ -67,7 +67,7 @@ async fn find(view: &View, filter: &Filter, page: Page) -> Result<Vec<RequestSum
 }
 
 /// Responds with a list in one body, without streaming.
-fn whole(head: &RequestHead<'_>, view: &View, summaries: &[RequestSummary]) -> Response {
+fn unstreamed_response(head: &RequestHead<'_>, view: &View, summaries: &[RequestSummary]) -> Response {
     let nodes = &view.state().nodes;
     let body: Vec<_> = summaries.iter().map(|summary| shapes::summary(summary, nodes)).collect();
     requests::response(head, view, &body)
@@ -96,13 +96,16 @@ impl Reader {
     fn response(self, first: Vec<RequestSummary>) -> Response {
         let index = self.view.index();
         let state = (self, NextBatch::First(first));
-        let pieces = Pieces::unfold(state, |(reader, next)| reader.piece(next).boxed());
+        let pieces = Pieces::unfold(state, |(reader, next)| reader.next_chunk(next).boxed());
         at_index(response::in_pieces(response::JSON, pieces), index)
     }
 
     /// Returns the next chunk of the list, and the state for the chunk after it. `None` ends the response.
-    async fn piece(mut self, next: NextBatch) -> Result<Option<(Bytes, (Self, NextBatch))>, StreamError> {
-        let (begin, between, end) = self.layout.of_lists();
+    async fn next_chunk(
+        mut self,
+        next: NextBatch,
+    ) -> Result<Option<(Bytes, (Self, NextBatch))>, StreamError> {
+        let (begin, between, end) = self.layout.list_delimiters();
         let (summaries, prefix) = match next {
             NextBatch::Nothing => return Ok(None),
             NextBatch::First(summaries) => (summaries, begin),

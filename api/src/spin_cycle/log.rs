@@ -36,7 +36,8 @@ pub(crate) async fn of_request(
         let body: Vec<_> = logs.into_iter().map(|log| shapes::log(&log)).collect();
         Ok(Some(at_index(json::response(StatusCode::OK, &body, layout), view.index())))
     };
-    let found = api.build(head, LOGS_BYTES, build).await??;
+    let built = api.build(head, LOGS_BYTES, build).await?;
+    let found = built?;
     Ok(found.ok_or_else(|| no_such_request(id))?)
 }
 

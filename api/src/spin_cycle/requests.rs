@@ -24,7 +24,7 @@ pub(crate) async fn get(api: &Context, head: &RequestHead<'_>, id: &str) -> Resu
             headers::name_specs(response.headers_mut(), detail.created.specs);
             response
         }
-        None => missing(&view, id),
+        None => not_found(&view, id),
     })
 }
 
@@ -32,14 +32,14 @@ pub(crate) async fn job_chain(api: &Context, head: &RequestHead<'_>, id: &str) -
     let (view, detail) = read_detail(api, head, id).await?;
     Ok(match detail {
         Some(detail) => response(head, &view, &shapes::chain(&detail)),
-        None => missing(&view, id),
+        None => not_found(&view, id),
     })
 }
 
 /// Always refused: the cluster starts requests by itself.
 pub(crate) async fn start(api: &Context, head: &RequestHead<'_>, id: &str) -> Result<Response, ApiError> {
     let (view, detail) = read_detail(api, head, id).await?;
-    let Some(detail) = detail else { return Ok(missing(&view, id)) };
+    let Some(detail) = detail else { return Ok(not_found(&view, id)) };
     Err(InputError::NotStartable { state: detail.summary.state.name() }.into())
 }
 
@@ -59,6 +59,6 @@ async fn read_detail(
 }
 
 /// A refusal with the index of the view. The node may have applied more since.
-fn missing(view: &View, id: &str) -> Response {
+fn not_found(view: &View, id: &str) -> Response {
     at_index(error::response(&no_such_request(id).into(), &view.state().names()), view.index())
 }

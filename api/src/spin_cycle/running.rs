@@ -56,7 +56,8 @@ pub(crate) async fn running(api: &Context, head: &RequestHead<'_>) -> Result<Res
         .filter(|live| visible.has_project(live.policy.project.as_deref()))
         .filter(|live| only.as_ref().is_none_or(|only| live.root().to_string() == **only))
         .collect();
-    let statuses = statuses(api, &wanted, only.is_some() && wanted.len() == 1).await;
+    let only_one = only.is_some() && wanted.len() == 1;
+    let statuses = statuses(api, &wanted, only_one).await;
     let mut status = RunningStatus { jobs: Vec::new(), requests: BTreeMap::new() };
     let mut unmatched = UnmatchedReasons { state, reasons: BTreeMap::new() };
     for live in wanted {

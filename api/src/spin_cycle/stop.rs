@@ -38,7 +38,7 @@ pub(crate) async fn stop(api: &Context, head: &RequestHead<'_>, id: &str) -> Res
     match reply {
         Ok(CommandOutput::RequestStopping { ended: true }) => {}
         Ok(_) => {
-            // The stop is committed, so a late end changes nothing for the caller.
+            // Ignore a timeout: the stop is committed, so the response is the same if the request ends later.
             let ended = read::until(cluster, |state| state.requests.get(&request).is_none());
             let _ = timeout_at(respond_by, ended).await;
         }

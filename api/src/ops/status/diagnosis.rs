@@ -35,14 +35,14 @@ const WAITS_MIN: Duration = Duration::from_secs(60);
 const VOTERS_MIN: usize = 3;
 /// The most requests, instances, LRPs, volumes or schedules that are counted.
 const COUNTED_MAX: usize = 1_000;
-/// Each is a finding of its own.
+/// The most failing certificates that are listed. Each is a finding of its own.
 const CERTIFICATES_NAMED: usize = 10;
 
 pub(crate) fn of(api: &Context, state: &State) -> Diagnosis {
     let cluster = &api.parts.cluster;
     let readiness = cluster.readiness();
     let fsync_ms = cluster.fsync_time().map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
-    // Each instance counts for one problem only.
+    // Each instance counts for one problem only, so stranded ones do not count as unplaced too.
     let unplaced = state.lrps.unplaced().take(COUNTED_MAX);
     let unplaced = unplaced.filter(|record| volumes::why_stranded(state, record.actual).is_none());
     let has_images = LazyCell::new(|| state.lrps.cells().any(|(_, cell)| cell.rootfs.runs_images()));

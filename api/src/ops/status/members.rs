@@ -29,13 +29,14 @@ pub(crate) fn members(cluster: &ClusterHandle, state: &State) -> Vec<MemberStatu
     }
     let raft = cluster.raft_members();
     // Only the leader receives the reports that the plan needs.
-    let leads = cluster.leadership().borrow().is_some();
-    let seen = if leads { cluster.seen_members() } else { BTreeMap::new() };
-    let planned = leads.then(|| plan::plan(state, cluster.node_id(), &raft, &seen));
+    let is_leader = cluster.leadership().borrow().is_some();
+    let seen = if is_leader { cluster.seen_members() } else { BTreeMap::new() };
+    let planned = is_leader.then(|| plan::plan(state, cluster.node_id(), &raft, &seen));
     let mut stalled = cluster.stalled_peers();
     let members = state.members.present();
     let shown = members.map(|(node, member)| {
-        let is_blocked = planned.as_ref().is_some_and(|planned| is_blocked(node, planned, seen.get(&node)));
+        let is_blocked =
+            planned.as_ref().is_some_and(|planned| is_vote_blocked(node, planned, seen.get(&node)));
         let replication_error = stalled.remove(&node);
         MemberStatus {
             is_blocked,
@@ -48,7 +49,7 @@ pub(crate) fn members(cluster: &ClusterHandle, state: &State) -> Vec<MemberStatu
 
 /// Whether the cluster needs the vote of a node that has been unfit to vote since it started, and not only
 /// for a moment.
-fn is_blocked(node: NodeId, planned: &MembershipPlan, seen: Option<&MemberReport>) -> bool {
+fn is_vote_blocked(node: NodeId, planned: &MembershipPlan, seen: Option<&MemberReport>) -> bool {
     let is_needed = matches!(planned, Err(MembershipObstacle::NotFit { node: unfit, .. }) if *unfit == node);
     is_needed && seen.is_some_and(|seen| seen.steady >= FIT_WITHIN)
 }
@@ -186,9 +187,9 @@ mod tests {
         let planned =
             Err(MembershipObstacle::NotFit { node: NodeId(4), reason: "it does not have the whole log yet" });
         let seen = |steady| MemberReport { silence: Duration::ZERO, steady, caught_up: false, sound: true };
-        assert!(is_blocked(NodeId(4), &planned, Some(&seen(FIT_WITHIN))));
-        assert!(!is_blocked(NodeId(4), &planned, Some(&seen(FIT_WITHIN / 2))), "it joined a moment ago");
-        assert!(!is_blocked(NodeId(5), &planned, Some(&seen(FIT_WITHIN))), "another node");
-        assert!(!is_blocked(NodeId(4), &Ok(None), Some(&seen(FIT_WITHIN))), "its vote is not needed");
+        assert!(is_vote_blocked(NodeId(4), &planned, Some(&seen(FIT_WITHIN))));
+        assert!(!is_vote_blocked(NodeId(4), &planned, Some(&seen(FIT_WITHIN / 2))), "it joined a moment ago");
+        assert!(!is_vote_blocked(NodeId(5), &planned, Some(&seen(FIT_WITHIN))), "another node");
+        assert!(!is_vote_blocked(NodeId(4), &Ok(None), Some(&seen(FIT_WITHIN))), "its vote is not needed");
     }
 }

@@ -14,7 +14,7 @@ use crate::{
 
 /// The reasons why this node is not ready; empty if it is ready.
 pub(crate) fn not_ready(api: &Context) -> Vec<String> {
-    let mut reasons = of_store(&api.parts.cluster.readiness());
+    let mut reasons = store_not_ready(&api.parts.cluster.readiness());
     reasons.extend(api.parts.health.not_ready());
     let view = api.parts.cluster.view();
     let me = api.parts.cluster.node_id();
@@ -29,7 +29,7 @@ pub(crate) fn not_ready(api: &Context) -> Vec<String> {
     reasons
 }
 
-fn of_store(readiness: &Readiness) -> Vec<String> {
+fn store_not_ready(readiness: &Readiness) -> Vec<String> {
     let conditions = [
         (readiness.has_leader, "no leader is known, or it has not responded for a while"),
         (readiness.caught_up, "this node has not caught up with the log"),

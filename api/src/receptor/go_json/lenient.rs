@@ -28,38 +28,38 @@ const STRICT: [&str; 4] = ["Container", "Network", "Mount", "File"];
 
 /// Reads the first value of a string.
 ///
-/// If an object has a field twice, the last one counts, but serde accepts only one. So the first reading
-/// checks the later ones and notes which fields they replace, and a second reading skips those.
+/// If an object has a field twice, the last one counts, but serde accepts only one. So the first pass
+/// checks the later ones and records which fields they replace, and a second pass skips those.
 pub(super) fn read<T: DeserializeOwned>(text: &str) -> Result<T, serde_json::Error> {
-    let notes = Notes::default();
-    let one_reading = || {
+    let shared = SharedState::default();
+    let parse_pass = || {
         T::deserialize(LenientDeserializer {
             json: &mut serde_json::Deserializer::from_str(text),
-            notes: &notes,
+            shared: &shared,
         })
     };
-    let value = one_reading()?;
-    if notes.replaced.borrow().is_empty() {
+    let value = parse_pass()?;
+    if shared.replaced.borrow().is_empty() {
         return Ok(value);
     }
-    notes.members.set(0);
-    one_reading()
+    shared.field_count.set(0);
+    parse_pass()
 }
 
 /// The state that all deserializers of one text share.
 #[derive(Default)]
-struct Notes {
+struct SharedState {
     /// The number of known fields read so far, which numbers the next one.
-    members: Cell<usize>,
+    field_count: Cell<usize>,
     /// The fields that a later one replaces: from the number of each to the first number after its content.
     replaced: RefCell<BTreeMap<usize, usize>>,
     /// Set when a `null` is read as an object.
-    null_object: Cell<bool>,
+    saw_null_object: Cell<bool>,
 }
 
 struct LenientDeserializer<'a, D> {
     json: D,
-    notes: &'a Notes,
+    shared: &'a SharedState,
 }
 
 /// `null` is the zero value of every type.
@@ -110,11 +110,11 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for LenientDeserializer<'_, D>
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
-        self.json.deserialize_option(Optional { visitor, notes: self.notes })
+        self.json.deserialize_option(Optional { visitor, shared: self.shared })
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
-        self.json.deserialize_any(List { visitor, notes: self.notes })
+        self.json.deserialize_any(List { visitor, shared: self.shared })
     }
 
     fn deserialize_struct<V: Visitor<'de>>(
@@ -127,7 +127,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for LenientDeserializer<'_, D>
             fields,
             is_strict: STRICT.contains(&name),
             visitor,
-            notes: self.notes,
+            shared: self.shared,
         })
     }
 
@@ -144,20 +144,20 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for LenientDeserializer<'_, D>
 /// Reads a value through a [`LenientDeserializer`] deserializer.
 struct Seed<'a, S> {
     seed: S,
-    notes: &'a Notes,
+    shared: &'a SharedState,
 }
 
 impl<'de, S: DeserializeSeed<'de>> DeserializeSeed<'de> for Seed<'_, S> {
     type Value = S::Value;
 
     fn deserialize<D: Deserializer<'de>>(self, json: D) -> Result<S::Value, D::Error> {
-        self.seed.deserialize(LenientDeserializer { json, notes: self.notes })
+        self.seed.deserialize(LenientDeserializer { json, shared: self.shared })
     }
 }
 
 struct Optional<'a, V> {
     visitor: V,
-    notes: &'a Notes,
+    shared: &'a SharedState,
 }
 
 impl<'de, V: Visitor<'de>> Visitor<'de> for Optional<'_, V> {
@@ -172,13 +172,13 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Optional<'_, V> {
     }
 
     fn visit_some<D: Deserializer<'de>>(self, json: D) -> Result<V::Value, D::Error> {
-        self.visitor.visit_some(LenientDeserializer { json, notes: self.notes })
+        self.visitor.visit_some(LenientDeserializer { json, shared: self.shared })
     }
 }
 
 struct List<'a, V> {
     visitor: V,
-    notes: &'a Notes,
+    shared: &'a SharedState,
 }
 
 impl<'de, V: Visitor<'de>> Visitor<'de> for List<'_, V> {
@@ -193,20 +193,20 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for List<'_, V> {
     }
 
     fn visit_seq<S: SeqAccess<'de>>(self, items: S) -> Result<V::Value, S::Error> {
-        self.visitor.visit_seq(Items { items, notes: self.notes })
+        self.visitor.visit_seq(Items { items, shared: self.shared })
     }
 }
 
 struct Items<'a, S> {
     items: S,
-    notes: &'a Notes,
+    shared: &'a SharedState,
 }
 
 impl<'de, S: SeqAccess<'de>> SeqAccess<'de> for Items<'_, S> {
     type Error = S::Error;
 
     fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, S::Error> {
-        self.items.next_element_seed(Seed { seed, notes: self.notes })
+        self.items.next_element_seed(Seed { seed, shared: self.shared })
     }
 }
 
@@ -214,7 +214,7 @@ struct Object<'a, V> {
     fields: &'static [&'static str],
     is_strict: bool,
     visitor: V,
-    notes: &'a Notes,
+    shared: &'a SharedState,
 }
 
 impl<'de, V: Visitor<'de>> Visitor<'de> for Object<'_, V> {
@@ -225,52 +225,53 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Object<'_, V> {
     }
 
     fn visit_unit<E: Error>(self) -> Result<V::Value, E> {
-        self.notes.null_object.set(true);
+        self.shared.saw_null_object.set(true);
         self.visitor.visit_map(MapDeserializer::new(empty::<((), ())>()))
     }
 
     fn visit_map<M: MapAccess<'de>>(self, map: M) -> Result<V::Value, M::Error> {
-        let Self { fields, is_strict, visitor, notes } = self;
+        let Self { fields, is_strict, visitor, shared } = self;
         // The field that contains an inner object was counted before its content.
-        let is_inner = notes.members.get() > 0;
-        let earlier = BTreeMap::new();
+        let is_inner = shared.field_count.get() > 0;
+        let last_seen = BTreeMap::new();
         let field = 0;
         let number = 0;
-        visitor.visit_map(Members { map, is_inner, is_strict, fields, notes, earlier, field, number })
+        visitor.visit_map(FieldReader { map, is_inner, is_strict, fields, shared, last_seen, field, number })
     }
 }
 
 /// The fields of an object. Names match in any case, and unknown ones are skipped.
-struct Members<'a, 'de, M: MapAccess<'de>> {
+struct FieldReader<'a, 'de, M: MapAccess<'de>> {
     map: M,
     /// Whether another object contains this one.
     is_inner: bool,
     /// Whether an unknown name is an error.
     is_strict: bool,
     fields: &'static [&'static str],
-    notes: &'a Notes,
-    /// The last field read of each field, by the field's index.
-    earlier: BTreeMap<usize, Earlier<'a, 'de, M>>,
-    /// The current field: the index of its field, and its number.
+    shared: &'a SharedState,
+    /// The last occurrence of each field so far, by its index in `fields`.
+    last_seen: BTreeMap<usize, Occurrence<'a, 'de, M>>,
+    /// The index of the current field in `fields`.
     field: usize,
+    /// The position of the current field among all known fields of the input.
     number: usize,
 }
 
-struct Earlier<'a, 'de, M: MapAccess<'de>> {
+struct Occurrence<'a, 'de, M: MapAccess<'de>> {
     /// The numbers of the field and of all that is inside it.
     numbers: Range<usize>,
     /// Reads one more value of the field's type.
-    check: fn(&mut Members<'a, 'de, M>) -> Result<(), M::Error>,
+    check: fn(&mut FieldReader<'a, 'de, M>) -> Result<(), M::Error>,
 }
 
-impl<'de, M: MapAccess<'de>> Members<'_, 'de, M> {
+impl<'de, M: MapAccess<'de>> FieldReader<'_, 'de, M> {
     /// Reads the value of the current field.
     fn value<T: Deserialize<'de>>(&mut self) -> Result<T, M::Error> {
-        self.notes.null_object.set(false);
-        let value = self.map.next_value_seed(Seed { seed: PhantomData::<T>, notes: self.notes })?;
+        self.shared.saw_null_object.set(false);
+        let value = self.map.next_value_seed(Seed { seed: PhantomData::<T>, shared: self.shared })?;
         // Diego crashed on a null in a list of an inner object, such as the `env` of an action. In the outer
         // object, the validation reports the zero value.
-        if self.is_inner && self.notes.null_object.get() {
+        if self.is_inner && self.shared.saw_null_object.get() {
             return Err(M::Error::custom(format!("Invalid field: {}", self.fields[self.field])));
         }
         Ok(value)
@@ -278,11 +279,11 @@ impl<'de, M: MapAccess<'de>> Members<'_, 'de, M> {
 
     /// The numbers of the current field and of all fields that were read inside it.
     fn numbers(&self) -> Range<usize> {
-        self.number..self.notes.members.get()
+        self.number..self.shared.field_count.get()
     }
 }
 
-impl<'de, M: MapAccess<'de>> MapAccess<'de> for Members<'_, 'de, M> {
+impl<'de, M: MapAccess<'de>> MapAccess<'de> for FieldReader<'_, 'de, M> {
     type Error = M::Error;
 
     fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, M::Error> {
@@ -295,35 +296,35 @@ impl<'de, M: MapAccess<'de>> MapAccess<'de> for Members<'_, 'de, M> {
                 continue;
             };
             self.field = field;
-            self.number = self.notes.members.get();
-            // The second reading skips a replaced field, and the numbers of its content.
-            let skip_to = self.notes.replaced.borrow().get(&self.number).copied();
-            self.notes.members.set(skip_to.unwrap_or(self.number + 1));
+            self.number = self.shared.field_count.get();
+            // The second pass skips a replaced field, and the numbers of its content.
+            let skip_to = self.shared.replaced.borrow().get(&self.number).copied();
+            self.shared.field_count.set(skip_to.unwrap_or(self.number + 1));
             if skip_to.is_some() {
                 self.map.next_value::<IgnoredAny>()?;
                 continue;
             }
-            let Some(Earlier { numbers, check }) = self.earlier.remove(&field) else {
+            let Some(Occurrence { numbers, check }) = self.last_seen.remove(&field) else {
                 return seed.deserialize(self.fields[field].into_deserializer()).map(Some);
             };
             // The field is repeated: check this value, and note that it replaces the earlier one.
             check(self)?;
-            self.notes.replaced.borrow_mut().insert(numbers.start, numbers.end);
-            self.earlier.insert(field, Earlier { numbers: self.numbers(), check });
+            self.shared.replaced.borrow_mut().insert(numbers.start, numbers.end);
+            self.last_seen.insert(field, Occurrence { numbers: self.numbers(), check });
         }
         Ok(None)
     }
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, M::Error> {
-        self.map.next_value_seed(Seed { seed, notes: self.notes })
+        self.map.next_value_seed(Seed { seed, shared: self.shared })
     }
 
     /// Reads a value, and remembers how to check a repetition of its field. serde's derive calls this method. Its
     /// type can be read again, unlike a seed.
     fn next_value<T: Deserialize<'de>>(&mut self) -> Result<T, M::Error> {
         let value = self.value()?;
-        let check = |members: &mut Self| members.value::<T>().map(drop);
-        self.earlier.insert(self.field, Earlier { numbers: self.numbers(), check });
+        let check = |reader: &mut Self| reader.value::<T>().map(drop);
+        self.last_seen.insert(self.field, Occurrence { numbers: self.numbers(), check });
         Ok(value)
     }
 }
