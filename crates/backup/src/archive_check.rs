@@ -1,7 +1,7 @@
 //! Follows a tar archive that arrives in pieces, to find out whether it is complete and can be restored.
 
 const BLOCK_BYTES: usize = 512;
-/// Of an extended header. A longer one is skipped, and has no size that matters.
+/// The largest extended header that is parsed for the size of its entry. A longer one is skipped.
 const RECORDS_BYTES_MAX: u64 = 64 * 1024;
 
 /// Why a restore would refuse an archive.

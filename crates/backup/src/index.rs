@@ -24,7 +24,7 @@ use serde_json::value::RawValue;
 /// Every snapshot that Capstan writes has this tag.
 pub const TAG: &str = "capstan";
 pub const INDEX_FILE: &str = "index.json";
-/// More than 256 manifests and their secrets can take.
+/// The largest index. It is more than 256 manifests and their secrets need.
 pub const INDEX_BYTES_MAX: usize = 256 * 1024 * 1024;
 
 const FORMAT: u32 = 1;
@@ -266,16 +266,16 @@ impl Listing {
             BTreeSet::from_iter(indexes.flat_map(|(_, tags)| tags.values("part")))
         };
         let needed = parts_of(false);
-        let released = parts_of(true);
+        let of_expired_indexes = parts_of(true);
         let is_garbage = |id: SnapshotId, tags: &Tags| {
             if tags.is_index() {
                 return expired.contains(&id);
             }
             let key = part_key(id);
-            let is_left_over = tags.cluster() == Some(cluster)
+            let is_orphan = tags.cluster() == Some(cluster)
                 && tags.parsed("job").is_some_and(|job: u64| job < first_open_job);
             let is_needed = needed.contains(&*key) && !capstan_model::mutant!("shared-part-forgotten");
-            !is_needed && (released.contains(&*key) || is_left_over)
+            !is_needed && (of_expired_indexes.contains(&*key) || is_orphan)
         };
         self.0.iter().filter(|(id, tags)| is_garbage(**id, tags)).map(|(id, _)| *id).collect()
     }

@@ -37,7 +37,7 @@ pub struct BackupReader<R> {
     frames: FrameReader<BufReader<R>>,
     /// The part of the stream after the last row that was returned.
     stream: BytesMut,
-    tally: RowDigest,
+    digest: RowDigest,
     last_key: Vec<u8>,
     /// The content of the last frame, once it was read.
     summary: Option<Summary>,
@@ -75,7 +75,7 @@ impl<R: Read> BackupReader<R> {
             keys: Vec::new(),
             frames: FrameReader::new(input, &lines)?,
             stream: BytesMut::new(),
-            tally: RowDigest::default(),
+            digest: RowDigest::default(),
             last_key: Vec::new(),
             summary: None,
             has_failed: false,
@@ -108,15 +108,15 @@ impl<R: Read> BackupReader<R> {
         loop {
             if let Some((key, value)) = take(&mut self.stream) {
                 if key <= self.last_key {
-                    return Err(damaged(format!("row {} is out of order", self.tally.total() + 1)));
+                    return Err(damaged(format!("row {} is out of order", self.digest.total() + 1)));
                 }
                 self.last_key.clear();
                 self.last_key.extend_from_slice(&key);
-                self.tally.count(&key);
+                self.digest.count(&key);
                 return Ok(Some((key, value)));
             }
             if let Some(summary) = &self.summary {
-                return if self.stream.is_empty() && *summary == self.tally.summary() {
+                return if self.stream.is_empty() && *summary == self.digest.summary() {
                     Ok(None)
                 } else {
                     Err(damaged("its rows are not those that its last frame describes".to_owned()))
@@ -132,16 +132,16 @@ impl<R: Read> BackupReader<R> {
             Err(BackupError::Io(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {
                 if mutant!("last-frame-not-required") {
                     self.stream.clear();
-                    self.summary = Some(self.tally.summary());
+                    self.summary = Some(self.digest.summary());
                     return Ok(());
                 }
-                return Err(BackupError::Incomplete { rows: self.tally.total() });
+                return Err(BackupError::Incomplete { rows: self.digest.total() });
             }
             Err(error) => return Err(error),
         };
         match content.split_first() {
             Some((&ROWS, part)) => {
-                self.tally.hash(part);
+                self.digest.hash(part);
                 self.stream.extend_from_slice(part);
                 Ok(())
             }

@@ -82,10 +82,11 @@ impl RowChecks {
                 Ok(None)
             }
             Some(Table::Variable | Table::Idempotency) => {
-                let alone = State::load([(key, value)]).map_err(invalid)?;
-                invariant::check_loaded_rows(&alone).map_err(invalid)?;
-                self.checksum = self.checksum.wrapping_add(alone.checksum());
-                self.revisions.extend(alone.variables.iter().map(|(_, variable)| variable.revision));
+                let single_row_state = State::load([(key, value)]).map_err(invalid)?;
+                invariant::check_loaded_rows(&single_row_state).map_err(invalid)?;
+                self.checksum = self.checksum.wrapping_add(single_row_state.checksum());
+                self.revisions
+                    .extend(single_row_state.variables.iter().map(|(_, variable)| variable.revision));
                 Ok(None)
             }
             _ => Ok(Some((key, value))),

@@ -15,7 +15,7 @@ pub struct Writer<W> {
     content: Vec<u8>,
     /// The most bytes in `content`. Tests write smaller frames.
     pub(crate) content_bytes_max: usize,
-    tally: RowDigest,
+    digest: RowDigest,
 }
 
 impl<W: Write> Writer<W> {
@@ -25,7 +25,7 @@ impl<W: Write> Writer<W> {
             frames: FrameWriter::new(output, lines.as_bytes())?,
             content: vec![ROWS],
             content_bytes_max: CONTENT_BYTES_MAX,
-            tally: RowDigest::default(),
+            digest: RowDigest::default(),
         })
     }
 
@@ -39,7 +39,7 @@ impl<W: Write> Writer<W> {
 
     /// Adds a row. Rows must come in the order of their keys.
     pub fn row(&mut self, key: &[u8], value: &[u8]) -> io::Result<()> {
-        self.tally.count(key);
+        self.digest.count(key);
         self.append(&head(key, value))?;
         self.append(key)?;
         self.append(value)
@@ -53,7 +53,7 @@ impl<W: Write> Writer<W> {
     /// Writes the last frame, and returns the output.
     pub fn finish(mut self) -> io::Result<W> {
         self.end_frame()?;
-        let last = postcard::to_extend(&self.tally.summary(), vec![LAST]);
+        let last = postcard::to_extend(&self.digest.summary(), vec![LAST]);
         self.frames.write(&last.expect("summaries are serialisable"))?;
         self.frames.output.flush()?;
         Ok(self.frames.output)
@@ -75,7 +75,7 @@ impl<W: Write> Writer<W> {
     /// Writes the buffered rows as a frame, if there are any. The first byte of `content` is the kind, and stays.
     fn end_frame(&mut self) -> io::Result<()> {
         if self.content.len() > 1 {
-            self.tally.hash(&self.content[1..]);
+            self.digest.hash(&self.content[1..]);
             self.frames.write(&self.content)?;
             self.content.truncate(1);
         }
