@@ -47,12 +47,12 @@ async fn change(change: AuthChange, options: &CallOptions, console: &mut Console
             ));
         }
     }
-    let changed = client.change_auth(&change).await.map_err(about_change)?;
+    let changed = client.change_auth(&change).await.map_err(with_next_step)?;
     show::print(&changed, options, console)
 }
 
 /// Suggests the next step after a refusal.
-fn about_change(error: CallError) -> Failure {
+fn with_next_step(error: CallError) -> Failure {
     let next = match error.code() {
         Some("no_admin_left") => "capstan token create --name NAME --role admin, without --expires",
         Some("locks_out") => "repeat this with a token that has one of the new admin roles",

@@ -45,15 +45,16 @@ pub struct Enable {
 
 pub(super) async fn run(args: &Enable, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     let client = options.client()?;
-    let known = client.backups().await?.repository;
-    let setup = args.setup(known.as_ref(), console)?;
-    let is_new = args.repository.as_ref().is_some_and(|address| !is_known(address, known.as_ref()));
+    let current = client.backups().await?.repository;
+    let setup = args.setup(current.as_ref(), console)?;
+    let is_new =
+        args.repository.as_ref().is_some_and(|address| !is_current_repository(address, current.as_ref()));
     let repository = if is_new && setup.password.is_none() {
         enable_without_password(setup, &client, console).await?
     } else {
-        client.enable_backups(&setup).await.map_err(refused)?
+        client.enable_backups(&setup).await.map_err(with_next_step)?
     };
-    if repository.created && known.is_some() {
+    if repository.created && current.is_some() {
         console.note("warning: the repository is new, so the earlier backups are no longer listed")?;
     }
     let interval = humantime::format_duration(Duration::from_secs(repository.every_seconds));
@@ -69,7 +70,7 @@ pub(super) async fn run(args: &Enable, options: &CallOptions, console: &mut Cons
 
 /// Waits for a backup of each subject that has none. The schedule may have begun it already.
 async fn first_backups(client: &Client, console: &mut Console) -> Result<Vec<BackupJob>, Failure> {
-    let subjects = until_scanned(client).await?.subjects.into_iter().filter(|summary| summary.active);
+    let subjects = wait_for_scan(client).await?.subjects.into_iter().filter(|summary| summary.active);
     let mut ended = Vec::new();
     for subject in subjects.map(|summary| summary.subject) {
         let overview = client.backups().await?;
@@ -80,7 +81,7 @@ async fn first_backups(client: &Client, console: &mut Console) -> Result<Vec<Bac
             overview.jobs.into_iter().find(|job| job.kind == BackupJobKind::Backup && job.subject == subject);
         let job = match begun {
             Some(job) => job,
-            None => client.start_backup_job(&jobs::start_of(BackupJobKind::Backup, subject)).await?,
+            None => client.start_backup_job(&jobs::job_request(BackupJobKind::Backup, subject)).await?,
         };
         ended.push(jobs::follow(job.number, client, console).await?);
     }
@@ -95,7 +96,11 @@ pub(super) async fn disable(options: &CallOptions, console: &mut Console) -> Res
 }
 
 impl Enable {
-    fn setup(&self, known: Option<&BackupRepository>, console: &mut Console) -> Result<BackupSetup, Failure> {
+    fn setup(
+        &self,
+        current: Option<&BackupRepository>,
+        console: &mut Console,
+    ) -> Result<BackupSetup, Failure> {
         let mut setup = BackupSetup::default();
         setup.repository.clone_from(&self.repository);
         setup.every_seconds = self.every.map(|every| every.as_secs());
@@ -107,7 +112,7 @@ impl Enable {
             let next = "name the repository too, so that all its variables are set together";
             return Err(Failure::new(Exit::Usage, "--env needs the repository", next));
         }
-        let is_first_repository = known.is_none() && self.repository.is_some();
+        let is_first_repository = current.is_none() && self.repository.is_some();
         if is_first_repository && setup.allow_pauses.is_none() {
             let question = "A consistent copy of most databases needs a pause: each backup freezes the service \
                             for up to two seconds. Allow that?";
@@ -119,13 +124,13 @@ impl Enable {
     fn environment(&self, address: &str, console: &mut Console) -> Result<BTreeMap<String, String>, Failure> {
         let credentials = RepositoryAccess::credentials_of(address).iter().copied();
         let names = credentials.chain(self.variables.iter().map(String::as_str));
-        names.map(|name| Ok((name.to_owned(), variable(name, console)?))).collect()
+        names.map(|name| Ok((name.to_owned(), read_secret(name, console)?))).collect()
     }
 }
 
-fn is_known(address: &str, known: Option<&BackupRepository>) -> bool {
+fn is_current_repository(address: &str, current: Option<&BackupRepository>) -> bool {
     let access = RepositoryAccess { address: address.to_owned(), ..RepositoryAccess::default() };
-    known.is_some_and(|known| known.address == access.public_address())
+    current.is_some_and(|current| current.address == access.public_address())
 }
 
 /// Creates the repository with a new password. If it exists, asks for the password that it has.
@@ -145,20 +150,20 @@ async fn enable_without_password(
         }
         Err(error) if error.code() == Some("wrong_password") => {
             console.note("the repository exists")?;
-            setup.password = Some(variable(PASSWORD_VARIABLE, console)?);
-            client.enable_backups(&setup).await.map_err(refused)
+            setup.password = Some(read_secret(PASSWORD_VARIABLE, console)?);
+            client.enable_backups(&setup).await.map_err(with_next_step)
         }
-        Err(error) if error.status() == Some(400) => Err(refused(error)),
+        Err(error) if error.status() == Some(400) => Err(with_next_step(error)),
         // The server creates the repository first, so even a refused call may have done that.
         Err(error) => {
             console.note(&format!("if the repository was created, its password is {password}"))?;
-            Err(refused(error))
+            Err(with_next_step(error))
         }
     }
 }
 
 /// Reads a secret from the environment, or else from the terminal.
-fn variable(name: &str, console: &mut Console) -> Result<String, Failure> {
+fn read_secret(name: &str, console: &mut Console) -> Result<String, Failure> {
     if let Ok(value) = env::var(name) {
         return Ok(value);
     }
@@ -171,7 +176,7 @@ fn variable(name: &str, console: &mut Console) -> Result<String, Failure> {
 }
 
 /// Turns an error into a failure with a next step. A server's message about its repository ends with one.
-fn refused(mut error: CallError) -> Failure {
+fn with_next_step(mut error: CallError) -> Failure {
     if let CallError::Refused { message, .. } = &mut error
         && let Some((cause, next)) = message.clone().rsplit_once("\nnext: ")
     {
@@ -184,7 +189,7 @@ fn refused(mut error: CallError) -> Failure {
 }
 
 /// Waits until the cluster has read the list of the backups that the repository already has.
-pub(super) async fn until_scanned(client: &Client) -> Result<BackupOverview, Failure> {
+pub(super) async fn wait_for_scan(client: &Client) -> Result<BackupOverview, Failure> {
     loop {
         let overview = client.backups().await?;
         match overview.repository.as_ref().filter(|repository| !repository.scanned) {

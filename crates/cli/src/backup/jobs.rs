@@ -48,7 +48,7 @@ pub(super) async fn back_up(args: Run, options: &CallOptions, console: &mut Cons
         let active = client.backups().await?.subjects.into_iter().filter(|summary| summary.active);
         subjects = active.map(|summary| summary.subject).collect();
     }
-    let starts = subjects.into_iter().map(|subject| start_of(BackupJobKind::Backup, subject));
+    let starts = subjects.into_iter().map(|subject| job_request(BackupJobKind::Backup, subject));
     run_all(starts.collect(), &client, options.output, console).await
 }
 
@@ -63,7 +63,7 @@ pub(super) async fn check(args: Check, options: &CallOptions, console: &mut Cons
         }
     };
     let starts = subjects.into_iter().map(|subject| {
-        let mut start = start_of(BackupJobKind::Check, subject);
+        let mut start = job_request(BackupJobKind::Check, subject);
         start.backup.clone_from(&args.backup);
         start
     });
@@ -76,7 +76,8 @@ pub(super) async fn maintain(
     options: &CallOptions,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    run_all(vec![start_of(kind, BackupSubject::Cluster)], &options.client()?, options.output, console).await
+    run_all(vec![job_request(kind, BackupSubject::Cluster)], &options.client()?, options.output, console)
+        .await
 }
 
 pub(super) async fn cancel(
@@ -86,11 +87,11 @@ pub(super) async fn cancel(
 ) -> Result<(), Failure> {
     let client = options.client()?;
     client.cancel_backup_job(args.job).await?;
-    let job = until_end(args.job, &client, &mut Reporter::new(console)).await?;
+    let job = wait_for_end(args.job, &client, &mut Reporter::new(console)).await?;
     options.output.print(&job, format!("job {} has ended", job.number), console)
 }
 
-pub(super) fn start_of(kind: BackupJobKind, subject: BackupSubject) -> BackupJobStart {
+pub(super) fn job_request(kind: BackupJobKind, subject: BackupSubject) -> BackupJobStart {
     let mut start = BackupJobStart::default();
     start.kind = kind;
     start.subject = subject;
@@ -110,7 +111,7 @@ async fn run_all(
             "capstan backup ls",
         ));
     }
-    // One that fails does not keep the others from running.
+    // A job that fails does not keep the others from running.
     let mut jobs = Vec::new();
     for start in &starts {
         let job = client.start_backup_job(start).await?;
@@ -147,21 +148,25 @@ pub(super) async fn follow(
     let mut signals = reporter.signals();
     let interrupted = async {
         signals.next().await;
-        // A restore that has replaced data cannot be cancelled, and ends soon.
+        // Ignore a refusal: a restore that has replaced data cannot be cancelled, and ends soon.
         let _ = client.cancel_backup_job(number).await;
         signals.next().await;
         let text = format!("the wait for job {number} was interrupted");
         Err(Failure::new(Exit::Unknown, text, "capstan backup ls shows whether it still runs"))
     };
     let ended = tokio::select! {
-        ended = until_end(number, client, reporter) => ended,
+        ended = wait_for_end(number, client, reporter) => ended,
         failure = interrupted => failure,
     };
     reporter.event(Event::Idle);
     ended
 }
 
-async fn until_end(number: u64, client: &Client, reporter: &mut Reporter<'_>) -> Result<BackupJob, Failure> {
+async fn wait_for_end(
+    number: u64,
+    client: &Client,
+    reporter: &mut Reporter<'_>,
+) -> Result<BackupJob, Failure> {
     let mut shown_lines = 0;
     loop {
         match client.backup_job(number).await {

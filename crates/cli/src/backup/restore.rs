@@ -12,7 +12,7 @@ use capstan_client::{
 use capstan_compose::{Observer, release::follow};
 use futures::StreamExt;
 
-use super::{enable::until_scanned, jobs};
+use super::{enable::wait_for_scan, jobs};
 use crate::{
     compose::{Reporter, WaitOptions},
     confirm::{self, Consent},
@@ -76,7 +76,7 @@ impl RestoreChoice {
         client: &Client,
         console: &mut Console,
     ) -> Result<BackupJob, Failure> {
-        until_scanned(client).await?;
+        wait_for_scan(client).await?;
         let confirmed = self.confirm(self.request(subject), client, console).await?;
         self.execute(&confirmed, client, console).await
     }
@@ -87,7 +87,7 @@ impl RestoreChoice {
         client: &Client,
         console: &mut Console,
     ) -> Result<Vec<BackupJob>, Failure> {
-        let subjects = until_scanned(client).await?.subjects;
+        let subjects = wait_for_scan(client).await?.subjects;
         let has_images =
             |summary: &BackupSummary| summary.subject == BackupSubject::Cluster && summary.count > 0;
         let mut lost =
@@ -134,7 +134,7 @@ impl RestoreChoice {
         console: &mut Console,
     ) -> Result<RestoreRequest, Failure> {
         let plan = client.plan_restore(&request).await?;
-        for line in described(&plan, console) {
+        for line in plan_lines(&plan, console) {
             console.note(&escape::line(&line))?;
         }
         let changes_nothing =
@@ -167,7 +167,7 @@ impl RestoreChoice {
         }
         let Some(stack) = job.subject.stack() else { return Ok(job) };
         let reporter = &mut Reporter::new(console);
-        // The wait for the job has taken the signals over, so they no longer end the process.
+        // `jobs::follow` has installed signal handlers, so this wait must handle ctrl-C itself.
         let mut signals = reporter.signals();
         tokio::select! {
             released = Box::pin(follow::wait(stack, self.patience.limit(), client, reporter)) => released?,
@@ -202,7 +202,7 @@ async fn check_still_lost(client: &Client, console: &mut Console) -> Result<(), 
     Err(Failure::new(Exit::Refused, text, next))
 }
 
-fn described(plan: &RestorePlan, console: &Console) -> Vec<String> {
+fn plan_lines(plan: &RestorePlan, console: &Console) -> Vec<String> {
     let backup = &plan.backup;
     let mut first = match &plan.target {
         BackupSubject::Cluster => format!("any stored image that is lost comes from backup {}", backup.id),

@@ -57,7 +57,7 @@ impl Target {
             }
             Ok(_) => Err(io::Error::other("it is a directory, a socket or a block device")),
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-            // The disk of the symlink's target may not be mounted.
+            // Refuse a dangling symlink, because the disk of its target may not be mounted.
             Err(_) if path.is_symlink() => Err(io::Error::other("it is a symlink to a missing file")),
             Err(_) => Ok(Self::File(path.to_owned())),
         }
@@ -76,7 +76,7 @@ pub(super) async fn run(save: &Save, options: &CallOptions, console: &mut Consol
         let message = "a backup is not text, and the output is a terminal";
         return Err(Failure::new(Exit::Usage, message, "name a file, or pipe the output to a program"));
     }
-    let backup = begin(save, options).await?;
+    let backup = open_backup_stream(save, options).await?;
     let bytes = match &target {
         Target::Standard => return copy(backup, &mut console.out, "to standard output").await.map(drop),
         Target::Stream(stream) => copy(backup, &mut &*stream, &file).await?,
@@ -97,7 +97,7 @@ pub(super) async fn run(save: &Save, options: &CallOptions, console: &mut Consol
 
 /// Lets a follower take the backup, because the leader has more to do. If it cannot, one of the given nodes
 /// takes it.
-async fn begin(save: &Save, options: &CallOptions) -> Result<BackupStream, Failure> {
+async fn open_backup_stream(save: &Save, options: &CallOptions) -> Result<BackupStream, Failure> {
     let Save { stale, without_keys, .. } = *save;
     let given = options.client()?;
     if !stale {
@@ -138,7 +138,7 @@ async fn write(backup: BackupStream, path: &Path) -> Result<u64, Failure> {
 /// Copies a backup to its end, and returns its size in bytes. `shown` is the place in messages.
 async fn copy(mut backup: BackupStream, to: &mut impl Write, shown: &str) -> Result<u64, Failure> {
     let mut bytes = 0;
-    while let Some(piece) = backup.next().await.map_err(broken)? {
+    while let Some(piece) = backup.next().await.map_err(interrupted_transfer)? {
         to.write_all(&piece).map_err(|error| cannot_write(shown, &error))?;
         bytes += piece.len() as u64;
     }
@@ -146,7 +146,7 @@ async fn copy(mut backup: BackupStream, to: &mut impl Write, shown: &str) -> Res
     Ok(bytes)
 }
 
-fn broken(error: CallError) -> Failure {
+fn interrupted_transfer(error: CallError) -> Failure {
     Failure::from(error).suggesting("run the command again; a backup always starts from its beginning")
 }
 

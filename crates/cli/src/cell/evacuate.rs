@@ -6,8 +6,8 @@ use capstan_client::{Client, StopSubject, StopWait};
 use serde_json::json;
 
 use super::{
-    about_cell,
     evacuation::{Evacuation, note_pinned},
+    suggest_cell_ls,
 };
 use crate::{
     console::Console,
@@ -38,7 +38,7 @@ pub(super) async fn run(
     console: &mut Console,
 ) -> Result<(), Failure> {
     let client = options.client()?;
-    let cell = client.cell(&evacuate.id).await.map_err(about_cell)?.status;
+    let cell = client.cell(&evacuate.id).await.map_err(suggest_cell_ls)?.status;
     let node = &NamedNode { id: cell.node, name: cell.name };
     let name = node.cell();
     let drain = client.drain_node(node.id, true).await?;

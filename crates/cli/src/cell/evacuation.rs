@@ -8,7 +8,7 @@ use capstan_client::{
     words,
 };
 
-use super::about_cell;
+use super::suggest_cell_ls;
 use crate::{
     console::Console,
     failure::{Exit, Failure},
@@ -38,14 +38,14 @@ impl<'a> Evacuation<'a> {
     /// Polls the cell, reports changes since the last poll, and returns whether all movable work has left.
     pub(crate) async fn poll(&mut self, client: &Client, console: &mut Console) -> Result<bool, Failure> {
         let id = format!("cell-{}", self.node.id);
-        let CellDetail { status, hosted, .. } = client.cell(&id).await.map_err(about_cell)?;
+        let CellDetail { status, hosted, .. } = client.cell(&id).await.map_err(suggest_cell_ls)?;
         let (pinned, hosted): (Vec<_>, Vec<_>) = hosted.into_iter().partition(|instance| instance.pinned);
         let left = (status.instances.saturating_sub(pinned.len() as u64), status.tasks);
         let is_empty = left == (0, 0);
         let has_changed = self.left != Some(left);
         self.left = Some(left);
         if has_changed && !is_empty {
-            console.note(&format!("{} has {} left", self.node.cell(), counted(left)))?;
+            console.note(&format!("{} has {} left", self.node.cell(), describe_counts(left)))?;
         }
         self.without_cell =
             hosted.into_iter().filter(|instance| !instance.replacement_error.is_empty()).collect();
@@ -66,7 +66,7 @@ impl<'a> Evacuation<'a> {
     pub(crate) fn unfinished(&self, waited: Duration) -> Failure {
         let cell = self.node.cell();
         let node = self.node;
-        let left = self.left.map_or_else(|| "instances or tasks".to_owned(), counted);
+        let left = self.left.map_or_else(|| "instances or tasks".to_owned(), describe_counts);
         let message = format!("{cell} still has {left} after {}", humantime::format_duration(waited));
         if self.without_cell.is_empty() {
             let next =
@@ -75,7 +75,7 @@ impl<'a> Evacuation<'a> {
         }
         let message = format!(
             "{message}; no other node takes {}; no instance is stopped, and the evacuation continues",
-            escape::line(&named(&self.without_cell))
+            escape::line(&describe_unplaced(&self.without_cell))
         );
         let guid = &self.without_cell[0].process_guid;
         let next = format!(
@@ -100,7 +100,7 @@ pub(crate) fn note_pinned(drain: &NodeDrain, console: &mut Console) -> Result<()
     Ok(())
 }
 
-fn counted((instances, tasks): (u64, u64)) -> String {
+fn describe_counts((instances, tasks): (u64, u64)) -> String {
     let mut parts = Vec::new();
     for (count, noun) in [(instances, "instance"), (tasks, "task")] {
         if count > 0 {
@@ -111,7 +111,7 @@ fn counted((instances, tasks): (u64, u64)) -> String {
 }
 
 /// As in `web/1 (insufficient resources: memory)`.
-fn named(instances: &[HostedInstance]) -> String {
+fn describe_unplaced(instances: &[HostedInstance]) -> String {
     let name = |instance: &HostedInstance| {
         format!("{}/{} ({})", instance.process_guid, instance.index, instance.replacement_error)
     };

@@ -43,7 +43,7 @@ pub(crate) async fn run(
     }
 }
 
-fn about_cell(error: CallError) -> Failure {
+fn suggest_cell_ls(error: CallError) -> Failure {
     let missing = error.is_not_found();
     Failure::from(error).suggesting_if(missing, "capstan cell ls lists the nodes")
 }

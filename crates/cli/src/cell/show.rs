@@ -8,7 +8,7 @@ use capstan_client::{
     spin_cycle::UtcTime,
 };
 
-use super::{about_cell, restart, shade_of, used};
+use super::{restart, shade_of, suggest_cell_ls, used};
 use crate::{
     console::Console,
     failure::Failure,
@@ -29,7 +29,7 @@ pub struct Show {
 }
 
 pub(super) async fn run(show: &Show, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
-    let cell = options.client()?.cell(&show.id).await.map_err(about_cell)?;
+    let cell = options.client()?.cell(&show.id).await.map_err(suggest_cell_ls)?;
     if options.output == Output::Json {
         return Ok(console.json(&cell)?);
     }
@@ -103,14 +103,14 @@ fn instances(hosted: &[HostedInstance], now: UtcTime) -> Table {
             Cell::maybe(since.map(|since| ago(since, now))),
             Cell::maybe(instance.usage.map(|usage| size(usage.memory_bytes))),
             Cell::maybe(instance.usage.map(|usage| duration(Duration::from_millis(usage.cpu_ms)))),
-            Cell::text(why(instance)),
+            Cell::text(why_it_stays(instance)),
         ]);
     }
     table
 }
 
 /// The reason why an instance does not leave.
-fn why(instance: &HostedInstance) -> String {
+fn why_it_stays(instance: &HostedInstance) -> String {
     match &*instance.replacement_error {
         _ if instance.pinned => "pinned to this node".to_owned(),
         "" => String::new(),

@@ -139,7 +139,7 @@ pub(super) fn statuses_of<T: HasStatus>(responses: &[NodeResponse<T>]) -> Vec<&C
 }
 
 /// The failure of a command that got the status of no node. A refusal says more than an unreachable address.
-pub(super) fn nobody(responses: Vec<NodeResponse>) -> Failure {
+pub(super) fn no_status_failure(responses: Vec<NodeResponse>) -> Failure {
     let mut errors = responses.into_iter().filter_map(|response| response.result.err());
     match errors.find(|error| error.status().is_some()).map(Failure::from) {
         Some(Failure::Message(refusal)) => Failure::new(

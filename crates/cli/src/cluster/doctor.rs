@@ -92,7 +92,7 @@ pub(super) async fn run(options: &CallOptions, console: &mut Console) -> Result<
     let DoctorReport { responses, mut findings } = examine(options, (console.now)()).await?;
     let nodes = statuses_of(&responses).len();
     if nodes == 0 {
-        return Err(answers::nobody(responses));
+        return Err(answers::no_status_failure(responses));
     }
     if DoctorReport::is_redacted(&responses) {
         let message = "the doctor examines the whole cluster, so it takes the unscoped role read";
@@ -124,9 +124,9 @@ pub(super) async fn run(options: &CallOptions, console: &mut Console) -> Result<
         }
     }
     for response in &responses {
-        note_silent(response, &responses, console)?;
+        note_unreachable(response, &responses, console)?;
     }
-    // The findings are the message.
+    // The findings are already printed, so the failure needs no message.
     if findings.is_empty() { Ok(()) } else { Err(Failure::Shown(Exit::Refused)) }
 }
 
@@ -164,7 +164,11 @@ fn render(findings: &[Finding], nodes: usize, console: &mut Console) -> Result<(
 
 /// Names a node of the cluster that did not respond. Skips addresses without a known node, because the default
 /// addresses may have none.
-fn note_silent(response: &NodeResponse, all: &[NodeResponse], console: &mut Console) -> Result<(), Failure> {
+fn note_unreachable(
+    response: &NodeResponse,
+    all: &[NodeResponse],
+    console: &mut Console,
+) -> Result<(), Failure> {
     let NodeResponse { node_id: Some(node), result: Err(error), .. } = response else { return Ok(()) };
     let node = statuses_of(all).first().map_or_else(|| node.to_string(), |status| status.name_of(*node));
     let reason = answers::reason(error);

@@ -35,7 +35,7 @@ pub(super) async fn run(
         without.push(NamedNode::resolve(&client, node).await?.id);
     }
     let change = VersionChange { finalize: !hold, hold, without };
-    let mut changed = client.change_version(change).await.map_err(about_version)?;
+    let mut changed = client.change_version(change).await.map_err(with_next_step)?;
     let VersionChanged { version, to, held } = changed;
     if !held && to > version {
         let has_changed = |status: &ClusterStatus| Ok(version_of(status) >= to);
@@ -65,7 +65,7 @@ fn version_of(status: &ClusterStatus) -> u32 {
     status.version.unwrap_or(1)
 }
 
-fn about_version(error: CallError) -> Failure {
+fn with_next_step(error: CallError) -> Failure {
     let next = match error.code() {
         Some("version_unsupported") => {
             "capstan cluster finalize again, once these nodes run the new binary; --without leaves out one \

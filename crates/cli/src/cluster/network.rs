@@ -17,7 +17,7 @@ pub(super) async fn run(options: &CallOptions, console: &mut Console) -> Result<
     if options.output == Output::Json {
         return Ok(console.json(&report)?);
     }
-    console.note(&escape::line(&about_tunnels(&report)))?;
+    console.note(&escape::line(&tunnel_summary(&report)))?;
     if report.exposures.is_empty() {
         return Ok(console.note("no LRP has an open port, a host process, or an instance without TLS")?);
     }
@@ -35,7 +35,7 @@ pub(super) async fn run(options: &CallOptions, console: &mut Console) -> Result<
     Ok(console.line(table.render(console))?)
 }
 
-fn about_tunnels(report: &NetworkReport) -> String {
+fn tunnel_summary(report: &NetworkReport) -> String {
     let accepted = "containers still accept tunnels without TLS";
     match &report.plain_nodes[..] {
         _ if report.refuses_plain_tunnels => "containers accept only tunnels with TLS".to_owned(),

@@ -53,17 +53,17 @@ async fn check_workers(client: &Client) -> Result<(), Failure> {
         let name = volume.cell_name.unwrap_or(volume.cell);
         Some((id, name))
     });
-    let mut silent = Vec::new();
+    let mut unreachable = Vec::new();
     for (id, name) in BTreeMap::from_iter(nodes) {
         let state = node::machine(client, id).await?.map(|machine| machine.state);
         if matches!(state, Some(MachineState::Unreachable | MachineState::Lost)) {
-            silent.push(escape::line(&name));
+            unreachable.push(escape::line(&name));
         }
     }
-    let Some(first) = silent.first() else { return Ok(()) };
+    let Some(first) = unreachable.first() else { return Ok(()) };
     let text = format!(
         "some services stay down, because their volumes are on nodes that have not returned: {}",
-        silent.join(", ")
+        unreachable.join(", ")
     );
     let next = format!(
         "start those nodes; or, for each that is gone, run: capstan node remove {first} --lost --restore"

@@ -38,7 +38,7 @@ pub(super) async fn run(options: &CallOptions, console: &mut Console) -> Result<
     if responses.iter().any(|response| response.result.is_ok()) {
         return Ok(());
     }
-    Err(answers::nobody(responses))
+    Err(answers::no_status_failure(responses))
 }
 
 fn as_json(NodeResponse { address, node_id, result }: &NodeResponse) -> Value {
@@ -58,18 +58,18 @@ fn render(responses: &[NodeResponse], console: &mut Console) -> Result<(), Failu
     let leader =
         statuses.iter().copied().find(|s| s.state == Role::Leader && Some(s.node_id) == newest.leader_id);
     // The leader knows more about members and versions than the others.
-    let informed = leader.unwrap_or(newest);
+    let best_status = leader.unwrap_or(newest);
     console.line(format!("cluster  {}", newest.cluster_id.as_deref().unwrap_or("not bootstrapped yet")))?;
-    if let Some(version) = version_line(informed, console) {
+    if let Some(version) = version_line(best_status, console) {
         console.line(format!("version  {version}"))?;
     }
     console.line(format!("leader   {}", leader_line(newest, console)))?;
     console.line(format!("voters   {}", voter_line(newest, &statuses, console)))?;
     if !newest.learners.is_empty() {
-        console.line(format!("learners {}", learner_line(&newest.learners, informed)))?;
+        console.line(format!("learners {}", learner_line(&newest.learners, best_status)))?;
     }
-    if informed.workers > 0 {
-        console.line(format!("workers  {}", worker_line(informed)))?;
+    if best_status.workers > 0 {
+        console.line(format!("workers  {}", worker_line(best_status)))?;
     }
     console.line("")?;
     let table = node_table(responses, leader);
@@ -128,23 +128,23 @@ fn version_line(status: &ClusterStatus, console: &Console) -> Option<String> {
 }
 
 /// The learners, each with the reason why it does not vote.
-fn learner_line(learners: &[u64], informed: &ClusterStatus) -> String {
+fn learner_line(learners: &[u64], best_status: &ClusterStatus) -> String {
     let shown = learners.iter().map(|id| {
-        let member = informed.members.iter().find(|member| member.id == *id);
+        let member = best_status.members.iter().find(|member| member.id == *id);
         match member.and_then(|member| member.no_vote_reason.as_deref()) {
-            Some(reason) => format!("{} ({})", informed.name_of(*id), escape::line(reason)),
-            None => informed.name_of(*id),
+            Some(reason) => format!("{} ({})", best_status.name_of(*id), escape::line(reason)),
+            None => best_status.name_of(*id),
         }
     });
     shown.collect::<Vec<_>>().join(", ")
 }
 
 /// The number of workers, and of those that the leader does not hear.
-fn worker_line(informed: &ClusterStatus) -> String {
-    let health = informed.diagnosis.as_ref().and_then(|facts| facts.workers.as_ref());
+fn worker_line(best_status: &ClusterStatus) -> String {
+    let health = best_status.diagnosis.as_ref().and_then(|facts| facts.workers.as_ref());
     match health.map(|health| health.unreachable.count) {
-        Some(unreachable @ 1..) => format!("{}; {unreachable} unreachable", informed.workers),
-        _ => informed.workers.to_string(),
+        Some(unreachable @ 1..) => format!("{}; {unreachable} unreachable", best_status.workers),
+        _ => best_status.workers.to_string(),
     }
 }
 
@@ -178,7 +178,7 @@ fn node_table(responses: &[NodeResponse], leader: Option<&ClusterStatus>) -> Tab
             Ok(status) => vec![
                 id,
                 address,
-                Cell::text(part_of(status, seen)).shaded(shade_of(status.state)),
+                Cell::text(role_text(status, seen)).shaded(shade_of(status.state)),
                 Cell::number(status.term),
                 Cell::number(status.last_log),
                 Cell::number(status.committed),
@@ -190,7 +190,7 @@ fn node_table(responses: &[NodeResponse], leader: Option<&ClusterStatus>) -> Tab
                 specs_cell(status),
                 if status.ready { Cell::text("yes") } else { Cell::text("no").shaded(Shade::Bad) },
             ],
-            Err(error) => vec![id, address, Cell::text(outcome(error)).shaded(Shade::Bad)],
+            Err(error) => vec![id, address, Cell::text(error_label(error)).shaded(Shade::Bad)],
         };
         // Pad the short row of an error, so that NAME stays in its column.
         let cells = cells.into_iter().chain(iter::repeat_with(|| Cell::text(""))).take(header.len());
@@ -201,7 +201,7 @@ fn node_table(responses: &[NodeResponse], leader: Option<&ClusterStatus>) -> Tab
 }
 
 /// The role of a node, and whether it takes work.
-fn part_of(status: &ClusterStatus, seen: Option<&NodeStatus>) -> String {
+fn role_text(status: &ClusterStatus, seen: Option<&NodeStatus>) -> String {
     match seen {
         Some(node) if node.lost => format!("{}, lost", status.state),
         Some(node) if node.draining => format!("{}, draining", status.state),
@@ -238,13 +238,13 @@ fn remarks(responses: &[NodeResponse]) -> Vec<String> {
                 }
                 remarks.extend(status.alarms.iter().map(|alarm| format!("{who}: {alarm}")));
             }
-            Err(error) => remarks.push(format!("{who}: {}: {}", outcome(error), answers::reason(error))),
+            Err(error) => remarks.push(format!("{who}: {}: {}", error_label(error), answers::reason(error))),
         }
     }
     remarks.iter().map(|remark| escape::line(remark)).collect()
 }
 
-fn outcome(error: &CallError) -> &'static str {
+fn error_label(error: &CallError) -> &'static str {
     if error.status().is_some() { "refused" } else { "no response" }
 }
 

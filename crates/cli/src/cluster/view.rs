@@ -1,4 +1,4 @@
-//! Looks at the status of the cluster, for commands that change it.
+//! Polls the status of the cluster, for commands that change it.
 
 use std::time::Duration;
 
@@ -31,10 +31,10 @@ pub(crate) async fn of_leader(options: &CallOptions) -> Result<ClusterStatus, Fa
     Ok(by_leader.and_then(|view| view.status).unwrap_or(status))
 }
 
-/// Looks at the status until `is_done` returns true or `patience` is over. Returns whether it is done.
+/// Polls the status until `is_done` returns true or `wait_max` is over. Returns whether it is done.
 pub(crate) async fn until(
     options: &CallOptions,
-    patience: Duration,
+    wait_max: Duration,
     mut is_done: impl FnMut(&ClusterStatus) -> Result<bool, Failure>,
 ) -> Result<bool, Failure> {
     let client = options.client()?;
@@ -47,7 +47,7 @@ pub(crate) async fn until(
             }
             others = status.nodes.into_iter().map(|node| node.http).collect();
         }
-        if started.elapsed() + POLL_INTERVAL >= patience {
+        if started.elapsed() + POLL_INTERVAL >= wait_max {
             return Ok(false);
         }
         tokio::time::sleep(POLL_INTERVAL).await;

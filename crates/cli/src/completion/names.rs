@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// The longest time for which a shell waits for names.
-const PATIENCE: Duration = Duration::from_millis(1_500);
+const WAIT_MAX: Duration = Duration::from_millis(1_500);
 /// The number of newest requests whose ids are offered.
 const REQUESTS_MAX: u64 = 100;
 
@@ -52,8 +52,8 @@ pub(super) async fn list(kind: Kind, prefix: &str, options: &CallOptions, store:
         let stored = store.read().unwrap_or_default().contexts.into_iter();
         let stored = stored.map(|(name, context)| (name, context.addresses.into_iter().next()));
         stored.chain([(LOCAL.to_owned(), Some("this machine".to_owned()))]).collect()
-    } else if let Ok(client) = options.impatient_client(PATIENCE) {
-        let read = tokio::time::timeout(PATIENCE, read(kind, &client)).await;
+    } else if let Ok(client) = options.impatient_client(WAIT_MAX) {
+        let read = tokio::time::timeout(WAIT_MAX, read(kind, &client)).await;
         read.ok().and_then(Result::ok).unwrap_or_default()
     } else {
         Vec::new()

@@ -84,7 +84,8 @@ pub(super) async fn build(
     let Build { services, build_arg, no_cache, pull, builder: BuilderChoice { builder } } = args;
     let wanted = BuildImages { services, build_arg, no_cache, pull, builder };
     let built = builds::build(&wanted, selection, &options.client()?, &mut Reporter::new(console)).await?;
-    show(&built, false, options.output, console)
+    let is_quiet = false;
+    show(&built, is_quiet, options.output, console)
 }
 
 pub(super) async fn pull(

@@ -73,14 +73,14 @@ fn parse_tail(text: &str) -> Result<Tail, &'static str> {
 }
 
 /// An LRP or a task.
-struct Writer {
+struct LogSource {
     service: String,
     guid: String,
     is_task: bool,
     /// The time of the first line to show.
     since: Option<UtcTime>,
     /// Whether its lines have the index after the name of the service.
-    has_several: bool,
+    has_several_instances: bool,
     /// The versions of an LRP, at the start of the command.
     versions: Option<LrpVersions>,
     /// The numbers of the releases that have made them.
@@ -109,37 +109,37 @@ pub(super) async fn run(
     let since = logs.since.map(|since| since.from((console.now)()));
     let until = period::end(logs.since, logs.until, (console.now)())?;
     let mut window = LineWindow::new(until, logs.tail.flatten());
-    let writers = writers(&client, project, &logs.services, since).await?;
-    let mut width = writers.iter().map(|writer| writer.label(Some(0)).len()).max().unwrap_or(0);
+    let sources = log_sources(&client, project, &logs.services, since).await?;
+    let mut width = sources.iter().map(|source| source.label(Some(0)).len()).max().unwrap_or(0);
     let mut reads = FuturesUnordered::new();
     let mut outcome = Ok(());
     // Without `--follow`, the lines of one service stay together.
     let batch_size = if logs.follow { usize::MAX } else { 1 };
-    for batch in writers.chunks(batch_size) {
-        reads.extend(batch.iter().map(|writer| receive(&client, writer, logs, None)));
-        while let Some((writer, read)) = reads.next().await {
-            let service = escape::line(&writer.service);
+    for batch in sources.chunks(batch_size) {
+        reads.extend(batch.iter().map(|source| receive(&client, source, logs, None)));
+        while let Some((source, read)) = reads.next().await {
+            let service = escape::line(&source.service);
             match read {
                 Ok(Some((received, opened))) => {
                     match received {
                         LogItem::Line(fields, index) => {
-                            width = width.max(writer.label(index).len());
+                            width = width.max(source.label(index).len());
                             let at = fields["at"].as_str().and_then(UtcTime::parse);
-                            if let Some((writer, fields, index)) =
-                                window.offer(index.unwrap_or(0), at, (writer, fields, index))
+                            if let Some((source, fields, index)) =
+                                window.offer(index.unwrap_or(0), at, (source, fields, index))
                             {
-                                show(writer, fields, index, width, logs, options.output, console)?;
+                                show(source, fields, index, width, logs, options.output, console)?;
                             }
                         }
                         LogItem::Notice(notice) => {
-                            if let Some(missing) = show_notice(&notice, &writer.guid, console)?
+                            if let Some(missing) = show_notice(&notice, &source.guid, console)?
                                 && !logs.follow
                             {
                                 outcome = Err(missing);
                             }
                         }
                     }
-                    reads.push(receive(&client, writer, logs, Some(opened)));
+                    reads.push(receive(&client, source, logs, Some(opened)));
                 }
                 Ok(None) if logs.follow => console.note(&format!("{service} has ended"))?,
                 Ok(None) => {}
@@ -156,14 +156,14 @@ pub(super) async fn run(
                 console.flush()?;
             }
         }
-        for (writer, fields, index) in window.finish() {
-            show(writer, fields, index, width, logs, options.output, console)?;
+        for (source, fields, index) in window.finish() {
+            show(source, fields, index, width, logs, options.output, console)?;
         }
     }
     outcome
 }
 
-impl Writer {
+impl LogSource {
     /// A service with one instance.
     fn new(service: String, guid: String, since: Option<UtcTime>) -> Self {
         Self {
@@ -171,7 +171,7 @@ impl Writer {
             guid,
             is_task: false,
             since,
-            has_several: false,
+            has_several_instances: false,
             versions: None,
             releases: BTreeMap::new(),
         }
@@ -180,7 +180,7 @@ impl Writer {
     /// The mark of a line whose version did not succeed. The cluster remembers only the last failure, so a
     /// version that another one replaced before it was complete is `abandoned`. One that is younger than
     /// the command is `new`, because its lines are printed before its outcome is known.
-    fn outcome(&self, line: &OutputLine) -> Option<&'static str> {
+    fn version_outcome(&self, line: &OutputLine) -> Option<&'static str> {
         let LrpVersions { update, versions, .. } = self.versions.as_ref()?;
         if line.version? > versions.first()?.version {
             return Some("new");
@@ -199,40 +199,43 @@ impl Writer {
     }
 
     fn label(&self, index: Option<u32>) -> String {
-        match index.filter(|index| self.has_several || *index > 0) {
+        match index.filter(|index| self.has_several_instances || *index > 0) {
             Some(index) => format!("{}/{index}", self.service),
             None => self.service.clone(),
         }
     }
 }
 
-async fn writers(
+async fn log_sources(
     client: &Client,
     project: &str,
     wanted: &[String],
     since: Option<UtcTime>,
-) -> Result<Vec<Writer>, Failure> {
-    let mut writers = Vec::new();
+) -> Result<Vec<LogSource>, Failure> {
+    let mut sources = Vec::new();
     for deployed::DeployedLrp { marker, lrp, .. } in deployed::lrps(client, project).await? {
-        let has_several = lrp.instances != 1;
-        writers.push(Writer { has_several, ..Writer::new(marker.service, lrp.process_guid, since) });
+        let has_several_instances = lrp.instances != 1;
+        sources.push(LogSource {
+            has_several_instances,
+            ..LogSource::new(marker.service, lrp.process_guid, since)
+        });
     }
     for (service, task) in deployed::tasks(client, project).await? {
-        writers.push(Writer { is_task: true, ..Writer::new(service, task.manifest.task_guid, since) });
+        sources.push(LogSource { is_task: true, ..LogSource::new(service, task.manifest.task_guid, since) });
     }
     // The cluster forgets a task soon, but its cell keeps the output, also that of earlier runs.
     let record = record::read(client, project).await?.record;
     for (service, run) in &record.tasks {
-        if writers.iter().all(|writer| writer.service != *service) {
+        if sources.iter().all(|source| source.service != *service) {
             let since = since.max(run.output_since);
-            writers.push(Writer {
+            sources.push(LogSource {
                 is_task: true,
-                ..Writer::new(service.clone(), guid_of(project, service), since)
+                ..LogSource::new(service.clone(), guid_of(project, service), since)
             });
         }
     }
-    let missing = wanted.iter().find(|name| writers.iter().all(|writer| writer.service != **name));
-    if missing.is_some() || writers.is_empty() {
+    let missing = wanted.iter().find(|name| sources.iter().all(|source| source.service != **name));
+    if missing.is_some() || sources.is_empty() {
         let text = format!("{project} runs no service {}", missing.map_or("", String::as_str));
         return Err(Failure::new(
             Exit::NotFound,
@@ -240,49 +243,49 @@ async fn writers(
             format!("capstan compose -p {project} ps"),
         ));
     }
-    writers.retain(|writer| wanted.is_empty() || wanted.contains(&writer.service));
-    for writer in writers.iter_mut().filter(|writer| !writer.is_task) {
+    sources.retain(|source| wanted.is_empty() || wanted.contains(&source.service));
+    for source in sources.iter_mut().filter(|source| !source.is_task) {
         // An error is ignored: the versions only mark lines, and the output is useful without the marks.
-        writer.versions = client.lrp_versions(&writer.guid, None).await.ok();
-        let Some(history) = &writer.versions else { continue };
+        source.versions = client.lrp_versions(&source.guid, None).await.ok();
+        let Some(history) = &source.versions else { continue };
         for version in &history.versions {
             if let Some(release) = record.release_at(version.created_at) {
-                writer.releases.insert(version.version.into(), release.number);
+                source.releases.insert(version.version.into(), release.number);
             }
         }
     }
-    Ok(writers)
+    Ok(sources)
 }
 
-/// Reads the next item of a writer, and returns it with the stream for the next call. Opens the stream if `opened`
+/// Reads the next item of a source, and returns it with the stream for the next call. Opens the stream if `opened`
 /// is `None`. The result is `Ok(None)` at the end of the stream.
 async fn receive<'a>(
     client: &Client,
-    writer: &'a Writer,
+    source: &'a LogSource,
     logs: &Logs,
     opened: Option<ServiceStream>,
-) -> (&'a Writer, Result<Option<(LogItem, ServiceStream)>, CallError>) {
+) -> (&'a LogSource, Result<Option<(LogItem, ServiceStream)>, CallError>) {
     let follow = logs.follow;
     // With `--until`, `LineWindow` applies the tail instead.
     let tail = if logs.until.is_some() { None } else { logs.tail.flatten() };
-    let since = writer.since;
+    let since = source.since;
     let read = async {
         let mut opened = match opened {
             Some(opened) => opened,
-            None if writer.is_task => {
+            None if source.is_task => {
                 let query = LogQuery { follow, tail, since, ..LogQuery::default() };
-                ServiceStream::Task(Box::new(client.task_logs(&writer.guid, query).await?))
+                ServiceStream::Task(Box::new(client.task_logs(&source.guid, query).await?))
             }
             None => {
                 let query = LrpOutputQuery { follow, tail, since, ..LrpOutputQuery::default() };
-                ServiceStream::Lrp(Box::new(client.lrp_output(&writer.guid, query).await?))
+                ServiceStream::Lrp(Box::new(client.lrp_output(&source.guid, query).await?))
             }
         };
         let received = match &mut opened {
             ServiceStream::Lrp(records) => records.next().await?.map(|record| match record {
                 LrpOutputRecord::Line(line) => {
                     let mut fields = json!(line);
-                    if let Some(outcome) = writer.outcome(&line.line) {
+                    if let Some(outcome) = source.version_outcome(&line.line) {
                         fields["version_outcome"] = json!(outcome);
                     }
                     LogItem::Line(fields, Some(line.index))
@@ -296,11 +299,11 @@ async fn receive<'a>(
         };
         Ok::<_, CallError>(received.map(|received| (received, opened)))
     };
-    (writer, read.await)
+    (source, read.await)
 }
 
 fn show(
-    writer: &Writer,
+    source: &LogSource,
     mut fields: Value,
     index: Option<u32>,
     width: usize,
@@ -309,12 +312,12 @@ fn show(
     console: &mut Console,
 ) -> Result<(), Failure> {
     if output == Output::Json {
-        fields["service"] = json!(writer.service);
+        fields["service"] = json!(source.service);
         fields["index"] = json!(index);
         // One object on each line, because the output may not end.
         return Ok(console.line(fields)?);
     }
-    let release = fields["version"].as_u64().and_then(|version| writer.releases.get(&version));
+    let release = fields["version"].as_u64().and_then(|version| source.releases.get(&version));
     let mark = fields["version_outcome"].as_str().map(|outcome| match release {
         Some(number) => format!("[release {number} {outcome}] "),
         None => format!("[{outcome}] "),
@@ -328,5 +331,5 @@ fn show(
     if logs.no_log_prefix {
         return Ok(console.line(shown_text(&text, console))?);
     }
-    show_labelled(&writer.label(index), width, &text, console)
+    show_labelled(&source.label(index), width, &text, console)
 }

@@ -99,7 +99,7 @@ pub(super) async fn list(
     if options.output == Output::Json {
         return Ok(console.json(&services)?);
     } else if ps.format.as_deref() == Some("json") {
-        return Ok(services.iter().try_for_each(|it| console.line(it.like_docker(project)))?);
+        return Ok(services.iter().try_for_each(|it| console.line(it.to_docker_json(project)))?);
     } else if ps.only_names {
         return Ok(services.iter().try_for_each(|it| console.line(escape::line(&it.service)))?);
     } else if ps.quiet {
@@ -154,7 +154,7 @@ fn open_ports(lrp: &DesiredLrpCreate, instance: &ActualLrp) -> Vec<(String, u16,
 
 impl ServiceStatus {
     /// Adds the fields that scripts read from `docker compose ps --format json`.
-    fn like_docker(&self, project: &str) -> serde_json::Value {
+    fn to_docker_json(&self, project: &str) -> serde_json::Value {
         let mut fields = json!(self);
         let image = Image::from_rootfs(&self.rootfs).and_then(Result::ok).map(|it| it.to_string());
         let (state, health) = match self.shade {
@@ -188,13 +188,14 @@ pub(super) async fn statuses(
     let actual = client.actual_lrps(Some(project)).await?;
     let mut services = Vec::new();
     for deployed in deployed::lrps(client, project).await? {
-        services.push(of_lrp(deployed, &actual, client).await?);
+        services.push(lrp_status(deployed, &actual, client).await?);
     }
-    services.extend(deployed::tasks(client, project).await?.into_iter().map(of_task));
+    services.extend(deployed::tasks(client, project).await?.into_iter().map(task_status));
     for (service, run) in record::read(client, project).await?.record.tasks {
         if services.iter().all(|it| it.service != service) {
             let guid = guid_of(project, &service);
-            services.push(of_run(service, guid, run, true));
+            let has_ended = true;
+            services.push(task_run_status(service, guid, run, has_ended));
         }
     }
     if let Some(name) = wanted.iter().find(|name| services.iter().all(|it| it.service != **name)) {
@@ -230,7 +231,7 @@ async fn show_table(
     Ok(console.line(table.render(console))?)
 }
 
-async fn of_lrp(
+async fn lrp_status(
     deployed: DeployedLrp,
     actual: &[ActualLrp],
     client: &Client,
@@ -281,16 +282,16 @@ async fn of_lrp(
     })
 }
 
-fn of_task((service, task): (String, Task)) -> ServiceStatus {
+fn task_status((service, task): (String, Task)) -> ServiceStatus {
     let has_ended = deployed::has_ended(&task);
     let mut run = ComposeTask::default();
     run.rootfs = task.manifest.rootfs;
     run.cell_id = task.cell_id;
     run.failure = task.failed.then_some(task.failure_reason);
-    of_run(service, task.manifest.task_guid, run, has_ended)
+    task_run_status(service, task.manifest.task_guid, run, has_ended)
 }
 
-fn of_run(service: String, guid: String, run: ComposeTask, has_ended: bool) -> ServiceStatus {
+fn task_run_status(service: String, guid: String, run: ComposeTask, has_ended: bool) -> ServiceStatus {
     let (state, shade) = match run.failure {
         Some(reason) => (format!("failed: {reason}"), Shade::Bad),
         None if has_ended => ("exited 0".to_owned(), Shade::Plain),

@@ -28,8 +28,8 @@ pub(crate) struct Reporter<'a> {
     bar: Option<ProgressBar>,
     /// The start of the present wait, or the time of the last line about an upload.
     since: Option<Instant>,
-    /// The lines of the present wait, which its events repeat.
-    said: BTreeSet<String>,
+    /// The lines printed during the present wait, so that a repeated event prints nothing.
+    printed: BTreeSet<String>,
 }
 
 impl<'a> Reporter<'a> {
@@ -38,10 +38,10 @@ impl<'a> Reporter<'a> {
     }
 
     pub(super) fn with_consent(console: &'a mut Console, consent: Consent) -> Self {
-        Self { console, consent, bar: None, since: None, said: BTreeSet::new() }
+        Self { console, consent, bar: None, since: None, printed: BTreeSet::new() }
     }
 
-    fn say(&mut self, line: &str) {
+    fn print(&mut self, line: &str) {
         // A closed terminal must not end a deployment halfway.
         let _ = match &self.bar {
             Some(bar) => bar.suspend(|| self.console.note(line)),
@@ -52,15 +52,15 @@ impl<'a> Reporter<'a> {
     /// Shows the progress of a transfer: in the bar, or without a terminal in a line every [`UPLOAD_LINE_EVERY`].
     fn show_bytes(&mut self, doing: &str, name: &str, bytes: u64, total: u64) {
         let [done_mib, total_mib] = [bytes, total].map(|bytes| bytes.div_ceil(1 << 20));
-        let waited = self.advance(format!("{doing} {name}"), done_mib, total_mib, "MiB");
+        let waited = self.update_progress(format!("{doing} {name}"), done_mib, total_mib, "MiB");
         if waited.is_some_and(|waited| waited >= UPLOAD_LINE_EVERY) {
-            self.say(&format!("{name}: {doing}, {} of {}", size(bytes), size(total)));
+            self.print(&format!("{name}: {doing}, {} of {}", size(bytes), size(total)));
             self.since = None;
         }
     }
 
     /// Moves the bar. Without a terminal it returns the time since `self.since` instead.
-    fn advance(&mut self, doing: String, count: u64, total: u64, unit: &str) -> Option<Duration> {
+    fn update_progress(&mut self, doing: String, count: u64, total: u64, unit: &str) -> Option<Duration> {
         self.bar = self.bar.take().or_else(|| bar(self.console, unit));
         let Some(bar) = &self.bar else {
             let since = self.since.get_or_insert_with(Instant::now);
@@ -84,32 +84,32 @@ impl Observer for Reporter<'_> {
                         "next:" => Shade::Strong,
                         _ => Shade::Dim,
                     };
-                    self.say(&format!("{} {text}", self.console.painted_for_error(shade, word)));
+                    self.print(&format!("{} {text}", self.console.painted_for_error(shade, word)));
                 }
             }
             Event::Steps(ReleaseStatus { ready: count, steps: total @ 1.., .. }) => {
                 let state = format!("{count} of {total} services are ready");
                 let waited =
-                    self.advance("starting".to_owned(), (*count).into(), (*total).into(), "services");
+                    self.update_progress("starting".to_owned(), (*count).into(), (*total).into(), "services");
                 if let Some(waited) = waited
-                    && self.said.insert(state.clone())
+                    && self.printed.insert(state.clone())
                 {
-                    self.say(&format!("{state}, {}", duration(waited)));
+                    self.print(&format!("{state}, {}", duration(waited)));
                 }
             }
             Event::Upload { name, sent, total } => self.show_bytes("uploading", name, *sent, *total),
             Event::Transfer { name, bytes, total } => self.show_bytes("copying", name, *bytes, *total),
             Event::Idle => {
                 self.bar.take().inspect(ProgressBar::finish_and_clear);
-                (self.since, self.said) = Default::default();
+                (self.since, self.printed) = Default::default();
             }
-            // `logs` shows it.
+            // `capstan compose logs` shows the output of tasks.
             Event::TaskOutput { .. } => {}
             _ => {
                 let Some(line) = event.line() else { return };
-                let is_new = !event.repeats() || self.said.insert(line.clone());
+                let is_new = !event.repeats() || self.printed.insert(line.clone());
                 if is_new {
-                    self.say(&line);
+                    self.print(&line);
                 }
             }
         }

@@ -75,7 +75,7 @@ pub(super) async fn run(
         UpOptions { atomic, replace_data, message: message.unwrap_or_default(), wait_max, ..plan.into() };
     let reporter = &mut Reporter::with_consent(console, consent);
     let deployed = up(&wanted, selection, &client, reporter).await?;
-    // `up` has taken the signals over, so they no longer end the process.
+    // `up` has installed signal handlers, so this wait must handle ctrl-C itself.
     let mut signals = reporter.signals();
     let certified = tokio::select! {
         certified = certificates::wait(&deployed.sites, wait_max, &client, reporter) => certified.map_err(Failure::from),
