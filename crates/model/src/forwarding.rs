@@ -64,9 +64,10 @@ impl FromStr for CollectorUrl {
         if rest.contains(['@', '?']) {
             return Err(CollectorUrlError::HasCredentials);
         }
-        let is_plain = rest.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._~:/[]%".contains(&byte));
+        let has_only_url_characters =
+            rest.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._~:/[]%".contains(&byte));
         let authority = rest.split('/').next().unwrap_or_default();
-        if text.len() > URL_BYTES_MAX || !is_plain || !is_host_and_port(authority) {
+        if text.len() > URL_BYTES_MAX || !has_only_url_characters || !is_host_and_port(authority) {
             return Err(CollectorUrlError::Invalid);
         }
         Ok(Self(Some(text.into())))

@@ -75,20 +75,23 @@ pub fn plan<'a>(
             backup
         }
         (BackupSubject::Volume(name), None) => {
+            // A volume of a stack is backed up with that stack, so search the stack's backups.
             let owner = subjects.iter().find(|(_, volumes)| volumes.iter().any(|it| it.as_str() == name));
-            let owner =
+            let visible_owner =
                 owner.map(|(owner, _)| owner).filter(|owner| check_rights(state, caller, owner).is_ok());
-            state.backups.choose(owner.unwrap_or(source), None)?
+            let backup_id = None;
+            state.backups.choose(visible_owner.unwrap_or(source), backup_id)?
         }
         (_, id) => state.backups.choose(source, id)?,
     };
     let target = match &request.copy {
-        Some(name) => new_subject(state, source, name)?,
+        Some(name) => subject_for_copy(state, source, name)?,
         None => source.clone(),
     };
     check_rights(state, caller, &target)?;
-    let is_rival = |job: &&RepositoryJob| job.kind == BackupJobKind::Restore && job.subject == target;
-    if let Some(job) = state.backups.open_jobs().find(is_rival) {
+    let is_restore_of_target =
+        |job: &&RepositoryJob| job.kind == BackupJobKind::Restore && job.subject == target;
+    if let Some(job) = state.backups.open_jobs().find(is_restore_of_target) {
         return Err(BackupRefusal::Busy { number: job.number, kind: job.kind }.into());
     }
 
@@ -113,7 +116,11 @@ pub fn check_rights(state: &State, caller: &Caller, subject: &BackupSubject) -> 
 }
 
 /// The subject for a copy of `source` under a new name. It must not exist, and must belong to the same project.
-fn new_subject(state: &State, source: &BackupSubject, name: &str) -> Result<BackupSubject, BackupRefusal> {
+fn subject_for_copy(
+    state: &State,
+    source: &BackupSubject,
+    name: &str,
+) -> Result<BackupSubject, BackupRefusal> {
     let (target, is_valid, exists) = match source {
         BackupSubject::Stack(_) => {
             let has_services = state.lrps.all_desired().any(|lrp| *lrp.definition.domain == *name);
@@ -166,7 +173,8 @@ impl PlannedRestore<'_> {
         plan.target = self.target.clone();
         plan.replaces = self.volumes.iter().filter(is_replaced).map(ToString::to_string).collect();
         plan.lost_volumes = lost.iter().map(ToString::to_string).collect();
-        plan.stops = to_stop(state, &self.target).into_keys().map(|guid| guid.to_string()).collect();
+        plan.stops =
+            instances_to_stop(state, &self.target).into_keys().map(|guid| guid.to_string()).collect();
         plan.warnings = self.warnings(state, now);
         plan
     }
@@ -180,31 +188,39 @@ impl PlannedRestore<'_> {
             other.cluster == self.backup.cluster && other.lineage != self.backup.lineage
         };
         let mut earlier = backups.iter().filter(|other| other.at < self.backup.at);
-        let before = earlier.rfind(|other| is_of_other_lineage(other) && ends_lineage(other, &backups));
-        // A move or a restore also begins a lineage, but loses nothing.
+        let last_before_reset =
+            earlier.rfind(|other| is_of_other_lineage(other) && ends_lineage(other, &backups));
+        // A new lineage begins when a volume is emptied, but also after a move or a restore, which lose no data. So
+        // warn only if the earlier backup is over 10 % larger.
         let is_larger = |other: &BackupRecord| other.bytes > self.backup.bytes + self.backup.bytes / 10;
         let is_recent = |other: &BackupRecord| now.since(other.at) < BOUNDARY_WARNING;
-        if let Some(before) = before
+        if let Some(last_before_reset) = last_before_reset
             && self.is_default_backup
-            && is_recent(before)
-            && is_larger(before)
+            && is_recent(last_before_reset)
+            && is_larger(last_before_reset)
         {
             warnings.push(format!(
                 "a volume was emptied or replaced before this backup; the last backup before that is {}, with {}",
-                named(before),
-                words::size(before.bytes)
+                id_and_time(last_before_reset),
+                words::size(last_before_reset.bytes)
             ));
         }
-        warnings.extend(self.earlier_release(state, &backups, now));
+        warnings.extend(self.recent_release_warning(state, &backups, now));
         if backups.last().is_some_and(|newest| is_of_other_lineage(newest)) {
             warnings.push("a volume was emptied, moved or replaced after this backup".to_owned());
         }
-        warnings.extend(self.newer_data(state));
+        warnings.extend(self.newer_data_warning(state));
         warnings
     }
 
-    /// Warns that the backup already has a recent release. Whoever restores soon after a release may want to undo that.
-    fn earlier_release(&self, state: &State, backups: &[&BackupRecord], now: Timestamp) -> Option<String> {
+    /// Warns that the backup was made after the present release, so that a restore would not undo that release. Names
+    /// the last backup before it, if that is recent.
+    fn recent_release_warning(
+        &self,
+        state: &State,
+        backups: &[&BackupRecord],
+        now: Timestamp,
+    ) -> Option<String> {
         let running =
             subjects::release_of(state, &self.target).filter(|it| Some(*it) == self.backup.release)?;
         let earlier = backups.iter().rfind(|it| it.release < self.backup.release)?;
@@ -214,16 +230,16 @@ impl PlannedRestore<'_> {
         }
         Some(format!(
             "this backup has the present release {running}; the last one before that is {}",
-            named(earlier)
+            id_and_time(earlier)
         ))
     }
 
     /// Warns that the volumes that are not lost keep their data. They may have seen the migrations of a later release.
-    fn newer_data(&self, state: &State) -> Option<String> {
+    fn newer_data_warning(&self, state: &State) -> Option<String> {
         let release =
             subjects::release_of(state, &self.target).filter(|it| Some(*it) != self.backup.release)?;
-        let has_survivor = subjects::lost(state, &self.volumes).count() < self.volumes.len();
-        if !self.only_lost || !has_survivor {
+        let has_intact_volume = subjects::lost(state, &self.volumes).count() < self.volumes.len();
+        if !self.only_lost || !has_intact_volume {
             return None;
         }
         Some(format!(
@@ -233,12 +249,12 @@ impl PlannedRestore<'_> {
     }
 }
 
-fn named(backup: &BackupRecord) -> String {
+fn id_and_time(backup: &BackupRecord) -> String {
     format!("{} of {}", backup.id.short(), UtcTime::from_unix_nanos(backup.at.as_secs() * 1_000_000_000))
 }
 
 /// The instances of the LRPs that a restore stops: the services of a stack, or the users of a volume.
-fn to_stop(state: &State, target: &BackupSubject) -> BTreeMap<ProcessGuid, u32> {
+fn instances_to_stop(state: &State, target: &BackupSubject) -> BTreeMap<ProcessGuid, u32> {
     let lrps: Vec<&Arc<DesiredRecord>> = match target {
         BackupSubject::Stack(name) => state
             .lrps
@@ -276,7 +292,7 @@ pub(super) fn stage(
 /// Notes the instances that the services have, before the restore stops them.
 pub(super) fn begin_stop(state: &State, job: &RepositoryJob) -> Result<Vec<Event>, Rejection> {
     let mut job = job.clone();
-    let stopped = to_stop(state, &job.subject);
+    let stopped = instances_to_stop(state, &job.subject);
     let restore = job.restore.as_mut().ok_or(BackupRefusal::StaleAttempt)?;
     if restore.stage == RestoreStage::Staging {
         restore.stage = RestoreStage::Stopping;

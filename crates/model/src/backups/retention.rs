@@ -19,17 +19,17 @@ const MONTH: Duration = HOUR.saturating_mul(730);
 /// Ages count from `until`. For a subject that still exists, that is the time of its newest backup, so that an outage of
 /// the backups takes none of the earlier ones away.
 pub(super) fn expired(backups: &[&BackupRecord], cluster: ClusterId, until: Timestamp) -> Vec<SnapshotId> {
-    let own = Vec::from_iter(backups.iter().copied().filter(|backup| backup.cluster == cluster));
+    let own_backups = Vec::from_iter(backups.iter().copied().filter(|backup| backup.cluster == cluster));
     let age = |backup: &BackupRecord| until.since(backup.at);
     let mut kept = BTreeSet::new();
     for (period, count) in [(HOUR, HOURS_KEPT), (DAY, DAYS_KEPT), (MONTH, MONTHS_KEPT)] {
         // The newest backup of each hour, day or month stays.
-        let mut filled = BTreeSet::new();
-        for backup in own.iter().rev().filter(|backup| age(backup) < period * count) {
+        let mut covered_periods = BTreeSet::new();
+        for backup in own_backups.iter().rev().filter(|backup| age(backup) < period * count) {
             // A damaged backup displaces no good one. It stays too, because restic may be able to repair it.
             let is_damaged = backup.damage().is_some();
             let period_number = backup.at.as_secs() / period.as_secs();
-            let is_newest_of_period = filled.insert((period_number, is_damaged));
+            let is_newest_of_period = covered_periods.insert((period_number, is_damaged));
             if is_newest_of_period {
                 kept.insert(backup.id);
             }
@@ -37,9 +37,10 @@ pub(super) fn expired(backups: &[&BackupRecord], cluster: ClusterId, until: Time
     }
     let is_recent =
         |backup: &BackupRecord| age(backup) < if backup.is_manual { HOUR * HOURS_KEPT } else { HOUR };
-    let stays =
-        |backup: &BackupRecord| kept.contains(&backup.id) || is_recent(backup) || ends_lineage(backup, &own);
-    own.iter().filter(|backup| !stays(backup)).map(|backup| backup.id).collect()
+    let is_retained = |backup: &BackupRecord| {
+        kept.contains(&backup.id) || is_recent(backup) || ends_lineage(backup, &own_backups)
+    };
+    own_backups.iter().filter(|backup| !is_retained(backup)).map(|backup| backup.id).collect()
 }
 
 /// Whether no undamaged backup of the same lineage follows this one. That is also true for the newest backup.

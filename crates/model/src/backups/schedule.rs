@@ -32,7 +32,7 @@ pub fn due(state: &State, now: Timestamp) -> Vec<(BackupJobKind, BackupSubject)>
         backups.open_jobs().any(|it| it.kind == kind && it.subject == *subject)
     };
     if !repository.is_scanned {
-        let is_due = has_waited(&repository.failure, RETRY_FIRST, now)
+        let is_due = is_retry_wait_over(&repository.failure, RETRY_FIRST, now)
             && !has_job(BackupJobKind::Scan, &BackupSubject::Cluster);
         return Vec::from_iter(is_due.then_some((BackupJobKind::Scan, BackupSubject::Cluster)));
     }
@@ -42,29 +42,29 @@ pub fn due(state: &State, now: Timestamp) -> Vec<(BackupJobKind, BackupSubject)>
 
     let mut due = Vec::new();
     for (subject, volumes) in subjects::all(state) {
-        if is_between_services(state, &subject, now) {
+        if is_temporarily_without_services(state, &subject, now) {
             continue;
         }
         due.extend(
-            backup_at(state, &subject, &volumes).map(|at| (at, BackupJobKind::Backup, subject.clone())),
+            next_backup_at(state, &subject, &volumes).map(|at| (at, BackupJobKind::Backup, subject.clone())),
         );
-        due.extend(check_at(state, &subject).map(|at| (at, BackupJobKind::Check, subject)));
+        due.extend(next_check_at(state, &subject).map(|at| (at, BackupJobKind::Check, subject)));
     }
-    due.extend(prune_at(repository).map(|at| (at, BackupJobKind::Prune, BackupSubject::Cluster)));
+    due.extend(next_prune_at(repository).map(|at| (at, BackupJobKind::Prune, BackupSubject::Cluster)));
     due.retain(|(at, kind, subject)| *at <= now && !has_job(*kind, subject));
     due.sort_by_key(|(at, ..)| *at);
 
-    // A job that waits for its stack takes no place.
+    // Restores and blocked jobs, such as one that waits for the lock of its stack, do not count against the limit.
     let active = backups
         .open_jobs()
         .filter(|job| job.kind != BackupJobKind::Restore && job.obstacle(state, now).is_none());
-    let has_prune = backups.open_jobs().any(|job| job.has_precedence(now));
-    let room = if has_prune { 0 } else { RUNNING_JOBS_MAX.saturating_sub(active.count()) };
-    due.into_iter().take(room).map(|(_, kind, subject)| (kind, subject)).collect()
+    let is_prune_first = backups.open_jobs().any(|job| job.has_precedence(now));
+    let free_slots = if is_prune_first { 0 } else { RUNNING_JOBS_MAX.saturating_sub(active.count()) };
+    due.into_iter().take(free_slots).map(|(_, kind, subject)| (kind, subject)).collect()
 }
 
 /// Whether it is a volume of a stack that has no services only because a restore, a release or `down` has not ended.
-fn is_between_services(state: &State, subject: &BackupSubject, now: Timestamp) -> bool {
+fn is_temporarily_without_services(state: &State, subject: &BackupSubject, now: Timestamp) -> bool {
     let BackupSubject::Volume(volume) = subject else { return false };
     state.compose.iter().any(|(name, stack)| {
         let has_job = || {
@@ -76,12 +76,12 @@ fn is_between_services(state: &State, subject: &BackupSubject, now: Timestamp) -
     })
 }
 
-fn has_waited(failure: &Option<(Timestamp, BackupFailure)>, wait: Duration, now: Timestamp) -> bool {
+fn is_retry_wait_over(failure: &Option<(Timestamp, BackupFailure)>, wait: Duration, now: Timestamp) -> bool {
     failure.as_ref().is_none_or(|(at, _)| at.after(wait) <= now)
 }
 
 /// When the next backup of a subject is due; `None` while something prevents it.
-fn backup_at(state: &State, subject: &BackupSubject, volumes: &[VolumeName]) -> Option<Timestamp> {
+fn next_backup_at(state: &State, subject: &BackupSubject, volumes: &[VolumeName]) -> Option<Timestamp> {
     if health::hindrance(state, subject, volumes).is_some() {
         return None;
     }
@@ -96,26 +96,26 @@ fn backup_at(state: &State, subject: &BackupSubject, volumes: &[VolumeName]) -> 
         _ => last.release != subjects::release_of(state, subject),
     };
     let parts = state.backups.status(subject).map_or(&[][..], |status| &status.parts);
-    let is_new = |name: &VolumeName| {
+    let is_not_backed_up = |name: &VolumeName| {
         let has_content =
             state.volumes.get(name.as_str()).is_some_and(|it| subjects::has_content(state, name, it));
         has_content && parts.iter().all(|part| *part.name != *name.as_str())
     };
-    let is_early = is_outdated || volumes.iter().any(is_new);
+    let is_early = is_outdated || volumes.iter().any(is_not_backed_up);
     Some(last.at.after(if is_early { interval.min(EARLY_INTERVAL) } else { interval }))
 }
 
 /// Whether a release of any stack began after `time`, or shortly before.
 fn has_release_since(state: &State, time: Timestamp) -> bool {
     let mut newest = state.compose.iter().filter_map(|(_, stack)| stack.entries().last()?.at);
-    // A release may still have been running then.
+    // A release that began shortly before `time` may still have been running at `time`.
     let began_after = time.before(EARLY_INTERVAL);
     newest.any(|at| at.unix_nanos() > i128::from(began_after.0))
 }
 
 /// When the next check of a subject is due; `None` if it has no backup, or a failed check has found that damaged. The
 /// first backup is checked at once.
-fn check_at(state: &State, subject: &BackupSubject) -> Option<Timestamp> {
+fn next_check_at(state: &State, subject: &BackupSubject) -> Option<Timestamp> {
     let last = state.backups.last_own(subject)?;
     let status = state.backups.status(subject)?;
     match (&status.check_failure, status.checked_at) {
@@ -126,7 +126,7 @@ fn check_at(state: &State, subject: &BackupSubject) -> Option<Timestamp> {
     }
 }
 
-fn prune_at(repository: &Repository) -> Option<Timestamp> {
+fn next_prune_at(repository: &Repository) -> Option<Timestamp> {
     Some(match &repository.failure {
         Some((at, _)) => at.after(SLOW_RETRY),
         None => repository.pruned_at.or(repository.enabled_at)?.after(PRUNE_INTERVAL),
@@ -161,11 +161,12 @@ pub fn reusable_group(
 
 /// The part with an image in the last backup of any subject.
 pub fn reusable_image<'a>(state: &'a State, image: &str) -> Option<&'a Part> {
-    let is_sound = |subject: &BackupSubject, status: &SubjectStatus| {
+    let has_undamaged_backup = |subject: &BackupSubject, status: &SubjectStatus| {
         status.check_failure.is_none() && state.backups.last_own(subject).is_some()
     };
-    let sound = state.backups.statuses().filter(|(subject, status)| is_sound(subject, status));
-    sound
+    let undamaged =
+        state.backups.statuses().filter(|(subject, status)| has_undamaged_backup(subject, status));
+    undamaged
         .flat_map(|(_, status)| &status.parts)
         .find(|part| part.kind == PartKind::Image && *part.name == *image)
 }

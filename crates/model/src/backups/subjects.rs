@@ -26,7 +26,7 @@ pub fn all(state: &State) -> Subjects {
         stacks.insert(&*lrp.definition.domain);
     }
     let mut stacks_by_volume = BTreeMap::<&str, BTreeSet<&str>>::new();
-    for (name, stack) in state.compose.iter().filter(|(name, _)| stacks.contains(&***name)) {
+    for (name, stack) in state.compose.iter().filter(|(name, _)| stacks.contains(&name[..])) {
         let volumes = stack.record().into_iter().flat_map(|record| &record.volumes);
         for (volume, _) in volumes.filter(|(_, it)| it.kind != ComposeVolumeKind::External) {
             stacks_by_volume.entry(volume).or_default().insert(name);
@@ -37,9 +37,11 @@ pub fn all(state: &State) -> Subjects {
     subjects.extend(stacks.iter().map(|name| (BackupSubject::Stack((*name).to_owned()), Vec::new())));
     for (name, volume) in state.volumes.iter().filter(|(name, volume)| is_named(state, name, volume)) {
         let mounting = state.lrps.mounting(name).filter_map(|guid| state.lrps.desired(guid.as_str()));
-        let mounting = mounting.map(|lrp| &*lrp.definition.domain).filter(|domain| stacks.contains(domain));
-        let owners = stacks_by_volume.remove(name.as_str()).unwrap_or_else(|| mounting.collect());
-        // A restore of one stack must not take back the data of another.
+        let mounting_stacks =
+            mounting.map(|lrp| &*lrp.definition.domain).filter(|domain| stacks.contains(domain));
+        let owners = stacks_by_volume.remove(name.as_str()).unwrap_or_else(|| mounting_stacks.collect());
+        // A volume that several stacks share is a subject by itself. Otherwise a restore of one stack would revert the
+        // data of the others.
         let subject = match Vec::from_iter(owners)[..] {
             [stack] => BackupSubject::Stack(stack.to_owned()),
             _ if has_content(state, name, volume) => BackupSubject::Volume(name.to_string()),
@@ -54,8 +56,8 @@ pub fn all(state: &State) -> Subjects {
 /// something mounts them by name.
 fn is_named(state: &State, name: &VolumeName, volume: &Volume) -> bool {
     let is_generated = instance::owner(name.as_str()).is_some() || transfer::is_set_aside(name.as_str());
-    let is_adopted = || !volume.is_attached && volumes::users(state, name) != Users::default();
-    !volume.is_removing && (!is_generated || is_adopted())
+    let is_mounted_by_name = || !volume.is_attached && volumes::users(state, name) != Users::default();
+    !volume.is_removing && (!is_generated || is_mounted_by_name())
 }
 
 /// Whether a backup has to read a volume.

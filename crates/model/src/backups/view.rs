@@ -86,7 +86,7 @@ fn summary(
 pub fn entry(state: &State, record: &BackupRecord) -> BackupEntry {
     let backups = Vec::from_iter(state.backups.catalog_of(&record.subject));
     let is_newest = backups.last().is_some_and(|last| last.id == record.id);
-    let is_foreign = state.cluster.is_none_or(|cluster| cluster.id != record.cluster);
+    let is_from_other_cluster = state.cluster.is_none_or(|cluster| cluster.id != record.cluster);
     let is_ambiguous = state.backups.find(&record.id.short(), &record.subject).is_err();
 
     let mut entry = BackupEntry::default();
@@ -96,7 +96,7 @@ pub fn entry(state: &State, record: &BackupRecord) -> BackupEntry {
     entry.bytes = record.bytes;
     entry.release = record.release;
     entry.manual = record.is_manual;
-    entry.kept_because = if is_foreign {
+    entry.kept_because = if is_from_other_cluster {
         Some(format!("the cluster {} has made it", record.cluster.short()))
     } else if ends_lineage(record, &backups) && !is_newest {
         Some("it is the last before a volume was emptied, moved or replaced".to_owned())
@@ -134,9 +134,9 @@ pub fn health(state: &State, is_visible: impl Fn(&BackupSubject) -> bool, now: T
     let mut summary = BackupHealth::default();
     summary.enabled = state.backups.enabled().is_some();
     for (subject, volumes) in subjects::all(state).iter().filter(|(subject, _)| is_visible(subject)) {
-        let of_repository =
+        let repository_problem =
             if *subject == BackupSubject::Cluster { health::of_repository(state) } else { None };
-        let problem = of_repository.or_else(|| health::problem(state, subject, volumes, now));
+        let problem = repository_problem.or_else(|| health::problem(state, subject, volumes, now));
         if let Some(problem) = problem
             && summary.problems.len() < NAMED_MAX
         {

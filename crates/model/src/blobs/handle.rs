@@ -64,14 +64,16 @@ pub(crate) fn handle(
     Ok(match command {
         BlobCommand::Reserve { blob } => vec![reserve(state, at, *blob)?],
         BlobCommand::Commit { blob: id, holders } => {
-            // The leader may have decided already that a leaving server has no blob that others need.
-            let all_stay = !holders.iter().any(|node| state.is_leaving(*node) || state.is_gone(*node));
+            // Ignore a commit that counts on a leaving server. The leader may already have decided to remove that
+            // server, because it had no blob left to copy.
+            let has_no_leaving_holder =
+                !holders.iter().any(|node| state.is_leaving(*node) || state.is_gone(*node));
             let commit = |blob: &mut Blob| {
                 blob.is_committed = true;
                 blob.holders.extend(holders);
             };
             match state.blobs.get(*id) {
-                Some(blob) if all_stay => vec![BlobEvent::changed(*id, blob, commit)],
+                Some(blob) if has_no_leaving_holder => vec![BlobEvent::changed(*id, blob, commit)],
                 _ => vec![],
             }
         }

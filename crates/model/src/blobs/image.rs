@@ -122,33 +122,33 @@ impl NewImage {
                 IMAGE_METADATA_BYTES_MAX / 1024
             ));
         }
-        let listed: Manifest = serde_json::from_str(manifest)
+        let parsed_manifest: Manifest = serde_json::from_str(manifest)
             .map_err(|error| format!("expected the OCI or Docker manifest of one platform: {error}"))?;
         let manifest_hash = sha256::of(manifest);
         let config_content = (sha256::of(config), config.len() as u64);
         let mut contents = vec![(manifest_hash, manifest.len() as u64), config_content];
-        if listed.config.content()? != config_content {
+        if parsed_manifest.config.content()? != config_content {
             return Err("its configuration does not match its manifest; build or export it again".into());
         }
         let Platform { os, architecture } =
             serde_json::from_str(config).map_err(|error| format!("its configuration: {error}"))?;
-        let is_word =
+        let is_valid_architecture =
             (1..=16).contains(&architecture.len()) && architecture.bytes().all(|b| b.is_ascii_alphanumeric());
-        if os != "linux" || !is_word {
+        if os != "linux" || !is_valid_architecture {
             let found = format!("{os}/{architecture}");
             return Err(format!(
                 "it is for {}; build it for a platform such as linux/amd64",
                 found.escape_debug()
             ));
         }
-        if !(1..=Image::LAYERS_MAX).contains(&listed.layers.len()) {
+        if !(1..=Image::LAYERS_MAX).contains(&parsed_manifest.layers.len()) {
             return Err(format!(
                 "it has {} layers, and may have 1 to {}",
-                listed.layers.len(),
+                parsed_manifest.layers.len(),
                 Image::LAYERS_MAX
             ));
         }
-        for layer in &listed.layers {
+        for layer in &parsed_manifest.layers {
             let (hash, size) = layer.content()?;
             match contents.iter().find(|(known_hash, _)| *known_hash == hash) {
                 None => contents.push((hash, size)),

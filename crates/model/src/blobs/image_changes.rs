@@ -24,28 +24,31 @@ const BATCH_IMAGES: usize = 256;
 pub(super) fn declare(state: &State, at: Timestamp, new: &NewImage) -> Result<Vec<BlobEvent>, Rejection> {
     let store = &state.blobs;
     let known = state.blobs.image(&new.id).ok();
-    let shared = store.iter().filter(|(_, blob)| blob.is_of_image());
-    let shared: BTreeMap<_, _> = shared.map(|(id, _)| ((id.sha256, id.bytes), id)).collect();
-    // The id of a removed blob never returns, so a late command cannot count its deleted files.
+    let image_blobs = store.iter().filter(|(_, blob)| blob.is_of_image());
+    let ids_by_content: BTreeMap<_, _> = image_blobs.map(|(id, _)| ((id.sha256, id.bytes), id)).collect();
+    // New blobs have the log index in place of a request id. So the id of a removed blob is never reused, and a delayed
+    // command about its deleted files cannot apply to a new blob.
     let mut request = RequestId([0; 12]);
     request.0[4..].copy_from_slice(&state.index().to_be_bytes());
     let blobs: Vec<BlobId> = new
         .contents
         .iter()
         .map(|&(sha256, bytes)| {
-            shared.get(&(sha256, bytes)).copied().unwrap_or(BlobId { request, sha256, bytes })
+            ids_by_content.get(&(sha256, bytes)).copied().unwrap_or(BlobId { request, sha256, bytes })
         })
         .collect();
-    let wanted: Vec<BlobId> =
+    let to_upload: Vec<BlobId> =
         blobs.iter().copied().filter(|id| store.get(*id).is_none_or(Blob::is_lost)).collect();
 
-    let bytes = wanted.iter().map(|id| id.bytes).fold(store.bytes(), u64::saturating_add);
+    let bytes = to_upload.iter().map(|id| id.bytes).fold(store.bytes(), u64::saturating_add);
     let bytes_max = state.settings.blob_quota_bytes();
-    if bytes > bytes_max && !wanted.is_empty() {
+    if bytes > bytes_max && !to_upload.is_empty() {
         return Err(BlobError::Quota { bytes, bytes_max }.into());
     }
-    let counts =
-        [("images", store.images.len() + 1, IMAGES_MAX), ("blobs", store.count() + wanted.len(), BLOBS_MAX)];
+    let counts = [
+        ("images", store.images.len() + 1, IMAGES_MAX),
+        ("blobs", store.count() + to_upload.len(), BLOBS_MAX),
+    ];
     if let Some((what, _, max)) = counts.into_iter().find(|(_, count, max)| known.is_none() && count > max) {
         return Err(Rejection::too_many(&format!("{what}: remove unused images with capstan image rm"), max));
     }
@@ -53,18 +56,18 @@ pub(super) fn declare(state: &State, at: Timestamp, new: &NewImage) -> Result<Ve
     let is_used = known.is_some_and(|known| known.unused_since.is_none());
     let unused_since = if is_used { None } else { Some(at) };
     let image = StoredImage { architecture: new.architecture.clone(), blobs, pushed_at: at, unused_since };
-    let reserved = wanted.into_iter().map(|id| BlobEvent::Blob { id, now: Some(Arc::new(Blob::new(at))) });
+    let reserved = to_upload.into_iter().map(|id| BlobEvent::Blob { id, now: Some(Arc::new(Blob::new(at))) });
     Ok(reserved.chain([BlobEvent::Image { id: new.id.clone(), now: Some(Arc::new(image)) }]).collect())
 }
 
 /// Removes an image that nothing uses. One that lacks blobs may go despite its users, because nobody may be able to build
 /// the same digest again.
 pub(super) fn remove(state: &State, id: &ImageId) -> Result<Vec<BlobEvent>, BlobError> {
-    let is_whole = state.blobs.missing(state.blobs.image(id)?).next().is_none();
-    if is_whole && let Some(users) = image_users::blocking(state).get(id) {
+    let is_complete = state.blobs.missing(state.blobs.image(id)?).next().is_none();
+    if is_complete && let Some(users) = image_users::blocking(state).get(id) {
         return Err(BlobError::ImageInUse(users.join(", ")));
     }
-    Ok(removal(state, &BTreeSet::from([id])))
+    Ok(removal_events(state, &BTreeSet::from([id])))
 }
 
 /// Notes which images have no user, and removes those that have had none for long enough.
@@ -74,8 +77,9 @@ pub fn sweep_images(state: &State, at: Timestamp) -> Vec<BlobEvent> {
     let mut expired = BTreeSet::new();
     for (id, image) in state.blobs.images() {
         let is_used = users.contains_key(id);
-        let least = if state.blobs.missing(image).next().is_some() { PUSH_TIME } else { Duration::ZERO };
-        let retention = state.settings.unused_image_age_max().max(least);
+        let retention_min =
+            if state.blobs.missing(image).next().is_some() { PUSH_TIME } else { Duration::ZERO };
+        let retention = state.settings.unused_image_age_max().max(retention_min);
         let was_used = image.unused_since.is_none();
         if is_used != was_used {
             let now = StoredImage { unused_since: (!is_used).then_some(at), ..image.clone() };
@@ -88,12 +92,12 @@ pub fn sweep_images(state: &State, at: Timestamp) -> Vec<BlobEvent> {
             break;
         }
     }
-    events.extend(removal(state, &expired));
+    events.extend(removal_events(state, &expired));
     events
 }
 
 /// Removes images with the blobs that no other image has.
-fn removal(state: &State, ids: &BTreeSet<&ImageId>) -> Vec<BlobEvent> {
+fn removal_events(state: &State, ids: &BTreeSet<&ImageId>) -> Vec<BlobEvent> {
     let (gone, kept): (Vec<_>, Vec<_>) = state.blobs.images().partition(|(id, _)| ids.contains(id));
     let mut blobs: BTreeSet<BlobId> = gone.iter().flat_map(|(_, image)| &image.blobs).copied().collect();
     for shared in kept.iter().flat_map(|(_, image)| &image.blobs) {

@@ -65,10 +65,12 @@ fn find(state: &State, includes_stack: impl Fn(&Stack) -> bool) -> BTreeMap<Imag
     let mut users = BTreeMap::<ImageId, Vec<String>>::new();
     let projects = &state.auth.policy().projects;
     let mut add = |image: &ImageId, project: Option<&str>, user: String| {
-        // A source learns nothing about the work of the projects that run its images.
+        // If the user's project gets the image from a source project, name only the user's project. The source
+        // project must not learn the names of its work.
         let owner = projects.owner(&ObjectKind::Image.named(&*image.name));
-        let reader = project.filter(|project| owner.is_some_and(|owner| projects.has_source(project, owner)));
-        let user = reader.map_or(user, |project| format!("project {project}"));
+        let borrowing_project =
+            project.filter(|project| owner.is_some_and(|owner| projects.has_source(project, owner)));
+        let user = borrowing_project.map_or(user, |project| format!("project {project}"));
         let named = users.entry(image.clone()).or_default();
         if named.len() < USERS_NAMED && named.last() != Some(&user) {
             named.push(user);
@@ -118,7 +120,7 @@ fn find(state: &State, includes_stack: impl Fn(&Stack) -> bool) -> BTreeMap<Imag
 
 /// Refuses new work whose image no cell could pull. An LRP may keep a lost image, because its cells may still have it.
 pub(crate) fn check(state: &State, command: &Command) -> Result<(), BlobError> {
-    let (rootfs, sandbox, before) = match command {
+    let (rootfs, sandbox, existing_lrp) = match command {
         Command::Lrp(LrpCommand::Desire(it)) => (&it.definition.rootfs, &it.definition.sandbox, None),
         Command::Task(TaskCommand::Desire(it)) => (&it.definition.rootfs, &it.definition.sandbox, None),
         Command::Lrp(LrpCommand::Apply(it)) => {
@@ -130,8 +132,9 @@ pub(crate) fn check(state: &State, command: &Command) -> Result<(), BlobError> {
         return Ok(());
     }
     let named = named_by(rootfs, sandbox);
-    let kept = before.map(|it| named_by(&it.definition.rootfs, &it.definition.sandbox)).unwrap_or_default();
-    for image in named.into_iter().filter(|image| !kept.contains(image)) {
+    let already_used =
+        existing_lrp.map(|it| named_by(&it.definition.rootfs, &it.definition.sandbox)).unwrap_or_default();
+    for image in named.into_iter().filter(|image| !already_used.contains(image)) {
         state.blobs.whole_image(&image?)?;
     }
     Ok(())

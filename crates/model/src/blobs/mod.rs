@@ -174,13 +174,13 @@ impl Blobs {
             WorkflowEvent::RequestCreated { request, policy, .. } if policy.parent.is_none() => {
                 mutant!("retry-keeps-no-artifacts", return);
                 if let Some(retry_of) = &policy.retry_of {
-                    self.change(self.of_request(retry_of.request), sink, |blob| {
+                    self.change(self.ids_used_by(retry_of.request), sink, |blob| {
                         blob.requests.insert(request.id);
                     });
                 }
             }
             WorkflowEvent::RequestEnded { request, at, .. } => {
-                self.change(self.of_request(*request), sink, |blob| blob.used_at = *at);
+                self.change(self.ids_used_by(*request), sink, |blob| blob.used_at = *at);
             }
             _ => {}
         }
@@ -197,7 +197,7 @@ impl Blobs {
         }
     }
 
-    fn of_request(&self, request: RequestId) -> Vec<BlobId> {
+    fn ids_used_by(&self, request: RequestId) -> Vec<BlobId> {
         let first = BlobId { request: RequestId([0; 12]), sha256: [0; 32], bytes: 0 };
         let from_first = self.by_request.range((request, first)..);
         from_first.take_while(|(user, _)| *user == request).map(|(_, id)| *id).collect()
@@ -212,16 +212,16 @@ impl Blobs {
 
     /// Puts or removes a row, updates the index and the total size, and returns the old row.
     fn set(&mut self, id: BlobId, now: Option<Arc<Blob>>) -> Option<Arc<Blob>> {
-        let counted = |blob: &Blob| if blob.is_lost() { 0 } else { id.bytes };
+        let quota_bytes = |blob: &Blob| if blob.is_lost() { 0 } else { id.bytes };
         let before = self.by_id.remove(&id);
         if let Some(before) = &before {
-            self.bytes -= counted(before);
+            self.bytes -= quota_bytes(before);
             for request in &before.requests {
                 self.by_request.remove(&(*request, id));
             }
         }
         if let Some(now) = now {
-            self.bytes += counted(&now);
+            self.bytes += quota_bytes(&now);
             for request in &now.requests {
                 self.by_request.insert((*request, id));
             }

@@ -23,15 +23,17 @@ pub fn choose<'a>(
     all: &[Candidate],
     now: Timestamp,
 ) -> BTreeMap<&'a str, Vec<usize>> {
-    // An expired certificate must not hide a valid one.
-    let mut guarded = BTreeSet::<String>::new();
+    // Leave out each expired certificate that has the name under which a valid one serves its host. Traefik might
+    // choose the expired one.
+    let mut names_in_use = BTreeSet::<String>::new();
     for valid in all.iter().filter(|candidate| candidate.expires_at > now) {
-        guarded.insert(valid.host.clone());
+        names_in_use.insert(valid.host.clone());
         if !valid.names.contains(&valid.host) {
-            guarded.insert(wildcard(&valid.host));
+            names_in_use.insert(wildcard(&valid.host));
         }
     }
-    let is_usable = |index: &usize| all[*index].expires_at > now || all[*index].names.is_disjoint(&guarded);
+    let is_usable =
+        |index: &usize| all[*index].expires_at > now || all[*index].names.is_disjoint(&names_in_use);
     let mut usable: Vec<usize> = (0..all.len()).filter(is_usable).collect();
 
     let mut by_name = BTreeMap::<&str, BTreeSet<usize>>::new();

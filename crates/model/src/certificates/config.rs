@@ -87,8 +87,8 @@ impl TryFrom<IngressConfig> for Config {
 
 impl Config {
     fn validated(given: IngressConfig) -> Result<Self, String> {
-        let internal_domains = domains("internal_domains", &given.internal_domains)?;
-        let acme_domains = domains("acme_domains", &given.acme_domains)?;
+        let internal_domains = parse_domains("internal_domains", &given.internal_domains)?;
+        let acme_domains = parse_domains("acme_domains", &given.acme_domains)?;
         if let Some(both) = acme_domains.iter().find(|domain| internal_domains.contains(domain)) {
             return Err(format!("{both} is in both internal_domains and acme_domains: remove one"));
         }
@@ -101,17 +101,17 @@ impl Config {
         } else if given.tls_offload && trusted.is_empty() {
             return Err("tls_offload needs the address of the load balancer in trusted_proxies".to_owned());
         }
-        let hooks_host = host("hooks_host", &given.hooks_host)?;
-        let ui_host = host("ui_host", &given.ui_host)?;
-        let tcp_ports = tcp_ports(&given)?;
+        let hooks_host = parse_host("hooks_host", &given.hooks_host)?;
+        let ui_host = parse_host("ui_host", &given.ui_host)?;
+        let tcp_ports = parse_tcp_ports(&given)?;
         let closes_plain_ports = given.close_plain_ports;
         let IngressConfig { email, acme_directory, acme_ca, http_port, https_port, tls_offload, .. } = given;
-        let is_address = email.split_once('@').is_some_and(|(user, domain)| {
+        let is_email_address = email.split_once('@').is_some_and(|(user, domain)| {
             !user.is_empty()
                 && user.bytes().all(|byte| byte.is_ascii_graphic())
                 && is_host_name(&domain.to_ascii_lowercase())
         });
-        if !is_address && !email.is_empty() {
+        if !is_email_address && !email.is_empty() {
             return Err(format!("email: {email:?} is not one address, such as ops@example.com"));
         }
         if http_port == 0 || https_port == 0 || http_port == https_port {
@@ -155,7 +155,7 @@ impl From<Config> for IngressConfig {
     }
 }
 
-fn tcp_ports(given: &IngressConfig) -> Result<Vec<u16>, String> {
+fn parse_tcp_ports(given: &IngressConfig) -> Result<Vec<u16>, String> {
     let ports = BTreeSet::from_iter(given.tcp_ports.iter().copied());
     if let Some(port) = ports.iter().find(|port| [0, given.http_port, given.https_port].contains(port)) {
         return Err(format!(
@@ -168,7 +168,7 @@ fn tcp_ports(given: &IngressConfig) -> Result<Vec<u16>, String> {
     Ok(ports.into_iter().collect())
 }
 
-fn host(field: &str, given: &str) -> Result<String, String> {
+fn parse_host(field: &str, given: &str) -> Result<String, String> {
     if given.is_empty() || is_host_name(given) {
         Ok(given.to_ascii_lowercase())
     } else {
@@ -176,7 +176,7 @@ fn host(field: &str, given: &str) -> Result<String, String> {
     }
 }
 
-fn domains(field: &str, given: &[String]) -> Result<Vec<String>, String> {
+fn parse_domains(field: &str, given: &[String]) -> Result<Vec<String>, String> {
     let read = |text: &String| {
         let domain = text.trim_matches('.').to_ascii_lowercase();
         if is_host_name(&format!("a.{domain}")) {

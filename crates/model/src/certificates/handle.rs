@@ -91,7 +91,7 @@ pub(crate) fn handle(
     command: &CertificateCommand,
 ) -> Result<Vec<CertificateEvent>, Rejection> {
     let certificates = &state.certificates;
-    let is_wanted =
+    let is_current_source =
         |host: &str, source: &CertificateOrigin| plan::source(state, host).as_ref() == Some(source);
     Ok(match command {
         CertificateCommand::Configure { config, lost_keys } => configure(state, config.as_ref(), lost_keys),
@@ -101,20 +101,22 @@ pub(crate) fn handle(
         CertificateCommand::Retry { .. } => vec![],
         CertificateCommand::SetKeys { .. } if certificates.keys().is_some() => vec![],
         CertificateCommand::SetKeys { public, private } => {
-            vec![private.put(state, at, keys_secret())?, setup(certificates.config(), Some(public))]
+            vec![private.put(state, at, keys_secret())?, setup_event(certificates.config(), Some(public))]
         }
         CertificateCommand::Begin { host, source } => {
             let is_due = plan::next_attempt(state, host, source).is_some_and(|due_at| due_at <= at);
-            if !is_wanted(host, source) || !is_due {
+            if !is_current_source(host, source) || !is_due {
                 return Err(Rejection::SecretsChanged);
             }
             let before = certificates.attempts(host, source);
             let count = before.map_or(1, |before| before.count.saturating_add(1));
-            // The next leader repeats an interrupted attempt soon, but not two in a row.
-            let is_repeat = before.is_some_and(|before| before.is_open);
-            sometimes!("an interrupted order is repeated", is_repeat);
-            let wait = if is_repeat { back_off(count) } else { back_off(1) };
-            let next_at = plan::retry_at(state, host, at, wait, Duration::ZERO);
+            // `next_at` applies if this attempt is interrupted, such as by a change of leader. The wait is short,
+            // unless the previous attempt was interrupted too.
+            let was_interrupted = before.is_some_and(|before| before.is_open);
+            sometimes!("an interrupted order is repeated", was_interrupted);
+            let wait = if was_interrupted { back_off(count) } else { back_off(1) };
+            let retry_after = Duration::ZERO;
+            let next_at = plan::retry_at(state, host, at, wait, retry_after);
             let error = before.and_then(|before| before.error.clone());
             let attempts = Attempts { source: source.clone(), count, is_open: true, next_at, error };
             vec![with_attempts(state, host, Some(attempts))]
@@ -132,7 +134,7 @@ pub(crate) fn handle(
             vec![with_attempts(state, host, Some(attempts))]
         }
         CertificateCommand::Store { host, source, expires_at, lifetime, pem } => {
-            if !is_wanted(host, source) || !certificates.by_host.contains_key(host) {
+            if !is_current_source(host, source) || !certificates.by_host.contains_key(host) {
                 return Ok(vec![]);
             }
             sometimes!(
@@ -152,9 +154,9 @@ pub(crate) fn handle(
             hosts.iter().filter(|host| !routed.contains(*host)).flat_map(|host| forget(state, host)).collect()
         }
         CertificateCommand::Reschedule { host, expires_at, wait } => {
-            let is_meant =
+            let is_targeted =
                 |issued: &&IssuedCertificate| issued.expires_at == *expires_at && issued.source.is_acme();
-            let Some(issued) = certificates.issued(host).filter(is_meant) else { return Ok(vec![]) };
+            let Some(issued) = certificates.issued(host).filter(is_targeted) else { return Ok(vec![]) };
             sometimes!("the CA moves a renewal");
             let issued = Some(IssuedCertificate { renew_at: Some(at.after(*wait)), ..issued.clone() });
             let now = Some(Arc::new(HostRecord { issued, ..(*certificates.by_host[host]).clone() }));
@@ -170,9 +172,9 @@ fn configure(state: &State, config: Option<&Config>, lost_keys: &[KeyId]) -> Vec
         |name: SecretName| state.secrets.stored(&name).is_some_and(|secret| lost_keys.contains(&secret.key));
     let is_ca_lost = is_lost(keys_secret());
     let mut events = if is_ca_lost {
-        vec![setup(config, None), delete(keys_secret())]
+        vec![setup_event(config, None), delete(keys_secret())]
     } else {
-        vec![setup(config, certificates.keys())]
+        vec![setup_event(config, certificates.keys())]
     };
     for (host, record) in certificates.iter() {
         let is_internal =
@@ -186,7 +188,7 @@ fn configure(state: &State, config: Option<&Config>, lost_keys: &[KeyId]) -> Vec
     events
 }
 
-fn setup(config: Option<&Config>, keys: Option<&PublicKeys>) -> CertificateEvent {
+fn setup_event(config: Option<&Config>, keys: Option<&PublicKeys>) -> CertificateEvent {
     CertificateEvent::Setup(Arc::new(Setup { config: config.cloned(), keys: keys.cloned() }))
 }
 

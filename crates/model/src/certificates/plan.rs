@@ -16,11 +16,11 @@ const BACK_OFF_SECONDS: [u64; 6] = [15, 120, 600, 3_000, 2 * 3_600, 6 * 3_600];
 /// The longest wait that a CA can ask for. Let's Encrypt counts over seven days.
 const RETRY_AFTER_LONGEST: Duration = Duration::from_secs(7 * 24 * 3_600);
 /// The shortest of the waits before the expiry of a certificate with a usual lifetime.
-const LAST_WAIT: Duration = Duration::from_secs(15 * 60);
+const WAIT_BEFORE_EXPIRY_MIN: Duration = Duration::from_secs(15 * 60);
 /// A running proxy has read its configuration after this time.
-const PROXY_SETTLES: Duration = Duration::from_secs(3);
+const PROXY_STARTUP_TIME: Duration = Duration::from_secs(3);
 /// DNS may name any proxy, so orders wait so long after the first for the others.
-const PROXIES_AWAITED: Duration = Duration::from_secs(60);
+const PROXIES_WAIT_MAX: Duration = Duration::from_secs(60);
 /// A host keeps its back-off if its route returns within this time.
 const ATTEMPTS_KEPT: Duration = Duration::from_secs(3_600);
 
@@ -30,32 +30,35 @@ pub(super) fn back_off(count: u32) -> Duration {
     Duration::from_secs(BACK_OFF_SECONDS[(count as usize).clamp(1, BACK_OFF_SECONDS.len()) - 1])
 }
 
-/// The time of the attempt after one at `at`. It waits for the back-off and for as long as the CA has `asked`. But if
+/// The time of the attempt after one at `at`. It waits for the back-off and for the CA's `retry_after`. But if
 /// the certificate in use would expire meanwhile, it waits for half of the remaining time.
 pub(super) fn retry_at(
     state: &State,
     host: &str,
     at: Timestamp,
     wait: Duration,
-    asked: Duration,
+    retry_after: Duration,
 ) -> Timestamp {
-    let mut asked = asked.min(RETRY_AFTER_LONGEST);
-    mutant!("retry-after-ignored", asked = Duration::ZERO);
-    mutant!("waits-beyond-expiry", return at.after(wait.max(asked)));
+    let mut retry_after = retry_after.min(RETRY_AFTER_LONGEST);
+    mutant!("retry-after-ignored", retry_after = Duration::ZERO);
+    mutant!("waits-beyond-expiry", return at.after(wait.max(retry_after)));
     let in_use = if state.allows(versions::V6) { state.certificates.issued(host) } else { None };
     let Some(&IssuedCertificate { expires_at, renew_at, .. }) = in_use else {
-        return at.after(wait.max(asked));
+        return at.after(wait.max(retry_after));
     };
-    let left = expires_at.since(at);
-    let delay = if left.is_zero() {
-        // The site is down, so its waits begin again below an hour.
-        wait.min((at.since(expires_at) / 2).max(back_off(4))).max(asked)
-    } else if wait.max(asked) < left {
-        wait.max(asked)
+    let until_expiry = expires_at.since(at);
+    let delay = if until_expiry.is_zero() {
+        // The certificate has expired, so the site is down. Cap the back-off at 50 minutes, or at half the time since
+        // the expiry if that is longer.
+        wait.min((at.since(expires_at) / 2).max(back_off(4))).max(retry_after)
+    } else if wait.max(retry_after) < until_expiry {
+        wait.max(retry_after)
     } else {
         sometimes!("the expiry shortens a back-off");
-        let shortest = renew_at.map_or(LAST_WAIT, |renew_at| LAST_WAIT.min(expires_at.since(renew_at) / 8));
-        (left / 2).max(shortest).max(Duration::from_secs(1)).min(left)
+        let shortest = renew_at.map_or(WAIT_BEFORE_EXPIRY_MIN, |renew_at| {
+            WAIT_BEFORE_EXPIRY_MIN.min(expires_at.since(renew_at) / 8)
+        });
+        (until_expiry / 2).max(shortest).max(Duration::from_secs(1)).min(until_expiry)
     };
     at.after(delay)
 }
@@ -107,9 +110,9 @@ pub fn proxies_ready_at(state: &State) -> Option<Timestamp> {
     let records = state.lrps.groups_of(&guid).flat_map(|(_, group)| group.records());
     let starts: Vec<_> = records.map(|(_, actual)| actual.is_running().then_some(actual.since)).collect();
     let first_start = starts.iter().flatten().min()?;
-    let deadline = first_start.after(PROXIES_AWAITED);
+    let deadline = first_start.after(PROXIES_WAIT_MAX);
     let ready_times = starts.iter().map(|start| match start {
-        Some(start) => start.after(PROXY_SETTLES).min(deadline),
+        Some(start) => start.after(PROXY_STARTUP_TIME).min(deadline),
         None => deadline,
     });
     ready_times.max()

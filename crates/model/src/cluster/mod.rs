@@ -78,7 +78,7 @@ pub(crate) fn raise(state: &State, at: Timestamp, raise: &Raise) -> Vec<Event> {
             events.push(Event::SettingChanged(Setting::Voters(odd)));
         }
     }
-    if raise.to >= versions::V4 && is_new(state, at) {
+    if raise.to >= versions::V4 && is_freshly_bootstrapped(state, at) {
         let policy = AuthPolicy { confine_monitoring: true, ..state.auth.policy().clone() };
         events.push(Event::Auth(AuthEvent::PolicyChanged(policy)));
     }
@@ -87,7 +87,7 @@ pub(crate) fn raise(state: &State, at: Timestamp, raise: &Raise) -> Vec<Event> {
 
 /// Whether the cluster was just bootstrapped, so that no program can rely on the defaults of earlier versions. A restored
 /// cluster does not count: its tokens are older than it.
-fn is_new(state: &State, at: Timestamp) -> bool {
+fn is_freshly_bootstrapped(state: &State, at: Timestamp) -> bool {
     state.cluster.is_some_and(|cluster| {
         cluster.version == versions::FIRST
             && at.since(cluster.founded_at) < NEW_FOR

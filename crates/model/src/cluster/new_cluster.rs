@@ -45,7 +45,7 @@ pub struct ClusterHold {
 pub(crate) type ResetStage = fn(&State, Timestamp, &NewCluster) -> Vec<Event>;
 
 static PARTS: [ResetStage; 9] = [
-    found,
+    assign_cluster_id,
     end_nodes,
     forget_guardians,
     undrain,
@@ -63,7 +63,7 @@ pub(crate) fn parts(state: &State, new: &NewCluster) -> &'static [ResetStage] {
     if is_legal { &PARTS } else { &[] }
 }
 
-fn found(state: &State, at: Timestamp, new: &NewCluster) -> Vec<Event> {
+fn assign_cluster_id(state: &State, at: Timestamp, new: &NewCluster) -> Vec<Event> {
     let Some(old) = state.cluster else { return vec![] };
     let mut cluster = Cluster { id: new.cluster, version: old.version, founded_at: at };
     mutant!("cluster-id-kept", cluster.id = old.id);

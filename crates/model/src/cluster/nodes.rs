@@ -80,7 +80,7 @@ pub fn join(state: &State, joined: &NodeJoined) -> Result<Vec<Event>, Rejection>
         return Err(Rejection::RemovedMember { node });
     }
     let Some(known) = state.record(node) else {
-        return Ok(admitted(state, joined));
+        return Ok(join_events(state, joined));
     };
     if known.disk != joined.disk {
         return Err(Rejection::OtherDisk { node, recorded: known.disk, found: joined.disk });
@@ -95,22 +95,22 @@ pub fn join(state: &State, joined: &NodeJoined) -> Result<Vec<Event>, Rejection>
     sometimes!("a node joins anew before it is missed", !known.lost);
     let ended =
         state.sessions.of(known.incarnation).map(|_| Event::SessionEnded { incarnation: known.incarnation });
-    Ok(ended.into_iter().chain(admitted(state, joined)).collect())
+    Ok(ended.into_iter().chain(join_events(state, joined)).collect())
 }
 
 /// The events of a join. A node that joins a held cluster is drained from its first moment.
-fn admitted(state: &State, joined: &NodeJoined) -> Vec<Event> {
+fn join_events(state: &State, joined: &NodeJoined) -> Vec<Event> {
     let node = joined.node();
     let is_drained = state.record(node).is_some_and(|known| known.draining);
     let mut events = vec![Event::NodeJoined(joined.clone())];
-    if drains_joining(state, node) && !is_drained {
+    if starts_drained(state, node) && !is_drained {
         events.push(Event::NodeDrained { node, draining: true });
     }
     events
 }
 
 /// Whether a node that joins now takes no work.
-fn drains_joining(state: &State, node: NodeId) -> bool {
+fn starts_drained(state: &State, node: NodeId) -> bool {
     mutant!("hold-ignored", return is_leaving_worker(state, node));
     state.is_held() || is_leaving_worker(state, node)
 }
@@ -214,7 +214,10 @@ fn newest_record(state: &State, incarnation: Incarnation) -> Result<Option<&Node
 
 pub(crate) fn evolve_lost(state: &mut State, incarnation: Incarnation, sink: &mut RowSink) {
     let at = state.allows(versions::V6).then(|| state.log_time());
-    evolve(state, incarnation.node, sink, |record| (record.lost, record.lost_at) = (true, at));
+    evolve(state, incarnation.node, sink, |record| {
+        record.lost = true;
+        record.lost_at = at;
+    });
 }
 
 /// Changes the record of a server or a worker.
@@ -253,7 +256,7 @@ pub(crate) fn evolve_joined(state: &mut State, joined: &NodeJoined, sink: &mut R
         job_types: joined.job_types.clone(),
         lost: false,
         leaving: false,
-        draining: drains_joining(state, joined.node()) || known.is_some_and(|known| known.draining),
+        draining: starts_drained(state, joined.node()) || known.is_some_and(|known| known.draining),
         state_bytes_max: known.and_then(|known| known.state_bytes_max),
         is_impaired: known.is_some_and(|known| known.is_impaired),
         lost_at: None,

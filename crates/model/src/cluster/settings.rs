@@ -398,7 +398,7 @@ pub(crate) fn set(state: &State, setting: &Setting) -> Decision {
     }
     let mut events = vec![Event::SettingChanged(setting.clone())];
     if matches!(setting, Setting::LogCollector(_)) && state.settings.log_collector().is_none() {
-        // The collector gets no records from the time before it.
+        // Forwarding starts now, so mark all earlier audit records as forwarded.
         events.push(Event::AuditForwarded { next: state.auth.trail().next() });
     }
     Ok((CommandOutput::Done, events))

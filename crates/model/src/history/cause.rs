@@ -53,7 +53,7 @@ impl<'a> Causes<'a> {
             })) => {
                 return Ok(Some(by).filter(|by| !by.is_empty()).cloned());
             }
-            event => [command_for(event), apply_for(event)],
+            event => [command_for(event), apply_command_for(event)],
         };
         for command in commands.into_iter().flatten() {
             if let Some(caller) = self.0.find(recorded.id.index, &command)? {
@@ -82,8 +82,8 @@ fn command_for(event: &PublicEvent) -> Option<Command> {
         PublicEvent::Request(RequestNews::Ended { request, state: RequestState::Stopped, .. }) => {
             Command::StopRequest(StopRequest { request: *request, force: false })
         }
-        PublicEvent::Lrp(event) => Command::Lrp(of_lrp(event)?),
-        PublicEvent::Task(news) => Command::Task(of_task(news)?),
+        PublicEvent::Lrp(event) => Command::Lrp(lrp_command_for(event)?),
+        PublicEvent::Task(news) => Command::Task(task_command_for(news)?),
         PublicEvent::Secret(SecretNews { name, revision }) => Command::Secrets(match *revision {
             Some(revision) => {
                 SecretsCommand::Put { name: name.clone(), revision, key: KeyId(0), sealed: Bytes::new() }
@@ -99,7 +99,7 @@ fn command_for(event: &PublicEvent) -> Option<Command> {
 
 /// The command with a manifest that may have caused the same event. The audit describes it only by its LRP,
 /// so its other fields do not matter.
-fn apply_for(event: &PublicEvent) -> Option<Command> {
+fn apply_command_for(event: &PublicEvent) -> Option<Command> {
     let desired = match event {
         PublicEvent::Lrp(LrpEvent::DesiredCreated(desired)) => desired,
         PublicEvent::Lrp(LrpEvent::DesiredChanged { after, .. }) => after,
@@ -120,7 +120,7 @@ fn apply_for(event: &PublicEvent) -> Option<Command> {
     Some(Command::Lrp(LrpCommand::Apply(Arc::new(apply))))
 }
 
-fn of_lrp(event: &LrpEvent) -> Option<LrpCommand> {
+fn lrp_command_for(event: &LrpEvent) -> Option<LrpCommand> {
     Some(match event {
         LrpEvent::DesiredCreated(desired) => {
             let DesiredRecord { guid, definition, changeable, .. } = (**desired).clone();
@@ -136,7 +136,7 @@ fn of_lrp(event: &LrpEvent) -> Option<LrpCommand> {
     })
 }
 
-fn of_task(news: &TaskNews) -> Option<TaskCommand> {
+fn task_command_for(news: &TaskNews) -> Option<TaskCommand> {
     Some(match news {
         TaskNews::Created(task) => {
             let guid = task.guid.clone();

@@ -149,7 +149,7 @@ impl<W: Fn(&PublicEvent) -> bool> Search<'_, W> {
             }
             for (key, row) in rows {
                 let event = decode(&key, &row)?;
-                self.note(direction, &event);
+                self.mark_seen(direction, &event);
                 rows_left -= 1;
                 bytes_read += row.len();
                 if !(self.is_wanted)(&event.event) {
@@ -187,7 +187,7 @@ impl<W: Fn(&PublicEvent) -> bool> Search<'_, W> {
     }
 
     /// Extends the range that the search has seen by one event.
-    fn note(&mut self, direction: Direction, event: &RecordedEvent) {
+    fn mark_seen(&mut self, direction: Direction, event: &RecordedEvent) {
         match direction {
             Direction::Back => {
                 self.seen.start = event.number;

@@ -26,14 +26,14 @@ pub fn events_from(rows: &dyn RowReader, from: u64, limit: usize) -> Result<Vec<
 /// The number of the first event after this one, or the next number if there is none yet; `None` if some
 /// event after it may have been removed. The event itself need not have existed.
 pub fn first_after(history: History, rows: &dyn RowReader, id: EventId) -> Result<Option<u64>, LoadError> {
-    let low = first_number(history.range(), |number| Ok(is_behind(event(rows, number)?.id, id)))?;
-    mutant!("event-floor-ignored", return Ok(Some(low)));
-    let may_be_removed = low == history.first() && low > 0;
-    Ok((!may_be_removed).then_some(low))
+    let first_later = first_number(history.range(), |number| Ok(is_after(event(rows, number)?.id, id)))?;
+    mutant!("event-floor-ignored", return Ok(Some(first_later)));
+    let may_be_removed = first_later == history.first() && first_later > 0;
+    Ok((!may_be_removed).then_some(first_later))
 }
 
 /// Whether `event` comes after `id`.
-fn is_behind(event: EventId, id: EventId) -> bool {
+fn is_after(event: EventId, id: EventId) -> bool {
     mutant!("event-cursor-inclusive", return event >= id);
     mutant!("event-ordinal-ignored", return event.index > id.index);
     event > id

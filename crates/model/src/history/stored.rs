@@ -132,16 +132,22 @@ impl StoredEvent {
 
     /// The same event with these versions in its records.
     fn with_versions(self, old: u32, new: u32) -> Self {
-        let at = |mut actual: Arc<ActualRecord>, version| {
+        let versioned = |mut actual: Arc<ActualRecord>, version| {
             Arc::make_mut(&mut actual).version = version;
             actual
         };
         match self {
-            Self::ActualCreated(key, presence, actual) => Self::ActualCreated(key, presence, at(actual, new)),
-            Self::ActualChanged(key, presence, Change { before, after }) => {
-                Self::ActualChanged(key, presence, Change { before: at(before, old), after: at(after, new) })
+            Self::ActualCreated(key, presence, actual) => {
+                Self::ActualCreated(key, presence, versioned(actual, new))
             }
-            Self::ActualRemoved(key, presence, actual) => Self::ActualRemoved(key, presence, at(actual, old)),
+            Self::ActualChanged(key, presence, Change { before, after }) => Self::ActualChanged(
+                key,
+                presence,
+                Change { before: versioned(before, old), after: versioned(after, new) },
+            ),
+            Self::ActualRemoved(key, presence, actual) => {
+                Self::ActualRemoved(key, presence, versioned(actual, old))
+            }
             other => other,
         }
     }

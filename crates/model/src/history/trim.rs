@@ -20,13 +20,13 @@ pub const TRIMMED_MAX: u64 = 4_096;
 pub fn trim_below(state: &State, rows: &dyn RowReader, at: Timestamp) -> Result<Option<u64>, LoadError> {
     let first = state.history.first();
     let next = state.history.next();
-    let too_many_below = next.saturating_sub(state.settings.events_max()).max(first);
+    let first_within_count = next.saturating_sub(state.settings.events_max()).max(first);
     // Events are in the order of their times.
     let age_max = state.settings.event_age_max();
-    let first_young = first_number(too_many_below..next.min(first + TRIMMED_MAX), |number| {
+    let first_within_age = first_number(first_within_count..next.min(first + TRIMMED_MAX), |number| {
         Ok(at.since(event(rows, number)?.at) < age_max)
     })?;
-    let below = first_young.min(first + TRIMMED_MAX);
+    let below = first_within_age.min(first + TRIMMED_MAX);
     Ok((below > first).then_some(below))
 }
 

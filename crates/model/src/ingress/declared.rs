@@ -128,31 +128,31 @@ pub fn has_options(routes: &BTreeMap<Arc<str>, Arc<str>>) -> bool {
 /// As [`read`], but an entry with options is an error unless `allows_options`. Earlier releases take such an entry for a
 /// wrong one, and all nodes must agree on that.
 pub(crate) fn read_as(key: &str, json: &str, allows_options: bool) -> Vec<Result<Route, RouteError>> {
-    let gated = |route: Route| match route.has_options && !allows_options {
+    let check_options = |route: Route| match route.has_options && !allows_options {
         true => Err(RouteError::TooEarly(route.site)),
         false => Ok(route),
     };
-    read(key, json).into_iter().map(|route| gated(route?)).collect()
+    read(key, json).into_iter().map(|route| check_options(route?)).collect()
 }
 
 /// The routes under one key of `routes`. Keys of other routers have none.
 pub fn read(key: &str, json: &str) -> Vec<Result<Route, RouteError>> {
-    let form = match key {
+    let form_error = match key {
         HOSTS => RouteError::HostsForm,
         CF_ROUTER => RouteError::DiegoForm,
         _ => return Vec::new(),
     };
     let value: Value = serde_json::from_str(json).unwrap_or_default();
-    let wrong = |value: &Value| vec![Err(form(excerpt(value)))];
-    let Some(entries) = value.as_array() else { return wrong(&value) };
+    let malformed = |value: &Value| vec![Err(form_error(excerpt(value)))];
+    let Some(entries) = value.as_array() else { return malformed(&value) };
     let routes: Vec<_> =
-        entries.iter().flat_map(|entry| read_entry(key, entry).unwrap_or_else(|| wrong(entry))).collect();
-    routes.iter().cloned().map(|route| without_loop(route?, &routes)).collect()
+        entries.iter().flat_map(|entry| read_entry(key, entry).unwrap_or_else(|| malformed(entry))).collect();
+    routes.iter().cloned().map(|route| check_no_redirect_loop(route?, &routes)).collect()
 }
 
 /// The routes of one entry of the list under `key`; `None` if the entry has the wrong form.
 fn read_entry(key: &str, entry: &Value) -> Option<Vec<Result<Route, RouteError>>> {
-    // Go writes an unset port as 0, and an empty list as null.
+    // Diego's Go clients write an unset port as 0, so in `cf-router` 0 means no port.
     let port = serde_json::from_value::<Option<u16>>(entry["port"].clone()).ok()?;
     let port = port.filter(|port| key == HOSTS || *port != 0);
     let route = |name: &Value| {
@@ -169,6 +169,7 @@ fn read_entry(key: &str, entry: &Value) -> Option<Vec<Result<Route, RouteError>>
         _ if entry["route_service_url"].as_str().is_some_and(|url| !url.is_empty()) => {
             vec![Err(RouteError::RouteService)]
         }
+        // Go writes an empty list as null.
         _ if entry.get("hostnames")?.is_null() => Vec::new(),
         _ => entry["hostnames"].as_array()?.iter().map(route).collect(),
     })
@@ -202,7 +203,7 @@ fn with_options(mut route: Route, entry: &Value) -> Result<Route, RouteError> {
 }
 
 /// Refuses a redirect to a redirect of the same list, and so to itself.
-fn without_loop(route: Route, all: &[Result<Route, RouteError>]) -> Result<Route, RouteError> {
+fn check_no_redirect_loop(route: Route, all: &[Result<Route, RouteError>]) -> Result<Route, RouteError> {
     let Some(target) = &route.redirect else { return Ok(route) };
     let mut redirects = all.iter().flatten().filter(|other| other.redirect.is_some());
     if redirects.any(|other| other.site.host == *target && route.site.is_below(&other.site.path)) {

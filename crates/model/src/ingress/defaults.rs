@@ -31,7 +31,7 @@ pub fn add(manifest: &mut LrpManifest, mut exposed: Vec<u16>, has_check: bool) -
         }
         manifest.lrp.ports = exposed;
     }
-    // Otherwise a new instance would get requests before it listens.
+    // Without a health check, a new instance would get requests before it listens.
     if needs_check(manifest) && !has_check {
         let port = manifest.lrp.ports.iter().find(|port| first.port.is_none_or(|named| named == **port));
         manifest.own.health = port.map(|port| Health { tcp: Some(*port), ..Health::default() });

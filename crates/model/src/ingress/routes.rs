@@ -87,27 +87,27 @@ pub(crate) fn admit_options(lrps: &Lrps, desired: &mut Arc<DesiredRecord>) {
 
 /// Sets the ranks of an LRP that is about to be stored. TCP ports have ranks since version 7.
 pub(crate) fn rank(lrps: &Lrps, desired: &mut Arc<DesiredRecord>, ranks_ports: bool) {
-    let is_ally = |other: &DesiredRecord| other.definition.domain == desired.definition.domain;
-    let before = lrps.desired(desired.guid.as_str()).filter(|before| is_ally(before));
-    let kept: BTreeMap<_, _> = before.into_iter().flat_map(|before| ranks(before)).collect();
+    let is_same_domain = |other: &DesiredRecord| other.definition.domain == desired.definition.domain;
+    let before = lrps.desired(desired.guid.as_str()).filter(|before| is_same_domain(before));
+    let previous_ranks: BTreeMap<_, _> = before.into_iter().flat_map(|before| ranks(before)).collect();
     let is_port = |name: &str| name.starts_with(':');
-    let rank = |host: &Arc<str>| {
-        if let Some(rank) = kept.get(host) {
+    let rank_of = |host: &Arc<str>| {
+        if let Some(rank) = previous_ranks.get(host) {
             return *rank;
         }
         let others = || claimants(lrps, host).filter(|(_, other)| other.guid != desired.guid);
-        let is_shared = !is_port(host) || &*desired.definition.domain != DEFAULT_DOMAIN;
+        let can_share = !is_port(host) || &*desired.definition.domain != DEFAULT_DOMAIN;
         for (place, (rank, other)) in others().enumerate() {
             // Before cluster version 5, a waiting claim got the rank 0 too.
             let has_valid_rank = place == 0 || rank > 0;
-            if is_shared && is_ally(other) && has_valid_rank {
+            if can_share && is_same_domain(other) && has_valid_rank {
                 return rank;
             }
         }
         others().next_back().map_or(0, |(last, _)| last + 1)
     };
     let names = ranks(desired).map(|(name, _)| name).filter(|name| ranks_ports || !is_port(name));
-    let ranked = names.map(|name| (name.clone(), rank(&name)));
+    let ranked = names.map(|name| (name.clone(), rank_of(&name)));
     let ranked: BTreeMap<_, _> = ranked.filter(|(_, rank)| *rank > 0).collect();
     if ranked != desired.changeable.host_ranks {
         Arc::make_mut(desired).changeable.host_ranks = ranked;
@@ -127,7 +127,7 @@ pub(super) fn routed(lrps: &Lrps) -> impl Iterator<Item = &DesiredRecord> {
 /// The routes of one LRP. Those that the ingress leaves out are errors.
 pub fn of(lrps: &Lrps, desired: &DesiredRecord) -> impl Iterator<Item = Result<Route, RouteError>> {
     declared::all(&desired.changeable)
-        .map(move |route| admit(lrps, &desired.guid, &desired.definition, route?))
+        .map(move |route| check_route(lrps, &desired.guid, &desired.definition, route?))
 }
 
 /// The hosts of all routes.
@@ -136,26 +136,29 @@ pub fn hosts(state: &State) -> BTreeSet<String> {
 }
 
 /// Refuses a route whose host belongs to another domain, or whose port the LRP lacks.
-fn admit(
+fn check_route(
     lrps: &Lrps,
     guid: &ProcessGuid,
     definition: &Definition,
     route: Route,
 ) -> Result<Route, RouteError> {
     // An LRP that moves to another domain loses its rank.
-    let stays = |other: &DesiredRecord| other.guid != *guid || other.definition.domain == definition.domain;
-    let owner = claimants(lrps, &route.site.host).find(|(_, other)| stays(other));
+    let keeps_claim =
+        |other: &DesiredRecord| other.guid != *guid || other.definition.domain == definition.domain;
+    let owner = claimants(lrps, &route.site.host).find(|(_, other)| keeps_claim(other));
     if let Some((_, owner)) = owner.filter(|(_, owner)| owner.definition.domain != definition.domain) {
         let lrp = owner.guid.to_string();
         let domain = owner.definition.domain.clone();
         return Err(RouteError::Taken { host: route.site.host, lrp, domain });
     }
-    let fixed: BTreeSet<u16> =
+    let published_ports: BTreeSet<u16> =
         definition.publish.iter().filter(|it| it.is_endpoint()).map(|it| it.port).collect();
     match route.port {
         _ if route.redirect.is_some() => Ok(route),
-        None if definition.ports.is_empty() && fixed.len() != 1 => Err(RouteError::NoPort(route.site)),
-        Some(port) if !definition.ports.contains(&port) && !fixed.contains(&port) => {
+        None if definition.ports.is_empty() && published_ports.len() != 1 => {
+            Err(RouteError::NoPort(route.site))
+        }
+        Some(port) if !definition.ports.contains(&port) && !published_ports.contains(&port) => {
             Err(RouteError::NoSuchPort(route.site, port))
         }
         _ => Ok(route),
@@ -167,15 +170,15 @@ pub(crate) fn check(state: &State, apply: &Apply) -> Result<(), Rejection> {
     let lrps = &state.lrps;
     let Apply { guid, definition, changeable, .. } = apply;
     let check = |route: Result<Route, RouteError>| {
-        // Another proxy may serve it, as with 0.3.0. The ingress leaves it out, and says so.
+        // Accept a wildcard host, as 0.3.0 did, because another proxy may serve it. The ingress reports it as left out.
         if matches!(route, Err(RouteError::Wildcard(_))) && state.allows(versions::V6) {
             return Ok(());
         }
-        let Route { site, .. } = admit(lrps, guid, definition, route?)?;
+        let Route { site, .. } = check_route(lrps, guid, definition, route?)?;
         if state.certificates.config().is_some_and(|config| config.ui_host == *site.host) {
             return Err(RouteError::OfUi(site.host));
         }
-        // Unrelated applications have the default domain, so there a second LRP is a mistake.
+        // LRPs of one domain may share a site, except in the default domain, which unrelated applications have.
         if &*definition.domain != DEFAULT_DOMAIN {
             return Ok(());
         }
@@ -184,9 +187,9 @@ pub(crate) fn check(state: &State, apply: &Apply) -> Result<(), Rejection> {
         if had_site_before {
             return Ok(());
         }
-        let rival = claimants(lrps, &site.host).find(|(_, other)| has_site(other));
-        match rival {
-            Some((_, rival)) => Err(RouteError::Duplicate { site, lrp: rival.guid.to_string() }),
+        let other_lrp = claimants(lrps, &site.host).find(|(_, other)| has_site(other));
+        match other_lrp {
+            Some((_, other_lrp)) => Err(RouteError::Duplicate { site, lrp: other_lrp.guid.to_string() }),
             None => Ok(()),
         }
     };

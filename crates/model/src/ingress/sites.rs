@@ -87,12 +87,13 @@ impl Sites {
 /// The instances behind each TCP port of the proxies. Each has at least one group, which may be empty.
 pub fn tcp_targets(state: &State) -> BTreeMap<u16, BackendGroups> {
     let ports = state.certificates.config().into_iter().flat_map(|config| &config.tcp_ports);
-    let nobody = || BackendGroups::from([((None, false), Vec::new())]);
-    let mut targets = BTreeMap::from_iter(ports.map(|port| (*port, nobody())));
+    let is_http2 = false;
+    let no_backends = || BackendGroups::from([((None, is_http2), Vec::new())]);
+    let mut targets = BTreeMap::from_iter(ports.map(|port| (*port, no_backends())));
     for (desired, route) in tcp::all(state) {
         let Ok(route) = route else { continue };
         let port = Some(route.container_port);
-        let group = targets.entry(route.external_port).or_default().entry((port, false)).or_default();
+        let group = targets.entry(route.external_port).or_default().entry((port, is_http2)).or_default();
         group.extend(routes::backends(&state.lrps, &desired.guid, port));
     }
     targets

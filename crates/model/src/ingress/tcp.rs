@@ -73,7 +73,7 @@ fn in_tcp_router(routes: &BTreeMap<Arc<str>, Arc<str>>) -> Vec<Result<TcpRoute, 
     let read = |entry: &Value| TcpRoute::deserialize(entry).map_err(|_| TcpRouteError::Form(excerpt(entry)));
     match serde_json::from_str(json).unwrap_or_default() {
         Value::Array(entries) => entries.iter().map(read).collect(),
-        // Go writes an empty list so.
+        // Go writes an empty list as null.
         Value::Null => Vec::new(),
         other => vec![Err(TcpRouteError::Form(excerpt(&other)))],
     }
@@ -95,8 +95,9 @@ pub fn of(state: &State, desired: &DesiredRecord) -> impl Iterator<Item = Result
     let routes = &desired.changeable.routes;
     let of_diego = if has_ports { in_tcp_router(routes) } else { Vec::new() };
     let routes = in_hosts(routes).map(Ok).chain(of_diego);
-    routes
-        .map(|route| admit(state, &state.auth.policy().projects, &desired.guid, &desired.definition, route?))
+    routes.map(|route| {
+        check_route(state, &state.auth.policy().projects, &desired.guid, &desired.definition, route?)
+    })
 }
 
 /// The LRPs that would lose a port of the ingress with these projects, and those ports.
@@ -107,7 +108,7 @@ pub fn lost_with<'a>(
     all(state).filter_map(|(desired, route)| {
         let route = route.ok()?;
         let port = route.external_port;
-        let is_lost = admit(state, projects, &desired.guid, &desired.definition, route).is_err();
+        let is_lost = check_route(state, projects, &desired.guid, &desired.definition, route).is_err();
         is_lost.then_some((&desired.guid, port))
     })
 }
@@ -120,7 +121,7 @@ pub(super) fn check(
     routes: &BTreeMap<Arc<str>, Arc<str>>,
 ) -> Result<(), TcpRouteError> {
     for route in declared(routes).into_iter().flatten() {
-        match admit(state, &state.auth.policy().projects, guid, definition, route) {
+        match check_route(state, &state.auth.policy().projects, guid, definition, route) {
             Ok(_) | Err(TcpRouteError::NotListed(_) | TcpRouteError::OfSites(_)) => {}
             Err(error) => return Err(error),
         }
@@ -129,7 +130,7 @@ pub(super) fn check(
 }
 
 /// Refuses a route unless the ingress has its port, the LRP may use that, and the container has the target port.
-fn admit(
+fn check_route(
     state: &State,
     projects: &Projects,
     guid: &ProcessGuid,
@@ -144,28 +145,29 @@ fn admit(
     if !config.is_some_and(|config| config.tcp_ports.contains(&port)) {
         return Err(TcpRouteError::NotListed(port));
     }
-    let holder = projects.with_tcp_port(port).unwrap_or(NO_PROJECT);
+    let port_project = projects.with_tcp_port(port).unwrap_or(NO_PROJECT);
     let project_of =
         |guid: &ProcessGuid| projects.owner(&ObjectKind::Lrp.named(guid.as_str())).unwrap_or(NO_PROJECT);
-    let has_right = |guid: &ProcessGuid| project_of(guid) == holder;
+    let has_right = |guid: &ProcessGuid| project_of(guid) == port_project;
     match project_of(guid) {
         _ if has_right(guid) => {}
-        NO_PROJECT => return Err(TcpRouteError::OfProject { port, project: holder.to_owned() }),
+        NO_PROJECT => return Err(TcpRouteError::OfProject { port, project: port_project.to_owned() }),
         project => return Err(TcpRouteError::NoRight { port, project: project.to_owned() }),
     }
-    // Unrelated applications have the default domain.
-    let is_ally = |other: &DesiredRecord| {
+    // LRPs of one domain may share a port, except in the default domain, which unrelated applications have.
+    let may_share_port = |other: &DesiredRecord| {
         let shares_domain =
             other.definition.domain == definition.domain && &*definition.domain != DEFAULT_DOMAIN;
         other.guid == *guid || shares_domain
     };
     let owner =
         routes::claimants(&state.lrps, &claim(port)).map(|(_, lrp)| lrp).find(|lrp| has_right(&lrp.guid));
-    if let Some(owner) = owner.filter(|owner| !is_ally(owner)) {
+    if let Some(owner) = owner.filter(|owner| !may_share_port(owner)) {
         return Err(TcpRouteError::Taken { port, lrp: owner.guid.to_string() });
     }
-    let is_fixed = definition.publish.iter().any(|it| it.is_endpoint() && it.port == route.container_port);
-    if !is_fixed && !definition.ports.contains(&route.container_port) {
+    let is_published =
+        definition.publish.iter().any(|it| it.is_endpoint() && it.port == route.container_port);
+    if !is_published && !definition.ports.contains(&route.container_port) {
         return Err(TcpRouteError::NoSuchPort(port, route.container_port));
     }
     Ok(route)

@@ -144,12 +144,12 @@ impl Usage {
     }
 
     pub(crate) fn add_row(&mut self, key: &[u8], value: &[u8]) {
-        let (part, bytes) = weigh(key, value);
+        let (part, bytes) = estimate_row_size(key, value);
         self.0[part as usize] = self.of(part).wrapping_add(bytes);
     }
 
     pub(crate) fn remove_row(&mut self, key: &[u8], value: &[u8]) {
-        let (part, bytes) = weigh(key, value);
+        let (part, bytes) = estimate_row_size(key, value);
         self.0[part as usize] = self.of(part).wrapping_sub(bytes);
     }
 }
@@ -164,7 +164,7 @@ impl Add for Usage {
 
 /// Estimates the memory of a decoded row. Its bytes below a space are not text, but the lengths, tags and
 /// small numbers of its fields. Replicas must agree on the result, so a change needs a new cluster version.
-fn weigh(key: &[u8], value: &[u8]) -> (StatePart, u64) {
+fn estimate_row_size(key: &[u8], value: &[u8]) -> (StatePart, u64) {
     let table = Table::of(key);
     let part = table.map_or(StatePart::Other, StatePart::of);
     // Each job of a chain also has a mutable part, which has no row until the job starts.
@@ -259,18 +259,18 @@ fn grows(state: &State, command: &Command, events: &[Event]) -> bool {
             matches!(&**command, CertificateCommand::Begin { host, .. } if state.certificates.issued(host).is_none())
         }
         Command::Secrets(SecretsCommand::Put { name, .. }) => state.secrets.get(name.as_str()).is_none(),
-        // A rollback and a `down` must still work, and add little.
+        // A small record may still grow, because a rollback and a `down` must work in a full State.
         Command::PutCompose(put) => {
             let stored = state.compose.get(&put.project).and_then(Stack::record);
-            let stored = stored.map_or(0, |record| encoding::encode(record).len());
-            encoding::encode(&put.record).len() > stored.max(SMALL_RECORD_BYTES)
+            let stored_bytes = stored.map_or(0, |record| encoding::encode(record).len());
+            encoding::encode(&put.record).len() > stored_bytes.max(SMALL_RECORD_BYTES)
         }
         Command::Stack(command) => command.grows(state),
-        // Backups and restores must work in a full State.
+        // Backups and restores must work in a full State, so only a policy with a command counts.
         Command::Backups(command) => {
             matches!(&**command, BackupsCommand::SetPolicy { policy, .. } if policy.command.is_some())
         }
-        // A blob outlives its request.
+        // A new blob counts although its request was accepted, because it outlives that request.
         Command::Blobs(BlobCommand::Reserve { blob }) => state.blobs.get(*blob).is_none(),
         Command::Blobs(BlobCommand::DeclareImage(new)) => state.blobs.image(&new.id).is_err(),
         Command::Trigger(TriggerCommand::Fire(fire)) => fire.request.is_ok(),
@@ -284,13 +284,13 @@ fn grows(state: &State, command: &Command, events: &[Event]) -> bool {
             true
         }
         Command::Lrp(LrpCommand::Desire(_) | LrpCommand::Update(_) | LrpCommand::Apply(_)) => {
-            events.iter().any(|event| matches!(event, Event::Lrp(event) if grows_lrp(event)))
+            events.iter().any(|event| matches!(event, Event::Lrp(event) if adds_to_lrp(event)))
         }
         _ => false,
     }
 }
 
-fn grows_lrp(event: &LrpEvent) -> bool {
+fn adds_to_lrp(event: &LrpEvent) -> bool {
     let bytes = |fields: &MutableFields| {
         let route_bytes: usize = fields.routes.iter().map(|(name, route)| name.len() + route.len()).sum();
         fields.annotation.len() + route_bytes

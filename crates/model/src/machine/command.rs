@@ -433,11 +433,11 @@ impl Command {
         if mutant!("new-command-ungated") && matches!(self, Self::Members(_)) {
             return versions::FIRST;
         }
-        schema::since(Root::Command, self).max(self.values_since())
+        schema::since(Root::Command, self).max(self.version_needed_by_values())
     }
 
     /// The version that gave a new meaning to a value of an older field. The schema knows only fields and variants.
-    fn values_since(&self) -> u32 {
+    fn version_needed_by_values(&self) -> u32 {
         let of_action =
             |action: &Action| if action.is_image_command() { versions::V4 } else { action.since() };
         let of_lrp = |lrp: &Definition| lrp.actions().map(of_action).fold(versions::FIRST, u32::max);

@@ -47,7 +47,7 @@ pub(super) struct IdempotentReply {
 
 impl IdempotentReply {
     /// Whether a call under the same key is the same call.
-    fn answers(&self, call: &Idempotency) -> bool {
+    fn has_same_body(&self, call: &Idempotency) -> bool {
         mutant!("body-not-compared", return true);
         self.body_hash == call.body_hash
     }
@@ -82,8 +82,12 @@ impl IdempotencyKeys {
     /// The remembered reply to a call.
     pub fn earlier_reply(&self, call: &Idempotency) -> Option<Reply> {
         let first = self.by_scope.get(&call.scope)?;
-        sometimes!("a repeated call gets its first answer", first.answers(call));
-        Some(if first.answers(call) { first.reply.clone() } else { Err(Rejection::IdempotencyKeyReused) })
+        sometimes!("a repeated call gets its first answer", first.has_same_body(call));
+        Some(if first.has_same_body(call) {
+            first.reply.clone()
+        } else {
+            Err(Rejection::IdempotencyKeyReused)
+        })
     }
 
     /// The rule for a new key before [`crate::machine::versions::V4`].
@@ -104,8 +108,10 @@ impl IdempotencyKeys {
             if self.len() < KEYS_MAX && (usage + sink.usage()).of(StatePart::IdempotencyKeys) < bytes_max {
                 break;
             }
-            let largest = self.by_caller.values().max_by_key(|keys| keys.len());
-            let Some((first_call_at, scope)) = largest.and_then(OrdSet::get_min).cloned() else { break };
+            let busiest_callers_keys = self.by_caller.values().max_by_key(|keys| keys.len());
+            let Some((first_call_at, scope)) = busiest_callers_keys.and_then(OrdSet::get_min).cloned() else {
+                break;
+            };
             let is_own_recent_key = *scope.caller == *caller && at.since(first_call_at) <= KEPT_MIN;
             if is_own_recent_key {
                 return if removed == 0 { Err(Rejection::KeysTooFast) } else { Ok(()) };

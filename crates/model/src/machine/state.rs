@@ -152,7 +152,7 @@ impl State {
             return None;
         }
         match self.cluster {
-            // The first version does not know this rule.
+            // In the first version, the time before the bootstrap or the release counts too.
             Some(cluster) if self.allows(versions::MEMBERS) => Some(cluster.founded_at),
             _ => Some(Timestamp::ZERO),
         }
@@ -215,7 +215,8 @@ impl State {
             Some(Member::Present(_)) => false,
             Some(Member::Removed(_)) => true,
             None => {
-                // Later servers are members before they have a record.
+                // A server that joins later is a member before it has a record. So one with only a record was left out
+                // when the cluster got its members.
                 let was_left_out = self.members.are_known() && self.nodes.contains_key(&node);
                 was_left_out || self.is_forgotten(node)
             }

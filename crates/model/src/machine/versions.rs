@@ -80,7 +80,7 @@ pub struct Upgrade {
     pub without: Vec<NodeId>,
 }
 
-/// The next version of a cluster that is at version `current`, as `known` nodes report it; `None` if no node
+/// The next version of a cluster that is at version `current`, according to the `reports`; `None` if no node
 /// knows a newer one. The cluster waits for the `required` nodes, also for `lost` ones, which may return.
 /// Operators can leave out only lost nodes.
 ///
@@ -89,22 +89,26 @@ pub fn next(
     current: u32,
     required: &[NodeId],
     lost: &[NodeId],
-    known: &[UpgradeReadiness],
+    reports: &[UpgradeReadiness],
     now: Timestamp,
 ) -> Option<Upgrade> {
     let is_left_out =
-        |node: &NodeId| lost.contains(node) && known.iter().any(|ready| ready.without.contains(node));
+        |node: &NodeId| lost.contains(node) && reports.iter().any(|report| report.without.contains(node));
     let (without, required): (Vec<NodeId>, Vec<NodeId>) = required.iter().copied().partition(is_left_out);
     let newest_of = |node: &NodeId| {
-        let reported = known.iter().filter(|ready| ready.node == *node).map(|ready| ready.newest);
+        let reported = reports.iter().filter(|report| report.node == *node).map(|report| report.newest);
         reported.max().unwrap_or(FIRST)
     };
-    let newest = known.iter().map(|ready| ready.newest).max().filter(|newest| *newest > current)?;
+    let newest = reports.iter().map(|report| report.newest).max().filter(|newest| *newest > current)?;
     let to = required.iter().map(newest_of).min().unwrap_or(newest).max(current + 1);
     let missing: Vec<NodeId> = required.iter().copied().filter(|node| newest_of(node) < to).collect();
 
     let with_choice = |choice| {
-        known.iter().filter(move |ready| ready.choice == choice).map(|ready| ready.node).collect::<Vec<_>>()
+        reports
+            .iter()
+            .filter(move |report| report.choice == choice)
+            .map(|report| report.node)
+            .collect::<Vec<_>>()
     };
     let wanted_now = with_choice(UpgradeChoice::Now);
     let held_by = if wanted_now.is_empty() { with_choice(UpgradeChoice::Hold) } else { vec![] };
@@ -112,7 +116,7 @@ pub fn next(
         None
     } else if wanted_now.is_empty() {
         let known_since =
-            known.iter().filter(|ready| required.contains(&ready.node)).map(|ready| ready.since);
+            reports.iter().filter(|report| required.contains(&report.node)).map(|report| report.since);
         known_since.max().map(|since| since.after(Duration::from_secs(RAISED_AFTER_SECS)))
     } else {
         Some(now)

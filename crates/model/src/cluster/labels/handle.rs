@@ -26,13 +26,13 @@ pub struct SetLabels {
 
 pub(crate) fn set(state: &State, set: &SetLabels) -> Result<Vec<Event>, Rejection> {
     let node = set.node;
-    let mut labels = current(state, node)?;
+    let mut labels = current_labels(state, node)?;
     if let Some(name) = &set.name {
         check_name(name).map_err(invalid)?;
         if let Some(other) = state.named(name).filter(|other| *other != node) {
             return Err(Rejection::NameTaken { name: name.clone(), node: other });
         }
-        if *name != labels.name && is_other_cell(state, node, name) {
+        if *name != labels.name && is_id_of_other_cell(state, node, name) {
             return Err(invalid(format!("the name {name} is reserved as the id of another cell")));
         }
         labels.name = name.clone();
@@ -50,16 +50,16 @@ pub(crate) fn set(state: &State, set: &SetLabels) -> Result<Vec<Event>, Rejectio
         };
     }
     check_labels(&labels.values)?;
-    Ok(changed(state, node, labels))
+    Ok(events_if_changed(state, node, labels))
 }
 
 /// Gives a server its first name. It keeps a name that it has, because an administrator may have chosen it.
 pub(crate) fn name_server(state: &State, node: NodeId, wanted: &str) -> Result<Vec<Event>, Rejection> {
-    let labels = current(state, node)?;
+    let labels = current_labels(state, node)?;
     if !state.needs_name(node, wanted) {
         return Ok(vec![]);
     }
-    Ok(changed(state, node, Labels { name: free_name(state, node, wanted), ..labels }))
+    Ok(events_if_changed(state, node, Labels { name: free_name(state, node, wanted), ..labels }))
 }
 
 impl State {
@@ -85,19 +85,20 @@ pub(crate) fn free_name(state: &State, node: NodeId, wanted: &str) -> Arc<str> {
     let mut name = base.clone();
     let mut suffix = format!("-{node}");
     for attempt in 2_u64.. {
-        let is_taken = state.labels.with(NAME, &name).any(|other| other != node);
-        if !is_taken && !is_other_cell(state, node, &name) {
+        let is_taken = state.labels.nodes_with(NAME, &name).any(|other| other != node);
+        if !is_taken && !is_id_of_other_cell(state, node, &name) {
             break;
         }
         sometimes!("a machine wants a name that is taken");
-        name = format!("{}{suffix}", &base[..base.len().min(WORD_BYTES_MAX - suffix.len())]).into();
+        let base_len = base.len().min(WORD_BYTES_MAX - suffix.len());
+        name = format!("{}{suffix}", &base[..base_len]).into();
         suffix = format!("-{node}-{attempt}");
     }
     name
 }
 
 /// Whether a name would mean two machines, now or after a later join. Replicas before [`versions::V5`] accept it.
-fn is_other_cell(state: &State, node: NodeId, name: &str) -> bool {
+fn is_id_of_other_cell(state: &State, node: NodeId, name: &str) -> bool {
     state.allows(versions::V5) && parse_cell_id(name).is_some_and(|other| other != node)
 }
 
@@ -122,7 +123,7 @@ fn check_key(key: &str) -> Result<(), Rejection> {
 }
 
 /// The row of a machine, or the first row of a server.
-fn current(state: &State, node: NodeId) -> Result<Labels, Rejection> {
+fn current_labels(state: &State, node: NodeId) -> Result<Labels, Rejection> {
     if !state.is_known(node) {
         return Err(Rejection::NoSuchNode { node });
     }
@@ -131,7 +132,7 @@ fn current(state: &State, node: NodeId) -> Result<Labels, Rejection> {
     Ok(state.labels.get(node).cloned().unwrap_or_else(first))
 }
 
-fn changed(state: &State, node: NodeId, now: Labels) -> Vec<Event> {
+fn events_if_changed(state: &State, node: NodeId, now: Labels) -> Vec<Event> {
     if state.labels.get(node) == Some(&now) {
         return vec![];
     }

@@ -50,7 +50,7 @@ impl LabelTable {
     }
 
     /// The machines with a label, by id.
-    pub(super) fn with<'a>(&'a self, key: &str, value: &str) -> impl Iterator<Item = NodeId> + use<'a> {
+    pub(super) fn nodes_with<'a>(&'a self, key: &str, value: &str) -> impl Iterator<Item = NodeId> + use<'a> {
         let key: Arc<str> = key.into();
         let value: Arc<str> = value.into();
         let first = (key.clone(), value.clone(), NodeId(0));
@@ -60,18 +60,19 @@ impl LabelTable {
     /// The keys that any machine has, in order.
     pub(super) fn keys(&self) -> impl Iterator<Item = &Arc<str>> {
         // Values are ASCII, so this one sorts after all of them.
-        let next = move |(key, ..): &&Entry| self.after(key, "\u{80}");
+        let next = move |(key, ..): &&Entry| self.first_entry_after(key, "\u{80}");
         successors(self.index.get_min(), next).map(|(key, ..)| key)
     }
 
     /// The values that any machine has for a key, in order.
     pub(super) fn values<'a>(&'a self, key: &'a str) -> impl Iterator<Item = &'a Arc<str>> {
-        let entries = successors(self.after(key, ""), |(key, value, _)| self.after(key, value));
+        let entries =
+            successors(self.first_entry_after(key, ""), |(key, value, _)| self.first_entry_after(key, value));
         entries.take_while(move |(found, ..)| **found == *key).map(|(_, value, _)| value)
     }
 
     /// The first entry of the index after all those with this key and value.
-    fn after(&self, key: &str, value: &str) -> Option<&Entry> {
+    fn first_entry_after(&self, key: &str, value: &str) -> Option<&Entry> {
         let last: Entry = (key.into(), value.into(), NodeId(u64::MAX));
         self.index.range((Bound::Excluded(last), Bound::Unbounded)).next()
     }
@@ -96,11 +97,11 @@ impl LabelTable {
 
     fn replace(&mut self, node: NodeId, now: Option<Arc<Labels>>) -> Option<Arc<Labels>> {
         let before = self.by_node.remove(&node);
-        for entry in before.iter().flat_map(|labels| entries(node, labels)) {
+        for entry in before.iter().flat_map(|labels| index_entries(node, labels)) {
             self.index.remove(&entry);
         }
         if let Some(labels) = now {
-            self.index.extend(entries(node, &labels));
+            self.index.extend(index_entries(node, &labels));
             self.by_node.insert(node, labels);
         }
         before
@@ -127,7 +128,7 @@ impl LabelTable {
     }
 }
 
-fn entries(node: NodeId, labels: &Labels) -> impl Iterator<Item = Entry> {
+fn index_entries(node: NodeId, labels: &Labels) -> impl Iterator<Item = Entry> {
     let values = labels.values.iter().map(move |(key, value)| (key.clone(), value.clone(), node));
     values.chain([(NAME.into(), labels.name.clone(), node)])
 }

@@ -16,7 +16,7 @@ impl State {
 
     /// The machine with this name. A chosen name wins over the default name of another machine.
     pub fn named(&self, name: &str) -> Option<NodeId> {
-        self.labels.with(NAME, name).next().or_else(|| {
+        self.labels.nodes_with(NAME, name).next().or_else(|| {
             let node = NodeId(name.strip_prefix("node-")?.parse().ok()?);
             (*self.name(node) == *name && self.is_known(node)).then_some(node)
         })
@@ -65,14 +65,17 @@ impl State {
                 self.name(node)
             );
         }
-        let named = || selector.terms().map(|(key, _)| key);
-        let others = self.labels.keys().filter(|key| ***key != *NAME && !named().any(|named| named == *key));
-        let described = named().chain(others).filter_map(|key| {
+        let selector_keys = || selector.terms().map(|(key, _)| key);
+        let other_keys = self
+            .labels
+            .keys()
+            .filter(|key| ***key != *NAME && !selector_keys().any(|selected| selected == *key));
+        let described = selector_keys().chain(other_keys).filter_map(|key| {
             let values = self.labels.values(key).map(ToString::to_string);
-            Some(format!("{key}={}", list(values, "|")?))
+            Some(format!("{key}={}", join_first_few(values, "|")?))
         });
         let kinds = if self.workers.is_empty() { "kind=server" } else { "kind=server|worker" };
-        let labels = list(described, ", ").map(|labels| labels + ", ").unwrap_or_default();
+        let labels = join_first_few(described, ", ").map(|labels| labels + ", ").unwrap_or_default();
         format!("no machine matches {wanted}; labels: {labels}{kinds}")
     }
 
@@ -83,9 +86,9 @@ impl State {
             selector.terms().filter(|(key, _)| ***key != *KIND).min_by_key(|(key, _)| ***key != *NAME);
         let indexed: Option<BTreeSet<NodeId>> = narrowest.map(|(key, values)| match &**key {
             NAME => values.iter().filter_map(|name| self.named(name)).collect(),
-            _ => values.iter().flat_map(|value| self.labels.with(key, value)).collect(),
+            _ => values.iter().flat_map(|value| self.labels.nodes_with(key, value)).collect(),
         });
-        // Only one of the two sources is set.
+        // If no term has an index, scan all machines.
         let unindexed = indexed.is_none().then(|| self.records().map(|record| record.incarnation.node));
         let nodes = indexed.into_iter().flatten().chain(unindexed.into_iter().flatten());
         nodes.filter(move |node| self.record(*node).is_some() && !self.is_gone(*node))
@@ -97,7 +100,7 @@ pub(super) fn default_name(node: NodeId) -> Arc<str> {
 }
 
 /// Joins the first few items; `None` if there are none.
-fn list(items: impl Iterator<Item = String>, separator: &str) -> Option<String> {
+fn join_first_few(items: impl Iterator<Item = String>, separator: &str) -> Option<String> {
     let mut items: Vec<String> = items.take(LISTED + 1).collect();
     if let Some(more) = items.get_mut(LISTED) {
         *more = "…".to_owned();

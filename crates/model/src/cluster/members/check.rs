@@ -23,8 +23,8 @@ fn check_all(state: &State) -> Result<(), String> {
             return Err(format!("nodes {other} and {node} have the same key"));
         }
         // In a new cluster, the jobs of a removed node may still have a lease.
-        let is_over = state.nodes.get(node).is_none_or(|record| record.lost || record.leaving);
-        if matches!(**member, Member::Removed(_)) && !is_over {
+        let is_lost_or_leaving = state.nodes.get(node).is_none_or(|record| record.lost || record.leaving);
+        if matches!(**member, Member::Removed(_)) && !is_lost_or_leaving {
             return Err(format!("node {node} was removed, and its incarnation is neither over nor leaving"));
         }
         if member.changed() > state.index() {

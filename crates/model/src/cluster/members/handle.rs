@@ -40,14 +40,14 @@ pub(crate) fn handle(state: &State, at: Timestamp, command: &MembersCommand) -> 
         MembersCommand::Withdraw { id } => withdraw(&state.members, *id),
         MembersCommand::Admit(admit) => self::admit(state, at, admit),
         MembersCommand::SetRole { node, role, seen, lose_volumes } => {
-            check_seen(&state.members, *seen)?;
+            check_revision(&state.members, *seen)?;
             if *role == Role::Leaving {
                 check_volumes(state, *node, *lose_volumes)?;
             }
             set_role(state, *node, *role)
         }
         MembersCommand::Remove { node, seen, by, lose_volumes } => {
-            check_seen(&state.members, *seen)?;
+            check_revision(&state.members, *seen)?;
             check_volumes(state, *node, *lose_volumes)?;
             remove(state, at, *node, by)
         }
@@ -180,7 +180,7 @@ fn admit(state: &State, at: Timestamp, admit: &Admit) -> Decision {
     if is_for_workers || state.workers.by_key(admit.key).is_some() {
         return Err(Rejection::OtherKind);
     }
-    // Earlier binaries do not know this rule.
+    // Binaries before version 4 do not limit the servers, and all replicas must decide alike.
     if state.allows(versions::V4) {
         check_room(state, invitation.replaces)?;
     }
@@ -194,8 +194,11 @@ fn admit(state: &State, at: Timestamp, admit: &Admit) -> Decision {
         replaces: invitation.replaces,
         changed: state.index(),
     };
-    let used = MembersEvent::InvitationChanged(Arc::new(invitation.used(at)));
-    Ok((CommandOutput::Admitted { node }, vec![changed(node, Member::Present(member)), Event::Members(used)]))
+    let invitation_used = MembersEvent::InvitationChanged(Arc::new(invitation.used(at)));
+    Ok((
+        CommandOutput::Admitted { node },
+        vec![changed(node, Member::Present(member)), Event::Members(invitation_used)],
+    ))
 }
 
 /// One more than the highest id that any node ever had: votes of a former node must not count for another.
@@ -220,7 +223,8 @@ fn set_role(state: &State, node: NodeId, role: Role) -> Decision {
     }
     if role == Role::Leaving {
         // A node that has never started has nothing to drain.
-        events.extend(nodes::drain(state, state.log_time(), node, None).unwrap_or_default());
+        let hold_alerts_secs = None;
+        events.extend(nodes::drain(state, state.log_time(), node, hold_alerts_secs).unwrap_or_default());
     }
     Ok((CommandOutput::Done, events))
 }
@@ -269,7 +273,7 @@ fn replace_authority(members: &Members, authority: &Authority) -> Decision {
 
 /// Refuses a change by a caller that has seen other members. Two operators that remove one node each could
 /// otherwise leave too few.
-fn check_seen(members: &Members, seen: Option<u64>) -> Result<(), Rejection> {
+fn check_revision(members: &Members, seen: Option<u64>) -> Result<(), Rejection> {
     let revision = members.revision();
     mutant!("members-not-compared", return Ok(()));
     if seen.is_none_or(|seen| seen == revision) {
@@ -281,8 +285,8 @@ fn check_seen(members: &Members, seen: Option<u64>) -> Result<(), Rejection> {
 
 /// Refuses to remove a node with volumes, unless an operator gives them up now or has done so before.
 fn check_volumes(state: &State, node: NodeId, lose_volumes: bool) -> Result<(), Rejection> {
-    let is_decided = lose_volumes || state.members.is_leaving(node) || state.is_gone(node);
-    if is_decided { Ok(()) } else { volumes::check_none_on(state, node) }
+    let is_loss_accepted = lose_volumes || state.members.is_leaving(node) || state.is_gone(node);
+    if is_loss_accepted { Ok(()) } else { volumes::check_none_on(state, node) }
 }
 
 fn find(members: &Members, node: NodeId) -> Result<&PresentMember, Rejection> {

@@ -60,8 +60,8 @@ impl FromStr for JoinToken {
         const SURROUNDED: &str = "there is other text around it; give only the word that begins with cap1-";
         // Some editors begin a file with a byte order mark.
         let text = text.trim_start_matches('\u{feff}').trim();
-        let unmarked = if text.contains(START) { SURROUNDED } else { "it does not begin with cap1-" };
-        let rest = text.strip_prefix(START).ok_or(InvalidJoinToken(unmarked))?;
+        let no_prefix_reason = if text.contains(START) { SURROUNDED } else { "it does not begin with cap1-" };
+        let rest = text.strip_prefix(START).ok_or(InvalidJoinToken(no_prefix_reason))?;
         let (digits, addresses) =
             rest.split_once('@').ok_or(InvalidJoinToken("@HOST:PORT is missing at its end"))?;
         let is_worker = digits.starts_with(WORKER);

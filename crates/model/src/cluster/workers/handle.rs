@@ -113,7 +113,8 @@ fn remove(state: &State, node: NodeId, revoke: bool, lose_volumes: bool) -> Resu
     let now = Worker { is_leaving: true, is_revoked: worker.is_revoked || revoke, ..worker.clone() };
     let mut events = if now == *worker { vec![] } else { vec![changed(node, now)] };
     // A worker that has never started has nothing to drain.
-    events.extend(nodes::drain(state, state.log_time(), node, None).unwrap_or_default());
+    let hold_alerts_secs = None;
+    events.extend(nodes::drain(state, state.log_time(), node, hold_alerts_secs).unwrap_or_default());
     if revoke && mutant!("revoke-ends-at-once") {
         events.extend(worker.record.iter().flat_map(|record| nodes::end(state, record)));
     }
@@ -125,12 +126,12 @@ fn remove(state: &State, node: NodeId, revoke: bool, lose_volumes: bool) -> Resu
 pub fn to_forget(state: &State, at: Timestamp) -> impl Iterator<Item = NodeId> {
     let overdue = move |reason, wait: Option<Duration>| {
         let is_due = move |since| wait.is_some_and(|wait| state.has_waited(since, wait, at));
-        state.workers.unsettled(reason).take_while(move |(since, _)| is_due(*since))
+        state.workers.forgettable(reason).take_while(move |(since, _)| is_due(*since))
     };
-    // Only an operator gives up volumes.
+    // Never forget a lost worker with volumes automatically: an operator has to accept their loss.
     let lost = overdue(ForgetReason::Lost, state.settings.forget_after())
         .filter(|(_, node)| state.volumes.kept_on(*node).next().is_none());
-    let leaving = state.workers.unsettled(ForgetReason::Leaving);
+    let leaving = state.workers.forgettable(ForgetReason::Leaving);
     let not_started = overdue(ForgetReason::NotStarted, Some(STARTS_WITHIN));
     let is_idle =
         |node: &NodeId| state.record(*node).is_none_or(|record| !state.has_work(record.incarnation));

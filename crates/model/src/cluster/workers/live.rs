@@ -37,7 +37,7 @@ pub struct Workers {
     by_id: OrdMap<NodeId, Arc<Worker>>,
     by_key: OrdMap<KeyHash, NodeId>,
     /// The workers that may be forgotten some day.
-    unsettled: OrdSet<(ForgetReason, Timestamp, NodeId)>,
+    forgettable: OrdSet<(ForgetReason, Timestamp, NodeId)>,
     /// The highest id that a worker ever had.
     highest: Option<NodeId>,
 }
@@ -95,8 +95,8 @@ impl Workers {
     }
 
     /// The workers with one reason and the time at which it began, the oldest first.
-    pub(super) fn unsettled(&self, reason: ForgetReason) -> impl Iterator<Item = (Timestamp, NodeId)> {
-        let from = self.unsettled.range((reason, Timestamp::ZERO, NodeId(0))..);
+    pub(super) fn forgettable(&self, reason: ForgetReason) -> impl Iterator<Item = (Timestamp, NodeId)> {
+        let from = self.forgettable.range((reason, Timestamp::ZERO, NodeId(0))..);
         from.take_while(move |(found, ..)| *found == reason).map(|(_, since, node)| (*since, *node))
     }
 
@@ -122,13 +122,13 @@ impl Workers {
         let before = self.by_id.remove(&node);
         if let Some(worker) = &before {
             self.by_key.remove(&worker.key);
-            if let Some(entry) = unsettled(node, worker) {
-                self.unsettled.remove(&entry);
+            if let Some(entry) = forgettable_entry(node, worker) {
+                self.forgettable.remove(&entry);
             }
         }
         if let Some(worker) = now {
             self.by_key.insert(worker.key, node);
-            self.unsettled.extend(unsettled(node, &worker));
+            self.forgettable.extend(forgettable_entry(node, &worker));
             self.by_id.insert(node, worker);
         }
         before
@@ -152,8 +152,8 @@ impl Workers {
     }
 }
 
-/// The entry of a worker in the index `unsettled`; `None` if it is live and stays.
-fn unsettled(node: NodeId, worker: &Worker) -> Option<(ForgetReason, Timestamp, NodeId)> {
+/// The entry of a worker in the index `forgettable`; `None` if it is live and stays.
+fn forgettable_entry(node: NodeId, worker: &Worker) -> Option<(ForgetReason, Timestamp, NodeId)> {
     if worker.is_leaving {
         return Some((ForgetReason::Leaving, Timestamp::ZERO, node));
     }

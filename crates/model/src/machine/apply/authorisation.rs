@@ -18,15 +18,15 @@ where
     D: Fn(&State, Timestamp, &Command) -> Decision,
 {
     /// Executes a command if its author has the permission for it.
-    pub(super) fn authorised(&mut self, opened: &DecodedCommand) -> Reply {
-        self.authorise(opened)?;
-        self.contained(opened)
+    pub(super) fn execute_if_authorised(&mut self, decoded: &DecodedCommand) -> Reply {
+        self.authorise(decoded)?;
+        self.execute_catching_panic(decoded)
     }
 
     /// Checks the author's permission. Commands of the cluster itself have no author and are always allowed.
-    pub(super) fn authorise(&self, opened: &DecodedCommand) -> Result<(), Rejection> {
-        let Some(author) = &opened.author else { return Ok(()) };
+    pub(super) fn authorise(&self, decoded: &DecodedCommand) -> Result<(), Rejection> {
+        let Some(author) = &decoded.author else { return Ok(()) };
         mutant!("author-not-checked-in-apply", return Ok(()));
-        auth::admit(self.state, author, &opened.command)
+        auth::admit(self.state, author, &decoded.command)
     }
 }

@@ -58,17 +58,17 @@ where
         let replies = match entry {
             Entry::V1 { settled, commands, .. } => {
                 self.expire(settled);
-                commands.iter().map(|sealed| (sealed.id, self.once(sealed))).collect()
+                commands.iter().map(|encoded| (encoded.id, self.execute_once(encoded))).collect()
             }
             Entry::V2 { act: Act::Raise(raise), .. } => {
                 self.expire(&[]);
                 let events = cluster::raise(self.state, self.state.log_time, raise);
-                self.take(events);
+                self.apply_with_consequences(events);
                 vec![]
             }
             Entry::V2 { act: Act::NewCluster(new), .. } => {
                 self.expire(&[]);
-                self.begin_anew(new);
+                self.reset_to_new_cluster(new);
                 vec![]
             }
         };
@@ -89,16 +89,16 @@ where
         let window = self.state.settings.idempotency_window();
         self.state.idempotency.expire(self.state.log_time, window, &mut self.sink);
         for event in of_lrps(lrp::expire_domains(self.state, self.state.log_time)) {
-            self.evolve(event);
+            self.apply_and_record(event);
         }
     }
 
     /// Makes a new cluster of the content. Its public events begin after this entry, so this entry records
     /// none.
-    fn begin_anew(&mut self, new: &NewCluster) {
+    fn reset_to_new_cluster(&mut self, new: &NewCluster) {
         for part in new_cluster::parts(self.state, new) {
             for event in part(self.state, self.state.log_time, new) {
-                self.change(&event);
+                self.change_state(&event);
                 self.events.push(event);
             }
         }
@@ -108,20 +108,23 @@ where
     pub(super) fn execute(&mut self, author: Option<&Author>, command: &Command) -> Reply {
         let at = self.state.log_time;
         let (response, events) = (self.decide)(self.state, at, command)?;
+        // A restore authenticates like a release, but has no release whose progress could be recorded.
         let attempt =
             author.and_then(Author::release_attempt).filter(|id| self.state.backups.job_of(*id).is_none());
         if let Some(attempt) = attempt {
             compose::run::admit(self.state, attempt, command)?;
         }
-        let is_going_back = attempt.is_some_and(|attempt| self.state.compose.is_going_back(attempt));
-        if !is_going_back {
+        let is_rolling_back = attempt.is_some_and(|attempt| self.state.compose.is_going_back(attempt));
+        if !is_rolling_back {
             budget::admit(self.state, self.state.usage + self.sink.usage(), command, &events)?;
         }
-        // A removal frees the name of its machine.
+        // Read the names for the audit log first, because the events may remove a machine and its name.
         let names = self.state.names_to_store();
-        self.take(events);
-        if let Some(noted) = attempt.and_then(|attempt| compose::run::note(self.state, attempt, command)) {
-            self.evolve(noted);
+        self.apply_with_consequences(events);
+        if let Some(progress_event) =
+            attempt.and_then(|attempt| compose::run::note(self.state, attempt, command))
+        {
+            self.apply_and_record(progress_event);
         }
         if let Command::Auth(AuthCommand::RecordDenial(denial)) = command
             && author.is_none()
@@ -135,41 +138,41 @@ where
     }
 
     /// Applies events with their consequences.
-    fn take(&mut self, events: Vec<Event>) {
+    fn apply_with_consequences(&mut self, events: Vec<Event>) {
         let at = self.state.log_time;
         for event in events {
             let triggered = triggers::follow(self.state, &event);
-            self.change(&event);
+            self.change_state(&event);
             let consequences = consequences(self.state, at, &event);
             self.record(event);
-            self.trigger(triggered);
+            self.apply_triggered(triggered);
             for event in consequences {
-                self.evolve(event);
+                self.apply_and_record(event);
             }
         }
         for event in hand_out_memory(self.state, at) {
-            self.evolve(Event::Workflow(event));
+            self.apply_and_record(Event::Workflow(event));
         }
     }
 
     /// Applies and records an event, and then those of the triggers that it fires. It has no other consequences.
-    fn evolve(&mut self, event: Event) {
+    fn apply_and_record(&mut self, event: Event) {
         let triggered = triggers::follow(self.state, &event);
-        self.change(&event);
+        self.change_state(&event);
         self.record(event);
-        self.trigger(triggered);
+        self.apply_triggered(triggered);
     }
 
-    /// Applies the events of triggers. They trigger nothing themselves, or a full queue would never rest.
-    fn trigger(&mut self, events: Vec<Event>) {
+    /// Applies the events of triggers. They fire no further triggers, because with a full queue that would never end.
+    fn apply_triggered(&mut self, events: Vec<Event>) {
         for event in events {
-            self.change(&event);
+            self.change_state(&event);
             self.record(event);
         }
     }
 
     /// Applies an event to State, and notes the request that it changes.
-    fn change(&mut self, event: &Event) {
+    fn change_state(&mut self, event: &Event) {
         if let Event::Workflow(event) = event {
             self.changed_requests.insert(event.request());
         }

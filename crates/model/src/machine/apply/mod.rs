@@ -158,7 +158,7 @@ fn of_lrps(events: Vec<lrp::event::LrpEvent>) -> Vec<Event> {
 
 /// The events that an event causes in other parts of State. `state` already includes the event.
 fn consequences(state: &State, at: Timestamp, event: &Event) -> Vec<Event> {
-    let mut events = for_requests(state, at, event);
+    let mut events = consequences_for_requests(state, at, event);
     events.extend(of_lrps(lrp::follow(state, event)));
     events.extend(volumes::transfer::follow(state, event).into_iter().map(Event::Volume));
     events.extend(volumes::instance::follow(state, event).into_iter().map(Event::Volume));
@@ -167,7 +167,7 @@ fn consequences(state: &State, at: Timestamp, event: &Event) -> Vec<Event> {
     events
 }
 
-fn for_requests(state: &State, at: Timestamp, event: &Event) -> Vec<Event> {
+fn consequences_for_requests(state: &State, at: Timestamp, event: &Event) -> Vec<Event> {
     let follow = |node| run::handle::follow_node(state, at, node).into_iter().map(Event::Workflow).collect();
     match event {
         Event::NodeJoined(joined) => follow(joined.node()),
@@ -183,7 +183,7 @@ fn for_requests(state: &State, at: Timestamp, event: &Event) -> Vec<Event> {
         Event::NodeDrained { node, draining: false } if !state.is_held() => {
             run::handle::continue_after_drain(state, at, *node).into_iter().map(Event::Workflow).collect()
         }
-        // The release of the cluster follows, and gives work to all nodes.
+        // A held cluster undrains its nodes only just before `Released`, and that event gives work to all of them.
         Event::NodeDrained { draining: false, .. }
         | Event::ClusterFounded(_)
         | Event::BudgetReported { .. }

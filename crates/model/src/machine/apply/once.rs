@@ -21,27 +21,27 @@ where
     D: Fn(&State, Timestamp, &Command) -> Decision,
 {
     /// Executes a command, or returns the reply of an earlier copy of it.
-    pub(super) fn once(&mut self, sealed: &EncodedCommand) -> Reply {
-        let opened = sealed.open();
-        if let Ok(opened) = &opened
-            && opened.command.has_natural_key()
+    pub(super) fn execute_once(&mut self, encoded: &EncodedCommand) -> Reply {
+        let decoded = encoded.open();
+        if let Ok(decoded) = &decoded
+            && decoded.command.has_natural_key()
         {
-            return self.authorised(opened);
+            return self.execute_if_authorised(decoded);
         }
-        if let Err(earlier) = self.state.sessions.admit(&sealed.id) {
+        if let Err(earlier) = self.state.sessions.admit(&encoded.id) {
             return earlier;
         }
-        let reply = match opened {
-            Ok(opened) => self.once_per_key(&opened),
+        let reply = match decoded {
+            Ok(decoded) => self.execute_once_per_key(&decoded),
             Err(e) => Err(Rejection::Undecodable { message: e.to_string() }),
         };
-        self.state.sessions.remember(&sealed.id, &reply);
+        self.state.sessions.remember(&encoded.id, &reply);
         reply
     }
 
     /// Executes a command once for each `Idempotency-Key`, if the client's call has one.
-    fn once_per_key(&mut self, opened: &DecodedCommand) -> Reply {
-        let Some(call) = &opened.idempotency else { return self.authorised(opened) };
+    fn execute_once_per_key(&mut self, decoded: &DecodedCommand) -> Reply {
+        let Some(call) = &decoded.idempotency else { return self.execute_if_authorised(decoded) };
         let earlier = self.state.idempotency.earlier_reply(call);
         if mutant!("answered-before-denied")
             && let Some(earlier) = earlier
@@ -49,7 +49,7 @@ where
             return earlier;
         }
         // A repeat needs the same permission as the first call.
-        self.authorise(opened)?;
+        self.authorise(decoded)?;
         if let Some(earlier) = earlier {
             return earlier;
         }
@@ -60,7 +60,7 @@ where
         } else {
             self.state.idempotency.check_count()?;
         }
-        let reply = self.contained(opened);
+        let reply = self.execute_catching_panic(decoded);
         self.state.idempotency.remember(call.clone(), self.state.log_time, &reply, &mut self.sink);
         reply
     }

@@ -52,19 +52,19 @@ where
     D: Fn(&State, Timestamp, &Command) -> Decision,
 {
     /// Executes a command, and undoes its changes if it panics.
-    pub(super) fn contained(&mut self, opened: &DecodedCommand) -> Reply {
-        let DecodedCommand { author, command, .. } = opened;
+    pub(super) fn execute_catching_panic(&mut self, decoded: &DecodedCommand) -> Reply {
+        let DecodedCommand { author, command, .. } = decoded;
         match self.containment {
             Containment::Entry => self.execute(author.as_ref(), command),
             Containment::Command => {
-                let state = self.state.clone();
-                let events = self.events.len();
-                let rows = self.sink.mark();
+                let saved_state = self.state.clone();
+                let event_count = self.events.len();
+                let savepoint = self.sink.mark();
                 let executed = AssertUnwindSafe(|| self.execute(author.as_ref(), command));
                 catch_unwind(executed).unwrap_or_else(|panic| {
-                    *self.state = state;
-                    self.events.truncate(events);
-                    self.sink.rewind(rows);
+                    *self.state = saved_state;
+                    self.events.truncate(event_count);
+                    self.sink.rewind(savepoint);
                     Err(Rejection::Bug { message: message_of(&*panic) })
                 })
             }

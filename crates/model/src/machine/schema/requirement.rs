@@ -43,9 +43,9 @@ impl Schema {
         if encoding::is_tagged(bytes) && !is_call {
             walk.take(1)?;
             walk.require(Requirement { version: versions::V4, owner: "encoding", element: "tagged" });
-            walk.tagged(&element.shape)?;
+            walk.skip_tagged(&element.shape)?;
         } else {
-            walk.positional(&element.shape)?;
+            walk.skip_positional(&element.shape)?;
         }
         if walk.rest.is_empty() { Ok(walk.newest) } else { Err(SchemaMismatch::OtherShape) }
     }
@@ -80,39 +80,39 @@ impl<'a, 'b> Walk<'a, 'b> {
     }
 
     /// Skips a value in postcard's encoding.
-    fn positional(&mut self, shape: &'a Shape) -> Result<()> {
+    fn skip_positional(&mut self, shape: &'a Shape) -> Result<()> {
         match shape {
-            Shape::Scalar(scalar) => self.positional_scalar(*scalar),
+            Shape::Scalar(scalar) => self.skip_positional_scalar(*scalar),
             // An option is encoded like a list of at most one item.
             Shape::Option(item) | Shape::List(item) => {
-                (0..self.varint()?).try_for_each(|_| self.positional(item))
+                (0..self.varint()?).try_for_each(|_| self.skip_positional(item))
             }
-            Shape::Array(len, item) => (0..*len).try_for_each(|_| self.positional(item)),
-            Shape::Tuple(items) => items.iter().try_for_each(|item| self.positional(item)),
+            Shape::Array(len, item) => (0..*len).try_for_each(|_| self.skip_positional(item)),
+            Shape::Tuple(items) => items.iter().try_for_each(|item| self.skip_positional(item)),
             Shape::Map(key, value) => (0..self.varint()?).try_for_each(|_| {
-                self.positional(key)?;
-                self.positional(value)
+                self.skip_positional(key)?;
+                self.skip_positional(value)
             }),
-            Shape::Named(name) => self.positional_type(name),
+            Shape::Named(name) => self.skip_positional_type(name),
         }
     }
 
-    fn positional_type(&mut self, name: &'a str) -> Result<()> {
+    fn skip_positional_type(&mut self, name: &'a str) -> Result<()> {
         let definition = self.definition(name)?;
         if definition.is_enum {
             let number = self.varint()?;
             let unknown = || SchemaMismatch::Unknown(format!("variant {number} of {name}"));
             let content = self.enter(name, definition.elements.get(number).ok_or_else(unknown)?);
-            return self.positional(content);
+            return self.skip_positional(content);
         }
         for field in definition.elements.iter().filter(|field| !field.is_added) {
             let content = self.enter(name, field);
-            self.positional(content)?;
+            self.skip_positional(content)?;
         }
         Ok(())
     }
 
-    fn positional_scalar(&mut self, scalar: Scalar) -> Result<()> {
+    fn skip_positional_scalar(&mut self, scalar: Scalar) -> Result<()> {
         let len = match scalar {
             Scalar::Unit => 0,
             Scalar::Bool | Scalar::U8 => 1,
@@ -134,38 +134,38 @@ impl<'a, 'b> Walk<'a, 'b> {
     }
 
     /// Skips a value in MessagePack.
-    fn tagged(&mut self, shape: &'a Shape) -> Result<()> {
+    fn skip_tagged(&mut self, shape: &'a Shape) -> Result<()> {
         match shape {
             Shape::Scalar(_) => {
                 let mut deserializer = rmp_serde::Deserializer::new(&mut self.rest);
                 IgnoredAny::deserialize(&mut deserializer).map(drop).map_err(other_shape)
             }
-            Shape::Option(_) if self.marker() == Some(Marker::Null) => self.take(1).map(drop),
-            Shape::Option(content) => self.tagged(content),
+            Shape::Option(_) if self.peek_marker() == Some(Marker::Null) => self.take(1).map(drop),
+            Shape::Option(content) => self.skip_tagged(content),
             Shape::List(item) | Shape::Array(_, item) => {
-                (0..self.array_len()?).try_for_each(|_| self.tagged(item))
+                (0..self.array_len()?).try_for_each(|_| self.skip_tagged(item))
             }
             Shape::Tuple(items) => {
                 self.array_len()?;
-                items.iter().try_for_each(|item| self.tagged(item))
+                items.iter().try_for_each(|item| self.skip_tagged(item))
             }
             Shape::Map(key, value) => (0..self.map_len()?).try_for_each(|_| {
-                self.tagged(key)?;
-                self.tagged(value)
+                self.skip_tagged(key)?;
+                self.skip_tagged(value)
             }),
-            Shape::Named(name) => self.tagged_type(name),
+            Shape::Named(name) => self.skip_tagged_type(name),
         }
     }
 
     /// A variant without content is its name. A struct, or any other variant, is a map from names to contents.
-    fn tagged_type(&mut self, name: &'a str) -> Result<()> {
+    fn skip_tagged_type(&mut self, name: &'a str) -> Result<()> {
         let definition = self.definition(name)?;
-        if definition.is_enum && self.marker() != Some(Marker::FixMap(1)) {
+        if definition.is_enum && self.peek_marker() != Some(Marker::FixMap(1)) {
             return self.enter_by_name(name, definition).map(drop);
         }
         for _ in 0..self.map_len()? {
             let content = self.enter_by_name(name, definition)?;
-            self.tagged(content)?;
+            self.skip_tagged(content)?;
         }
         Ok(())
     }
@@ -178,7 +178,7 @@ impl<'a, 'b> Walk<'a, 'b> {
         Ok(self.enter(owner, element))
     }
 
-    fn marker(&self) -> Option<Marker> {
+    fn peek_marker(&self) -> Option<Marker> {
         self.rest.first().copied().map(Marker::from_u8)
     }
 

@@ -69,7 +69,7 @@ impl AssignedInstance {
         KeyedRecord { key, actual, .. }: KeyedRecord<'_>,
     ) -> Option<(u128, Self)> {
         let (instance, desired, net) = match &actual.phase {
-            // Only its record is left.
+            // An idle instance has exited, so its cell has nothing to do for it.
             InstancePhase::Running { stopping: None, .. } if actual.is_idle() => return None,
             InstancePhase::Claimed { instance, stopping: None } => (instance, DesiredState::Run, None),
             InstancePhase::Running { instance, stopping: None, net } => {
@@ -84,12 +84,12 @@ impl AssignedInstance {
         let knows_v5 = state.allows_on(instance.cell.node, versions::V5);
         let is_ordinary =
             || lrps.group(key).and_then(|group| group.presence_of(*instance)) == Some(Presence::Ordinary);
-        let is_member = || {
+        let joins_network = || {
             lrps.program(&key.guid, actual.version).is_some_and(|it| it.definition.sandbox.network.is_some())
         };
         let address = match &actual.attachment {
             Some(attachment) if knows_v5 => Address::Granted(attachment.address),
-            None if knows_v5 && desired == DesiredState::Run && is_member() => Address::Missing,
+            None if knows_v5 && desired == DesiredState::Run && joins_network() => Address::Missing,
             _ => Address::None,
         };
         let assigned = Self {

@@ -109,7 +109,7 @@ impl IncarnationStatus {
             is_cell: state.lrps.cell_of(me).is_some(),
             is_away: state.lrps.is_away(me),
             adoption: state.adoption(me),
-            // Without a record, this may be an old worker whose admission the state lacks.
+            // A node without a record may be a worker with an old binary, whose admission is not applied here yet.
             has_private_network: record.is_some() && state.allows_on(me.node, versions::V7),
         }
     }
@@ -144,18 +144,23 @@ impl Assignment {
             .filter(|record| record.actual.instance().is_some_and(|instance| instance.cell == me));
         let instances =
             state.lrps.on_cell(me).chain(stranded).filter_map(|record| AssignedInstance::of(state, record));
-        set_all(&mut self.instances, instances.map(|(guid, given)| (guid, Arc::new(given))));
-        // The LRP of a stopping instance may be gone, and another one may have its guid.
-        let running = self.instances.values().filter(|given| given.desired != DesiredState::End);
-        let upcoming =
-            self.instances.values().filter_map(|given| Some((given.key.guid.clone(), given.upcoming?)));
-        let versions: BTreeSet<_> = running.map(|given| given.program_key()).chain(upcoming).collect();
+        replace_entries(&mut self.instances, instances.map(|(guid, assigned)| (guid, Arc::new(assigned))));
+        // Stopping instances get no program: their LRP may be gone, and a new one may have its guid.
+        let running = self.instances.values().filter(|assigned| assigned.desired != DesiredState::End);
+        let upcoming = self
+            .instances
+            .values()
+            .filter_map(|assigned| Some((assigned.key.guid.clone(), assigned.upcoming?)));
+        let versions: BTreeSet<_> = running.map(|assigned| assigned.program_key()).chain(upcoming).collect();
         let with_program = |(guid, version): (ProcessGuid, u32)| {
             let program = state.lrps.program(&guid, version)?;
             Some(((guid, version), program))
         };
-        set_all(&mut self.programs, versions.into_iter().filter_map(with_program));
-        set_all(&mut self.tasks, state.tasks.on_cell(me).map(|task| (task.guid.clone(), task.clone())));
+        replace_entries(&mut self.programs, versions.into_iter().filter_map(with_program));
+        replace_entries(
+            &mut self.tasks,
+            state.tasks.on_cell(me).map(|task| (task.guid.clone(), task.clone())),
+        );
     }
 
     /// Refreshes all that [`Self::refresh_cell`] does not.
@@ -163,7 +168,7 @@ impl Assignment {
         self.index = state.index();
         self.status = IncarnationStatus::of(state, me);
         self.name = state.name(me.node);
-        // Without a record, this may be an old worker whose admission the state lacks.
+        // A node without a record may be a worker with an old binary, whose admission is not applied here yet.
         let can_forward = state.record(me.node).is_some() && state.allows_on(me.node, versions::V7);
         self.log_collector = if can_forward { state.settings.log_collector().cloned() } else { None };
         let known = self.tries.clone();
@@ -171,10 +176,10 @@ impl Assignment {
             let key = (running.id.request, running.id.job);
             (key, AssignedTry::refreshed(known.get(&key), state, &running))
         });
-        set_all(&mut self.tries, tries);
+        replace_entries(&mut self.tries, tries);
         self.workspaces = state.workspaces_of(me).collect();
         let volumes = state.volumes.assigned_to(me.node);
-        set_all(&mut self.volumes, volumes.map(|(name, volume)| (name.clone(), *volume)));
+        replace_entries(&mut self.volumes, volumes.map(|(name, volume)| (name.clone(), *volume)));
         if state.is_worker(me.node) {
             self.refresh_networks(state, me.node);
         } else {
@@ -184,14 +189,15 @@ impl Assignment {
     }
 
     fn refresh_networks(&mut self, state: &State, me: NodeId) {
-        let of_units = self.sandboxes().flat_map(Sandbox::networks).map(|(network, _)| network.into());
-        let of_tries = self.tries.values().filter_map(|given| given.job.network.clone());
-        let joined: BTreeSet<Arc<str>> = of_units.chain(of_tries).collect();
+        let of_instances_and_tasks =
+            self.sandboxes().flat_map(Sandbox::networks).map(|(network, _)| network.into());
+        let of_tries = self.tries.values().filter_map(|assigned| assigned.job.network.clone());
+        let joined: BTreeSet<Arc<str>> = of_instances_and_tasks.chain(of_tries).collect();
         let networks = joined.into_iter().map(|name| {
             let members = network::members_for(state, &name, me);
             (name, Arc::new(members))
         });
-        set_all(&mut self.networks, networks);
+        replace_entries(&mut self.networks, networks);
         let policy = network_policy::of(state, me, self);
         if policy.as_ref() != self.policy.as_deref() {
             self.policy = policy.map(Arc::new);
@@ -210,7 +216,7 @@ impl Assignment {
         }
         let of_instances = self.programs.values().map(|program| program.definition.secret_refs());
         let of_tasks = self.tasks.values().map(|task| task.definition.secret_refs());
-        let of_tries = self.tries.values().filter_map(|given| given.job.secret_refs().cloned());
+        let of_tries = self.tries.values().filter_map(|assigned| assigned.job.secret_refs().cloned());
         of_instances.chain(of_tasks).chain(of_tries).any(|refs| refs.names().any(|used| used == name))
     }
 
@@ -238,7 +244,7 @@ impl Assignment {
 
 /// Gives a map these entries, and no others. Entries that are equal stay, so the map shares them with its
 /// earlier versions.
-fn set_all<K: Ord + Clone, V: Clone + PartialEq>(
+fn replace_entries<K: Ord + Clone, V: Clone + PartialEq>(
     map: &mut OrdMap<K, V>,
     entries: impl Iterator<Item = (K, V)>,
 ) {

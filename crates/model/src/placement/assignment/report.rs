@@ -180,13 +180,13 @@ impl HostReport {
         from: Incarnation,
         draw: u128,
     ) -> Result<Command, ForeignReport> {
-        let instance = |key: &ActualKey, instance_guid| {
+        let own_instance = |key: &ActualKey, instance_guid| {
             let records = state.lrps.group(key).into_iter().flat_map(Group::records);
             let mut instances = records.filter_map(|(_, actual)| actual.instance());
             let holder = instances.find(|known| known.instance_guid == instance_guid).map(|known| known.cell);
-            sender(from, holder).map(|cell| InstanceKey { instance_guid, cell })
+            check_sender(from, holder).map(|cell| InstanceKey { instance_guid, cell })
         };
-        let volume = |name: &VolumeName| {
+        let own_volume = |name: &VolumeName| {
             let is_on_sender =
                 state.volumes.get(name.as_str()).is_some_and(|volume| volume.node == from.node);
             if is_on_sender { Ok(name.clone()) } else { Err(ForeignReport::NotOwn) }
@@ -211,12 +211,12 @@ impl HostReport {
             }
             Self::Attach { key, instance_guid, attach } => {
                 check_size(attach.cell.len(), HOST_BYTES_MAX)?;
-                Command::Lrp(LrpCommand::Attach { instance: instance(&key, instance_guid)?, key, attach })
+                Command::Lrp(LrpCommand::Attach { instance: own_instance(&key, instance_guid)?, key, attach })
             }
             Self::Running { key, instance_guid, net } => {
                 check_value(&net)?;
                 check_size(net.address.len(), HOST_BYTES_MAX)?;
-                Command::Lrp(LrpCommand::Running { instance: instance(&key, instance_guid)?, key, net })
+                Command::Lrp(LrpCommand::Running { instance: own_instance(&key, instance_guid)?, key, net })
             }
             Self::Crashed { key, instance_guid, reason, cause } => {
                 let cause = if state.allows_on(from.node, versions::V5) {
@@ -226,7 +226,7 @@ impl HostReport {
                 };
                 let reason = shortened(&reason);
                 Command::Lrp(LrpCommand::Crashed {
-                    instance: instance(&key, instance_guid)?,
+                    instance: own_instance(&key, instance_guid)?,
                     key,
                     reason,
                     draw,
@@ -234,25 +234,25 @@ impl HostReport {
                 })
             }
             Self::Stopped { key, instance_guid } => {
-                Command::Lrp(LrpCommand::Stopped { instance: instance(&key, instance_guid)?, key, draw })
+                Command::Lrp(LrpCommand::Stopped { instance: own_instance(&key, instance_guid)?, key, draw })
             }
             Self::Healed { .. } | Self::Prepared { .. } if !state.allows(versions::V6) => {
                 return Err(ForeignReport::NotOwn);
             }
             Self::Healed { key, instance_guid, crash_count, reason } => {
-                let instance = instance(&key, instance_guid)?;
+                let instance = own_instance(&key, instance_guid)?;
                 let reason = shortened(&reason);
                 Command::Lrp(LrpCommand::Healed { key, instance, crash_count, reason })
             }
             Self::Prepared { key, instance_guid, version, error } => {
-                let instance = instance(&key, instance_guid)?;
+                let instance = own_instance(&key, instance_guid)?;
                 let error = error.as_deref().map(shortened);
                 Command::Lrp(LrpCommand::Prepared { key, instance, version, error })
             }
             Self::TaskEnded { guid, created_at, outcome } => {
                 check_value(&outcome)?;
                 let task = state.tasks.get(guid.as_str()).filter(|task| task.created_at == created_at);
-                let cell = sender(from, task.and_then(|task| task.cell()))?;
+                let cell = check_sender(from, task.and_then(|task| task.cell()))?;
                 let created_at = state.allows(versions::V4).then_some(created_at);
                 Command::Task(TaskCommand::Ended { guid, cell, outcome, created_at })
             }
@@ -263,10 +263,10 @@ impl HostReport {
                 Command::AcceptTry(TryId { request, job, try_no, epoch, incarnation: from })
             }
             Self::VolumeUsed { name, revision } => {
-                Command::Volume(VolumeCommand::MarkUsed { name: volume(&name)?, revision })
+                Command::Volume(VolumeCommand::MarkUsed { name: own_volume(&name)?, revision })
             }
             Self::VolumeRemoved { name, revision } => {
-                Command::Volume(VolumeCommand::Removed { name: volume(&name)?, revision })
+                Command::Volume(VolumeCommand::Removed { name: own_volume(&name)?, revision })
             }
             Self::VolumeTransfer { progress: TransferProgress::SetAside, .. }
                 if !state.allows(versions::V7) =>
@@ -301,7 +301,7 @@ fn try_ended(state: &State, mut id: TryId, mut report: TryReport) -> Result<Comm
         let place = live.chain().place(id.job).filter(|place| is_this_try(live.job_at(*place)))?;
         live.runs_on(place)
     });
-    id.incarnation = sender(id.incarnation, holder)?;
+    id.incarnation = check_sender(id.incarnation, holder)?;
     if let Some(step) = live.and_then(|live| live.step(live.chain().place(id.job)?)) {
         // Keep only the outputs of this step. Later steps would take other keys for the outputs of other steps, or for
         // an artifact.
@@ -316,7 +316,7 @@ fn try_ended(state: &State, mut id: TryId, mut report: TryReport) -> Result<Comm
 
 /// The sender, unless the work is on another node. An instance, a task and a try never change their node, so a
 /// state that lags refuses no honest report.
-fn sender(from: Incarnation, holder: Option<Incarnation>) -> Result<Incarnation, ForeignReport> {
+fn check_sender(from: Incarnation, holder: Option<Incarnation>) -> Result<Incarnation, ForeignReport> {
     match holder.filter(|holder| holder.node != from.node) {
         Some(holder) if mutant!("report-sender-unchecked") => Ok(holder),
         Some(_) => Err(ForeignReport::NotOwn),

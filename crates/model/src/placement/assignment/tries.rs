@@ -104,7 +104,8 @@ impl AssignedJob {
             JobInput::Job { .. } | JobInput::Child => *spec.job_type == *CONTAINER_JOB,
         };
         let has_diego_rules = false;
-        // Its project may have got the rules after the request has begun.
+        // Refuse a container on a host that is too old to enforce the egress rules of its project. The project may
+        // have got those rules after the request began.
         if runs_container
             && network_policy::scope(state, project_name).restricts(has_diego_rules)
             && !state.allows_on(running.id.incarnation.node, versions::V7)

@@ -50,7 +50,7 @@ pub enum Resource {
 }
 
 impl Bidder {
-    /// While the brake holds, no worker counts as reachable.
+    /// The leader `is_braked` while most workers are unreachable at once (ADR 42). Then no worker counts as reachable.
     pub(super) fn of(state: &State, cell: &Cell, is_braked: bool) -> Self {
         let availability = match cell {
             Cell { silent: true, .. } => CellAvailability::Silent,

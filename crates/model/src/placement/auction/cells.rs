@@ -75,8 +75,9 @@ impl Auction {
         auction
     }
 
-    /// Forgets all plans, and shows another state. Reads only the cells that differ. While `is_braked`, workers get
-    /// no work.
+    /// Discards the planned work, and updates the cells to another state. Reads only the cells that differ.
+    ///
+    /// The leader `is_braked` while most workers are unreachable at once (ADR 42). Then workers get no work.
     pub fn follow(&mut self, state: &State, is_braked: bool) -> CapacityChanges {
         let before = std::mem::replace(&mut self.state, state.clone());
         let relabelled: BTreeSet<NodeId> = state.labels.changed_since(&before.labels).collect();
@@ -90,7 +91,7 @@ impl Auction {
         }
         // A volume that has moved, or is no longer held, lets its work start.
         let has_freed_room = !state.volumes.is_unchanged(&before.volumes);
-        let mut openings = CapacityChanges { has_freed_room, ..CapacityChanges::default() };
+        let mut changes = CapacityChanges { has_freed_room, ..CapacityChanges::default() };
         for node in changed {
             let old = self.cells.remove(&node).filter(|old| old.availability == CellAvailability::Open);
             if let Some(old) = &old {
@@ -101,8 +102,8 @@ impl Auction {
             if new.availability == CellAvailability::Open {
                 self.pools.add(state, &new);
                 match old.filter(|old| old.incarnation == new.incarnation && !relabelled.contains(&node)) {
-                    Some(old) => openings.has_freed_room |= new.used.leaves_more_than(old.used),
-                    None => openings.has_new_cell = true,
+                    Some(old) => changes.has_freed_room |= new.used.leaves_more_than(old.used),
+                    None => changes.has_new_cell = true,
                 }
             }
             self.cells.insert(node, new);
@@ -110,7 +111,7 @@ impl Auction {
         self.instances.clear();
         self.avoided.clear();
         self.refused.clear();
-        openings
+        changes
     }
 
     /// The cells, including the work that this auction has given them.
@@ -120,7 +121,7 @@ impl Auction {
 
     /// Counts the instances of the work's LRP on open cells, including evacuating ones, but not the old copies that
     /// an update replaces. A second call changes nothing.
-    pub(super) fn count(&mut self, work: &AuctionWork) {
+    pub(super) fn count_instances(&mut self, work: &AuctionWork) {
         let Item::Instance { key: ActualKey { guid, .. }, .. } = &work.item else { return };
         // A system instance has no choice of cells.
         if self.instances.contains_key(guid) || self.state.lrps.is_system(guid) {
@@ -137,14 +138,15 @@ impl Auction {
             });
             self.avoided.extend(avoided.map(|node| (key.clone(), node)));
             let version = group.instance.as_ref().map(|actual| actual.version);
-            let stays = |actual: &ActualRecord| version.is_none_or(|version| actual.version == version);
+            let is_current_version =
+                |actual: &ActualRecord| version.is_none_or(|version| actual.version == version);
             let mut last_cell = None;
             for (_, actual) in group.records() {
-                let Some(cell) = actual.instance().and_then(|instance| open(&self.cells, instance.cell))
+                let Some(cell) = actual.instance().and_then(|instance| open_cell(&self.cells, instance.cell))
                 else {
                     continue;
                 };
-                if stays(actual) {
+                if is_current_version(actual) {
                     spread.add(cell);
                 }
                 // Two copies on one cell count as one index.
@@ -158,7 +160,7 @@ impl Auction {
     }
 
     pub fn count_one(&mut self, guid: &ProcessGuid, incarnation: Incarnation) {
-        if let Some(cell) = open(&self.cells, incarnation) {
+        if let Some(cell) = open_cell(&self.cells, incarnation) {
             self.instances.entry(guid.clone()).or_default().add(cell);
         }
     }
@@ -172,7 +174,7 @@ impl Auction {
     }
 
     /// The instances of the work's LRP on a cell; for a task, all its tasks.
-    pub(super) fn mates(cell: &Bidder, work: &AuctionWork, spread: Option<&Spread>) -> u32 {
+    pub(super) fn siblings_on(cell: &Bidder, work: &AuctionWork, spread: Option<&Spread>) -> u32 {
         match work.item {
             Item::Instance { .. } => spread.map_or(0, |spread| spread.on_cell(cell.incarnation.node)),
             Item::Task { .. } => cell.tasks,
@@ -190,7 +192,7 @@ impl Auction {
     }
 
     /// Plans the work on a cell: takes its resources and ports, and counts it in the spread of its LRP.
-    pub(super) fn give(&mut self, node: NodeId, work: &AuctionWork) {
+    pub(super) fn assign(&mut self, node: NodeId, work: &AuctionWork) {
         self.change(node, |cell| {
             cell.used.take(work.needs);
             cell.ports.extend_from_slice(&work.constraints.ports);
@@ -206,7 +208,7 @@ impl Auction {
     }
 
     /// Takes a running instance off its open cell, to compare that cell with others. Its ports stay taken.
-    pub(super) fn lift(&mut self, node: NodeId, guid: &ProcessGuid, work: &AuctionWork) {
+    pub(super) fn unassign(&mut self, node: NodeId, guid: &ProcessGuid, work: &AuctionWork) {
         self.change(node, |cell| cell.used.give_back(work.needs));
         if let Some(spread) = self.instances.get_mut(guid) {
             spread.by_cell.entry(node).and_modify(|count| *count -= 1);
@@ -224,7 +226,7 @@ impl Auction {
     }
 }
 
-fn open(cells: &BTreeMap<NodeId, Bidder>, incarnation: Incarnation) -> Option<&Bidder> {
+fn open_cell(cells: &BTreeMap<NodeId, Bidder>, incarnation: Incarnation) -> Option<&Bidder> {
     cells
         .get(&incarnation.node)
         .filter(|cell| cell.incarnation == incarnation && cell.availability == CellAvailability::Open)

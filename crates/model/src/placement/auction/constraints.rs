@@ -80,12 +80,12 @@ impl Constraints {
             since: since(rootfs, sandbox).max(action.since()),
             ..Self::of(state, definition.bindings().as_deref())
         };
-        constraints.add_policy(state, guid, (rootfs, sandbox), egress_rules, *disk_mb);
+        constraints.require_enforcement(state, guid, (rootfs, sandbox), egress_rules, *disk_mb);
         constraints
     }
 
     /// Rules out the nodes that cannot enforce the egress rules or the disk limit of the work.
-    fn add_policy(
+    fn require_enforcement(
         &mut self,
         state: &State,
         guid: &str,
@@ -105,8 +105,8 @@ impl Constraints {
     /// The constraints of one index of an LRP. `definition` is that of the index's version.
     pub fn of_instance(state: &State, key: &ActualKey, definition: &Definition) -> Self {
         let mut constraints = Self::of(state, definition.bindings().as_deref());
-        // Commands refuse more instances, but an update that has added some may fail, and return to a version with
-        // volumes.
+        // An LRP with volumes may run only index 0. It can still have more indexes: an update that has added some may
+        // fail, and return to a version with volumes.
         if key.index > 0 && definition.sandbox.has_volumes() {
             let reason = Rejection::OneInstanceOnly { guid: key.guid.clone() };
             constraints.pin = Pin::Nowhere(reason.to_string().into());
@@ -120,14 +120,15 @@ impl Constraints {
         }
         let Definition { rootfs, sandbox, egress_rules, disk_mb, .. } = definition;
         constraints.since = definition.actions().map(Action::since).fold(since(rootfs, sandbox), u32::max);
-        constraints.add_policy(state, key.guid.as_str(), (rootfs, sandbox), egress_rules, *disk_mb);
+        constraints.require_enforcement(state, key.guid.as_str(), (rootfs, sandbox), egress_rules, *disk_mb);
         if constraints.pin == Pin::Anywhere
             && let Some(home) = volumes::instance::home(state, key, definition)
         {
             constraints.pin = Pin::To(home);
             constraints.ignores_labels = true;
         }
-        // Neither a short outage nor a lack of room is a reason to leave the data behind.
+        // Pin the instance to the node with its own volume, even if that node is unreachable or full at the moment.
+        // Elsewhere it would start without its data.
         if constraints.pin == Pin::Anywhere
             && !definition.sandbox.kept_paths().is_empty()
             && let Some((_, volume)) = volumes::instance::attached(&state.volumes, key)
@@ -152,8 +153,8 @@ impl Constraints {
 
     /// Whether the pin and the selector allow a node that an auction has chosen.
     pub(crate) fn still_allow(&self, state: &State, node: NodeId) -> bool {
-        mutant!("labels-not-rechecked", return self.allow(node) && !self.is_too_new_for(state, node));
-        self.allow(node) && !self.is_too_new_for(state, node) && self.has_labels(state, node)
+        mutant!("labels-not-rechecked", return self.pin_allows(node) && !self.is_too_new_for(state, node));
+        self.pin_allows(node) && !self.is_too_new_for(state, node) && self.has_labels(state, node)
     }
 
     pub(super) fn has_labels(&self, state: &State, node: NodeId) -> bool {
@@ -167,7 +168,7 @@ impl Constraints {
     }
 
     /// Whether the pin allows this node.
-    pub(super) fn allow(&self, node: NodeId) -> bool {
+    pub(super) fn pin_allows(&self, node: NodeId) -> bool {
         match self.pin {
             Pin::Anywhere => true,
             Pin::To(pinned) => pinned == node,

@@ -15,7 +15,7 @@ pub fn after_drain(state: &State, cell: Incarnation) -> Vec<AuctionResult> {
     let to_move = convergence::to_move(&state.lrps, cell);
     let mut work: Vec<AuctionWork> =
         to_move.filter_map(|record| AuctionWork::of_index(state, record.key)).collect();
-    // The volume of an instance holds it only while its cell is open.
+    // An instance is pinned to its own volume only until its cell is drained, so drop these pins.
     for work in &mut work {
         work.constraints.pin = Pin::Anywhere;
     }

@@ -28,7 +28,7 @@ pub struct CellRating {
 pub enum Reason {
     /// It fits, with this score. The lowest score in the zones with the fewest instances wins.
     Fits {
-        /// In units of 1 / 2^20 of a resource. Each mate counts as three full resources.
+        /// In units of 1 / 2^20 of a resource. Each of [`CellRating::mates`] counts as three full resources.
         score: u64,
     },
     /// The leader has received no heartbeat from the cell for too long.
@@ -56,7 +56,7 @@ pub fn explain(auction: &Auction, work: &AuctionWork) -> Vec<CellRating> {
         incarnation: cell.incarnation,
         zone: cell.zone.clone(),
         in_zone: spread.map_or(0, |spread| spread.in_zone(&cell.zone)),
-        mates: Auction::mates(cell, work, spread),
+        mates: Auction::siblings_on(cell, work, spread),
         reason: auction.reason(cell, work),
     });
     verdicts.collect()
@@ -66,13 +66,13 @@ impl Auction {
     pub(super) fn reason(&self, cell: &Bidder, work: &AuctionWork) -> Reason {
         let node = cell.incarnation.node;
         match cell.availability {
-            _ if !work.constraints.allow(node) => Reason::Pinned,
+            _ if !work.constraints.pin_allows(node) => Reason::Pinned,
             CellAvailability::Silent => Reason::Silent,
             CellAvailability::Evacuating => Reason::Evacuating,
             CellAvailability::Open if !work.constraints.has_labels(&self.state, node) => Reason::Labels,
             CellAvailability::Open if !cell.rootfs.provide(&work.rootfs) => Reason::Rootfs,
             CellAvailability::Open => self.obstacle(cell, work).unwrap_or_else(|| Reason::Fits {
-                score: score(cell, work.needs, Self::mates(cell, work, self.spread(work))),
+                score: score(cell, work.needs, Self::siblings_on(cell, work, self.spread(work))),
             }),
         }
     }

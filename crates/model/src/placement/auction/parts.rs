@@ -58,25 +58,25 @@ enum WaiterPlacement {
 pub fn plan(state: &State, is_late: &dyn Fn(Incarnation) -> bool) -> Vec<PartPlacement> {
     let (by_needs, planned, parts, undecided) = Default::default();
     let mut bidders = Bidders { state, is_late, by_needs, planned, parts, undecided };
-    // Each with whether one of its waiters cannot run.
+    // Each queue with its flag `overtakes`, which is set once one of its waiters has been skipped for lack of room.
     let mut queues: Vec<_> = state.requests.wait_queues().map(|queue| (queue, false)).collect();
     // The turn of each queue's first waiter, with the index of the queue. The heap merges the queues by turn.
-    let firsts = queues
+    let queue_heads = queues
         .iter_mut()
         .enumerate()
-        .filter_map(|(at, (queue, _))| Some(Reverse((queue.waiters.peek()?.turn, at))));
-    let mut firsts: BinaryHeap<_> = firsts.collect();
+        .filter_map(|(queue_index, (queue, _))| Some(Reverse((queue.waiters.peek()?.turn, queue_index))));
+    let mut queue_heads: BinaryHeap<_> = queue_heads.collect();
     let mut may_overtake = state.allows(versions::V5);
     mutant!("lock-waits-for-first", may_overtake = false);
     let mut placements = Vec::new();
-    while let Some(Reverse(((_, request, job), at))) = firsts.pop() {
-        let (WaitQueue { waiters, holders }, overtakes) = &mut queues[at];
+    while let Some(Reverse(((_, request, job), queue_index))) = queue_heads.pop() {
+        let (WaitQueue { waiters, holders }, overtakes) = &mut queues[queue_index];
         let Some(waiter) = waiters.next() else { continue };
         let is_lock_full = holders.is_some() && *holders >= waiter.holders_max;
         if is_lock_full {
             continue;
         }
-        match bidders.award(waiter, *overtakes) {
+        match bidders.place_waiter(waiter, *overtakes) {
             WaiterPlacement::Start(host) => {
                 if let Some(host) = host {
                     placements.push(PartPlacement { request, job, host, overtakes: *overtakes });
@@ -86,14 +86,18 @@ pub fn plan(state: &State, is_late: &dyn Fn(Incarnation) -> bool) -> Vec<PartPla
             WaiterPlacement::NoRoom if holders.is_some() && may_overtake => *overtakes = true,
             WaiterPlacement::NoRoom | WaiterPlacement::Undecided => continue,
         }
-        firsts.extend(waiters.peek().map(|next| Reverse((next.turn, at))));
+        queue_heads.extend(waiters.peek().map(|next| Reverse((next.turn, queue_index))));
     }
     placements
 }
 
 impl<'a> Bidders<'a> {
     /// Decides whether a waiter starts, and where. It `overtakes` if an earlier waiter for its lock cannot run.
-    fn award(&mut self, Waiter { turn, needs, shared, .. }: Waiter<'a>, overtakes: bool) -> WaiterPlacement {
+    fn place_waiter(
+        &mut self,
+        Waiter { turn, needs, shared, .. }: Waiter<'a>,
+        overtakes: bool,
+    ) -> WaiterPlacement {
         let Some(needs) = needs else {
             return match self.state.requests.free_runner(self.state, turn) {
                 Some(runner) if overtakes => WaiterPlacement::Start(Some(runner)),
@@ -139,24 +143,23 @@ impl<'a> Bidders<'a> {
         let bids = self.by_needs.entry(needs).or_insert_with(|| {
             let bids = candidates(state, needs)
                 .filter_map(|record| bid(planned, record.incarnation, record.usable_slots()));
-            let (late, punctual): (Vec<_>, Vec<_>) =
-                bids.partition(|Reverse((_, _, host, _))| is_late(*host));
+            let (late, on_time): (Vec<_>, Vec<_>) = bids.partition(|Reverse((_, _, host, _))| is_late(*host));
             if !late.is_empty() {
                 self.undecided.insert(needs);
             }
-            punctual.into()
+            on_time.into()
         });
         loop {
             let best @ Reverse((_, _, host, slots)) = bids.pop()?;
             // Jobs with other needs may have taken slots since this bid.
-            let is_valid = bid(planned, host, slots) == Some(best);
-            if is_valid {
+            let is_up_to_date = bid(planned, host, slots) == Some(best);
+            if is_up_to_date {
                 let taken = planned.entry(host).or_default();
                 taken.slots += 1;
                 taken.memory_mb += needs.memory_mb();
             }
             bids.extend(bid(planned, host, slots));
-            if is_valid {
+            if is_up_to_date {
                 return Some(host);
             }
         }

@@ -59,7 +59,7 @@ pub struct NoCell {
 pub fn plan(auction: &mut Auction, work: Vec<AuctionWork>) -> Vec<AuctionResult> {
     let outcomes = in_order(work).into_iter().map(|work| {
         let result = auction.choose(&work).map(|node| {
-            auction.give(node, &work);
+            auction.assign(node, &work);
             auction.cells[&node].incarnation
         });
         AuctionResult { item: work.item, result }
@@ -92,34 +92,34 @@ fn rank(item: &Item) -> u64 {
 impl Auction {
     /// The cell that suits the work best, or the reason why none takes it.
     pub(super) fn choose(&mut self, work: &AuctionWork) -> Result<NodeId, NoCell> {
-        self.count(work);
+        self.count_instances(work);
         match &work.constraints.pin {
             Pin::Nowhere(reason) => return Err(self.no_cell(Other, &[], reason)),
             Pin::To(node) => {
-                let Some(obstacle) = self.obstacle_on(*node, work) else { return Ok(*node) };
+                let Some(obstacle) = self.why_not_on(*node, work) else { return Ok(*node) };
                 let cell = self.state.names_to_store().bare(*node);
                 return Err(self.no_cell(Other, &[], &format!("pinned to {cell}, which {obstacle}")));
             }
             Pin::Anywhere => {}
         }
-        let is_alike = |other: &AuctionWork| {
+        let has_same_demands = |other: &AuctionWork| {
             other.needs == work.needs && other.rootfs == work.rootfs && other.constraints == work.constraints
         };
-        if let Some((_, reason)) = self.refused.iter().find(|(other, _)| is_alike(other)) {
+        if let Some((_, reason)) = self.refused.iter().find(|(other, _)| has_same_demands(other)) {
             return Err(reason.clone());
         }
         self.pools.select(&self.state, &self.cells, work);
-        if let Some(node) = self.best(work) {
+        if let Some(node) = self.best_cell(work) {
             return Ok(node);
         }
-        let reason = self.why_not(work);
+        let reason = self.why_no_cell(work);
         self.refused.push((work.clone(), reason.clone()));
         Err(reason)
     }
 
     /// An instance goes to the zone with the fewest of its LRP that has room at all; among several such zones,
     /// and for a task, all their cells compete.
-    fn best(&self, work: &AuctionWork) -> Option<NodeId> {
+    fn best_cell(&self, work: &AuctionWork) -> Option<NodeId> {
         let mut spread = self.spread(work);
         mutant!("instances-not-spread", spread = None);
         let in_zone = |zone: &str| spread.map_or(0, |spread| spread.in_zone(zone));
@@ -129,8 +129,11 @@ impl Auction {
         let best_without = |avoided: Option<NodeId>| {
             let mut ties = zones.chunk_by(|(left_count, _), (right_count, _)| left_count == right_count);
             ties.find_map(|tied| {
-                let enough = if self.cells.len() > CANDIDATES { CANDIDATES / tied.len() } else { CANDIDATES };
-                tied.iter().filter_map(|zone| self.best_in(*zone, work, spread, avoided, enough)).min()
+                let compared_min =
+                    if self.cells.len() > CANDIDATES { CANDIDATES / tied.len() } else { CANDIDATES };
+                tied.iter()
+                    .filter_map(|zone| self.best_in_zone(*zone, work, spread, avoided, compared_min))
+                    .min()
             })
         };
         let avoided = match &work.item {
@@ -143,27 +146,27 @@ impl Auction {
             .map(|(_, node)| node)
     }
 
-    /// The lowest score in a zone, and the first cell with it. Compares `enough` cells with room, and more until one
-    /// has no more instances of the LRP than the zone's average.
-    fn best_in(
+    /// The lowest score in a zone, and the first cell with it. Compares `compared_min` cells with room, and more
+    /// until one has no more instances of the LRP than the zone's average.
+    fn best_in_zone(
         &self,
         (in_zone, nodes): (u32, &ByLoad),
         work: &AuctionWork,
         spread: Option<&Spread>,
         avoided: Option<NodeId>,
-        enough: usize,
+        compared_min: usize,
     ) -> Option<(u64, NodeId)> {
         let cells =
             nodes.iter().filter(|(_, node)| avoided != Some(*node)).map(|(_, node)| &self.cells[node]);
         let with_room = cells.filter(|cell| self.obstacle(cell, work).is_none());
         let mut best = None;
-        let mut is_fair = spread.is_none();
+        let mut has_uncrowded_cell = spread.is_none();
         for (compared, cell) in (1..).zip(with_room) {
-            let mates = Self::mates(cell, work, spread);
-            let bid = (score(cell, work.needs, mates), cell.incarnation.node);
+            let siblings = Self::siblings_on(cell, work, spread);
+            let bid = (score(cell, work.needs, siblings), cell.incarnation.node);
             best = Some(bid.min(best.unwrap_or(bid)));
-            is_fair |= mates as usize * nodes.len() <= in_zone as usize;
-            if is_fair && compared >= enough {
+            has_uncrowded_cell |= siblings as usize * nodes.len() <= in_zone as usize;
+            if has_uncrowded_cell && compared >= compared_min {
                 break;
             }
         }
@@ -171,8 +174,8 @@ impl Auction {
     }
 
     /// Why no cell of the current pool takes the work.
-    fn why_not(&self, work: &AuctionWork) -> NoCell {
-        let because = |message: String| self.no_cell(Other, &[], &message);
+    fn why_no_cell(&self, work: &AuctionWork) -> NoCell {
+        let no_cell_because = |message: String| self.no_cell(Other, &[], &message);
         let in_pool = || self.pools.zones().flat_map(|(_, nodes)| nodes).map(|(_, node)| &self.cells[node]);
         if in_pool().next().is_none() {
             return self.why_no_pool(&work.constraints.selector);
@@ -180,24 +183,27 @@ impl Auction {
         let new_enough =
             || in_pool().filter(|cell| !work.constraints.is_too_new_for(&self.state, cell.incarnation.node));
         if new_enough().next().is_none() {
-            return because(format!("{NO_CELL}: each {}", too_old(work)));
+            return no_cell_because(format!("{NO_CELL}: each {}", too_old_reason(work)));
         }
         let below_limit = || new_enough().filter(|cell| !self.is_at_limit(cell.incarnation.node, work));
         if let Some(limit) = &work.constraints.per_cell
             && below_limit().next().is_none()
         {
-            return because(format!("{NO_CELL}: each has the limit of per_cell, {}", limit.indexes_max));
+            return no_cell_because(format!(
+                "{NO_CELL}: each has the limit of per_cell, {}",
+                limit.indexes_max
+            ));
         }
         let mut with_room = below_limit().filter(|cell| cell.lacks(work.needs).next().is_none());
         if let Some(port) = with_room.find_map(|cell| work.constraints.taken_port(&cell.ports)) {
-            return because(format!("no cell with room has port {} free", port.host_side()));
+            return no_cell_because(format!("no cell with room has port {} free", port.host_side()));
         }
-        // Diego's reason has the resources that all cells lack.
+        // As in Diego, the message names only the resources that all cells lack.
         let mut lacked = vec![Resource::Containers, Resource::Disk, Resource::Memory];
         lacked.retain(|resource| {
             below_limit().all(|cell| cell.lacks(work.needs).any(|lacks| lacks == *resource))
         });
-        self.no_cell(Resources, &lacked, &shortage(&lacked))
+        self.no_cell(Resources, &lacked, &shortage_message(&lacked))
     }
 
     fn no_cell(&self, kind: PlacementErrorKind, lacked: &[Resource], message: &str) -> NoCell {
@@ -225,7 +231,7 @@ impl Auction {
     }
 
     /// Why the cell of a node does not take the work, as the rest of a sentence; `None` if it does.
-    fn obstacle_on(&self, node: NodeId, work: &AuctionWork) -> Option<String> {
+    fn why_not_on(&self, node: NodeId, work: &AuctionWork) -> Option<String> {
         let Some(cell) = self.cells.get(&node) else {
             return Some(
                 if self.state.is_gone(node) { "was removed from the cluster" } else { "is down" }.to_owned(),
@@ -240,14 +246,14 @@ impl Auction {
             (Reason::Evacuating, _) => "is drained".to_owned(),
             (Reason::Labels, _) => "lacks a label of where, or is reserved".to_owned(),
             (Reason::Rootfs, _) if work.constraints.is_too_new_for(&self.state, node) => {
-                too_old(work).to_owned()
+                too_old_reason(work).to_owned()
             }
             (Reason::Rootfs, _) => "does not provide the rootfs".to_owned(),
             (Reason::PerCell, _) => "has the limit of per_cell".to_owned(),
             (Reason::Port(port), _) | (_, Some(port)) => {
                 format!("has given port {} to another instance", port.host_side())
             }
-            (Reason::Lacks(lacked), None) => format!("has {}", shortage(&lacked)),
+            (Reason::Lacks(lacked), None) => format!("has {}", shortage_message(&lacked)),
         })
     }
 
@@ -266,11 +272,11 @@ impl Auction {
     }
 }
 
-fn too_old(work: &AuctionWork) -> &'static str {
+fn too_old_reason(work: &AuctionWork) -> &'static str {
     if work.constraints.needs_filter { NO_FILTER } else { TOO_OLD }
 }
 
-fn shortage(lacked: &[Resource]) -> String {
+fn shortage_message(lacked: &[Resource]) -> String {
     let names: Vec<&str> = lacked.iter().map(|resource| resource.name()).collect();
     if names.is_empty() { NO_ROOM.to_owned() } else { format!("{NO_ROOM}: {}", names.join(", ")) }
 }

@@ -40,11 +40,12 @@ pub fn rebalance(state: &State, only: Option<&ProcessGuid>) -> Vec<Move> {
             return None;
         }
         let work = AuctionWork::of_index(state, key)?;
-        auction.count(&work);
-        auction.lift(from, &key.guid, &work);
-        let to = auction.choose(&work).ok().filter(|to| auction.is_better(*to, from, &work));
-        auction.give(to.unwrap_or(from), &work);
-        Some(Move { key: key.clone(), tag, from, to: auction.cells[&to?].incarnation })
+        auction.count_instances(&work);
+        auction.unassign(from, &key.guid, &work);
+        let better_node = auction.choose(&work).ok().filter(|to| auction.is_better(*to, from, &work));
+        auction.assign(better_node.unwrap_or(from), &work);
+        let to = better_node?;
+        Some(Move { key: key.clone(), tag, from, to: auction.cells[&to].incarnation })
     });
     moves.take(PLACED_MAX).collect()
 }
@@ -59,12 +60,13 @@ fn candidates<'a>(
     for (node, cell) in state.lrps.cells().filter(|(_, cell)| cell.is_available()) {
         let records: Vec<_> = state.lrps.on_cell(cell.incarnation).collect();
         let by_lrp = records.chunk_by(|left, right| left.key.guid == right.key.guid);
-        // `others` counts the earlier records of the cell, and `mates` those of the same LRP.
-        for (others, (mates, record)) in by_lrp.flat_map(|records| records.iter().enumerate()).enumerate() {
-            let is_named =
+        // `others` counts the earlier records of the cell, and `siblings` those of the same LRP.
+        for (others, (siblings, record)) in by_lrp.flat_map(|records| records.iter().enumerate()).enumerate()
+        {
+            let is_selected =
                 record.presence == Presence::Ordinary && only.is_none_or(|guid| *guid == record.key.guid);
-            if is_named && state.lrps.may_rebalance(record.key) {
-                found.push((Reverse((mates, others)), (record.key, record.actual.tag, node)));
+            if is_selected && state.lrps.may_rebalance(record.key) {
+                found.push((Reverse((siblings, others)), (record.key, record.actual.tag, node)));
             }
         }
     }
@@ -79,7 +81,9 @@ impl Auction {
         let rank = |node: NodeId, percent: u64| {
             let cell = &self.cells[&node];
             let in_zone = spread.map_or(0, |spread| spread.in_zone(&cell.zone));
-            (in_zone, Self::mates(cell, work, spread), score(cell, work.needs, 0) * percent)
+            let no_siblings = 0;
+            let load = score(cell, work.needs, no_siblings);
+            (in_zone, Self::siblings_on(cell, work, spread), load * percent)
         };
         rank(to, 100) < rank(from, LOAD_PERCENT)
     }

@@ -6,22 +6,23 @@ use crate::processes::lrp::actual::ResourceNeeds;
 /// The score of one resource that is used up.
 const FULL: u64 = 1 << 20;
 
-/// The sum of the parts of memory, disk and containers that would be in use. Each of the `mates` there (other
-/// instances of the LRP, or other tasks) adds as much as a cell that is full in all three, so one mate
+/// The sum of the parts of memory, disk and containers that would be in use. Each of the `siblings` there (other
+/// instances of the LRP, or other tasks) adds as much as a cell that is full in all three, so one sibling
 /// outweighs any use.
 ///
 /// Whole numbers, in units of 1 / 2^20 of a resource, so that every node gets the same result.
-pub(super) fn score(cell: &Bidder, needs: ResourceNeeds, mates: u32) -> u64 {
+pub(super) fn score(cell: &Bidder, needs: ResourceNeeds, siblings: u32) -> u64 {
     let part = |used: u64, total: u32| {
         if total == 0 { 0 } else { used * FULL / u64::from(total) }
     };
     part(cell.used.memory_mb + u64::from(needs.memory_mb), cell.capacity.memory_mb)
         + part(cell.used.disk_mb + u64::from(needs.disk_mb), cell.capacity.disk_mb)
         + part(cell.used.containers + 1, cell.capacity.containers)
-        + 3 * FULL * u64::from(mates)
+        + 3 * FULL * u64::from(siblings)
 }
 
 /// Orders cells independently of the work.
 pub(super) fn load(cell: &Bidder) -> u64 {
-    score(cell, ResourceNeeds::default(), 0)
+    let no_siblings = 0;
+    score(cell, ResourceNeeds::default(), no_siblings)
 }

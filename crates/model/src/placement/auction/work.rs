@@ -102,7 +102,7 @@ impl Auction {
     pub fn about(state: &State, work: &[AuctionWork]) -> Self {
         let mut auction = Self::of(state);
         for work in work {
-            auction.count(work);
+            auction.count_instances(work);
         }
         auction
     }

@@ -80,8 +80,9 @@ impl Stack {
 
     /// All releases, the oldest first. Those with manifests lack their hosts.
     pub fn entries(&self) -> Vec<&ComposeRelease> {
-        let of_clients = self.record().into_iter().flat_map(|record| &record.releases);
-        let mut all = Vec::from_iter(of_clients.chain(self.releases.values().map(|release| &release.entry)));
+        let executed_by_clients = self.record().into_iter().flat_map(|record| &record.releases);
+        let mut all =
+            Vec::from_iter(executed_by_clients.chain(self.releases.values().map(|release| &release.entry)));
         all.sort_by_key(|entry| entry.number);
         all
     }
@@ -99,26 +100,30 @@ impl Stack {
 
     /// Whether `down` has left only its releases.
     pub fn is_removed(&self) -> bool {
-        let is_bare = |record: &ComposeRecord| {
+        let is_empty_record = |record: &ComposeRecord| {
             record.services.is_empty() && record.volumes.is_empty() && record.builds.is_empty()
         };
-        !self.releases.is_empty() && self.run().is_none() && self.record().is_none_or(is_bare)
+        !self.releases.is_empty() && self.run().is_none() && self.record().is_none_or(is_empty_record)
     }
 
     /// Stores the manifests that the services have now.
-    pub(super) fn snapshot(&mut self, state: &State, name: &str) -> BTreeMap<String, ReleasedService> {
+    pub(super) fn snapshot_services(
+        &mut self,
+        state: &State,
+        name: &str,
+    ) -> BTreeMap<String, ReleasedService> {
         let mut services = BTreeMap::new();
         for (name, service) in Service::all(state, name) {
-            let mut released = service.released();
+            let mut released = service.to_released();
             released.hosts = None;
-            released.manifest = self.store(service.manifest());
+            released.manifest = self.store_manifest(service.manifest());
             services.insert(name, released);
         }
         services
     }
 
     /// Gives a release the next number, and returns that. A stack without releases continues `after` a number.
-    pub(super) fn add(&mut self, mut release: Release, after: u32) -> u32 {
+    pub(super) fn append_release(&mut self, mut release: Release, after: u32) -> u32 {
         let number = self.entries().last().map_or(after, |last| last.number).saturating_add(1);
         release.entry.number = number;
         self.releases.insert(number, Arc::new(release));
@@ -127,22 +132,22 @@ impl Stack {
 
     /// Stores the manifests of a release that a client has executed, if it still runs. So it no longer depends on the
     /// versions of LRPs, which restarts and removals take away.
-    pub(super) fn complete_running_release(&mut self, state: &State, name: &str) {
+    pub(super) fn store_running_manifests(&mut self, state: &State, name: &str) {
         let Some(record) = self.record.clone().filter(|record| !record.releases.is_empty()) else { return };
         let running = Service::all(state, name);
-        let versions = running.iter().map(|(name, service)| (name.clone(), service.released())).collect();
+        let versions = running.iter().map(|(name, service)| (name.clone(), service.to_released())).collect();
         let is_running =
             |it: &&ComposeRelease| it.result == ReleaseResult::Succeeded && it.has_versions(&versions);
         let Some(mut entry) = record.releases.iter().rfind(is_running).cloned() else { return };
         for (released, service) in entry.services.values_mut().zip(running.values()) {
             // Any member of the project may have written the record, so only the LRP is trusted with hosts.
-            if released.hosts != service.released().hosts {
+            if released.hosts != service.to_released().hosts {
                 return;
             }
             let mut manifest = service.manifest();
             manifest.changeable.instances = manifest.changeable.instances.and(released.instances);
             released.hosts = None;
-            released.manifest = self.store(manifest);
+            released.manifest = self.store_manifest(manifest);
         }
         self.edit_record(state.index(), |record| record.releases.retain(|it| it.number != entry.number));
         self.releases.insert(entry.number, Arc::new(Release { entry, ..Release::default() }));
@@ -176,7 +181,7 @@ impl Stack {
                 continue;
             }
             for id in release.services.values().map(|service| &*service.manifest) {
-                // Clients get the hosts once for each release.
+                // A shared manifest counts once. Its hosts count for each release, because responses repeat them.
                 let hosts_bytes = self.manifest(id).and_then(|it| it.hosts()).map_or(0, str::len);
                 bytes += hosts_bytes as u64;
                 if let Some(manifest) = self.manifests.get(id) {

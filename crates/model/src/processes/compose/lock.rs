@@ -45,7 +45,7 @@ impl Holder {
     }
 
     /// Checks that a new lock may displace this holder.
-    fn check_yields(&self, lock: &Lock, at: Timestamp) -> Result<(), ComposeRefusal> {
+    fn check_can_be_displaced(&self, lock: &Lock, at: Timestamp) -> Result<(), ComposeRefusal> {
         mutant!("stack-lock-ignored", return Ok(()));
         let by = Arc::clone(&self.by);
         match &self.run {
@@ -68,22 +68,23 @@ pub(super) fn lock(
         return Err(ComposeRefusal::Invalid.into());
     }
     state.compose.check_room_for(name)?;
-    let mut stack = state.compose.draft(name);
+    let mut stack = state.compose.clone_or_default(name);
     if let Some(holder) = stack.holder() {
         if holder.ticket == lock.ticket {
             return renew(state, at, name, &lock.ticket);
         }
-        holder.check_yields(lock, at)?;
+        holder.check_can_be_displaced(lock, at)?;
         sometimes!("a command supersedes a running release", holder.run.is_some());
         sometimes!(
             "a command takes the expired lock of a stack",
             holder.run.is_none() && holder.expires_at <= at
         );
     }
-    let yielded = backups::job::yield_to_lock(state, name, &lock.ticket, lock.operation.is_urgent())?;
+    let backup_interruptions =
+        backups::job::yield_to_lock(state, name, &lock.ticket, lock.operation.is_urgent())?;
     stack.forget_deleted_volumes(state);
     stack.fail(state, name, &lock.superseded);
-    stack.complete_running_release(state, name);
+    stack.store_running_manifests(state, name);
     stack.drop_unused_manifests();
     stack.holder = Some(Arc::new(Holder {
         ticket: Arc::clone(&lock.ticket),
@@ -99,7 +100,7 @@ pub(super) fn lock(
     let forgotten =
         state.compose.iter().filter(|(other, it)| *other != name && it.holder().is_some_and(is_forgotten));
     let forgotten = forgotten.map(|(other, it)| it.clone().unlocked(state).into_event(other));
-    Ok(forgotten.chain(yielded).chain([stack.into_event(name)]).collect())
+    Ok(forgotten.chain(backup_interruptions).chain([stack.into_event(name)]).collect())
 }
 
 pub(super) fn renew(
@@ -108,8 +109,8 @@ pub(super) fn renew(
     name: &Arc<str>,
     ticket: &str,
 ) -> Result<Vec<Event>, Rejection> {
-    let mut stack = state.compose.draft(name);
-    let holder = stack.held_by(name, ticket)?;
+    let mut stack = state.compose.clone_or_default(name);
+    let holder = stack.holder_with_ticket(name, ticket)?;
     let is_urgent = true;
     // A backup or a restore may have begun while the lock was expired.
     let mut events = match holder.is_alive(at) {
@@ -124,7 +125,7 @@ pub(super) fn renew(
 
 /// Releases the lock. Changes nothing if the lock is lost, or has passed to a release.
 pub(super) fn unlock(state: &State, name: &Arc<str>, ticket: &str) -> Vec<Event> {
-    let stack = state.compose.draft(name);
+    let stack = state.compose.clone_or_default(name);
     let holds_lock = stack.holder().is_some_and(|holder| *holder.ticket == *ticket && holder.run.is_none());
     if !holds_lock {
         return Vec::new();
@@ -141,11 +142,11 @@ pub(super) fn upload(
     ticket: &str,
     manifest: &Manifest,
 ) -> Result<Vec<Event>, Rejection> {
-    let mut stack = state.compose.draft(name);
+    let mut stack = state.compose.clone_or_default(name);
     let known = stack.manifests.len();
-    stack.store(manifest.clone());
+    stack.store_manifest(manifest.clone());
     let is_new = stack.manifests.len() > known;
-    let holder = stack.held_by(name, ticket)?;
+    let holder = stack.holder_with_ticket(name, ticket)?;
     holder.uploads += u32::from(is_new);
     if holder.uploads as usize > STEPS_MAX {
         return Err(Rejection::too_many("new manifests of one release", STEPS_MAX));
@@ -154,7 +155,11 @@ pub(super) fn upload(
 }
 
 impl Stack {
-    pub(super) fn held_by(&mut self, name: &Arc<str>, ticket: &str) -> Result<&mut Holder, ComposeRefusal> {
+    pub(super) fn holder_with_ticket(
+        &mut self,
+        name: &Arc<str>,
+        ticket: &str,
+    ) -> Result<&mut Holder, ComposeRefusal> {
         let holder = self.holder.as_mut().filter(|holder| *holder.ticket == *ticket);
         holder.map(Arc::make_mut).ok_or_else(|| ComposeRefusal::LockLost(Arc::clone(name)))
     }

@@ -77,7 +77,7 @@ impl Stack {
     }
 
     /// Stores a manifest unless the stack has it already, and returns its id.
-    pub(super) fn store(&mut self, manifest: Manifest) -> String {
+    pub(super) fn store_manifest(&mut self, manifest: Manifest) -> String {
         let encoded = encoding::encode(&manifest);
         let id = id_of(&encoded);
         if !self.manifests.contains_key(&*id) {
@@ -92,7 +92,7 @@ impl Stack {
     pub(super) fn drop_unused_manifests(&mut self) {
         let services = self.releases.values().flat_map(|release| release.entry.services.values());
         let used = BTreeSet::from_iter(services.map(|service| &*service.manifest));
-        let unused = Vec::from_iter(self.manifests.keys().filter(|id| !used.contains(&***id)).cloned());
+        let unused = Vec::from_iter(self.manifests.keys().filter(|id| !used.contains(&id[..])).cloned());
         for id in unused {
             self.manifests.remove(&id);
         }

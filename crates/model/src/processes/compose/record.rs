@@ -44,7 +44,7 @@ pub struct PutCompose {
 impl PutCompose {
     /// The command for a record as clients see it, with all releases. Old releases give way if it is too large.
     pub fn of(state: &State, project: Arc<str>, by: Arc<str>, mut record: ComposeRecord) -> Self {
-        let stack = state.compose.draft(&project);
+        let stack = state.compose.clone_or_default(&project);
         let forgets_releases = record.releases.is_empty() && !stack.releases.is_empty();
         let found_by = stack.releases.get_max().and_then(|(number, stored)| {
             let request = record.release(*number)?.request.clone();
@@ -59,9 +59,10 @@ impl PutCompose {
             let record = Arc::make_mut(&mut put.record);
             let newest = record.releases.last().map_or(0, |last| last.number);
             let good = record.good_before(newest).map(|good| good.number);
-            let spare = record.releases.iter().position(|it| it.number != newest && Some(it.number) != good);
-            let Some(spare) = spare else { break };
-            record.releases.remove(spare);
+            let droppable =
+                record.releases.iter().position(|it| it.number != newest && Some(it.number) != good);
+            let Some(droppable) = droppable else { break };
+            record.releases.remove(droppable);
         }
         put
     }
@@ -82,11 +83,11 @@ impl PutCompose {
 
 pub(crate) fn put(state: &State, at: Timestamp, put: &PutCompose) -> Result<Vec<Event>, Rejection> {
     check_bounds(state, put)?;
-    let mut stack = state.compose.draft(&put.project);
+    let mut stack = state.compose.clone_or_default(&put.project);
     let stored = stack.record.take().unwrap_or_default();
-    let takes_a_number =
+    let reuses_release_number =
         put.record.releases.iter().any(|release| stack.releases.contains_key(&release.number));
-    if put.record.revision != stored.revision || takes_a_number {
+    if put.record.revision != stored.revision || reuses_release_number {
         return Err(ComposeRefusal::Changed(Arc::clone(&put.project)).into());
     }
     put.new_volumes(state).try_for_each(|name| check_claim(state, put, name))?;
@@ -135,7 +136,7 @@ fn check_claim(state: &State, put: &PutCompose, name: &str) -> Result<(), Compos
         .mounting(&volume)
         .filter_map(|guid| state.lrps.desired(guid.as_str()))
         .any(|lrp| lrp.definition.domain == put.project);
-    match listing(state, name).next() {
+    match stacks_listing(state, name).next() {
         Some((owner, _)) if !is_mounted && put.record.volumes[name].kind != ComposeVolumeKind::Named => {
             Err(ComposeRefusal::VolumeTaken { volume, owner: Arc::clone(owner) })
         }
@@ -144,7 +145,7 @@ fn check_claim(state: &State, put: &PutCompose, name: &str) -> Result<(), Compos
 }
 
 /// The stacks whose records list a volume.
-fn listing<'a>(state: &'a State, volume: &'a str) -> impl Iterator<Item = (&'a Arc<str>, &'a Stack)> {
+fn stacks_listing<'a>(state: &'a State, volume: &'a str) -> impl Iterator<Item = (&'a Arc<str>, &'a Stack)> {
     state
         .compose
         .iter()
@@ -162,13 +163,13 @@ pub(super) fn follow_volume(state: &State, VolumeEvent { name, now }: &VolumeEve
         return Vec::new();
     }
     let forgets_now = |stack: &Stack| if stack.is_going_down() { is_created } else { is_deleted };
-    let concerned = listing(state, name.as_str()).filter(|(_, stack)| forgets_now(stack));
-    let without = concerned.map(|(project, stack)| {
+    let affected = stacks_listing(state, name.as_str()).filter(|(_, stack)| forgets_now(stack));
+    let events = affected.map(|(project, stack)| {
         let mut stack = stack.clone();
         stack.edit_record(state.index(), |record| record.forget_volumes(|other| other == name.as_str()));
         stack.into_event(project)
     });
-    without.collect()
+    events.collect()
 }
 
 impl Stack {

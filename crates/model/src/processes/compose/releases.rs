@@ -27,7 +27,8 @@ pub fn projects(state: &State, is_wanted: impl Fn(&str) -> bool) -> Vec<Project<
             all.entry(&lrp.definition.domain).or_default().insert(name, service);
         }
     }
-    let project = |(name, services)| Project { state, name, stack: state.compose.draft(name), services };
+    let project =
+        |(name, services)| Project { state, name, stack: state.compose.clone_or_default(name), services };
     all.into_iter().map(project).collect()
 }
 
@@ -43,7 +44,7 @@ pub fn progress(
     from_line: u64,
 ) -> Result<ReleaseProgress, ComposeRefusal> {
     let stack = state.compose.get(name).ok_or_else(|| ComposeRefusal::NoSuchProject(name.into()))?;
-    // An undo has the ticket of its release.
+    // For the number of an undo, show the release that it undoes. That is the first one with the same ticket.
     let stored = stack.release(number).map(|it| stack.release_of(&it.ticket).unwrap_or(it));
     let number = stored.map_or(number, |release| release.entry.number);
     let entries = stack.entries();
@@ -112,7 +113,7 @@ impl Project<'_> {
         shown.record = self.stack.record().cloned().unwrap_or_default();
         shown.record.releases = newest.iter().map(|entry| self.stack.with_hosts(entry)).collect();
         shown.running =
-            self.services.iter().map(|(name, service)| (name.clone(), service.released())).collect();
+            self.services.iter().map(|(name, service)| (name.clone(), service.to_released())).collect();
         shown.unready = names_where(|service| !service.is_ready());
         shown.stopped = names_where(|service| service.lrp.instances() == 0);
         shown.running_release = self.stack.run().map(|run| run.number);
@@ -133,14 +134,17 @@ impl Project<'_> {
         shown
     }
 
-    /// The result of the last release. For a rollback of cluster version 6, it follows from the `open` services, which
-    /// differ or are not ready, because no client may be waiting for it. The next write of the record stores this result.
-    fn result_of(&self, last: &ComposeRelease, open: &BTreeSet<String>) -> ReleaseResult {
-        let is_unwatched = last.rollback_to.is_some() && self.stack.release(last.number).is_none();
+    /// The result of the last release. For a rollback of cluster version 6, it follows from the `pending` services,
+    /// which differ or are not ready, because no client may be waiting for it. The next write of the record stores this
+    /// result.
+    fn result_of(&self, last: &ComposeRelease, pending: &BTreeSet<String>) -> ReleaseResult {
+        let is_direct_rollback = last.rollback_to.is_some() && self.stack.release(last.number).is_none();
         let has_failed = |name: &String| self.services.get(name).is_some_and(Service::has_failed);
         match last.result {
-            ReleaseResult::Unfinished if is_unwatched && open.is_empty() => ReleaseResult::Succeeded,
-            ReleaseResult::Unfinished if is_unwatched && open.iter().any(has_failed) => ReleaseResult::Failed,
+            ReleaseResult::Unfinished if is_direct_rollback && pending.is_empty() => ReleaseResult::Succeeded,
+            ReleaseResult::Unfinished if is_direct_rollback && pending.iter().any(has_failed) => {
+                ReleaseResult::Failed
+            }
             result => result,
         }
     }

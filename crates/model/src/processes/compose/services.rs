@@ -77,17 +77,18 @@ impl<'a> Service<'a> {
     }
 
     /// The number of the target version of its LRP.
-    pub(super) fn target(&self) -> u32 {
+    pub(super) fn target_version(&self) -> u32 {
         self.state.lrps.rollout(self.lrp.guid.as_str()).map_or(version::FIRST, |rollout| rollout.wanted)
     }
 
     /// The service as a release records it, without the id of a manifest.
-    pub(super) fn released(&self) -> ReleasedService {
+    pub(super) fn to_released(&self) -> ReleasedService {
         let lrp = self.lrp;
-        let stored = self.state.lrps.versions_of(&lrp.guid).find(|(number, _)| *number == self.target());
+        let stored =
+            self.state.lrps.versions_of(&lrp.guid).find(|(number, _)| *number == self.target_version());
         let mut released = ReleasedService::default();
         released.process_guid = lrp.guid.to_string();
-        released.version = self.target();
+        released.version = self.target_version();
         released.fingerprint =
             stored.map(|(_, it)| fingerprint(&it.definition, it.health.as_ref())).unwrap_or_default();
         released.rootfs = lrp.definition.rootfs.to_string();
@@ -103,14 +104,14 @@ impl<'a> Service<'a> {
         Manifest {
             guid: guid.clone(),
             definition: Arc::clone(definition),
-            health: lrps.program(guid, self.target()).and_then(|program| program.health),
+            health: lrps.program(guid, self.target_version()).and_then(|program| program.health),
             changeable: Update {
                 instances: (!self.lrp.is_system()).then_some(changeable.instances),
                 routes: Some(changeable.routes.clone()),
                 annotation: Some(Arc::clone(&changeable.annotation)),
             },
             rules: lrps.rollout(guid.as_str()).map(|rollout| rollout.rules).unwrap_or_default(),
-            label: lrps.label(guid, self.target()),
+            label: lrps.label(guid, self.target_version()),
         }
     }
 

@@ -103,7 +103,7 @@ impl Stacks {
     }
 
     /// A copy to change, which is empty for a new stack.
-    pub(super) fn draft(&self, name: &str) -> Stack {
+    pub(super) fn clone_or_default(&self, name: &str) -> Stack {
         self.get(name).cloned().unwrap_or_default()
     }
 
@@ -138,7 +138,7 @@ impl Stacks {
             Table::Release | Table::Manifest => reader.text()?.into(),
             _ => text(KeyReader::new(key).rest())?,
         };
-        let mut stack = self.draft(&name);
+        let mut stack = self.clone_or_default(&name);
         match table {
             Table::Release => drop(stack.releases.insert(reader.u32()?, rows::decode(key, value)?)),
             Table::Manifest => drop(stack.manifests.insert(text(reader.rest())?, rows::decode(key, value)?)),

@@ -82,9 +82,11 @@ fn find_free(lrps: &Lrps, key: &ActualKey, pool: &Range<u32>) -> Option<u32> {
         lrps.has_address(address)
     };
     sometimes!("the usual address of an index is taken", is_taken(first));
-    // Some programs take these for the address of a network, or for its broadcast.
-    let is_plain = |address: &u32| !matches!(address % 256, 0 | 255);
-    let free =
-        (first..pool.end).chain(pool.start..first).filter(is_plain).find(|address| !is_taken(*address));
+    // Skip addresses that end in .0 or .255: some programs take them for a network or a broadcast address.
+    let is_host_address = |address: &u32| !matches!(address % 256, 0 | 255);
+    let free = (first..pool.end)
+        .chain(pool.start..first)
+        .filter(is_host_address)
+        .find(|address| !is_taken(*address));
     free.filter(|address| Ipv4Addr::from_bits(*address).is_private())
 }

@@ -198,19 +198,19 @@ pub(super) fn silent(state: &State, incarnation: Incarnation, term: u64) -> Resu
     if term != state.term() {
         return Err(Rejection::OtherTerm { given: term, now: state.term() });
     }
-    Ok(changed(&state.lrps, incarnation, |cell| cell.silent = true))
+    Ok(events_if_changed(&state.lrps, incarnation, |cell| cell.silent = true))
 }
 
 /// Marks a cell as reachable again. An older incarnation changes nothing.
 pub(super) fn heard(state: &State, incarnation: Incarnation) -> Vec<LrpEvent> {
     let is_silent = state.lrps.cell_of(incarnation).is_some_and(|cell| cell.silent);
-    let has_any = state.lrps.on_cell(incarnation).next().is_some();
-    sometimes!("a silent cell reports before its instances are replaced", is_silent && has_any);
-    sometimes!("a silent cell reports after its instances were replaced", is_silent && !has_any);
+    let has_instances = state.lrps.on_cell(incarnation).next().is_some();
+    sometimes!("a silent cell reports before its instances are replaced", is_silent && has_instances);
+    sometimes!("a silent cell reports after its instances were replaced", is_silent && !has_instances);
     if mutant!("reporting-cell-stays-silent") {
-        return changed(&state.lrps, incarnation, |cell| cell.silent = true);
+        return events_if_changed(&state.lrps, incarnation, |cell| cell.silent = true);
     }
-    changed(&state.lrps, incarnation, |cell| cell.silent = false)
+    events_if_changed(&state.lrps, incarnation, |cell| cell.silent = false)
 }
 
 /// Replaces what the network policy knows of a cell. An older incarnation changes nothing.
@@ -219,7 +219,7 @@ pub(super) fn set_network(
     incarnation: Incarnation,
     network: &Arc<CellNetwork>,
 ) -> Vec<LrpEvent> {
-    changed(lrps, incarnation, |cell| cell.network = Some(Arc::clone(network)))
+    events_if_changed(lrps, incarnation, |cell| cell.network = Some(Arc::clone(network)))
 }
 
 /// Follows the end of an incarnation whose instances are lost.
@@ -231,12 +231,12 @@ pub(super) fn ended(lrps: &Lrps, node: NodeId) -> Vec<LrpEvent> {
 /// Follows a node that is drained, leaving, or no longer drained.
 pub(super) fn follow_node(lrps: &Lrps, node: &NodeRecord) -> Vec<LrpEvent> {
     if mutant!("drained-cell-takes-more") {
-        return changed(lrps, node.incarnation, |cell| cell.evacuating = false);
+        return events_if_changed(lrps, node.incarnation, |cell| cell.evacuating = false);
     }
-    changed(lrps, node.incarnation, |cell| cell.evacuating = node.draining || node.leaving)
+    events_if_changed(lrps, node.incarnation, |cell| cell.evacuating = node.draining || node.leaving)
 }
 
-fn changed(lrps: &Lrps, incarnation: Incarnation, change: impl FnOnce(&mut Cell)) -> Vec<LrpEvent> {
+fn events_if_changed(lrps: &Lrps, incarnation: Incarnation, change: impl FnOnce(&mut Cell)) -> Vec<LrpEvent> {
     let Some(before) = lrps.cell_of(incarnation) else { return vec![] };
     let mut after = before.clone();
     change(&mut after);

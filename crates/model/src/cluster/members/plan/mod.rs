@@ -14,7 +14,7 @@ use super::{Member, PresentMember, RemovedMember, Role};
 use crate::{cluster::labels::MachineNames, ids::NodeId, machine::state::State};
 
 /// A node whose last report is older may be down.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(3);
+const REPORT_AGE_MAX: Duration = Duration::from_secs(3);
 /// A node gets a vote only after one incarnation has reported for this time. A node that keeps crashing gets
 /// none.
 const STEADY_MIN: Duration = Duration::from_secs(10);
@@ -115,14 +115,14 @@ pub fn plan(
         }
         _ => return Ok(None),
     };
-    let situation = PlanInput { state, me, voters, learners: &raft.learners, seen };
-    if let Some(step) = situation.change_learners() {
+    let input = PlanInput { state, me, voters, learners: &raft.learners, seen };
+    if let Some(step) = input.change_learners() {
         return Ok(Some(step));
     }
-    match situation.change_votes() {
+    match input.change_votes() {
         Ok(Some(step)) => Ok(Some(step)),
         // Nodes without a vote can go even if the votes cannot change.
-        votes => situation.let_go().map_or(votes, |step| Ok(Some(step))),
+        votes => input.next_removal_step().map_or(votes, |step| Ok(Some(step))),
     }
 }
 
@@ -151,16 +151,16 @@ impl PlanInput<'_> {
     }
 
     /// The next step towards the removal of a member without a vote.
-    fn let_go(&self) -> Option<MembershipChange> {
+    fn next_removal_step(&self) -> Option<MembershipChange> {
         let mut members = self.state.members.present().filter(|(node, _)| !self.voters.contains(node));
         members.find_map(|(node, member)| {
             let stays = member.role != Role::Leaving;
-            // Only an operator gives up volumes.
+            // Never remove a node with volumes automatically: an operator has to accept their loss.
             if stays && self.state.volumes.kept_on(node).next().is_some() {
                 None
             } else if stays && self.has_successor(node) {
                 Some(MembershipChange::Dismiss(node))
-            } else if self.is_over(node, member) {
+            } else if self.can_be_removed(node, member) {
                 Some(MembershipChange::Forget(node))
             } else {
                 None
@@ -169,18 +169,18 @@ impl PlanInput<'_> {
     }
 
     /// Whether a member has left, never started, or was unreachable for too long.
-    fn is_over(&self, node: NodeId, member: &PresentMember) -> bool {
-        let is_unwanted = member.role == Role::Leaving;
+    fn can_be_removed(&self, node: NodeId, member: &PresentMember) -> bool {
+        let is_leaving = member.role == Role::Leaving;
         let seen = self.seen.get(&node);
         let Some(record) = self.state.nodes.get(&node) else {
             let has_started = seen.is_some_and(|seen| !seen.steady.is_zero());
             let age = self.state.log_time().since(member.since);
-            return is_unwanted || (!has_started && age >= STARTS_WITHIN);
+            return is_leaving || (!has_started && age >= STARTS_WITHIN);
         };
         let forget_after = self.state.settings.forget_after();
-        let is_forgotten =
+        let is_silent_too_long =
             seen.zip(forget_after).is_some_and(|(seen, forget_after)| seen.silence >= forget_after);
-        (is_unwanted || is_forgotten)
+        (is_leaving || is_silent_too_long)
             && !self.state.has_work(record.incarnation)
             && !self.state.blobs.need(node, self.voters)
     }
@@ -200,8 +200,11 @@ impl PlanInput<'_> {
     /// Whether a node without a vote is no longer needed: the one that replaces it votes, or is fit to vote.
     /// The cluster may have enough voters already.
     fn has_successor(&self, node: NodeId) -> bool {
-        let mut heirs = self.state.members.present().filter(|(_, heir)| heir.replaces == Some(node));
-        heirs.any(|(heir, _)| self.voters.contains(&heir) || self.check_fit(heir).is_ok())
+        let mut replacements =
+            self.state.members.present().filter(|(_, replacement)| replacement.replaces == Some(node));
+        replacements.any(|(replacement, _)| {
+            self.voters.contains(&replacement) || self.check_can_vote(replacement).is_ok()
+        })
     }
 
     /// Whether the node that replaces this one votes already.

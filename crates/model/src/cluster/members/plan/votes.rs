@@ -11,7 +11,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{ANSWERS_WITHIN, MemberReport, MembershipChange, MembershipObstacle, PlanInput, STEADY_MIN};
+use super::{MemberReport, MembershipChange, MembershipObstacle, PlanInput, REPORT_AGE_MAX, STEADY_MIN};
 use crate::{
     cluster::members::{Member, Role},
     ids::NodeId,
@@ -22,16 +22,16 @@ type Nodes = BTreeSet<NodeId>;
 impl PlanInput<'_> {
     /// The next step towards the wanted voters; `Ok(None)` if they are the present ones.
     pub(super) fn change_votes(&self) -> Result<Option<MembershipChange>, MembershipObstacle> {
-        let mut free = self.fit_learners();
+        let mut candidates = self.promotable_learners();
         let mut wanted = self.voters.clone();
-        self.move_votes(&mut wanted, &mut free);
-        self.make_odd(&mut wanted, &mut free);
+        self.move_votes(&mut wanted, &mut candidates);
+        self.make_odd(&mut wanted, &mut candidates);
         if wanted == *self.voters {
-            return self.check_number().map(|()| None);
+            return self.check_voter_count().map(|()| None);
         }
         if !wanted.contains(&self.me) {
             let mut stay = self.voters.intersection(&wanted).copied();
-            if let Some(successor) = stay.find(|node| self.check_able(*node).is_ok()) {
+            if let Some(successor) = stay.find(|node| self.check_can_lead(*node).is_ok()) {
                 return Ok(Some(MembershipChange::HandLeadershipTo(successor)));
             }
             if wanted.is_subset(self.voters) {
@@ -45,44 +45,44 @@ impl PlanInput<'_> {
         Ok(Some(MembershipChange::SetVoters(wanted)))
     }
 
-    fn fit_learners(&self) -> Nodes {
+    fn promotable_learners(&self) -> Nodes {
         let learners = self.learners.iter().copied();
-        learners.filter(|node| self.may_vote(*node) && self.check_fit(*node).is_ok()).collect()
+        learners.filter(|node| self.may_vote(*node) && self.check_can_vote(*node).is_ok()).collect()
     }
 
-    /// Moves the votes of replaced, leaving and unreachable nodes to `free` learners. Without such a learner, an
+    /// Moves the votes of replaced, leaving and unreachable nodes to the learners in `candidates`. Without one, an
     /// unreachable node keeps its vote, and so does the last voter.
-    fn move_votes(&self, wanted: &mut Nodes, free: &mut Nodes) {
-        for heir in free.clone() {
-            if let Some(replaced) = self.replaces(heir)
+    fn move_votes(&self, wanted: &mut Nodes, candidates: &mut Nodes) {
+        for replacement in candidates.clone() {
+            if let Some(replaced) = self.replaces(replacement)
                 && wanted.remove(&replaced)
             {
-                free.remove(&heir);
-                wanted.insert(heir);
+                candidates.remove(&replacement);
+                wanted.insert(replacement);
             }
         }
         let (leaving, staying): (Vec<NodeId>, Vec<NodeId>) =
-            wanted.iter().copied().partition(|voter| self.gives_up(*voter));
+            wanted.iter().copied().partition(|voter| self.must_lose_vote(*voter));
         let silent = staying.into_iter().filter(|voter| self.is_silent(*voter));
         for voter in leaving.into_iter().chain(silent) {
             wanted.remove(&voter);
-            let mut drops = self.gives_up(voter);
-            mutant!("vote-dropped-for-silence", drops = true);
-            if let Some(heir) = self.take_best(free, wanted) {
-                wanted.insert(heir);
-            } else if wanted.is_empty() || !drops {
+            let mut drops_vote = self.must_lose_vote(voter);
+            mutant!("vote-dropped-for-silence", drops_vote = true);
+            if let Some(replacement) = self.take_best_learner(candidates, wanted) {
+                wanted.insert(replacement);
+            } else if wanted.is_empty() || !drops_vote {
                 wanted.insert(voter);
             }
         }
     }
 
-    /// Adds `free` learners up to the next odd number of voters, or else removes the surplus voters.
-    fn make_odd(&self, wanted: &mut Nodes, free: &mut Nodes) {
+    /// Adds `candidates` up to the next odd number of voters, or else removes the surplus voters.
+    fn make_odd(&self, wanted: &mut Nodes, candidates: &mut Nodes) {
         let votes_max = self.state.settings.voters_max();
-        let more = next_odd(wanted.len());
-        if more <= votes_max && wanted.len() + free.len() >= more {
-            while wanted.len() < more
-                && let Some(best) = self.take_best(free, wanted)
+        let next_odd_count = next_odd(wanted.len());
+        if next_odd_count <= votes_max && wanted.len() + candidates.len() >= next_odd_count {
+            while wanted.len() < next_odd_count
+                && let Some(best) = self.take_best_learner(candidates, wanted)
             {
                 wanted.insert(best);
             }
@@ -99,16 +99,17 @@ impl PlanInput<'_> {
             let others = wanted.iter().copied().filter(|node| *node != self.me);
             // A voter that cannot lead goes first, and then one whose zone has the most votes.
             let dispensability =
-                |node| (self.check_able(node).is_err(), self.votes_in_zone_of(node, wanted), node);
+                |node| (self.check_can_lead(node).is_err(), self.votes_in_zone_of(node, wanted), node);
             let Some(surplus) = others.max_by_key(|node| dispensability(*node)) else { return };
             wanted.remove(&surplus);
         }
     }
 
     /// Takes the learner whose zone has the fewest votes.
-    fn take_best(&self, free: &mut Nodes, wanted: &Nodes) -> Option<NodeId> {
-        let best = free.iter().copied().min_by_key(|node| (self.votes_in_zone_of(*node, wanted), *node))?;
-        free.take(&best)
+    fn take_best_learner(&self, candidates: &mut Nodes, wanted: &Nodes) -> Option<NodeId> {
+        let best =
+            candidates.iter().copied().min_by_key(|node| (self.votes_in_zone_of(*node, wanted), *node))?;
+        candidates.take(&best)
     }
 
     fn votes_in_zone_of(&self, node: NodeId, votes: &Nodes) -> usize {
@@ -123,7 +124,7 @@ impl PlanInput<'_> {
     }
 
     /// Whether the operators want this voter to have no vote.
-    fn gives_up(&self, voter: NodeId) -> bool {
+    fn must_lose_vote(&self, voter: NodeId) -> bool {
         match self.state.members.get(voter) {
             Some(Member::Present(member)) => member.role != Role::Any || self.is_replaced(voter),
             _ => self.state.is_gone(voter),
@@ -137,15 +138,16 @@ impl PlanInput<'_> {
 
     /// Whether the operators let this learner vote.
     fn may_vote(&self, learner: NodeId) -> bool {
-        let has_heir = self.state.members.present().any(|(_, heir)| heir.replaces == Some(learner));
-        !has_heir && self.member(learner).is_some_and(|member| member.role == Role::Any)
+        let has_replacement =
+            self.state.members.present().any(|(_, replacement)| replacement.replaces == Some(learner));
+        !has_replacement && self.member(learner).is_some_and(|member| member.role == Role::Any)
     }
 
     /// Whether a learner can take a vote; the error is the reason why not.
-    pub(super) fn check_fit(&self, learner: NodeId) -> Result<(), &'static str> {
+    pub(super) fn check_can_vote(&self, learner: NodeId) -> Result<(), &'static str> {
         let record = self.state.nodes.get(&learner).ok_or("it has not started yet")?;
-        self.check_able(learner)?;
-        // A held cluster drains all nodes, and needs their votes.
+        self.check_can_lead(learner)?;
+        // A restored cluster drains all nodes until its release, but needs their votes. So that drain does not count.
         let is_drained = record.draining && !self.state.is_held();
         if record.lost || record.leaving || is_drained {
             return Err("it is drained or shutting down");
@@ -155,7 +157,7 @@ impl PlanInput<'_> {
     }
 
     /// Whether a node could lead if it had a vote; the error is the reason why not.
-    fn check_able(&self, node: NodeId) -> Result<(), &'static str> {
+    fn check_can_lead(&self, node: NodeId) -> Result<(), &'static str> {
         let mut seen = *self.recent_report(node).ok_or("it does not respond")?;
         mutant!("promoted-while-behind", seen.caught_up = true);
         if !seen.caught_up {
@@ -165,7 +167,7 @@ impl PlanInput<'_> {
     }
 
     fn recent_report(&self, node: NodeId) -> Option<&MemberReport> {
-        self.seen.get(&node).filter(|seen| seen.silence <= ANSWERS_WITHIN)
+        self.seen.get(&node).filter(|seen| seen.silence <= REPORT_AGE_MAX)
     }
 
     /// Refuses a set of voters of which no majority responds. To a new leader all reports look recent, so the store
@@ -178,20 +180,20 @@ impl PlanInput<'_> {
     }
 
     /// Names the reason why no more nodes vote, if more should.
-    fn check_number(&self) -> Result<(), MembershipObstacle> {
+    fn check_voter_count(&self) -> Result<(), MembershipObstacle> {
         let voters = self.voters.len();
-        if self.voters.iter().all(|voter| self.gives_up(*voter)) {
+        if self.voters.iter().all(|voter| self.must_lose_vote(*voter)) {
             return Err(MembershipObstacle::TooFew { voters });
         }
-        let more = next_odd(voters);
-        if more > self.state.settings.voters_max() {
+        let next_odd_count = next_odd(voters);
+        if next_odd_count > self.state.settings.voters_max() {
             return Ok(());
         }
         let learners: Vec<NodeId> =
             self.learners.iter().copied().filter(|node| self.may_vote(*node)).collect();
-        if voters + learners.len() >= more {
+        if voters + learners.len() >= next_odd_count {
             for node in learners {
-                self.check_fit(node).map_err(|reason| MembershipObstacle::NotFit { node, reason })?;
+                self.check_can_vote(node).map_err(|reason| MembershipObstacle::NotFit { node, reason })?;
             }
         }
         let is_alone = self.state.members.present().count() == 1;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use capstan_types::cluster::{ComposeRelease, ComposeRollback, ReleasedService, RollbackPlan};
 
-use super::{Planner, writes, written};
+use super::{Planner, writable_volumes, writes};
 use crate::{
     ingress::declared::HOSTS,
     machine::command::Command,
@@ -76,7 +76,7 @@ impl Planner<'_> {
         let (version, definition) = self.find_version(name, wanted)?;
         let running = || self.project.services.iter().filter(|(_, service)| service.lrp.instances() > 0);
         let will_run = wanted.instances != Some(0);
-        let volumes = if will_run { Vec::from_iter(written(definition)) } else { Vec::new() };
+        let volumes = if will_run { Vec::from_iter(writable_volumes(definition)) } else { Vec::new() };
         for (volume, _) in volumes {
             let keeps_writing = |other: &String| {
                 let later = target.services.get(other).filter(|service| service.instances != Some(0));
@@ -87,8 +87,12 @@ impl Planner<'_> {
             let writing = running().filter(|(_, service)| writes(&service.lrp.definition, volume));
             let writers = Vec::from_iter(writing.map(|(writer, _)| writer));
             let is_new_writer = writers.iter().all(|writer| *writer != name);
-            if is_new_writer && let Some(giver) = writers.into_iter().find(|writer| !keeps_writing(writer)) {
-                return Err(format!("{name} would start while {giver} still writes to the volume {volume}"));
+            if is_new_writer
+                && let Some(old_writer) = writers.into_iter().find(|writer| !keeps_writing(writer))
+            {
+                return Err(format!(
+                    "{name} would start while {old_writer} still writes to the volume {volume}"
+                ));
             }
         }
         let mut wanted = wanted.clone();
@@ -132,7 +136,7 @@ fn change_to(
     if instances.is_some_and(|count| count < lrp.instances()) {
         commands.push(update(instances, None));
     }
-    if wanted.version != service.target() {
+    if wanted.version != service.target_version() {
         commands.push(LrpCommand::Revert { of, to: Some(wanted.version) });
     }
     commands.push(update(instances, Some(routes)));

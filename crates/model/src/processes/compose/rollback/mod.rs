@@ -117,7 +117,7 @@ impl<'a> Planner<'a> {
         plan.migrations = later.flat_map(|it| it.tasks.clone()).collect();
         plan.secrets = self.secrets_changed_since(self.shown.record.release(origin).unwrap_or(release));
         let mut differing = release.differences(&self.shown.running);
-        differing.extend(self.with_other_rules(release));
+        differing.extend(self.services_with_other_rules(release));
         for name in differing {
             let running = self.shown.running.get(&name);
             let wanted = release.services.get(&name);
@@ -127,14 +127,14 @@ impl<'a> Planner<'a> {
                     plan.warnings.extend(self.risk_of_removal(&name));
                     plan.stops.insert(name.clone());
                 }
-                (_, Some(wanted)) => match self.find(&name, wanted) {
+                (_, Some(wanted)) => match self.runnable_definition(&name, wanted) {
                     Ok(definition) => plan.warnings.extend(self.risks(&name, release, definition)),
                     Err(reason) => plan.obstacles.push(reason),
                 },
             }
             let hosts = wanted.and_then(|it| it.hosts.as_ref());
             let new_hosts = hosts.filter(|json| Some(*json) != running.and_then(|it| it.hosts.as_ref()));
-            if let Some(host) = new_hosts.and_then(|json| self.foreign_host(json)) {
+            if let Some(host) = new_hosts.and_then(|json| self.forbidden_host(json)) {
                 plan.warnings
                     .push(format!("{name} would get the host {host}, which its project may not use"));
             }
@@ -164,7 +164,7 @@ impl<'a> Planner<'a> {
     }
 
     /// The services whose `update` or `stop` differ from those of a release.
-    fn with_other_rules(&self, release: &ComposeRelease) -> BTreeSet<String> {
+    fn services_with_other_rules(&self, release: &ComposeRelease) -> BTreeSet<String> {
         let Project { stack, services, .. } = self.project;
         let differs = |(name, wanted): &(&String, &ReleasedService)| {
             let both = stack.manifest(&wanted.manifest).zip(services.get(*name));
@@ -174,11 +174,14 @@ impl<'a> Planner<'a> {
     }
 
     /// What a service has run in a release, or why that cannot run again.
-    fn find(&self, name: &str, wanted: &ReleasedService) -> Result<&'a Definition, String> {
+    fn runnable_definition(&self, name: &str, wanted: &ReleasedService) -> Result<&'a Definition, String> {
         let Project { state, stack, .. } = self.project;
         let definition = match stack.manifest(&wanted.manifest) {
             Some(manifest) => &*manifest.definition,
-            None => self.find_version(name, wanted)?.1,
+            None => {
+                let (_, definition) = self.find_version(name, wanted)?;
+                definition
+            }
         };
         let of_service = |reason: String| format!("{name}: {reason}");
         for image in image_users::named_by(&definition.rootfs, &definition.sandbox).into_iter().flatten() {
@@ -186,10 +189,10 @@ impl<'a> Planner<'a> {
         }
         let guid =
             wanted.process_guid.parse().map_err(|_| of_service("the release has no guid".to_owned()))?;
-        // A rollback creates a missing volume, with consent.
+        // A missing volume is no obstacle, because the rollback creates it with consent. Then check only the secrets.
         let has_all_volumes =
             definition.sandbox.volume_names().all(|volume| state.volumes.get(volume.as_str()).is_some());
-        // The release gives the service its present node in place of a removed one.
+        // Ignore a pin to a removed node: the release pins the service to its present node instead.
         let mut placeable = Cow::Borrowed(definition);
         if !self.is_direct && definition.sandbox.cell.is_some_and(|node| state.is_gone(node)) {
             placeable.to_mut().sandbox.cell = None;
@@ -207,11 +210,12 @@ impl<'a> Planner<'a> {
     fn find_version(&self, name: &str, wanted: &ReleasedService) -> Result<(u32, &'a Definition), String> {
         let versions =
             self.versions.get(name).ok_or_else(|| format!("{name} was removed with its versions"))?;
-        // Any caller may have written the record.
-        let are_hosts = |json: &str| {
+        // Validate the release, because any caller may have written the record.
+        let is_valid_hosts_json = |json: &str| {
             json.len() <= HOSTS_BYTES_MAX && serde_json::from_str::<serde_json::Value>(json).is_ok()
         };
-        if wanted.instances > Some(INSTANCES_MAX) || !wanted.hosts.as_deref().is_none_or(are_hosts) {
+        if wanted.instances > Some(INSTANCES_MAX) || !wanted.hosts.as_deref().is_none_or(is_valid_hosts_json)
+        {
             return Err(format!("{name}: the release has invalid hosts, or too many instances"));
         }
         let found = versions.get(&wanted.fingerprint).copied();
@@ -220,7 +224,7 @@ impl<'a> Planner<'a> {
 
     /// The first of these hosts that the stack's project may not use. A member of the project may have written the
     /// record, and the caller of a rollback may have more rights.
-    fn foreign_host(&self, json: &str) -> Option<String> {
+    fn forbidden_host(&self, json: &str) -> Option<String> {
         let projects = &self.project.state.auth.policy().projects;
         let owner = projects.owner(&ObjectKind::Domain.named(&**self.project.name))?;
         let mut hosts =
@@ -241,11 +245,11 @@ impl<'a> Planner<'a> {
         if release.services[name].instances == Some(0) {
             return risks;
         }
-        for (volume, path) in written(wanted) {
+        for (volume, path) in writable_volumes(wanted) {
             let is_empty = self.project.state.volumes.get(volume.as_str()).is_none_or(|it| !it.was_used);
             if is_empty {
                 risks.push(format!("{name} would start on the empty volume {volume} at {path}"));
-            } else if !overlaps(wanted)
+            } else if !allows_overlap(wanted)
                 && self.earlier_writers(name, volume).any(|it| it.rootfs != wanted.rootfs)
             {
                 risks.push(format!("{name} would run another image on the volume {volume} at {path}"));
@@ -275,8 +279,8 @@ impl<'a> Planner<'a> {
             definition.sandbox.to_extras().paths.remove(path).unwrap_or_default().subpath
         };
         let mut risks = Vec::new();
-        for (volume, path) in written(present) {
-            let is_mounted = written(wanted).any(|other| other == (volume, path));
+        for (volume, path) in writable_volumes(present) {
+            let is_mounted = writable_volumes(wanted).any(|other| other == (volume, path));
             if !is_mounted || subpath(wanted, path) != subpath(present, path) {
                 risks.push(format!("{name} would no longer see the volume {volume} at {path}"));
             }
@@ -289,7 +293,7 @@ impl<'a> Planner<'a> {
         for path in present.sandbox.kept_paths() {
             if !is_same_place || !wanted.sandbox.kept_paths().contains(&path) {
                 risks.push(format!("{name} would no longer see its own volume at {path}"));
-            } else if wanted.rootfs != present.rootfs && !overlaps(wanted) {
+            } else if wanted.rootfs != present.rootfs && !allows_overlap(wanted) {
                 risks.push(format!("{name} would run another image on its own volume at {path}"));
             }
         }
@@ -307,13 +311,13 @@ fn last_writers<'a>(
     let released = shown.record.releases.iter().flat_map(|release| release.services.values());
     let running = released.filter(|service| service.instances != Some(0));
     let stored = running.filter_map(|service| Some(&*project.stack.manifest(&service.manifest)?.definition));
-    deployed.chain(stored).flat_map(|it| written(it).map(move |(volume, _)| (volume, it))).collect()
+    deployed.chain(stored).flat_map(|it| writable_volumes(it).map(move |(volume, _)| (volume, it))).collect()
 }
 
 /// The stored versions of a service by fingerprint. Of equal versions, it keeps the target version, or else the newest.
 fn versions_of<'a>(service: &Service<'a>) -> BTreeMap<String, (u32, &'a Definition)> {
     let mut all = Vec::from_iter(service.state.lrps.versions_of(&service.lrp.guid));
-    all.sort_by_key(|(number, _)| (*number == service.target(), *number));
+    all.sort_by_key(|(number, _)| (*number == service.target_version(), *number));
     let keyed = all
         .into_iter()
         .map(|(number, it)| (fingerprint(&it.definition, it.health.as_ref()), (number, &*it.definition)));
@@ -321,16 +325,16 @@ fn versions_of<'a>(service: &Service<'a>) -> BTreeMap<String, (u32, &'a Definiti
 }
 
 /// Whether two versions of a service may share its volumes.
-fn overlaps(definition: &Definition) -> bool {
+fn allows_overlap(definition: &Definition) -> bool {
     definition.sandbox.extras.as_ref().is_some_and(|extras| extras.overlap)
 }
 
 fn writes(definition: &Definition, volume: &VolumeName) -> bool {
-    written(definition).any(|(other, _)| other == volume)
+    writable_volumes(definition).any(|(other, _)| other == volume)
 }
 
 /// The volumes that a definition may write to, with their paths.
-fn written(definition: &Definition) -> impl Iterator<Item = (&VolumeName, &str)> {
+fn writable_volumes(definition: &Definition) -> impl Iterator<Item = (&VolumeName, &str)> {
     definition.sandbox.volumes.iter().filter_map(|mount| match &mount.source {
         MountOrigin::Volume(name) if !mount.read_only => Some((name, &*mount.path)),
         _ => None,

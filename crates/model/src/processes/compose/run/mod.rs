@@ -69,16 +69,16 @@ impl Run {
 
 /// Begins a release, or gives a plan to one that waits for it. Other repeats change nothing.
 pub(super) fn begin(state: &State, name: &Arc<str>, begin: &Begin) -> Result<Stack, ComposeRefusal> {
-    let mut stack = state.compose.draft(name);
+    let mut stack = state.compose.clone_or_default(name);
     let awaits_plan = stack.run().is_some_and(|run| run.stage == ReleaseStage::Planning);
     let is_repeat = stack.release_of(&begin.ticket).is_some();
     if is_repeat && !awaits_plan {
         return Ok(stack);
     }
-    stack.held_by(name, &begin.ticket)?;
+    stack.holder_with_ticket(name, &begin.ticket)?;
     if !is_repeat {
         let run = stack.add_run(state, name, begin);
-        stack.held_by(name, &begin.ticket)?.run = Some(run);
+        stack.holder_with_ticket(name, &begin.ticket)?.run = Some(run);
     }
     if let Some(plan) = &begin.plan {
         stack.set_plan(state, name, plan)?;
@@ -92,7 +92,7 @@ pub(super) fn cancel(
     number: u32,
     failure: &ReleaseFailure,
 ) -> Result<Stack, ComposeRefusal> {
-    let mut stack = with_release(state, name, number)?;
+    let mut stack = clone_with_release(state, name, number)?;
     if stack.run().is_some_and(|run| run.number == number && run.stage != ReleaseStage::Undoing) {
         sometimes!("a running release is cancelled");
         stack.fail(state, name, failure);
@@ -101,20 +101,20 @@ pub(super) fn cancel(
 }
 
 pub(super) fn abandon(state: &State, name: &str, number: u32) -> Result<Stack, ComposeRefusal> {
-    let mut stack = with_release(state, name, number)?;
+    let mut stack = clone_with_release(state, name, number)?;
     if let Some(run) = stack.run_mut().filter(|run| run.number == number) {
         run.is_abandoned = true;
     }
     Ok(stack)
 }
 
-fn with_release(state: &State, name: &str, number: u32) -> Result<Stack, ComposeRefusal> {
+fn clone_with_release(state: &State, name: &str, number: u32) -> Result<Stack, ComposeRefusal> {
     let stack = state.compose.get(name).filter(|stack| stack.release(number).is_some());
     stack.cloned().ok_or(ComposeRefusal::NoSuchRelease(number))
 }
 
 pub(super) fn claim(state: &State, name: &str, attempt: u128, term: u64) -> Result<Stack, ComposeRefusal> {
-    let mut stack = state.compose.draft(name);
+    let mut stack = state.compose.clone_or_default(name);
     if term != state.term() {
         return Err(ComposeRefusal::StaleAttempt);
     }
@@ -125,7 +125,7 @@ pub(super) fn claim(state: &State, name: &str, attempt: u128, term: u64) -> Resu
 }
 
 pub(super) fn report(state: &State, name: &str, report: &Report) -> Result<Stack, ComposeRefusal> {
-    let mut stack = state.compose.draft(name);
+    let mut stack = state.compose.clone_or_default(name);
     let run = stack.run().filter(|run| run.attempt == Some(report.attempt));
     let number = run.ok_or(ComposeRefusal::StaleAttempt)?.number;
     if let Some(release) = stack.release_mut(number) {
@@ -133,7 +133,10 @@ pub(super) fn report(state: &State, name: &str, report: &Report) -> Result<Stack
         release.status.clone_from(&report.status);
     }
     match &report.outcome {
-        Some(Ok(())) => stack.end(state, name, None),
+        Some(Ok(())) => {
+            let failure = None;
+            stack.end(state, name, failure);
+        }
         Some(Err(failure)) => stack.fail(state, name, failure),
         None => {}
     }
@@ -142,24 +145,29 @@ pub(super) fn report(state: &State, name: &str, report: &Report) -> Result<Stack
 
 impl Stack {
     fn add_run(&mut self, state: &State, name: &str, begin: &Begin) -> Run {
-        let before = self.snapshot(state, name);
+        let before = self.snapshot_services(state, name);
         let mut entry = begin.entry.clone();
         entry.at = Some(UtcTime::from_unix_nanos(state.log_time().0));
         entry.services.clone_from(&before);
         // The backups of a stack that was removed name its releases, so those numbers stay taken.
         let backups = state.backups.catalog_of(&BackupSubject::Stack(name.to_owned()));
-        let taken = backups.filter_map(|backup| backup.release).max().unwrap_or(0);
+        let highest_backed_up_release = backups.filter_map(|backup| backup.release).max().unwrap_or(0);
         if begin.records_present {
-            let mut found = entry.clone();
-            found.describe(ComposeRelease::FOUND_RUNNING, "");
-            found.request = None;
-            found.result = ReleaseResult::Succeeded;
-            self.add(Release { entry: found, ..Release::default() }, taken);
+            let mut found_running = entry.clone();
+            found_running.describe(ComposeRelease::FOUND_RUNNING, "");
+            found_running.request = None;
+            found_running.result = ReleaseResult::Succeeded;
+            self.append_release(
+                Release { entry: found_running, ..Release::default() },
+                highest_backed_up_release,
+            );
         }
         let ticket = Arc::clone(&begin.ticket);
-        let number =
-            self.add(Release { entry, ticket, is_atomic: begin.is_atomic, ..Release::default() }, taken);
-        self.edit_record(state.index(), |_| ());
+        let number = self.append_release(
+            Release { entry, ticket, is_atomic: begin.is_atomic, ..Release::default() },
+            highest_backed_up_release,
+        );
+        self.bump_revision(state.index());
         Run {
             number,
             stage: ReleaseStage::Planning,
@@ -174,6 +182,11 @@ impl Stack {
             caller: Arc::clone(&begin.caller),
             roles: begin.roles.clone(),
         }
+    }
+
+    /// Gives the record a new revision, so that a client which has read the earlier releases cannot write it.
+    fn bump_revision(&mut self, index: u64) {
+        self.edit_record(index, |_| ());
     }
 
     fn set_plan(&mut self, state: &State, name: &str, plan: &Arc<ReleasePlan>) -> Result<(), ComposeRefusal> {
@@ -238,7 +251,7 @@ impl Stack {
             return self.end(state, name, Some(failure));
         }
         sometimes!("a failed release is undone");
-        self.close(state, name, &run, Some(failure));
+        self.record_result(state, name, &run, Some(failure));
         let undo = self.add_undo(state, &run);
         if let Some(release) = self.release_mut(run.number) {
             release.undo = Some(undo);
@@ -247,7 +260,7 @@ impl Stack {
             run.enter(ReleaseStage::Undoing);
             run.deployed = mem::take(&mut run.progress);
         }
-        self.edit_record(state.index(), |_| ());
+        self.bump_revision(state.index());
     }
 
     /// Adds an undo to the history, as a rollback to the release that ran before. Without such a release it adds nothing.
@@ -268,22 +281,23 @@ impl Stack {
         entry.rollback_to = Some(origin.number);
         entry.services.clone_from(&run.before);
         undo.to = entry.rollback_to;
-        undo.number = Some(
-            self.add(Release { entry, ticket: Arc::clone(&failed.ticket), ..Release::default() }, run.number),
-        );
+        undo.number = Some(self.append_release(
+            Release { entry, ticket: Arc::clone(&failed.ticket), ..Release::default() },
+            run.number,
+        ));
         undo
     }
 
     fn end(&mut self, state: &State, name: &str, failure: Option<&ReleaseFailure>) {
         let Some(run) = self.run().cloned() else { return };
-        self.close(state, name, &run, failure);
+        self.record_result(state, name, &run, failure);
         self.holder = None;
         self.drop_old_releases(state.index());
     }
 
     /// Records the result of the present stage, and what runs now.
-    fn close(&mut self, state: &State, name: &str, run: &Run, failure: Option<&ReleaseFailure>) {
-        let services = self.snapshot(state, name);
+    fn record_result(&mut self, state: &State, name: &str, run: &Run, failure: Option<&ReleaseFailure>) {
+        let services = self.snapshot_services(state, name);
         let Some(release) = self.release_mut(run.number) else { return };
         release.status = ReleaseStatus::default();
         let (number, before) = match &mut release.undo {

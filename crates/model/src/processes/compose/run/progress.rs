@@ -133,7 +133,7 @@ pub(crate) fn follow_task(state: &State, event: &TaskEvent) -> Option<Event> {
 }
 
 fn with_progress(state: &State, name: &Arc<str>, progress: Progress) -> Option<Event> {
-    let mut stack = state.compose.draft(name);
+    let mut stack = state.compose.clone_or_default(name);
     stack.run_mut()?.progress = progress;
     Some(stack.into_event(name))
 }
