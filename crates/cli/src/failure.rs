@@ -188,7 +188,7 @@ pub(crate) fn conclude(result: Result<(), Failure>, console: &mut Console) -> Ex
 }
 
 /// Replaces the message of a 404 of Diego's API, which must keep Diego's terms.
-pub(crate) fn reworded(mut error: CallError, text: String) -> CallError {
+pub(crate) fn with_not_found_message(mut error: CallError, text: String) -> CallError {
     if let CallError::Refused { status: 404, message, .. } = &mut error {
         *message = text;
     }

@@ -45,7 +45,7 @@ const CA_PATIENCE: Duration = Duration::from_millis(500);
 #[derive(Debug, Clone, clap::Args)]
 #[command(next_help_heading = "Global options")]
 pub struct CallOptions {
-    // It comes first, because clap removes the values that it has read.
+    // This field must come first, because clap removes each value from the matches when it reads its field.
     #[command(flatten)]
     pub(crate) sources: Sources,
     /// Cluster to use, by the name that capstan login has stored [default: the current context]
@@ -166,7 +166,7 @@ impl CallOptions {
     /// The nodes to call.
     pub(crate) fn nodes(&self) -> Vec<String> {
         let given = self.given_addresses();
-        match self.selected() {
+        match self.selected_context() {
             Some(context) if given.is_empty() => context.addresses.clone(),
             Some(context) => given.iter().filter_map(|address| context.url_of(address)).cloned().collect(),
             None if given.is_empty() => DEFAULT_ADDRESSES.split(',').map(str::to_owned).collect(),
@@ -181,8 +181,10 @@ impl CallOptions {
             ca: self.trusted_ca()?.or_else(|| self.ca_of_this_machine.clone()),
             ..self.one_attempt(Duration::from_secs(2))
         };
-        let address =
-            self.selected().and_then(|context| context.url_of(address)).map_or(address, String::as_str);
+        let address = self
+            .selected_context()
+            .and_then(|context| context.url_of(address))
+            .map_or(address, String::as_str);
         // Nodes name each other as host:port, and all nodes of a cluster serve HTTPS if one does.
         let is_bare = !address.contains("://");
         let address =
@@ -206,7 +208,7 @@ impl CallOptions {
             && let Ok(client) = Client::with_options(self.nodes(), self.one_attempt(CA_PATIENCE))
             && !client.is_exposed()
         {
-            // Nodes before version 2 have none, and serve plain HTTP.
+            // This call fails at nodes before version 2, which have no CA and serve plain HTTP.
             let pem = client.ca().await;
             options.ca_of_this_machine = pem.ok().map(|pem| Ca::Pem(pem.into_bytes()));
         }
@@ -233,7 +235,7 @@ impl CallOptions {
         if let Target::Unusable(message) = &self.target {
             return Err(Failure::Message(message.clone()));
         }
-        Ok(self.given_ca()?.or_else(|| self.selected()?.ca.as_deref().map(ca_of)))
+        Ok(self.given_ca()?.or_else(|| self.selected_context()?.ca.as_deref().map(ca_of)))
     }
 
     /// The certificate authority from the command line or the environment.
@@ -282,7 +284,7 @@ impl CallOptions {
         if let Some(token) = self.given_token()? {
             return with_token(client, &token);
         }
-        if let Some(context) = self.selected()
+        if let Some(context) = self.selected_context()
             && let Some(token) = &context.token
         {
             let calls_only_context = client.addresses().iter().all(|url| context.addresses.contains(url));

@@ -114,6 +114,10 @@ fn port_range(text: &str) -> Result<RangeInclusive<u16>, RuleError> {
     if text.is_empty() { Ok(RangeInclusive::new(1, 0)) } else { parse_ports(text) }
 }
 
+/// The values of `is_plan` in the calls that create and remove a project.
+const PLAN_ONLY: bool = true;
+const APPLY: bool = false;
+
 pub(crate) async fn run(
     command: ProjectCommand,
     options: &CallOptions,
@@ -128,25 +132,25 @@ pub(crate) async fn run(
             create.name = name.clone();
             create.allow_host = allow_host;
             create.hosts = hosts;
-            let effect = client.create_project(&create, true).await?;
+            let effect = client.create_project(&create, PLAN_ONLY).await?;
             let affects_others = preview(&effect, "gains", console)?;
             if affects_others || !effect.grants.is_empty() {
                 confirm::ask(&format!("Create project {name}?"), consent, console)?;
             }
-            ("created", name, client.create_project(&create, false).await?)
+            ("created", name, client.create_project(&create, APPLY).await?)
         }
         ProjectCommand::Set(set) => {
             let effect = client.update_project(&set.name, &set.to_update()).await?;
-            note_handovers(&effect, console)?;
+            note_owner_changes(&effect, console)?;
             ("changed", set.name, effect)
         }
         ProjectCommand::Rm(Target { name, consent }) => {
-            let planned = client.remove_project(&name, true).await?;
+            let planned = client.remove_project(&name, PLAN_ONLY).await?;
             let affects_others = preview(&planned, "loses", console)?;
             if affects_others {
                 confirm::ask(&format!("Remove project {name}?"), consent, console)?;
             }
-            let effect = client.remove_project(&name, false).await?;
+            let effect = client.remove_project(&name, APPLY).await?;
             ("removed", name, effect)
         }
     };
@@ -155,7 +159,7 @@ pub(crate) async fn run(
 
 /// Prints the effect of a change, and returns whether it affects objects or tokens.
 fn preview(effect: &ProjectEffect, verb: &str, console: &mut Console) -> Result<bool, Failure> {
-    note_handovers(effect, console)?;
+    note_owner_changes(effect, console)?;
     for token in &effect.tokens {
         let id = &token.id;
         let name = &token.name;
@@ -173,7 +177,7 @@ fn preview(effect: &ProjectEffect, verb: &str, console: &mut Console) -> Result<
     Ok(!effect.objects.is_empty() || !effect.tokens.is_empty())
 }
 
-fn note_handovers(effect: &ProjectEffect, console: &mut Console) -> Result<(), Failure> {
+fn note_owner_changes(effect: &ProjectEffect, console: &mut Console) -> Result<(), Failure> {
     for object in &effect.objects {
         let [from, to] = [&object.from, &object.to].map(|owner| owner.as_deref().unwrap_or("no project"));
         console.note(&escape::line(&format!("{} {} moves from {from} to {to}", object.kind, object.name)))?;

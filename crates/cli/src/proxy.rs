@@ -21,7 +21,7 @@ use crate::{
 /// The pause after the proxy failed to accept a connection, for instance for lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// The longest wait for a program that still sends its HTTP request after the proxy has refused it.
-const REST_MAX: Duration = Duration::from_secs(1);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Debug, clap::Args)]
 pub struct Proxy {
@@ -97,7 +97,7 @@ async fn forward(mut program: TcpStream, client: Client) -> Result<(), CallError
         }
         Err(error) => {
             // The program may have left.
-            let _ = timeout(REST_MAX, refuse(program, &error)).await;
+            let _ = timeout(DRAIN_TIMEOUT, refuse(program, &error)).await;
             Err(error)
         }
     }

@@ -84,8 +84,8 @@ fn write_pages(definitions: clap::Command, directory: &Path) -> io::Result<()> {
 
 /// Writes the page of a command and of those below it.
 fn write_page(command: &clap::Command, source: &str, directory: &Path) -> io::Result<()> {
-    for below in command.get_subcommands().filter(|below| !below.is_hide_set()) {
-        write_page(below, source, directory)?;
+    for subcommand in command.get_subcommands().filter(|subcommand| !subcommand.is_hide_set()) {
+        write_page(subcommand, source, directory)?;
     }
     let notes = command.get_after_help().map(ToString::to_string);
     let man = Man::new(command.clone().after_help(None::<&str>)).source(source).manual("Capstan");

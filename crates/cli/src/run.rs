@@ -86,7 +86,7 @@ pub(crate) async fn run(
 ) -> Result<(), Failure> {
     let (spec, files) = match &run.file {
         Some(file) => read(file, tools)?,
-        None => of_command(&run),
+        None => spec_for_command(&run),
     };
     let job_types = lint::job_types(run.jobs.as_deref(), tools).await?;
     let linted = lint_ad_hoc(
@@ -110,13 +110,13 @@ pub(crate) async fn run(
         files.into_iter().filter_map(|(path, text)| Some(SpecText { path, text: text.ok()? })).collect();
     let file = RunFile { spec, files, args: arg::by_name(run.args, console)? };
     check_start(sequence, &file, run.local)?;
-    let images = sequence.frame.as_ref().is_some_and(|frame| frame.has_images());
-    let mut node = if run.local { Some(tools.local_node(run.jobs.as_deref(), images)?) } else { None };
+    let has_images = sequence.frame.as_ref().is_some_and(|frame| frame.has_images());
+    let mut node = if run.local { Some(tools.local_node(run.jobs.as_deref(), has_images)?) } else { None };
     let client = match &mut node {
         Some(node) => local_client(&mut **node, sequence).await?,
         None => run.scope.client(options).await?,
     };
-    run.scope.warn_of_rights(linted.built(), &client, console).await?;
+    run.scope.warn_of_cluster_wide_rights(linted.built(), &client, console).await?;
     // From here on, ctrl-C must not leave a request behind.
     let mut interrupts = signal(SignalKind::interrupt())?;
     let mut terminations = signal(SignalKind::terminate())?;
@@ -130,7 +130,8 @@ pub(crate) async fn run(
     }
     console.note(&format!("started {} request {}", request.kind, request.id))?;
     let stop = async {
-        // Only ctrl-C counts a second time: `timeout` and a closing terminal send their signal twice.
+        // Any of these signals stops the request. Only ctrl-C then forces the stop, because `timeout` and a closing
+        // terminal send their signal twice.
         tokio::select! {
             _ = interrupts.recv() => {}
             _ = terminations.recv() => {}
@@ -165,7 +166,7 @@ pub(crate) async fn run(
         stopped = stop => stopped,
     };
     ended.map_err(|failure| match failure {
-        // That exit code would invite a second start.
+        // `Unavailable` promises that nothing has changed, so a script might start the request a second time.
         Failure::Message(message) if message.exit == Exit::Unavailable => {
             Failure::new(Exit::Unknown, message.text, format!("capstan request wait {}", request.id))
         }
@@ -214,7 +215,7 @@ fn read(file: &Path, tools: &dyn SpecTools) -> Result<(String, Vec<SpecFile>), F
 }
 
 /// Builds a spec with one step that runs the command after `--`. Returns the same as [`read`].
-fn of_command(run: &Run) -> (String, Vec<SpecFile>) {
+fn spec_for_command(run: &Run) -> (String, Vec<SpecFile>) {
     // The spec is written as JSON, which is YAML too. Escaping `{{` keeps the words from being read as templates.
     let words: Vec<String> = run.command.iter().map(|word| word.replace("{{", "${{ '{{' }}")).collect();
     let labels = |selector: &Selector| {

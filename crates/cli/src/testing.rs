@@ -202,14 +202,14 @@ pub(crate) async fn recording_node(mut replies: Vec<Reply>, calls: Arc<Mutex<Vec
         loop {
             let (mut stream, _) = listener.accept().await.unwrap();
             let mut call = Vec::new();
-            while !is_whole(&String::from_utf8_lossy(&call)) {
+            while !is_complete_request(&String::from_utf8_lossy(&call)) {
                 assert!(
                     stream.read_buf(&mut call).await.unwrap() > 0,
                     "the connection ended before the call did"
                 );
             }
             let call = String::from_utf8_lossy(&call).into_owned();
-            let reply = take(&mut replies, &call);
+            let reply = take_reply(&mut replies, &call);
             calls.lock().unwrap().push(call);
             let length = reply.body.len();
             let head =
@@ -221,13 +221,13 @@ pub(crate) async fn recording_node(mut replies: Vec<Reply>, calls: Arc<Mutex<Vec
     address
 }
 
-fn is_whole(call: &str) -> bool {
+fn is_complete_request(call: &str) -> bool {
     let Some((head, body)) = call.split_once("\r\n\r\n") else { return false };
     let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
     body.len() >= length.map_or(0, |length| length.parse().unwrap())
 }
 
-fn take(replies: &mut Vec<Reply>, call: &str) -> Reply {
+fn take_reply(replies: &mut Vec<Reply>, call: &str) -> Reply {
     let fitting: Vec<usize> =
         (0..replies.len()).filter(|place| call.contains(replies[*place].call)).collect();
     match fitting[..] {

@@ -75,7 +75,7 @@ pub(crate) async fn run(
         }
         TriggerCommand::Run { named, wait } => {
             let (request, name) = named.find(&client).await?;
-            return request::started(
+            return request::report_started(
                 &client,
                 &client.run_trigger(&request, &name).await?,
                 *wait,

@@ -65,8 +65,8 @@ impl Store {
             let next = format!("{next}; --context {LOCAL} and --addr work without the file");
             Failure::new(Exit::Usage, format!("cannot use {}: {problem}", path.display()), next)
         };
-        let word = quoted_path(&path);
-        let unreadable = |error: io::Error| refused(&error.to_string(), format!("ls -l {word}"));
+        let shell_path = quoted_path(&path);
+        let unreadable = |error: io::Error| refused(&error.to_string(), format!("ls -l {shell_path}"));
         let damaged =
             |problem: &str| refused(problem, "fix the file, or delete it and log in again".to_owned());
         // After `sudo -u`, HOME may be the closed directory of another user.
@@ -82,7 +82,7 @@ impl Store {
             return Err(damaged("it is not a file with contexts"));
         }
         if metadata.mode() & 0o077 != 0 {
-            return Err(refused("other users have access to its tokens", format!("chmod 600 {word}")));
+            return Err(refused("other users have access to its tokens", format!("chmod 600 {shell_path}")));
         }
         // The message of the parser could quote a token.
         serde_json::from_slice(&fs::read(&path).map_err(unreadable)?).map_err(|error| {
@@ -121,7 +121,7 @@ impl Store {
 fn lock(directory: &Path) -> io::Result<File> {
     DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
     fs::set_permissions(directory, Permissions::from_mode(0o700))?;
-    let lock = private(&directory.join("contexts.lock"))?;
+    let lock = create_private_file(&directory.join("contexts.lock"))?;
     lock.lock()?;
     Ok(lock)
 }
@@ -132,7 +132,7 @@ fn replace(directory: &Path, json: &str) -> io::Result<()> {
 }
 
 /// An empty file that only this user can open.
-fn private(path: &Path) -> io::Result<File> {
+fn create_private_file(path: &Path) -> io::Result<File> {
     let file = File::options().write(true).create(true).truncate(true).mode(0o600).open(path)?;
     // An interrupted command may have left the file.
     file.set_permissions(Permissions::from_mode(0o600))?;

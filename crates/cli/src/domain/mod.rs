@@ -53,7 +53,7 @@ async fn ls(options: &CallOptions, console: &mut Console) -> Result<(), Failure>
 }
 
 async fn set(set: &Set, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
-    // For the API, 0 seconds are for ever.
+    // The API would take a TTL of 0 as "never expires".
     if set.ttl.is_some_and(|ttl| ttl.as_secs() == 0 || ttl.subsec_nanos() != 0) {
         let next = "give --ttl in whole seconds, or leave it out for ever";
         return Err(Failure::new(Exit::Usage, "--ttl is not a whole number of seconds", next));

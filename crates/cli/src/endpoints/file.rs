@@ -15,7 +15,7 @@ const READABLE_BY_ALL: u32 = 0o004;
 /// Replaces the content of a file, so that readers see the old or the new one as a whole. The file keeps its
 /// mode, and its owner and group as far as this user may set them. Returns whether the content has changed.
 pub(super) fn replace(path: &Path, text: &str) -> io::Result<bool> {
-    let path = behind_links(path)?;
+    let path = resolve_symlinks(path)?;
     let before = match path.metadata() {
         Ok(before) if !before.is_file() => return Err(io::Error::other("it is not a regular file")),
         Ok(before) => Some(before),
@@ -25,7 +25,7 @@ pub(super) fn replace(path: &Path, text: &str) -> io::Result<bool> {
     if before.is_some() && fs::read(&path)? == text.as_bytes() {
         return Ok(false);
     }
-    let draft = DraftFile::create(part_of(&path), 0o666, text.as_bytes())?;
+    let draft = DraftFile::create(temporary_path(&path), 0o666, text.as_bytes())?;
     if let Some(before) = before {
         copy_access(&before, &draft.file)?;
     }
@@ -33,7 +33,7 @@ pub(super) fn replace(path: &Path, text: &str) -> io::Result<bool> {
 }
 
 /// The file to which a link leads, so that the link stays. That file need not exist yet.
-fn behind_links(path: &Path) -> io::Result<PathBuf> {
+fn resolve_symlinks(path: &Path) -> io::Result<PathBuf> {
     match path.canonicalize() {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(match path.read_link() {
             Ok(target) => path.parent().unwrap_or(Path::new("")).join(target),
@@ -46,17 +46,17 @@ fn behind_links(path: &Path) -> io::Result<PathBuf> {
 /// Gives a file the owner, the group and the mode of another one.
 fn copy_access(like: &Metadata, file: &File) -> io::Result<()> {
     // Owners can choose among their groups, and only root can give a file away.
-    let grouped = fchown(file, None, Some(like.gid()));
+    let group_change = fchown(file, None, Some(like.gid()));
     if like.mode() & READABLE_BY_ALL == 0 {
-        // The proxy may read the file only through its group.
-        grouped?;
+        // The group may be what lets the proxy read the file, so it must not change.
+        group_change?;
     }
     let _ = fchown(file, Some(like.uid()), None);
     file.set_permissions(like.permissions())
 }
 
 /// The name of the file until it is complete. Patterns such as `*.conf` leave it out.
-fn part_of(path: &Path) -> PathBuf {
+fn temporary_path(path: &Path) -> PathBuf {
     let mut part = OsString::from(path);
     part.push(".part");
     part.into()
@@ -76,11 +76,11 @@ mod tests {
         assert!(replace(&file, "a").unwrap());
         fs::set_permissions(&file, fs::Permissions::from_mode(0o640)).unwrap();
         symlink(&file, &link).unwrap();
-        fs::write(part_of(&file), "left over").unwrap();
+        fs::write(temporary_path(&file), "left over").unwrap();
         assert!(replace(&link, "b").unwrap());
         assert_eq!(fs::read_to_string(&file).unwrap(), "b");
         assert_eq!(file.metadata().unwrap().mode() & 0o777, 0o640);
-        assert!(link.is_symlink() && !part_of(&file).exists());
+        assert!(link.is_symlink() && !temporary_path(&file).exists());
 
         let missing = directory.path().join("api.conf");
         let early = directory.path().join("early");

@@ -22,7 +22,7 @@ use crate::{
 /// The longest wait for a change. After it, a command that has failed runs again.
 const WAIT: Duration = Duration::from_secs(10);
 /// The pause after a change, in which more changes may follow.
-const SETTLE: Duration = Duration::from_secs(1);
+const DEBOUNCE: Duration = Duration::from_secs(1);
 /// The pause after an API call without a response.
 const RETRY_WAIT: Duration = Duration::from_secs(2);
 /// A node that has had no leader for longer than this may miss changes that other nodes have.
@@ -51,8 +51,8 @@ pub(super) async fn follow(
     let mut must_run = true;
     loop {
         let list = match &known {
-            None => first(client, name).await,
-            Some(known) => next(client, name, known).await,
+            None => fetch_initial(client, name).await,
+            Some(known) => wait_for_change(client, name, known).await,
         };
         let list = match list {
             Ok(list) => list,
@@ -98,7 +98,7 @@ pub(super) async fn follow(
 }
 
 /// The present list, also if there is no leader.
-async fn first(client: &Client, name: &str) -> Result<EndpointList, CallError> {
+async fn fetch_initial(client: &Client, name: &str) -> Result<EndpointList, CallError> {
     let query = EndpointQuery { max_stale: Some(STALE_MAX), ..EndpointQuery::default() };
     match client.endpoints(name, query).await {
         Err(error) if error.code() == Some("too_stale") => {
@@ -109,15 +109,19 @@ async fn first(client: &Client, name: &str) -> Result<EndpointList, CallError> {
 }
 
 /// Waits for a change, and then a moment for more. Without any, returns the known list after a while.
-async fn next(client: &Client, name: &str, known: &EndpointList) -> Result<EndpointList, CallError> {
-    let changed = newer(client, name, known, WAIT).await?;
-    sleep(SETTLE).await;
+async fn wait_for_change(
+    client: &Client,
+    name: &str,
+    known: &EndpointList,
+) -> Result<EndpointList, CallError> {
+    let changed = long_poll(client, name, known, WAIT).await?;
+    sleep(DEBOUNCE).await;
     // If this call fails, the file gets the list with the first change.
-    Ok(newer(client, name, &changed, Duration::ZERO).await.unwrap_or(changed))
+    Ok(long_poll(client, name, &changed, Duration::ZERO).await.unwrap_or(changed))
 }
 
 /// The newest list within the wait. It is empty once no LRP has the name.
-async fn newer(
+async fn long_poll(
     client: &Client,
     name: &str,
     known: &EndpointList,

@@ -66,7 +66,7 @@ pub(crate) async fn run(
     if template.is_some() {
         console.bytes(text(list.endpoints)?.as_bytes())?;
     } else if wanted.one {
-        let endpoint = any(first_ports(list.endpoints, wanted.port)).ok_or_else(|| {
+        let endpoint = pick_random(one_per_instance(list.endpoints, wanted.port)).ok_or_else(|| {
             let next = "capstan lrp ls shows the state of all LRPs";
             Failure::new(Exit::NotFound, format!("{} has no healthy instance with a port", wanted.name), next)
         })?;
@@ -123,7 +123,7 @@ fn text(
     template: Option<&Template>,
     endpoints: Vec<Endpoint>,
 ) -> Result<String, Failure> {
-    let endpoints = first_ports(endpoints, wanted.port);
+    let endpoints = one_per_instance(endpoints, wanted.port);
     match template {
         Some(template) => template.fill(&wanted.name, &endpoints),
         None => Ok(endpoints.iter().map(|endpoint| endpoint.authority() + "\n").collect()),
@@ -131,7 +131,7 @@ fn text(
 }
 
 /// One endpoint of each instance: that for the port, or else the first.
-fn first_ports(mut endpoints: Vec<Endpoint>, port: Option<u16>) -> Vec<Endpoint> {
+fn one_per_instance(mut endpoints: Vec<Endpoint>, port: Option<u16>) -> Vec<Endpoint> {
     endpoints.retain(|endpoint| port.is_none_or(|port| endpoint.container_port == port));
     endpoints
         .dedup_by(|next, kept| (&next.process_guid, next.instance) == (&kept.process_guid, kept.instance));
@@ -139,7 +139,7 @@ fn first_ports(mut endpoints: Vec<Endpoint>, port: Option<u16>) -> Vec<Endpoint>
 }
 
 /// Picks an endpoint at random; `None` if there is none.
-fn any(mut endpoints: Vec<Endpoint>) -> Option<Endpoint> {
+fn pick_random(mut endpoints: Vec<Endpoint>) -> Option<Endpoint> {
     if endpoints.is_empty() {
         return None;
     }

@@ -90,7 +90,7 @@ pub(super) async fn run(ls: Ls, options: &CallOptions, console: &mut Console) ->
     let mut listing = client.past_events(&query, ReadOptions::default()).await?;
     loop {
         let left = limit.saturating_sub(listing.events.len() as u64);
-        // A page around a time comes alone, because the next one would have only older events.
+        // `--around` reads only one page, because the next one would have only older events.
         if left == 0 || at.is_some() {
             break;
         }
@@ -101,7 +101,7 @@ pub(super) async fn run(ls: Ls, options: &CallOptions, console: &mut Console) ->
         listing.events.extend(page.events);
         listing.next = page.next;
     }
-    listing.events.retain(|event| until.is_none_or(|until| !is_from(event, until)));
+    listing.events.retain(|event| until.is_none_or(|until| !is_at_or_after(event, until)));
     match options.output {
         Output::Json => console.json(&listing)?,
         Output::Table if listing.events.is_empty() => console.note_dim("no events")?,
@@ -119,11 +119,11 @@ pub(super) async fn run(ls: Ls, options: &CallOptions, console: &mut Console) ->
 async fn first_event_from(client: &Client, time: UtcTime) -> Result<Option<String>, Failure> {
     let query = EventQuery { at: Some(time), limit: Some(2), ..EventQuery::default() };
     let around = client.past_events(&query, ReadOptions::default()).await?.events;
-    Ok(around.into_iter().rfind(|event| is_from(event, time)).map(|event| event.id))
+    Ok(around.into_iter().rfind(|event| is_at_or_after(event, time)).map(|event| event.id))
 }
 
 /// Whether the event happened at or after `time`.
-fn is_from(event: &PastEvent, time: UtcTime) -> bool {
+fn is_at_or_after(event: &PastEvent, time: UtcTime) -> bool {
     Sentence::of_past(event).at.is_some_and(|at| at >= time)
 }
 

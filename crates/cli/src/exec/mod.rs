@@ -63,7 +63,8 @@ pub(crate) async fn run(exec: Exec, options: &CallOptions, console: &mut Console
         terminal: has_terminal.then(stdio::size),
         term: has_terminal.then(|| env::var("TERM").unwrap_or_else(|_| "xterm".to_owned())),
     };
-    let started = client.start_exec(&exec.name, &start).await.map_err(|error| refused(&exec.name, error))?;
+    let started =
+        client.start_exec(&exec.name, &start).await.map_err(|error| start_failure(&exec.name, error))?;
     let session = Session { client, id: started.session, has_terminal };
     let followed = follow(&session, has_terminal && console.terminal.input).await;
     session.close().await;
@@ -72,10 +73,10 @@ pub(crate) async fn run(exec: Exec, options: &CallOptions, console: &mut Console
         Ok(ExecEnd::ExitCode(0)) => return Ok(()),
         Ok(ExecEnd::ExitCode(code)) => return Err(Failure::Shown(Exit::Code(code))),
         Err(Failure::Io(error)) if error.kind() == io::ErrorKind::BrokenPipe => {
-            return Err(Failure::Shown(Exit::Code(code_of(SignalKind::pipe()))));
+            return Err(Failure::Shown(Exit::Code(exit_code_of(SignalKind::pipe()))));
         }
         Ok(ExecEnd::Failure(reason)) => {
-            return Err(Failure::new(FAILED, format!("{instance}: {reason}"), show(&exec.name)));
+            return Err(Failure::new(FAILED, format!("{instance}: {reason}"), show_command(&exec.name)));
         }
         Err(Failure::Message(message)) => message.text,
         Err(Failure::Io(error)) => error.to_string(),
@@ -105,21 +106,21 @@ async fn follow(session: &Session, raw: bool) -> Result<ExecEnd, Failure> {
     tokio::select! {
         end = session.follow() => end,
         (_, index, _) = select_all(signals.iter_mut().map(|signal| Box::pin(signal.recv()))) => {
-            Err(Failure::Shown(Exit::Code(code_of(kinds[index]))))
+            Err(Failure::Shown(Exit::Code(exit_code_of(kinds[index]))))
         }
     }
 }
 
 /// The exit code of a process that this signal has ended, as in a shell.
-fn code_of(signal: SignalKind) -> u8 {
+fn exit_code_of(signal: SignalKind) -> u8 {
     u8::try_from(128 + signal.as_raw_value()).expect("signals have small numbers")
 }
 
 /// Converts an error in creating the session. The command has not run then.
-fn refused(name: &str, error: CallError) -> Failure {
+fn start_failure(name: &str, error: CallError) -> Failure {
     let next = match error.code() {
         Some("no_such_lrp") => Some("capstan lrp ls".to_owned()),
-        Some("not_running") => Some(show(name)),
+        Some("not_running") => Some(show_command(name)),
         _ if error.may_have_happened() => Some("the command has not run; try again".to_owned()),
         _ => None,
     };
@@ -129,6 +130,6 @@ fn refused(name: &str, error: CallError) -> Failure {
     }
 }
 
-fn show(name: &str) -> String {
+fn show_command(name: &str) -> String {
     format!("capstan lrp show {}", quoted(name))
 }

@@ -16,7 +16,7 @@ use tokio::sync::{mpsc, oneshot};
 
 /// The most bytes of one read from standard input.
 pub(super) const PIECE_BYTES_MAX: usize = 64 * 1024;
-/// Ends the input of a terminal, at the start of a line. Elsewhere it only passes the line on.
+/// At the start of a line, a terminal takes this as the end of input. In the middle, it only flushes the line.
 const CTRL_D: u8 = 4;
 
 /// Passes every key on, including Ctrl-C. Dropping this restores the terminal.
@@ -54,10 +54,10 @@ pub(super) fn read_input(for_terminal: bool) -> mpsc::Receiver<io::Result<Vec<u8
     let (sender, pieces) = mpsc::channel(4);
     thread::spawn(move || {
         let mut buffer = vec![0; PIECE_BYTES_MAX];
-        let mut is_in_line = false;
+        let mut is_mid_line = false;
         let last = loop {
             match stdin().read(&mut buffer) {
-                Ok(0) if for_terminal && is_in_line => break Ok(vec![CTRL_D, CTRL_D]),
+                Ok(0) if for_terminal && is_mid_line => break Ok(vec![CTRL_D, CTRL_D]),
                 Ok(0) if for_terminal => break Ok(vec![CTRL_D]),
                 Ok(0) => return,
                 Ok(count) => {
@@ -65,7 +65,7 @@ pub(super) fn read_input(for_terminal: bool) -> mpsc::Receiver<io::Result<Vec<u8
                     if sent.is_err() {
                         return;
                     }
-                    is_in_line = buffer[count - 1] != b'\n';
+                    is_mid_line = buffer[count - 1] != b'\n';
                 }
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => break Err(io::Error::other(format!("cannot read standard input: {error}"))),

@@ -21,7 +21,7 @@ use crate::{
     console::Console,
     failure::{Exit, Failure},
     lrp::{
-        apply::check_room,
+        apply::check_placement,
         settle,
         wait::{self, Wait},
     },
@@ -131,7 +131,10 @@ impl Enable {
             manifest.lrp.secrets.insert(TOKEN_VARIABLE.to_owned(), secret.clone());
             let applied = match based_on {
                 None => {
-                    let (applied, _not_enforced) = client.apply_extended_lrp(&manifest, None, None).await?;
+                    let if_version = None;
+                    let origin = None;
+                    let (applied, _not_enforced) =
+                        client.apply_extended_lrp(&manifest, if_version, origin).await?;
                     applied
                 }
                 Some(read) => {
@@ -157,7 +160,7 @@ impl Enable {
                         "another command has changed the ingress while this one waited for the proxies";
                     return Err(Failure::new(message.exit, text, "run this command again"));
                 }
-                // The proxies return to their earlier version, and URLs must have its ports.
+                // The proxies roll back, so restore the old configuration too: URLs must show their ports.
                 if let Some(before) = before {
                     client.set_ingress_config(&before).await?;
                 }
@@ -178,7 +181,8 @@ impl Disable {
         }
         client.delete_ingress_config().await?;
         ignore_missing(client.remove_lrp(PROXY).await)?;
-        remove_tokens(client, None).await?;
+        let kept_secret = None;
+        remove_tokens(client, kept_secret).await?;
         if !self.wait.no_wait {
             wait::until_gone(client, PROXY, self.wait, console).await?;
         }
@@ -206,7 +210,7 @@ async fn plan(
     };
     let has_sockets = client.cluster_status().await?.version >= Some(V6);
     let (mut manifest, mut plan) = attempt(has_sockets).await?;
-    // Behind a relay, visitors could pass for a trusted proxy.
+    // Without passed sockets, visitors may arrive with the address of a relay, which may count as a trusted proxy.
     let may_drop_sockets = !manifest.extras.sockets.is_empty() && config.trusted_proxies.is_empty();
     if plan.unplaced.is_some()
         && may_drop_sockets
@@ -215,7 +219,7 @@ async fn plan(
         (manifest, plan) = without_sockets;
     }
     let next = "choose other machines with --where, or other ports with --http-port and --https-port";
-    check_room(&plan).map_err(|failure| failure.suggesting(next))?;
+    check_placement(&plan).map_err(|failure| failure.suggesting(next))?;
     Ok((manifest, plan))
 }
 

@@ -25,28 +25,28 @@ pub(crate) struct Handshakes {
     /// The addresses of the proxies that this machine does not reach.
     pub(crate) unreachable: Vec<String>,
     /// What a proxy does instead, by host and address.
-    wrong: BTreeMap<(String, String), String>,
+    mismatches: BTreeMap<(String, String), String>,
 }
 
 impl Handshakes {
     /// Checks all proxies. Wrong handshakes count only if a second round confirms them.
     pub(crate) async fn run(client: &Client) -> Result<Self, CallError> {
-        let first = Self::once(client).await?;
-        if first.wrong.is_empty() {
+        let first = Self::check_once(client).await?;
+        if first.mismatches.is_empty() {
             return Ok(first);
         }
         // A new certificate takes a poll to reach the proxies.
         sleep(doctor::LASTS_MIN).await;
-        let mut second = Self::once(client).await?;
-        second.wrong.retain(|key, _| first.wrong.contains_key(key));
+        let mut second = Self::check_once(client).await?;
+        second.mismatches.retain(|key, _| first.mismatches.contains_key(key));
         Ok(second)
     }
 
     pub(crate) fn finding(&self) -> Option<Finding> {
-        let ((host, address), instead) = self.wrong.first_key_value()?;
+        let ((host, address), behaviour) = self.mismatches.first_key_value()?;
         let problem = format!("visitors of {host} do not get its certificate");
         let evidence =
-            format!("the proxy at {address} {instead}; wrong handshakes in all: {}", self.wrong.len());
+            format!("the proxy at {address} {behaviour}; wrong handshakes in all: {}", self.mismatches.len());
         let next = NextStep::run(format!("capstan lrp logs {PROXY} --all")).after(
             "check that no own certificate has this host as its common name; for the errors of the proxies",
         );
@@ -54,7 +54,7 @@ impl Handshakes {
     }
 
     /// Does one round: a handshake with each running proxy, for each host that has a certificate.
-    async fn once(client: &Client) -> Result<Self, CallError> {
+    async fn check_once(client: &Client) -> Result<Self, CallError> {
         let mut handshakes = Self::default();
         let config = match client.ingress_config().await {
             // Servers before 0.4.0 have no ingress.
@@ -82,16 +82,16 @@ impl Handshakes {
                 let presented = async {
                     timeout(TIMEOUT, presented_certificate(connect(&proxy.address).await?, host)).await?
                 };
-                let instead = match presented.await {
+                let behaviour = match presented.await {
                     Ok(presented) if fingerprints.contains(&presented) => return None,
                     Ok(presented) => format!("serves another one, {presented}"),
                     Err(error) => format!("ends the handshake: {error}"),
                 };
-                Some(((host.clone(), proxy.address.clone()), instead))
+                Some(((host.clone(), proxy.address.clone()), behaviour))
             };
             let checks = stream::iter(Vec::from_iter(certificates.iter().map(check)));
             let results = checks.buffer_unordered(HANDSHAKES_AT_ONCE).collect::<Vec<_>>().await;
-            handshakes.wrong.extend(results.into_iter().flatten());
+            handshakes.mismatches.extend(results.into_iter().flatten());
         }
         Ok(handshakes)
     }

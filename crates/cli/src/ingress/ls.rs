@@ -37,7 +37,7 @@ pub(super) async fn run(client: &Client, output: Output, console: &mut Console) 
         return Ok(console.json(&listing)?);
     }
     if !is_scoped && let Some(config) = &config {
-        routes.extend(own_routes(config));
+        routes.extend(routes_to_servers(config));
     }
     let nodes = if is_scoped { Vec::new() } else { client.nodes().await? };
     let mut servers = nodes.iter().filter_map(|node| node.status.as_ref()?.diagnosis.as_ref());
@@ -75,23 +75,24 @@ pub(super) async fn run(client: &Client, output: Output, console: &mut Console) 
                 None => expires,
             }
         });
-        let has_instances = route.redirect.is_none() && !route.process_guid.is_empty();
+        let leads_to_instances = route.redirect.is_none() && !route.process_guid.is_empty();
         let redirect = route.redirect.map(|host| format!(" (redirects to {host})")).unwrap_or_default();
-        let limit = if route.restricted { " (restricted)" } else { "" };
+        let restriction = if route.restricted { " (restricted)" } else { "" };
         let problem = route.problem.or_else(|| certificate?.error.clone());
-        let lack = if route.uses_unreachable_nodes {
+        let no_instances_text = if route.uses_unreachable_nodes {
             "requests go to instances on unreachable nodes, which may be down"
         } else {
             "no healthy instance"
         };
-        let lacks_instances = has_instances && route.instances == 0;
-        let problem = if problem.is_none() && lacks_instances { Some(lack.to_owned()) } else { problem };
+        let lacks_instances = leads_to_instances && route.instances == 0;
+        let problem =
+            if problem.is_none() && lacks_instances { Some(no_instances_text.to_owned()) } else { problem };
         let shade = if problem.is_some() { Shade::Bad } else { Shade::Plain };
         table.row([
-            Cell::maybe(route.url.map(|url| format!("{url}{redirect}{limit}"))),
+            Cell::maybe(route.url.map(|url| format!("{url}{redirect}{restriction}"))),
             Cell::text(route.process_guid).or_dash(),
-            if has_instances { Cell::number(route.instances) } else { Cell::maybe(None::<String>) },
-            // Only own certificates are shared.
+            if leads_to_instances { Cell::number(route.instances) } else { Cell::maybe(None::<String>) },
+            // Hosts share only certificates that the user has supplied.
             Cell::maybe(
                 certificate.map(|it| if it.shared_with.is_some() { "own" } else { it.issuer.name() }),
             ),
@@ -103,7 +104,7 @@ pub(super) async fn run(client: &Client, output: Output, console: &mut Console) 
 }
 
 /// The hosts that lead to the servers.
-fn own_routes(config: &IngressConfig) -> Vec<IngressRoute> {
+fn routes_to_servers(config: &IngressConfig) -> Vec<IngressRoute> {
     let Ok(stored) = Config::try_from(config.clone()) else { return Vec::new() };
     let hosts_and_paths = [(&stored.hooks_host, "/cluster/v1/hooks"), (&stored.ui_host, "/ui")].into_iter();
     let route = |(host, path): (&String, &str)| {

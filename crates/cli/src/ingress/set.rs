@@ -33,7 +33,7 @@ pub struct Set {
 
 /// The ingress as `set` has read it.
 pub(super) struct ReadIngress {
-    /// That of the proxies.
+    /// The version of the proxies' LRP.
     version: u32,
     config: IngressConfig,
 }
@@ -77,7 +77,7 @@ fn option_names() -> Vec<(String, String)> {
 
 impl Args for Set {
     fn augment_args(command: Command) -> Command {
-        // The present options may have what a given one requires.
+        // Drops clap's `requires` rules, because the stored options may already satisfy them. `run` checks them.
         let command = Enable::augment_args(command).mut_args(|arg| arg.requires(Resettable::Reset));
         let names = option_names().into_iter().map(|(_, long)| &*long.leak());
         let unset = Arg::new(UNSET)
@@ -122,7 +122,7 @@ impl Set {
     pub(super) async fn run(mut self, client: &Client, console: &mut Console) -> Result<(), Failure> {
         let not_enabled =
             || Failure::new(Exit::Refused, "the ingress is not enabled", "capstan ingress enable --help");
-        // The version comes first, so that the options are at least as new as it is.
+        // Read the version before the options, so that a change in between fails the conditional write.
         let version = match client.lrp_versions(PROXY, Some(1)).await {
             Err(error) if error.is_not_found() => return Err(not_enabled()),
             versions => versions?.update.version,
@@ -176,19 +176,24 @@ impl Set {
             wait_max: _,
         } = &mut self.options;
         let optional = |text: String| Some(text).filter(|text| !text.is_empty());
-        keep(changed, "email", email, optional(present.email));
-        keep(changed, "acme-directory", acme_directory, present.acme_directory);
-        keep(changed, "acme-ca", acme_ca, optional(present.acme_ca));
-        keep(changed, "internal-domain", internal_domain, present.internal_domains);
-        keep(changed, "acme-domain", acme_domain, present.acme_domains);
-        keep(changed, "http-port", http_port, present.http_port);
-        keep(changed, "https-port", https_port, present.https_port);
-        keep(changed, "trusted-proxy", trusted_proxy, present.trusted_proxies);
-        keep(changed, "tls-offload", tls_offload, present.tls_offload);
-        keep(changed, "hooks-host", hooks_host, optional(present.hooks_host));
-        keep(changed, "ui-host", ui_host, optional(present.ui_host));
-        keep(changed, "tcp-port", tcp_port, present.tcp_ports.into_iter().map(|port| port..=port).collect());
-        keep(changed, "close-plain-ports", close_plain_ports, present.close_plain_ports);
+        keep_unless_changed(changed, "email", email, optional(present.email));
+        keep_unless_changed(changed, "acme-directory", acme_directory, present.acme_directory);
+        keep_unless_changed(changed, "acme-ca", acme_ca, optional(present.acme_ca));
+        keep_unless_changed(changed, "internal-domain", internal_domain, present.internal_domains);
+        keep_unless_changed(changed, "acme-domain", acme_domain, present.acme_domains);
+        keep_unless_changed(changed, "http-port", http_port, present.http_port);
+        keep_unless_changed(changed, "https-port", https_port, present.https_port);
+        keep_unless_changed(changed, "trusted-proxy", trusted_proxy, present.trusted_proxies);
+        keep_unless_changed(changed, "tls-offload", tls_offload, present.tls_offload);
+        keep_unless_changed(changed, "hooks-host", hooks_host, optional(present.hooks_host));
+        keep_unless_changed(changed, "ui-host", ui_host, optional(present.ui_host));
+        keep_unless_changed(
+            changed,
+            "tcp-port",
+            tcp_port,
+            present.tcp_ports.into_iter().map(|port| port..=port).collect(),
+        );
+        keep_unless_changed(changed, "close-plain-ports", close_plain_ports, present.close_plain_ports);
     }
 
     /// Reads back what [`ProxyOptions::manifest`] has written.
@@ -221,18 +226,18 @@ impl Set {
             }
         }
         let machines = present.everywhere.clone().filter(|selector| selector.to_string() != "kind=server");
-        keep(changed, "where", selector, machines);
+        keep_unless_changed(changed, "where", selector, machines);
         let ca = if has_own_certificate { text(&transport["rootCAs"][0]) } else { None };
-        keep(changed, "server-ca", server_ca, ca);
-        keep(changed, "server-name", server_name, text(&transport["serverName"]));
-        keep(
+        keep_unless_changed(changed, "server-ca", server_ca, ca);
+        keep_unless_changed(changed, "server-name", server_name, text(&transport["serverName"]));
+        keep_unless_changed(
             changed,
             "proxy-protocol",
             proxy_protocol,
             variable("ENTRYPOINTS_WEB_PROXYPROTOCOL_TRUSTEDIPS").is_some(),
         );
-        keep(changed, "access-log", access_log, variable("ACCESSLOG").is_some());
-        keep(
+        keep_unless_changed(changed, "access-log", access_log, variable("ACCESSLOG").is_some());
+        keep_unless_changed(
             changed,
             "metrics",
             metrics,
@@ -242,7 +247,7 @@ impl Set {
 }
 
 /// Sets an option to its present value, unless the command line gives or unsets it.
-fn keep<T>(changed: &BTreeSet<String>, name: &str, option: &mut T, present: T) {
+fn keep_unless_changed<T>(changed: &BTreeSet<String>, name: &str, option: &mut T, present: T) {
     if !changed.contains(name) {
         *option = present;
     }

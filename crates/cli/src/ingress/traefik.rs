@@ -85,7 +85,7 @@ impl ProxyOptions {
         let checked = Config::try_from(config.clone());
         let checked =
             checked.map_err(|error| Failure::new(Exit::Usage, error.to_string(), "correct the options"));
-        // The servers judge the other options.
+        // An invalid configuration fails here only if it has TCP ports. Otherwise the servers validate it.
         let tcp_ports = if config.tcp_ports.is_empty() { Vec::new() } else { checked?.tcp_ports };
         let mut ports = BTreeMap::from([
             ("web".to_owned(), config.http_port),
@@ -202,11 +202,12 @@ impl ProxyOptions {
             self.selector.clone().unwrap_or_else(|| selector_of("kind", vec!["server".to_owned()]));
         let cells =
             client.cells_of(&MachineQuery { selector: selector.clone(), ..MachineQuery::default() }).await?;
-        let able = cells
+        let capable_cells = cells
             .iter()
             .filter(|cell| self.program.is_some() || cell.rootfs_providers.contains_key("docker"));
-        let names: Vec<_> =
-            able.map(|cell| cell.name.clone().unwrap_or_else(|| format!("node-{}", cell.node))).collect();
+        let names: Vec<_> = capable_cells
+            .map(|cell| cell.name.clone().unwrap_or_else(|| format!("node-{}", cell.node)))
+            .collect();
         if cells.is_empty() {
             Err(Failure::new(
                 Exit::Refused,
@@ -234,7 +235,7 @@ impl ProxyOptions {
             client.cluster_status().await?.nodes.into_iter().map(|node| node.http).collect();
         let is_loopback = |address: &str| address.parse::<SocketAddr>().is_ok_and(|it| it.ip().is_loopback());
         let shares_network = has_sockets || self.program.is_some();
-        // A network of its own has no IPv6 either.
+        // A proxy with its own network reaches neither loopback nor IPv6 addresses.
         let is_routable = |address: &str| !is_loopback(address) && !address.starts_with('[');
         addresses.retain(|address| !address.is_empty());
         addresses.retain(|address| shares_network || is_routable(address));
@@ -258,7 +259,8 @@ impl ProxyOptions {
             None => client.ca().await?,
         };
         let name = self.server_name.as_deref().unwrap_or_default();
-        // Without a certificate it refuses the handshake. Its self-signed one would alarm visitors.
+        // `sniStrict` refuses handshakes for hosts without a certificate: Traefik's self-signed one would alarm
+        // visitors.
         let mut file = json!({ "tls": { "options": { "default": { "sniStrict": true } } }, "http": {
             "routers": { "servers": {
                 "entryPoints": ["capstan"],

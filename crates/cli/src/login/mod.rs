@@ -81,9 +81,9 @@ pub(crate) async fn run(
     let same_cluster = stored.contexts.iter().filter(|(_, context)| context.url_of(&urls[0]).is_some());
     // The current context wins among them.
     let earlier = same_cluster.max_by_key(|(name, _)| stored.current.as_ref() == Some(*name));
-    let is_flag = options.sources.context == Some(ValueSource::CommandLine);
-    let flag = if is_flag { options.context.as_ref() } else { None };
-    let name = match login.name.as_ref().or(flag).or(earlier.map(|(name, _)| name)) {
+    let has_context_flag = options.sources.context == Some(ValueSource::CommandLine);
+    let context_flag = if has_context_flag { options.context.as_ref() } else { None };
+    let name = match login.name.as_ref().or(context_flag).or(earlier.map(|(name, _)| name)) {
         Some(name) => checked(name)?,
         None if stored.contexts.contains_key(&name_of(&urls[0])) => {
             let message = format!("the context {} has other addresses", quoted(&name_of(&urls[0])));
@@ -99,7 +99,7 @@ pub(crate) async fn run(
         Some(ca) => Some(ca),
         None => {
             let known = earlier.and_then(|(_, context)| context.ca.as_deref()).map(ca_of);
-            trust::establish(&urls, known, options, console).await?
+            trust::choose_ca(&urls, known, options, console).await?
         }
     };
     let anonymous = client(&urls, ca.clone(), options)?;
@@ -154,7 +154,7 @@ fn urls(given: &str, has_fingerprint: bool) -> Result<Vec<String>, Failure> {
         let needs_tls = has_fingerprint || !is_on_this_machine(&address);
         let is_secure = is_bare && needs_tls;
         let address = if is_secure { format!("https://{address}") } else { address };
-        let options = ClientOptions { ca: Some(trust::nobody()), ..ClientOptions::default() };
+        let options = ClientOptions { ca: Some(trust::empty_ca()), ..ClientOptions::default() };
         let client = Client::with_options(vec![address], options)
             .map_err(|error| Failure::from(error).suggesting("capstan login https://HOST:8641"))?;
         let url = client.addresses().concat();
@@ -236,8 +236,8 @@ async fn add_other_servers(context: &mut Context, client: &Client, options: &Cal
     let (Ok(status), Ok(certificates)) = (client.cluster_status().await, client.ca().await) else { return };
     let is_plain = context.addresses[0].starts_with("http://");
     // A node on this machine names the CA of the others.
-    let named = if is_plain { trust::fingerprint_in(&certificates).map(str::to_owned) } else { None };
-    let ca = named.or_else(|| context.ca.clone());
+    let local_node_ca = if is_plain { trust::fingerprint_in(&certificates).map(str::to_owned) } else { None };
+    let ca = local_node_ca.or_else(|| context.ca.clone());
     // With the cluster's own CA, TLS proves at each call that a server is one of the cluster. Without it, a
     // server must show that now.
     let is_own_ca = ca.as_ref().is_some_and(|ca| certificates.contains(ca.trim()));

@@ -34,7 +34,7 @@ pub(super) async fn sign_in(
     let port = listener.local_addr()?.port();
     let redirect_uri = format!("http://127.0.0.1:{port}/callback");
     let flow = client.start_sso(issuer, &redirect_uri).await?;
-    // The opener would also start other programs than a browser.
+    // With another URL scheme, `xdg-open` could start a program that is not a browser.
     if !is_secure_url(&flow.url) {
         return Err(Failure::new(Exit::Refused, "the provider's page has no HTTPS", "capstan auth show"));
     }
@@ -43,11 +43,12 @@ pub(super) async fn sign_in(
         let tunnel = format!("ssh -L {port}:127.0.0.1:{port}");
         console.note(&format!("no browser was opened: {reason}; one on another machine needs {tunnel}"))?;
     }
-    let (mut stream, query) =
-        timeout(SIGN_IN_WAIT_MAX, callback(&listener, &flow.state)).await.map_err(|_| {
+    let received =
+        timeout(SIGN_IN_WAIT_MAX, accept_callback(&listener, &flow.state)).await.map_err(|_| {
             let next = format!("check that the provider allows the redirect URI {redirect_uri}");
             Failure::new(Exit::Refused, "the browser did not return in time", next)
-        })??;
+        })?;
+    let (mut stream, query) = received?;
     let created = client.finish_sso(&flow, &query).await;
     match &created {
         Ok(_) => {
@@ -61,7 +62,7 @@ pub(super) async fn sign_in(
 }
 
 /// Waits for the HTTP request with this state, and returns its query. Browsers also open connections that stay idle.
-async fn callback(listener: &TcpListener, state: &str) -> io::Result<(TcpStream, String)> {
+async fn accept_callback(listener: &TcpListener, state: &str) -> io::Result<(TcpStream, String)> {
     let mut open = FuturesUnordered::new();
     loop {
         tokio::select! {
@@ -80,9 +81,9 @@ async fn callback(listener: &TcpListener, state: &str) -> io::Result<(TcpStream,
 /// other requests with 404.
 async fn read_query(mut stream: TcpStream, state: &str) -> Option<(TcpStream, String)> {
     let mut lines = BufReader::new((&mut stream).take(HEAD_BYTES_MAX)).lines();
-    let request_line = lines.next_line().await.ok()??;
-    // Closing a connection with unread bytes would reset it.
-    while !lines.next_line().await.ok()??.is_empty() {}
+    let request_line = lines.next_line().await.ok().flatten()?;
+    // Read all headers, because closing a connection with unread bytes would reset it.
+    while !lines.next_line().await.ok().flatten()?.is_empty() {}
     let query = request_line
         .strip_prefix("GET /callback?")
         .and_then(|rest| rest.split(' ').next())

@@ -13,13 +13,13 @@ use crate::{
 };
 
 /// A CA that has signed nothing. A client with it does not need the CAs of this machine, which may have none.
-pub(super) fn nobody() -> Ca {
+pub(super) fn empty_ca() -> Ca {
     Ca::Hash(KeyHash([0; 32]).to_string())
 }
 
 /// The CA of nodes for which the user has named none; `None` if they need none. `known` is the CA of an
 /// earlier login.
-pub(super) async fn establish(
+pub(super) async fn choose_ca(
     urls: &[String],
     known: Option<Ca>,
     options: &CallOptions,
@@ -34,7 +34,7 @@ pub(super) async fn establish(
         // This machine may have no CAs at all.
         Err(_) => false,
     };
-    let fingerprint = client(&secure, Some(nobody()), options)?.presented_ca().await?;
+    let fingerprint = client(&secure, Some(empty_ca()), options)?.presented_ca().await?;
     let presented = Some(Ca::Hash(fingerprint.clone()));
     if known == presented {
         return Ok(known);
@@ -46,7 +46,7 @@ pub(super) async fn establish(
     if known.is_none() && verifies(None).await {
         return Ok(None);
     }
-    // A wrong name or date is reported before the question.
+    // Report a wrong host name or an expired certificate before asking the user to trust the CA.
     handshake(&client(&secure, presented.clone(), options)?).await?;
 
     let url = secure.join(",");

@@ -55,17 +55,18 @@ pub(super) async fn apply(args: &Apply, options: &CallOptions, console: &mut Con
     let client = options.client()?;
     // One manifest is applied wholly or not at all. With several, a refusal must come before the first change.
     if lrps.len() > 1 {
-        plan_all(&lrps, None, &client).await?;
+        let if_version = None;
+        plan_all(&lrps, if_version, &client).await?;
     }
     for (at, lrp) in lrps.iter().enumerate() {
         let applied = async {
             let applied = client.apply_extended_lrp(&lrp.manifest, args.given.if_version, None).await;
-            let (applied, not_enforced) = applied.map_err(|error| lrp.refused(error))?;
+            let (applied, not_enforced) = applied.map_err(|error| lrp.explain_refusal(error))?;
             note_not_enforced(&not_enforced, console)?;
             ingress::note_routes(&client, lrp.guid(), &lrp.manifest.lrp.routes, console).await?;
             wait_and_show(&applied, args.wait, options, console).await
         };
-        applied.await.map_err(|failure| interrupted(failure, &lrps[..at], &lrps[at + 1..]))?;
+        applied.await.map_err(|failure| with_progress_so_far(failure, &lrps[..at], &lrps[at + 1..]))?;
         console.flush()?;
     }
     Ok(())
@@ -81,7 +82,7 @@ pub(super) async fn plan(args: &Plan, options: &CallOptions, console: &mut Conso
             Output::Table => show_plan(plan, &client, console).await?,
         }
     }
-    plans.iter().try_for_each(check_room)
+    plans.iter().try_for_each(check_placement)
 }
 
 async fn plan_all(
@@ -92,14 +93,17 @@ async fn plan_all(
     let mut plans = Vec::new();
     for lrp in lrps {
         plans.push(
-            client.plan_extended_lrp(&lrp.manifest, if_version).await.map_err(|error| lrp.refused(error))?,
+            client
+                .plan_extended_lrp(&lrp.manifest, if_version)
+                .await
+                .map_err(|error| lrp.explain_refusal(error))?,
         );
     }
     Ok(plans)
 }
 
 /// Adds the LRPs before and after the one that failed to its message.
-fn interrupted(mut failure: Failure, before: &[GivenLrp], after: &[GivenLrp]) -> Failure {
+fn with_progress_so_far(mut failure: Failure, before: &[GivenLrp], after: &[GivenLrp]) -> Failure {
     if let Failure::Message(message) = &mut failure {
         for (state, lrps) in [("applied", before), ("not applied", after)] {
             if !lrps.is_empty() {
@@ -122,21 +126,21 @@ fn rules(plan: &LrpPlan) -> Rules {
 }
 
 /// Fails if an instance of the plan finds no cell.
-pub(crate) fn check_room(plan: &LrpPlan) -> Result<(), Failure> {
+pub(crate) fn check_placement(plan: &LrpPlan) -> Result<(), Failure> {
     let Some(index) = plan.unplaced else { return Ok(()) };
     let instances_before = plan.before.as_ref().and_then(|before| before.own.instances).unwrap_or(0);
     let has_old_copy =
         i64::from(index) < instances_before && rules(plan).order == ReplacementOrder::StartFirst;
     let cause =
         plan.placement_cause.clone().unwrap_or_else(|| legacy::placement_error(&plan.placement_error));
-    let (place, next) = match has_old_copy {
+    let (qualifier, next) = match has_old_copy {
         _ if cause.kind == PlacementErrorKind::Labels => ("", LABELS),
         true => (" beside its old copy", MORE_ROOM),
         false => ("", ROOM),
     };
     let guid = &plan.process_guid;
     let error = &plan.placement_error;
-    Err(Failure::new(Exit::Refused, format!("{guid}/{index} finds no node{place}: {error}"), next))
+    Err(Failure::new(Exit::Refused, format!("{guid}/{index} finds no node{qualifier}: {error}"), next))
 }
 
 pub(crate) async fn show_plan(plan: &LrpPlan, client: &Client, console: &mut Console) -> Result<(), Failure> {
@@ -164,9 +168,9 @@ pub(crate) async fn show_plan(plan: &LrpPlan, client: &Client, console: &mut Con
         rows.push(("open ports".to_owned(), after.lrp.publish.join(", ")));
     }
     if !plan.replaced.is_empty() {
-        rows.push(("instances".to_owned(), order(plan, &rules(plan))));
+        rows.push(("instances".to_owned(), describe_order(plan, &rules(plan))));
         if plan.unplaced.is_none() {
-            rows.push(("room".to_owned(), room(plan, client).await));
+            rows.push(("room".to_owned(), describe_placement(plan, client).await));
         }
         let lasts = Duration::from_secs(plan.lasts_secs);
         rows.push(("duration".to_owned(), format!("at least {}", duration(lasts))));
@@ -188,7 +192,7 @@ pub(crate) fn show_rows(rows: &[(String, String)], console: &mut Console) -> Res
 }
 
 /// The indexes in the order of their replacement, and the way in which the update replaces them.
-fn order(plan: &LrpPlan, rules: &Rules) -> String {
+fn describe_order(plan: &LrpPlan, rules: &Rules) -> String {
     let shown: Vec<String> = plan.replaced.iter().take(INDEXES_MAX).map(ToString::to_string).collect();
     let more = if plan.replaced.len() > INDEXES_MAX { ", …" } else { "" };
     let word = if plan.replaced.len() == 1 { "index" } else { "indexes" };
@@ -206,7 +210,7 @@ fn order(plan: &LrpPlan, rules: &Rules) -> String {
 }
 
 /// Describes the nodes and the extra memory that the new instances need.
-async fn room(plan: &LrpPlan, client: &Client) -> String {
+async fn describe_placement(plan: &LrpPlan, client: &Client) -> String {
     let cells = match plan.cells.len() {
         0 => String::new(),
         1..=INDEXES_MAX => {

@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::{
     apply::{row, show_rows},
-    settle::about_update,
+    settle::update_failure,
 };
 use crate::{
     console::Console,
@@ -29,7 +29,7 @@ pub struct Diff {
 
 pub(super) async fn run(diff: &Diff, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     let history = options.client()?.lrp_versions(&diff.guid, None).await;
-    let history = history.map_err(|error| about_update(error, &diff.guid))?;
+    let history = history.map_err(|error| update_failure(error, &diff.guid))?;
     let to = diff.to.unwrap_or(history.update.version);
     let older = version(&history, diff.from)?;
     let newer = version(&history, to)?;

@@ -6,7 +6,7 @@ use capstan_client::{
 };
 use capstan_model::processes::lrp::cell::parse_cell_id;
 
-use super::{about_lrp, words};
+use super::{lrp_failure, words};
 use crate::{
     console::{Console, Shade},
     failure::Failure,
@@ -34,7 +34,7 @@ pub(super) async fn run(
     console: &mut Console,
 ) -> Result<(), Failure> {
     let client = options.client()?;
-    let mut explanation = client.explain_index(&explain.guid, explain.index).await.map_err(about_lrp)?;
+    let mut explanation = client.explain_index(&explain.guid, explain.index).await.map_err(lrp_failure)?;
     if let Some(index) = explain.index {
         explanation.records.retain(|record| record.index == index);
     }

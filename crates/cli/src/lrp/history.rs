@@ -5,7 +5,7 @@ use capstan_client::{
     spin_cycle::UtcTime,
 };
 
-use super::{settle::about_update, words};
+use super::{settle::update_failure, words};
 use crate::{
     console::{Console, Shade},
     failure::Failure,
@@ -30,7 +30,7 @@ pub(super) async fn run(
     console: &mut Console,
 ) -> Result<(), Failure> {
     let versions = options.client()?.lrp_versions(&history.guid, None).await;
-    let versions = versions.map_err(|error| about_update(error, &history.guid))?;
+    let versions = versions.map_err(|error| update_failure(error, &history.guid))?;
     if options.output == Output::Json {
         return Ok(console.json(&versions)?);
     }

@@ -42,7 +42,7 @@ pub(super) fn table(
             Cell::text(&instance.address).or_dash(),
             Cell::text(ports(instance)).or_dash(),
             Cell::number(instance.crash_count),
-            Cell::maybe(moment(instance.since).map(|since| ago(since, now))),
+            Cell::maybe(time_of_nanos(instance.since).map(|since| ago(since, now))),
             Cell::text(why),
         ]);
         table.row(row);
@@ -69,7 +69,7 @@ pub(super) fn shade_of(state: ActualLrpState) -> Shade {
     }
 }
 
-pub(super) fn moment(unix_nanos: i64) -> Option<UtcTime> {
+pub(super) fn time_of_nanos(unix_nanos: i64) -> Option<UtcTime> {
     u64::try_from(unix_nanos).ok().map(UtcTime::from_unix_nanos)
 }
 

@@ -3,10 +3,10 @@
 use capstan_client::input::search::quoted;
 use serde_json::json;
 
-use super::about_lrp;
+use super::lrp_failure;
 use crate::{
     console::Console,
-    failure::{Failure, reworded},
+    failure::{Failure, with_not_found_message},
     options::CallOptions,
 };
 
@@ -26,7 +26,7 @@ pub(super) async fn run(kill: &Kill, options: &CallOptions, console: &mut Consol
         let missing = error.is_not_found();
         let text = format!("LRP {guid} does not exist or has no instance at index {index}");
         let next = format!("capstan lrp show {} lists its instances", quoted(guid));
-        about_lrp(reworded(error, text)).suggesting_if(missing, next)
+        lrp_failure(with_not_found_message(error, text)).suggesting_if(missing, next)
     })?;
     let line = format!("stopping {guid}/{index}; another instance takes its place");
     options.output.print(&json!({ "process_guid": guid, "index": index }), line, console)

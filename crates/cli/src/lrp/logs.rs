@@ -12,7 +12,7 @@ use capstan_client::{
 use serde_json::json;
 
 use self::window::LineWindow;
-use super::about_lrp;
+use super::lrp_failure;
 use crate::{
     console::Console,
     failure::Failure,
@@ -79,6 +79,7 @@ pub(super) async fn run(logs: &Logs, options: &CallOptions, console: &mut Consol
             StreamArg::Stdout => Stream::Out,
             StreamArg::Stderr => Stream::Err,
         }),
+        // With `--until`, `LineWindow` applies `--tail` instead of the server.
         tail: if until.is_none() { logs.tail } else { None },
         version: logs.version,
     };
@@ -93,24 +94,26 @@ pub(super) async fn run(logs: &Logs, options: &CallOptions, console: &mut Consol
     }
     let indexes: BTreeSet<u32> = match client.instances_of(guid).await {
         Ok(instances) => instances.iter().map(|instance| instance.index).collect(),
-        // The read of the output reports it, with the index.
+        // Opening the logs below reports the missing LRP, in a message that names the index.
         Err(error) if error.is_not_found() => BTreeSet::new(),
         Err(error) => return Err(error.into()),
     };
-    // The indexes of a system LRP are node ids.
+    // The default is the lowest existing index, not 0, because the indexes of a system LRP are node ids.
     let index = logs.index.or(failed_index(&client, logs).await).or(indexes.first().copied()).unwrap_or(0);
     let opened = match &logs.grep {
         Some(pattern) => client.search_instance_logs(guid, index, query, pattern).await,
         None => client.instance_logs(guid, index, query).await,
     };
-    let mut lines = opened.map_err(|error| about_instance(error, logs, indexes.len()))?;
+    let mut lines = opened.map_err(|error| instance_failure(error, logs, indexes.len()))?;
     if indexes.len() > 1 {
         let others = if logs.version.is_some() { "--index selects another" } else { "--all merges them" };
         console.note(&format!("showing {guid}/{index}, one of {} instances; {others}", indexes.len()))?;
     }
     let mut last_shown_at = None;
     let mut window = LineWindow::new(until, logs.tail);
-    while let Some(line) = lines.next().await.map_err(|error| broken(error, logs, index, last_shown_at))? {
+    while let Some(line) =
+        lines.next().await.map_err(|error| stream_failure(error, logs, index, last_shown_at))?
+    {
         // Only `--until` needs the time of a line.
         let parsed = if until.is_some() { serde_json::from_str::<OutputLine>(&line).ok() } else { None };
         let at = parsed.map(|line| line.at);
@@ -131,7 +134,7 @@ pub(super) async fn run(logs: &Logs, options: &CallOptions, console: &mut Consol
     }
     if logs.follow {
         let next = match last_shown_at {
-            Some(last_shown_at) => resume(logs, index, last_shown_at),
+            Some(last_shown_at) => resume_command(logs, index, last_shown_at),
             None => format!("capstan lrp show {guid}"),
         };
         console.note(&format!("{guid}/{index} is gone, or runs on another node now\nnext: {next}"))?;
@@ -175,20 +178,20 @@ pub(crate) fn shown_text(text: &str, console: &Console) -> String {
 }
 
 /// Suggests the command that continues after the last line.
-fn broken(error: CallError, logs: &Logs, index: u32, last: Option<UtcTime>) -> Failure {
+fn stream_failure(error: CallError, logs: &Logs, index: u32, last: Option<UtcTime>) -> Failure {
     let failure = Failure::from(error);
     let Some(last) = last else { return failure };
-    failure.suggesting(resume(logs, index, last))
+    failure.suggesting(resume_command(logs, index, last))
 }
 
-fn resume(logs: &Logs, index: u32, last: UtcTime) -> String {
+fn resume_command(logs: &Logs, index: u32, last: UtcTime) -> String {
     let guid = &logs.guid;
     let version = logs.version.map_or_else(String::new, |version| format!(" --version {version}"));
     let grep = logs.grep.as_ref().map_or_else(String::new, |grep| format!(" --grep {}", quoted(grep)));
     format!("capstan lrp logs {guid} --index {index}{version}{grep} --follow --since {last}")
 }
 
-fn about_instance(error: CallError, logs: &Logs, instances: usize) -> Failure {
+fn instance_failure(error: CallError, logs: &Logs, instances: usize) -> Failure {
     if error.status() == Some(409) {
         return Failure::from(error).suggesting("leave out --grep, and pipe the lines through grep");
     }
@@ -199,5 +202,5 @@ fn about_instance(error: CallError, logs: &Logs, instances: usize) -> Failure {
     } else {
         format!("capstan lrp show {guid} lists its instances")
     };
-    about_lrp(error).suggesting_if(missing, next)
+    lrp_failure(error).suggesting_if(missing, next)
 }

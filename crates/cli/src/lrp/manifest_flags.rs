@@ -7,7 +7,7 @@ use std::{
 
 use capstan_client::{CallError, Extended, Image, cluster::LrpManifest, short::HOST_ROOTFS};
 
-use super::{desire::note_misspelt_routes, settle::about_update};
+use super::{desire::note_misspelt_routes, settle::update_failure};
 use crate::{
     console::Console,
     failure::{Exit, Failure},
@@ -80,7 +80,7 @@ impl GivenLrp {
     }
 
     /// Adds the places in the file to a refusal of the manifest.
-    pub(super) fn refused(&self, error: CallError) -> Failure {
+    pub(super) fn explain_refusal(&self, error: CallError) -> Failure {
         let lrp = &self.manifest.lrp;
         let next = match (error.status(), error.code()) {
             (Some(400), _) if lrp.action.is_none() && lrp.rootfs == HOST_ROOTFS => "add run, or image",
@@ -94,7 +94,7 @@ impl GivenLrp {
             (_, Some("no_such_volume")) => {
                 "capstan volume create NAME --node NODE, or correct its name; capstan volume ls lists the volumes"
             }
-            _ => return about_update(error, self.guid()),
+            _ => return update_failure(error, self.guid()),
         };
         self.source.locate(error.into()).suggesting(next)
     }

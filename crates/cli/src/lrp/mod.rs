@@ -27,7 +27,7 @@ use capstan_client::CallError;
 
 use crate::{
     console::Console,
-    failure::{Failure, reworded},
+    failure::{Failure, with_not_found_message},
     options::CallOptions,
 };
 
@@ -100,12 +100,12 @@ pub(crate) async fn run(
     }
 }
 
-/// As [`about_lrp`], for a call of Diego's API.
-fn about_desired(guid: &str) -> impl FnOnce(CallError) -> Failure {
-    move |error| about_lrp(reworded(error, format!("there is no LRP {guid}")))
+/// As [`lrp_failure`], for a call of Diego's API.
+fn desired_lrp_failure(guid: &str) -> impl FnOnce(CallError) -> Failure {
+    move |error| lrp_failure(with_not_found_message(error, format!("there is no LRP {guid}")))
 }
 
-fn about_lrp(error: CallError) -> Failure {
+fn lrp_failure(error: CallError) -> Failure {
     let missing = error.is_not_found();
     Failure::from(error).suggesting_if(missing, "capstan lrp ls lists the LRPs")
 }

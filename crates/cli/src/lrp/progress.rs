@@ -17,8 +17,8 @@ pub(crate) struct Progress {
     started: Instant,
     /// The newest state in words; `None` before the first response.
     shown: Option<String>,
-    silent: bool,
-    said: BTreeSet<String>,
+    is_unreachable: bool,
+    noted: BTreeSet<String>,
 }
 
 /// The part of the work that is done, for the bar.
@@ -35,13 +35,13 @@ impl Progress {
             bar: bar(console, "instances"),
             started: Instant::now(),
             shown: None,
-            silent: false,
-            said: BTreeSet::new(),
+            is_unreachable: false,
+            noted: BTreeSet::new(),
         }
     }
 
     /// The newest state in words.
-    pub(crate) fn reached(&self) -> &str {
+    pub(crate) fn last_state(&self) -> &str {
         self.shown.as_deref().unwrap_or("no response")
     }
 
@@ -51,7 +51,7 @@ impl Progress {
         done: &ProgressCount,
         console: &mut Console,
     ) -> Result<(), Failure> {
-        self.silent = false;
+        self.is_unreachable = false;
         if let Some(bar) = &self.bar {
             bar.set_length(done.of.into());
             bar.set_position(done.count.into());
@@ -63,19 +63,19 @@ impl Progress {
         Ok(())
     }
 
-    pub(crate) fn show_silence(&mut self, console: &mut Console) -> Result<(), Failure> {
+    pub(crate) fn show_no_response(&mut self, console: &mut Console) -> Result<(), Failure> {
         if let Some(bar) = &self.bar {
             bar.set_message("no response");
-        } else if !self.silent {
+        } else if !self.is_unreachable {
             console.note("no node responds; still waiting")?;
         }
-        self.silent = true;
+        self.is_unreachable = true;
         Ok(())
     }
 
     /// Writes a line beside the progress, but no line twice.
-    pub(crate) fn say_once(&mut self, line: String, console: &mut Console) -> Result<(), Failure> {
-        if self.said.contains(&line) {
+    pub(crate) fn note_once(&mut self, line: String, console: &mut Console) -> Result<(), Failure> {
+        if self.noted.contains(&line) {
             return Ok(());
         }
         let shown = escape::line(&line);
@@ -83,7 +83,7 @@ impl Progress {
             Some(bar) => bar.suspend(|| console.note(&shown)),
             None => console.note(&shown),
         }?;
-        self.said.insert(line);
+        self.noted.insert(line);
         Ok(())
     }
 }

@@ -7,7 +7,7 @@ use capstan_client::{
 };
 
 use super::{
-    about_lrp,
+    lrp_failure,
     progress::{Progress, ProgressCount},
     wait::Wait,
 };
@@ -36,7 +36,7 @@ pub(super) async fn run(
     let client = options.client()?;
     let mut all_rounds = Rebalanced::default();
     loop {
-        let Rebalanced { moves } = client.rebalance(args.guid.as_deref()).await.map_err(about_lrp)?;
+        let Rebalanced { moves } = client.rebalance(args.guid.as_deref()).await.map_err(lrp_failure)?;
         if options.output == Output::Table {
             let cells: Vec<&str> = moves.iter().flat_map(|moved| [&*moved.from, &*moved.to]).collect();
             let names = CellNames::read(&client, cells).await;
@@ -84,7 +84,7 @@ async fn until_moved(
             &ProgressCount { count, of: total, doing: "moving" },
             console,
         )?;
-        // The old instance stands for its index until the new one is healthy.
+        // The old instance is listed as evacuating until its replacement is healthy.
         match poller.read(client.instances_of(guid)).await? {
             Some(instances) if instances.iter().all(|instance| !instance.evacuating) => {
                 let moves_of_lrp =
@@ -93,7 +93,7 @@ async fn until_moved(
                 continue;
             }
             Some(_) => {}
-            None => progress.show_silence(console)?,
+            None => progress.show_no_response(console)?,
         }
         if !poller.tick().await {
             let waited = humantime::format_duration(wait.wait_max);

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::{
-    about_desired,
+    desired_lrp_failure,
     wait::{self, Wait},
 };
 use crate::{console::Console, failure::Failure, options::CallOptions, stopping::StopResult};
@@ -20,7 +20,7 @@ pub struct Rm {
 pub(super) async fn run(rm: &Rm, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     let client = options.client()?;
     let guid = &rm.guid;
-    client.remove_lrp(guid).await.map_err(about_desired(guid))?;
+    client.remove_lrp(guid).await.map_err(desired_lrp_failure(guid))?;
     let stop =
         if rm.wait.no_wait { None } else { Some(wait::until_gone(&client, guid, rm.wait, console).await?) };
     let state = match stop {

@@ -9,7 +9,7 @@ use capstan_client::{
 use serde_json::json;
 
 use super::{
-    instances::moment,
+    instances::time_of_nanos,
     progress::{Progress, ProgressCount},
     wait::Wait,
     words,
@@ -36,7 +36,7 @@ pub(super) async fn wait_and_show(
     let client = options.client()?;
     let guid = &applied.process_guid;
     let update = if wait.no_wait {
-        client.lrp_versions(guid, Some(1)).await.map_err(|error| about_update(error, guid))?.update
+        client.lrp_versions(guid, Some(1)).await.map_err(|error| update_failure(error, guid))?.update
     } else {
         until_settled(&client, applied, wait, console).await?
     };
@@ -57,10 +57,12 @@ pub(super) async fn wait_and_show(
                     console.line(escape::line(&line))?;
                 }
             }
-            let later = update.promoted_at.map(|at| ago(at, (console.now)()));
-            let later = later.map_or_else(String::new, |later| format!("; it continues by itself {later}"));
-            console
-                .note(&format!("next: capstan lrp promote {guid}, or capstan lrp revert {guid}{later}"))?;
+            let promoted_in = update.promoted_at.map(|at| ago(at, (console.now)()));
+            let auto_promotion =
+                promoted_in.map_or_else(String::new, |when| format!("; it continues by itself {when}"));
+            console.note(&format!(
+                "next: capstan lrp promote {guid}, or capstan lrp revert {guid}{auto_promotion}"
+            ))?;
         }
         Output::Table if update.instances == 0 => {
             let version = words::version(update.version, update.label.as_deref());
@@ -73,7 +75,7 @@ pub(super) async fn wait_and_show(
 }
 
 /// Suggests the next step after a refused change of an update.
-pub(crate) fn about_update(error: CallError, guid: &str) -> Failure {
+pub(crate) fn update_failure(error: CallError, guid: &str) -> Failure {
     let next = match error.code() {
         Some("no_such_lrp") => "capstan lrp ls lists the LRPs".to_owned(),
         Some("no_versions") => "capstan lrp apply FILE".to_owned(),
@@ -98,8 +100,8 @@ pub(crate) async fn until_settled(
     let mut progress = Progress::new(console);
     while poller.tick().await {
         let read = poller.read(client.deployment(guid, version)).await;
-        let Some(deployment) = read.map_err(|error| about_update(error, guid))? else {
-            progress.show_silence(console)?;
+        let Some(deployment) = read.map_err(|error| update_failure(error, guid))? else {
+            progress.show_no_response(console)?;
             continue;
         };
         if let Some(text) = client.describe_failure(&deployment, guid, version).await {
@@ -115,21 +117,21 @@ pub(crate) async fn until_settled(
             console,
         )?;
         if !update.waits_for.is_empty() {
-            progress.say_once(update.waits_for, console)?;
+            progress.note_once(update.waits_for, console)?;
         } else if update.stage == UpdateStage::Rolling && update.updated >= update.instances.max(1) {
-            progress.say_once(STAYS_HEALTHY.to_owned(), console)?;
+            progress.note_once(STAYS_HEALTHY.to_owned(), console)?;
         }
         for record in &records {
             let Some(pull) = &record.pull else { continue };
             let index = record.index;
-            progress.say_once(format!("{guid}/{index} {}", pull_progress(pull)), console)?;
+            progress.note_once(format!("{guid}/{index} {}", pull_progress(pull)), console)?;
         }
     }
     let waited = humantime::format_duration(wait.wait_max);
-    let reached = progress.reached();
+    let last_state = progress.last_state();
     Err(Failure::new(
         Exit::Unknown,
-        format!("{guid}: timed out after {waited} with {reached}; the cluster continues"),
+        format!("{guid}: timed out after {waited} with {last_state}; the cluster continues"),
         format!("capstan lrp explain {guid}"),
     ))
 }
@@ -142,7 +144,7 @@ fn canary(guid: &str, record: &ExplainedRecord, console: &Console) -> Option<Str
     }
     let cell = cell_id.as_ref()?;
     let cell = capstan_client::words::machine(cell, record.cell_name.as_deref());
-    let healthy = moment(record.since).and_then(|since| between(since, (console.now)()));
+    let healthy = time_of_nanos(record.since).and_then(|since| between(since, (console.now)()));
     let healthy = healthy.map_or_else(String::new, |time| format!(", healthy for {}", duration(time)));
     Some(format!("canary {guid}/{index} runs version {version} on {cell}{healthy}"))
 }

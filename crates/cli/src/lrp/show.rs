@@ -14,7 +14,7 @@ use clap::{
 };
 use serde_json::{Value, json};
 
-use super::{about_desired, desire::explain_not_enforced, instances, words};
+use super::{desire::explain_not_enforced, desired_lrp_failure, instances, words};
 use crate::{
     console::Console,
     failure::{Exit, Failure},
@@ -77,9 +77,9 @@ pub(super) async fn run(show: &Show, options: &CallOptions, console: &mut Consol
         let yaml = yaml::of_extended_lrp(&target_manifest(&client, &show.guid).await?);
         return Ok(console.line(yaml.trim_end_matches('\n'))?);
     }
-    let desired = client.desired_lrp(&show.guid).await.map_err(about_desired(&show.guid))?;
+    let desired = client.desired_lrp(&show.guid).await.map_err(desired_lrp_failure(&show.guid))?;
     let actual = client.instances_of(&show.guid).await?;
-    // A name and a password are enough for the calls above, but not for this one.
+    // This call may fail for a caller with only a user name and a password, which are enough for the calls above.
     let explained = client.explain_lrp(&show.guid).await.ok();
     let is_explained = explained.is_some();
     let mut pinned_to =
@@ -141,10 +141,11 @@ pub(super) async fn run(show: &Show, options: &CallOptions, console: &mut Consol
     });
     let update = update.map_or_else(|| "-".to_owned(), |update| escape::line(&words::update(update, now)));
     let monitored = monitored(&desired, health.as_ref().map(Option::as_ref));
-    let described = described(&desired, Rollout::of_lrp(&desired.manifest, &actual), monitored, update);
+    let described = basic_facts(&desired, Rollout::of_lrp(&desired.manifest, &actual), monitored, update);
     let urls = urls.into_iter().map(|url| ("url", escape::line(url)));
-    console
-        .line(facts(described.into_iter().chain(urls).chain(attachments(&desired, pinned_to)).chain(next)))?;
+    console.line(facts(
+        described.into_iter().chain(urls).chain(optional_facts(&desired, pinned_to)).chain(next),
+    ))?;
     if !actual.is_empty() {
         console.line(format!("\n{}", instances::table(&actual, &version, &name, now).render(console)))?;
     }
@@ -164,7 +165,7 @@ async fn target_manifest(client: &Client, guid: &str) -> Result<Extended<LrpMani
         }
         Err(error) if error.is_not_found() => {
             let DesiredLrp { manifest: lrp, extras, .. } =
-                client.desired_lrp(guid).await.map_err(about_desired(guid))?;
+                client.desired_lrp(guid).await.map_err(desired_lrp_failure(guid))?;
             let own = OwnMembers { instances: Some(lrp.instances), ..OwnMembers::default() };
             Ok(Extended::new(LrpManifest { lrp, own }, extras))
         }
@@ -199,7 +200,7 @@ fn monitored(desired: &DesiredLrp, health: Option<Option<&Health>>) -> String {
     }
 }
 
-fn described(
+fn basic_facts(
     desired: &DesiredLrp,
     rollout: Rollout,
     monitored: String,
@@ -228,7 +229,7 @@ fn described(
 }
 
 /// The pin, volumes, files, fixed ports and network, as far as the LRP has them.
-fn attachments(
+fn optional_facts(
     DesiredLrp { manifest: lrp, extras, .. }: &DesiredLrp,
     pinned_to: Option<String>,
 ) -> impl Iterator<Item = (&'static str, String)> {

@@ -1,7 +1,7 @@
 //! `capstan lrp promote`, `revert` and `restart`: changes of an update without a manifest.
 
 use super::{
-    settle::{about_update, wait_and_show},
+    settle::{update_failure, wait_and_show},
     wait::Wait,
 };
 use crate::{console::Console, failure::Failure, options::CallOptions};
@@ -45,7 +45,7 @@ pub(super) async fn promote(
     console: &mut Console,
 ) -> Result<(), Failure> {
     let applied = options.client()?.promote_lrp(&flags.guid, flags.if_version).await;
-    let applied = applied.map_err(|error| about_update(error, &flags.guid))?;
+    let applied = applied.map_err(|error| update_failure(error, &flags.guid))?;
     wait_and_show(&applied, flags.wait, options, console).await
 }
 
@@ -55,7 +55,7 @@ pub(super) async fn revert(
     console: &mut Console,
 ) -> Result<(), Failure> {
     let applied = options.client()?.revert_lrp(&flags.guid, *to, flags.if_version).await;
-    let applied = applied.map_err(|error| about_update(error, &flags.guid))?;
+    let applied = applied.map_err(|error| update_failure(error, &flags.guid))?;
     wait_and_show(&applied, flags.wait, options, console).await
 }
 
@@ -65,6 +65,6 @@ pub(super) async fn restart(
     console: &mut Console,
 ) -> Result<(), Failure> {
     let applied = options.client()?.restart_lrp(&flags.guid, flags.if_version).await;
-    let applied = applied.map_err(|error| about_update(error, &flags.guid))?;
+    let applied = applied.map_err(|error| update_failure(error, &flags.guid))?;
     wait_and_show(&applied, flags.wait, options, console).await
 }

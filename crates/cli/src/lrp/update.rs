@@ -14,8 +14,8 @@ use serde::Serialize;
 use serde_json::{Value, value::RawValue};
 
 use super::{
-    about_desired,
     desire::{note_misspelt_routes, wait_and_show},
+    desired_lrp_failure,
     wait::Wait,
 };
 use crate::{
@@ -68,7 +68,7 @@ pub(super) async fn scale(
     console: &mut Console,
 ) -> Result<(), Failure> {
     let update = DesiredLrpUpdate { instances: Some(scale.instances.into()), ..DesiredLrpUpdate::default() };
-    options.client()?.update_lrp(&scale.guid, &update).await.map_err(about_desired(&scale.guid))?;
+    options.client()?.update_lrp(&scale.guid, &update).await.map_err(desired_lrp_failure(&scale.guid))?;
     wait_and_show(&scale.guid, "scaled", scale.wait, options, console).await
 }
 
@@ -90,7 +90,7 @@ pub(super) async fn update(
     if let Some(routes) = &update.routes {
         note_misspelt_routes(&args.guid, routes, console)?;
     }
-    client.update_lrp(&args.guid, &update).await.map_err(about_desired(&args.guid))?;
+    client.update_lrp(&args.guid, &update).await.map_err(desired_lrp_failure(&args.guid))?;
     if let Some(routes) = &update.routes {
         ingress::note_routes(&client, &args.guid, routes, console).await?;
     }
@@ -111,7 +111,7 @@ async fn read(
     let can_change = |member: &str| DesiredLrpUpdate::MEMBERS.contains(&member);
     if !manifest.members().all(can_change) {
         let wanted = to_json(&manifest.read_lrp()?)?;
-        let desired = to_json(&client.desired_lrp(guid).await.map_err(about_desired(guid))?)?;
+        let desired = to_json(&client.desired_lrp(guid).await.map_err(desired_lrp_failure(guid))?)?;
         let differs = |member: &&str| {
             let long_forms: &[&str] = match *member {
                 "name" => &["process_guid"],

@@ -10,7 +10,7 @@ use capstan_client::{
 use tokio::time::Instant;
 
 use super::{
-    about_desired,
+    desired_lrp_failure,
     progress::{Progress, ProgressCount},
 };
 use crate::{
@@ -78,9 +78,9 @@ async fn until(
     let mut poller = Poller::new(wait.wait_max);
     let mut progress = Progress::new(console);
     while poller.tick().await {
-        let read = poller.read(poll(goal, client, guid)).await.map_err(about_desired(guid))?;
+        let read = poller.read(poll(goal, client, guid)).await.map_err(desired_lrp_failure(guid))?;
         let Some((lrp, instances)) = read else {
-            progress.show_silence(console)?;
+            progress.show_no_response(console)?;
             continue;
         };
         let rollout = Rollout::of_lrp(&lrp, &instances);
@@ -99,14 +99,14 @@ async fn until(
         for ActualLrp { index, placement_error, .. } in
             instances.iter().filter(|it| !it.placement_error.is_empty())
         {
-            progress.say_once(format!("index {index} finds no node: {placement_error}"), console)?;
+            progress.note_once(format!("index {index} finds no node: {placement_error}"), console)?;
         }
     }
     let waited = humantime::format_duration(wait.wait_max);
-    let reached = progress.reached();
+    let last_state = progress.last_state();
     Err(Failure::new(
         Exit::Unknown,
-        format!("{guid}: timed out after {waited} with {reached}; the cluster keeps trying"),
+        format!("{guid}: timed out after {waited} with {last_state}; the cluster keeps trying"),
         format!("capstan lrp explain {guid}"),
     ))
 }

@@ -14,7 +14,7 @@ use capstan_client::{
     words::pull,
 };
 
-use super::instances::moment;
+use super::instances::time_of_nanos;
 use crate::text::{
     escape,
     time::{ago, duration, machine, size},
@@ -100,9 +100,9 @@ pub(super) fn only_http(names: &[String]) -> String {
 /// The state of the last update, with the reasons for a wait and a failure.
 pub(super) fn update(update: &LrpUpdate, now: UtcTime) -> String {
     let mut text = update.to_string();
-    // The text has the wait for a promotion already, and the reason of a failure follows.
-    let is_named = matches!(update.stage, UpdateStage::Waiting | UpdateStage::Halted);
-    if !update.waits_for.is_empty() && !is_named {
+    // In these stages `waits_for` would repeat the wait for a promotion, or the failure that is added below.
+    let is_wait_redundant = matches!(update.stage, UpdateStage::Waiting | UpdateStage::Halted);
+    if !update.waits_for.is_empty() && !is_wait_redundant {
         text = format!("{text}; {}", update.waits_for);
     }
     if let Some(at) = update.promoted_at {
@@ -119,8 +119,9 @@ pub(super) fn update(update: &LrpUpdate, now: UtcTime) -> String {
 pub(super) fn record(guid: &str, record: &ExplainedRecord, has_versions: bool, now: UtcTime) -> String {
     let version = if has_versions { format!(" (version {})", record.version) } else { String::new() };
     let index = format!("{}{version}", record.index);
-    let since = moment(record.since).map_or_else(|| "at an unknown time".to_owned(), |at| ago(at, now));
-    let place = place(record);
+    let since =
+        time_of_nanos(record.since).map_or_else(|| "at an unknown time".to_owned(), |at| ago(at, now));
+    let place = location(record);
     let mut text = match record.state {
         ActualLrpState::Running if record.evacuating => {
             format!("index {index} still runs {place}, until another node runs it")
@@ -159,15 +160,15 @@ pub(super) fn record(guid: &str, record: &ExplainedRecord, has_versions: bool, n
         text = format!("{text}; its node is stopping it");
     }
     if record.crash_count > 0 {
-        text = format!("{text}; it has crashed {}{}", times(record.crash_count), reason(record));
+        text = format!("{text}; it has crashed {}{}", times(record.crash_count), last_crash_reason(record));
     }
     match &record.usage {
-        Some(usage) => format!("{text}; it uses {}", used(usage)),
+        Some(usage) => format!("{text}; it uses {}", describe_usage(usage)),
         None => text,
     }
 }
 
-fn used(usage: &InstanceUse) -> String {
+fn describe_usage(usage: &InstanceUse) -> String {
     let spent = duration(Duration::from_millis(usage.cpu_ms));
     format!("{} of memory, and has used {spent} of CPU time", size(usage.memory_bytes))
 }
@@ -236,7 +237,7 @@ pub(super) fn isolation(cells: &[CellVerdict]) -> Vec<String> {
     lines
 }
 
-fn place(record: &ExplainedRecord) -> String {
+fn location(record: &ExplainedRecord) -> String {
     let cell = record.cell_id.as_ref().map(|cell| machine(cell, record.cell_name.as_deref()));
     match (cell, &record.zone) {
         (Some(cell), Some(zone)) => format!("on {cell} in zone {zone}"),
@@ -246,17 +247,17 @@ fn place(record: &ExplainedRecord) -> String {
 }
 
 fn crashed(guid: &str, index: &str, record: &ExplainedRecord, now: UtcTime) -> String {
-    let then = match record.restart_at.and_then(moment) {
+    let then = match record.restart_at.and_then(time_of_nanos) {
         Some(at) => format!("it restarts {}", ago(at, now)),
         None => format!("it does not restart; capstan lrp kill {guid} {} replaces it", record.index),
     };
-    format!("index {index} has crashed {}{}; {then}", times(record.crash_count), reason(record))
+    format!("index {index} has crashed {}{}; {then}", times(record.crash_count), last_crash_reason(record))
 }
 
 fn times(count: u32) -> String {
     if count == 1 { "once".to_owned() } else { format!("{count} times in a row") }
 }
 
-fn reason(record: &ExplainedRecord) -> String {
+fn last_crash_reason(record: &ExplainedRecord) -> String {
     if record.crash_reason.is_empty() { String::new() } else { format!(", last: {}", record.crash_reason) }
 }

@@ -8,7 +8,7 @@ use std::{
 
 use capstan_formats::text_file;
 
-use super::{Manifest, wrong};
+use super::{Manifest, parse_failure};
 use crate::{
     console::Console,
     failure::{Exit, Failure},
@@ -44,7 +44,7 @@ pub(super) fn read(file: &Path, console: &mut Console) -> Result<(String, String
     } else {
         (file.display().to_string(), fs::read(file).map_err(|error| unreadable(file, &error))?)
     };
-    let text = text_file::decode(&bytes).map_err(|error| wrong(&name, &error))?;
+    let text = text_file::decode(&bytes).map_err(|error| parse_failure(&name, &error))?;
     // YAML takes a CR alone for a line ending too.
     Ok((name, if text.contains('\n') { text } else { text.replace('\r', "\n") }))
 }

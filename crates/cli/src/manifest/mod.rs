@@ -30,7 +30,7 @@ use crate::{
 pub(crate) fn read_file<T: DeserializeOwned>(file: &Path, console: &mut Console) -> Result<T, Failure> {
     let (name, text) = files::read(file, console)?;
     let read = tree_of(&text).and_then(|tree| value::read(&tree, &[]));
-    read.map_err(|error| wrong(&name, &error).suggesting("correct the file"))
+    read.map_err(|error| parse_failure(&name, &error).suggesting("correct the file"))
 }
 
 /// A parsed manifest file, with the source location of each value.
@@ -51,7 +51,7 @@ impl Manifest {
     }
 
     fn parse(name: String, text: &str) -> Result<Self, Failure> {
-        let tree = tree_of(text).map_err(|error| wrong(&name, &error))?;
+        let tree = tree_of(text).map_err(|error| parse_failure(&name, &error))?;
         let is_empty = match &tree.value {
             Value::Null => true,
             Value::Mapping(members) => members.is_empty(),
@@ -59,7 +59,7 @@ impl Manifest {
         };
         if is_empty {
             let reason = "the manifest has no fields".to_owned();
-            return Err(wrong(&name, &ParseError { at: None, reason }));
+            return Err(parse_failure(&name, &ParseError { at: None, reason }));
         }
         Ok(Self { name, tree })
     }
@@ -93,7 +93,7 @@ impl Manifest {
     }
 
     fn read_with<T>(&self, read: impl Fn(&Tree) -> Result<T, ParseError>) -> Result<T, Failure> {
-        let read = read(&self.tree).map_err(|error| wrong(&self.name, &error))?;
+        let read = read(&self.tree).map_err(|error| parse_failure(&self.name, &error))?;
         self.check_guid()?;
         Ok(read)
     }
@@ -151,7 +151,7 @@ impl Manifest {
     }
 }
 
-fn wrong(name: &str, error: &ParseError) -> Failure {
+fn parse_failure(name: &str, error: &ParseError) -> Failure {
     let next = "correct the manifest; docs/reference/manifests.md lists its fields";
     Failure::new(Exit::Usage, located(name, error), next)
 }

@@ -6,7 +6,7 @@ use capstan_client::{Client, StopSubject, StopWait, cluster::MachineState, words
 use capstan_model::{machine::versions::V7, requests::triggers::holds::ALERT_HOLD_MAX};
 use tokio::time::{Instant, timeout};
 
-use super::{about_node, machine};
+use super::{machine, node_failure};
 use crate::{
     cell::evacuation::{Evacuation, note_pinned},
     console::Console,
@@ -55,14 +55,14 @@ pub(super) async fn drain(
     let client = options.client()?;
     let node = NamedNode::resolve(&client, &drain.node).await?;
     let response = match drain.hold_alerts {
-        None => client.drain_node(node.id, true).await.map_err(about_node)?,
+        None => client.drain_node(node.id, true).await.map_err(node_failure)?,
         // An older server would drain the node, and ignore the hold.
         Some(_) if client.cluster_status().await?.version < Some(V7) => {
             let message = format!("--hold-alerts needs cluster version {V7}");
             return Err(Failure::new(Exit::Refused, message, "capstan cluster status"));
         }
         Some(hold) => {
-            let response = client.drain_node_quietly(node.id, hold).await.map_err(about_node)?;
+            let response = client.drain_node_quietly(node.id, hold).await.map_err(node_failure)?;
             console.note(&format!(
                 "the alerts of node {node} are held back for {}",
                 humantime::format_duration(hold)
@@ -91,7 +91,7 @@ pub(super) async fn undrain(
 ) -> Result<(), Failure> {
     let client = options.client()?;
     let node = NamedNode::resolve(&client, &undrain.node).await?;
-    let response = client.drain_node(node.id, false).await.map_err(about_node)?;
+    let response = client.drain_node(node.id, false).await.map_err(node_failure)?;
     let result = match client.machine(&node.id.to_string()).await.map(|machine| machine.state) {
         Ok(MachineState::Up) => "takes work again",
         Ok(_) => "is undrained, but not up; it takes work once it is back",
@@ -108,9 +108,10 @@ async fn wait_until_empty(
     console: &mut Console,
 ) -> Result<(), Failure> {
     let started = Instant::now();
-    let mut left = None;
-    let Ok(handed_over) = timeout(wait_max, until_handed_over(client, node, &mut left, console)).await else {
-        let what = left.map_or("request", |(_, what)| what);
+    let mut reported = None;
+    let Ok(handed_over) = timeout(wait_max, until_handed_over(client, node, &mut reported, console)).await
+    else {
+        let what = reported.map_or("request", |(_, what)| what);
         let waited = humantime::format_duration(wait_max);
         return Err(Failure::new(
             Exit::Unknown,
@@ -124,6 +125,7 @@ async fn wait_until_empty(
     let empty = async {
         loop {
             match evacuation.poll(client, console).await {
+                // The cell is not empty yet.
                 Ok(false) => tokio::time::sleep(POLL_INTERVAL).await,
                 // The node has no cell.
                 Err(Failure::Message(Message { exit: Exit::NotFound, .. })) => return Ok(()),

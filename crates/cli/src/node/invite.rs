@@ -5,8 +5,8 @@ use capstan_model::cluster::members::JoinToken;
 use serde_json::json;
 
 use super::{
-    about_node,
     label::{by_key, key_value},
+    node_failure,
 };
 use crate::{
     console::Console,
@@ -67,7 +67,7 @@ pub(super) async fn invite(
         labels: by_key(&invite.label)?,
         reserved: invite.reserved,
     };
-    let created = client.invite(&create).await.map_err(about_node)?;
+    let created = client.invite(&create).await.map_err(node_failure)?;
     let addresses = created.token.parse::<JoinToken>().map(|token| token.addresses);
     if addresses.is_ok_and(|addresses| addresses.iter().all(|address| is_loopback(address))) {
         console.note(

@@ -8,7 +8,7 @@ use capstan_client::{
 };
 use capstan_model::processes::{lrp::cell::parse_cell_id, volumes::instance};
 
-use super::about_node;
+use super::node_failure;
 use crate::{
     console::Console,
     failure::{Exit, Failure},
@@ -45,9 +45,9 @@ pub(super) async fn run(label: &Label, options: &CallOptions, console: &mut Cons
     };
     let client = options.client()?;
     let node = NamedNode::resolve(&client, &label.node).await?;
-    let machine = client.label_node(node.id, &change).await.map_err(about_node)?;
+    let machine = client.label_node(node.id, &change).await.map_err(node_failure)?;
     if !change.labels.is_empty() {
-        note_staying(&client, &machine, &change.labels, console).await?;
+        warn_of_stranded_instances(&client, &machine, &change.labels, console).await?;
     }
     if options.output == Output::Json {
         return Ok(console.json(&machine)?);
@@ -65,13 +65,13 @@ pub(super) async fn run(label: &Label, options: &CallOptions, console: &mut Cons
 }
 
 /// Names the instances that no longer match the machine, but have data there.
-async fn note_staying(
+async fn warn_of_stranded_instances(
     client: &Client,
     machine: &Machine,
     changed: &BTreeMap<String, Option<String>>,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    // The labels have changed, whatever these calls return.
+    // Errors of the calls below are ignored, because the labels have already changed.
     let volumes = client.volumes().await.unwrap_or_default();
     for volume in &volumes {
         let is_on_machine = parse_cell_id(&volume.cell).is_some_and(|node| node.0 == machine.id);

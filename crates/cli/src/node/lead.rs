@@ -1,6 +1,6 @@
 //! `capstan node lead ID`.
 
-use super::about_node;
+use super::node_failure;
 use crate::{
     cluster::view,
     console::Console,
@@ -23,7 +23,7 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let client = options.client()?;
     let node = NamedNode::resolve(&client, &lead.node).await?;
-    let response = client.lead_node(node.id).await.map_err(about_node)?;
+    let response = client.lead_node(node.id).await.map_err(node_failure)?;
     if !view::until(options, options.timeout, |status| Ok(status.leader_id == Some(node.id))).await? {
         let waited = humantime::format_duration(options.timeout);
         let message = format!("node {node} does not lead after {waited}");

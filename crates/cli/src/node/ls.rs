@@ -55,18 +55,22 @@ pub(super) async fn run(
         list => list?,
     };
     machines::check_matched(list.unmatched.as_deref())?;
-    let nodes = merged(servers, list.machines, filter.selects_all());
+    let nodes = merge_rows(servers, list.machines, filter.selects_all());
     options.output.print_list(&nodes, table, "no nodes", console)
 }
 
 /// Combines servers and machines into rows, by id. The leader decides which servers exist, because the node that
 /// listed the machines may lag.
-fn merged(mut servers: BTreeMap<u64, NodeRow>, machines: Vec<Machine>, selects_all: bool) -> Vec<NodeRow> {
+fn merge_rows(
+    mut servers: BTreeMap<u64, NodeRow>,
+    machines: Vec<Machine>,
+    selects_all: bool,
+) -> Vec<NodeRow> {
     let mut nodes = Vec::new();
     for machine in machines {
         let server = servers.remove(&machine.id);
         if server.is_some() || machine.kind == MachineKind::Worker {
-            nodes.push(listed(server, machine));
+            nodes.push(machine_row(server, machine));
         }
     }
     if selects_all {
@@ -76,7 +80,7 @@ fn merged(mut servers: BTreeMap<u64, NodeRow>, machines: Vec<Machine>, selects_a
     nodes
 }
 
-fn listed(server: Option<NodeRow>, machine: Machine) -> NodeRow {
+fn machine_row(server: Option<NodeRow>, machine: Machine) -> NodeRow {
     let Machine { id, name, kind, state, reserved, labels, wait, .. } = machine;
     let wait = wait.map(|wait| wait.sentence());
     let state = match &server {

@@ -64,7 +64,7 @@ pub(crate) async fn machine(client: &Client, node: u64) -> Result<Option<Machine
 }
 
 /// A failure with a next step that fits API calls about nodes.
-fn about_node(error: CallError) -> Failure {
+fn node_failure(error: CallError) -> Failure {
     let next = match (error.code(), error.status()) {
         // The called node runs an older program.
         (Some("no_such_route"), _) => return error.into(),

@@ -14,7 +14,7 @@ use capstan_model::{ids::NodeId, processes::lrp::cell::cell_id};
 use futures::future::OptionFuture;
 use tokio::time::timeout;
 
-use super::{about_node, drain::POLL_INTERVAL, machine};
+use super::{drain::POLL_INTERVAL, machine, node_failure};
 use crate::{
     backup::RestoreChoice,
     cluster::view,
@@ -91,7 +91,7 @@ pub(super) async fn run(
     } else {
         client.remove_node(node.id, remove.lost, status.members_revision).await
     };
-    let NodeRemoval { mut removed, .. } = removal.map_err(|error| refused(error, &status, node))?;
+    let NodeRemoval { mut removed, .. } = removal.map_err(|error| removal_failure(error, &status, node))?;
     // The volumes of a worker count as lost only when the leader has forgotten it.
     let awaits_removal = remove.wait || (remove.lost && loses_volumes);
     if !removed && awaits_removal {
@@ -132,7 +132,7 @@ pub(super) async fn run(
             if remove.now {
                 console.note("its key is revoked; its jobs move once it is declared lost")?;
             }
-            // The removal frees the name, and another machine may take it.
+            // Suggest the id, not the name: the removal frees the name, and another machine may take it.
             console.note(&format!("next: capstan node remove {} --wait to follow it", node.id))?;
         }
     }
@@ -200,14 +200,14 @@ async fn will_restore(
 }
 
 /// The failure of a removal. If the others need the vote of the node, the next step names the unreachable ones.
-fn refused(error: CallError, status: &ClusterStatus, node: &NamedNode) -> Failure {
+fn removal_failure(error: CallError, status: &ClusterStatus, node: &NamedNode) -> Failure {
     if error.code() == Some("node_has_volumes") {
         let next =
             "move or delete them (capstan volume ls lists them), or add --lose-volumes, or --lost --restore";
         return Failure::from(error).suggesting(next);
     }
     let needs_vote = error.code() == Some("too_few_voters");
-    let failure = about_node(error);
+    let failure = node_failure(error);
     let is_lost = |id: u64| status.nodes.iter().any(|known| known.id == id && known.lost);
     let lost_voters = status.voters.iter().filter(|id| **id != node.id && is_lost(**id));
     let lost_voters: Vec<String> = lost_voters.map(|id| format!("node {}", status.name_of(*id))).collect();
@@ -241,15 +241,14 @@ fn confirm(
     let volumes = if loses_volumes { ", and lose its volumes" } else { "" };
     write!(console.err, "remove node {node} for ever{volumes}? [y/N] ")?;
     console.err.flush()?;
-    if matches!(line(&mut console.input)?.trim(), "y" | "Y" | "yes") {
+    if matches!(read_line(&mut console.input)?.trim(), "y" | "Y" | "yes") {
         return Ok(());
     }
     let next = format!("capstan node remove {node} --yes removes it without a question");
     Err(Failure::new(Exit::Refused, format!("node {node} was not removed"), next))
 }
 
-/// Reads one line.
-fn line(input: &mut dyn Read) -> io::Result<String> {
+fn read_line(input: &mut dyn Read) -> io::Result<String> {
     let mut line = Vec::new();
     let mut byte = [0];
     while input.read(&mut byte)? == 1 && byte[0] != b'\n' {
@@ -265,8 +264,8 @@ async fn wait_until_forgotten(client: &Client, node: &NamedNode, wait_max: Durat
         }
         Ok(())
     };
-    let ended = tokio::time::timeout(wait_max, forgotten).await;
-    ended.unwrap_or_else(|_| Err(unfinished(node, "its work", wait_max)))
+    let ended = timeout(wait_max, forgotten).await;
+    ended.unwrap_or_else(|_| Err(timeout_failure(node, "its work", wait_max)))
 }
 
 async fn wait_until_removed(
@@ -277,7 +276,7 @@ async fn wait_until_removed(
 ) -> Result<(), Failure> {
     let mut reported: Option<String> = None;
     let is_removed = view::until(options, remove.wait_max, |status| {
-        let Some(left) = left(status, node) else { return Ok(true) };
+        let Some(left) = next_handover(status, node) else { return Ok(true) };
         if reported.as_ref() != Some(&left) {
             console.note(&format!("node {node} has to hand over {left}"))?;
             reported = Some(left);
@@ -287,10 +286,10 @@ async fn wait_until_removed(
     if is_removed.await? {
         return Ok(());
     }
-    Err(unfinished(node, reported.as_deref().unwrap_or("its work"), remove.wait_max))
+    Err(timeout_failure(node, reported.as_deref().unwrap_or("its work"), remove.wait_max))
 }
 
-fn unfinished(node: &NamedNode, left: &str, waited: Duration) -> Failure {
+fn timeout_failure(node: &NamedNode, left: &str, waited: Duration) -> Failure {
     let waited = humantime::format_duration(waited);
     Failure::new(
         Exit::Unknown,
@@ -300,7 +299,7 @@ fn unfinished(node: &NamedNode, left: &str, waited: Duration) -> Failure {
 }
 
 /// The next thing that the node hands over; `None` once it is removed.
-fn left(status: &ClusterStatus, node: &NamedNode) -> Option<String> {
+fn next_handover(status: &ClusterStatus, node: &NamedNode) -> Option<String> {
     let member = status.members.iter().find(|member| member.id == node.id)?;
     let requests =
         status.nodes.iter().find(|server| server.id == node.id).map_or(0, |server| server.requests);

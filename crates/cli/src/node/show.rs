@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use capstan_client::{cluster::DiskUsage, words::size};
 use serde_json::json;
 
-use super::about_node;
+use super::node_failure;
 use crate::{
     console::Console,
     failure::Failure,
@@ -21,8 +21,8 @@ pub struct Show {
 
 pub(super) async fn run(show: &Show, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     let client = options.client()?;
-    let machine = client.machine(&show.node).await.map_err(about_node)?;
-    let disks = async || client.machine_disks(&show.node).await.map_err(about_node);
+    let machine = client.machine(&show.node).await.map_err(node_failure)?;
+    let disks = async || client.machine_disks(&show.node).await.map_err(node_failure);
     if options.output == Output::Json {
         return Ok(console.json(&json!({ "machine": machine, "disks": disks().await? }))?);
     }

@@ -82,7 +82,7 @@ impl CallOptions {
             Err(Failure::Shown(_) | Failure::Io(_)) => unreachable!("reading contexts fails with a message"),
         };
         // The credentials in variables belong to the usual cluster of this shell, not to the one in the flag.
-        if self.sources.context == Some(ValueSource::CommandLine) && self.selected().is_some() {
+        if self.sources.context == Some(ValueSource::CommandLine) && self.selected_context().is_some() {
             if is_variable(self.sources.token) {
                 self.token = None;
             }
@@ -100,13 +100,13 @@ impl CallOptions {
 
     /// Exchanges the given ID token for the token of this command. Returns a client with that token.
     pub(crate) async fn exchange_id_token(&mut self) -> Option<capstan_client::Client> {
-        // The command itself reports why it has no client.
         let id_token = self.given_id_token()?;
+        // If this fails, the command gets the same error when it makes its own client, and reports it.
         let client = self.client().ok()?;
         let exchanged = client.exchange_id_token(id_token).await;
         match exchanged.map_err(Failure::from) {
             Ok(created) => self.token = Some(Password(created.token)),
-            // Whatever became of the exchange, the command has changed nothing.
+            // The outcome of the exchange is unknown, but the command itself has not run, so nothing has changed.
             Err(Failure::Message(message)) if message.exit == Exit::Unknown => {
                 self.target = Target::Unusable(Message { exit: Exit::Unavailable, ..message });
             }
@@ -157,7 +157,7 @@ impl CallOptions {
         self.addresses.iter().filter(|address| !address.trim().is_empty()).cloned().collect()
     }
 
-    pub(super) fn selected(&self) -> Option<&Context> {
+    pub(super) fn selected_context(&self) -> Option<&Context> {
         match &self.target {
             Target::Named(_, context) => Some(context),
             Target::NoContext | Target::Unusable(_) => None,
@@ -166,7 +166,7 @@ impl CallOptions {
 
     /// Whether the nodes are those that `capstan login` found. Some of them may have been removed since.
     pub(crate) fn has_stored_nodes(&self) -> bool {
-        self.selected().is_some() && self.given_addresses().is_empty()
+        self.selected_context().is_some() && self.given_addresses().is_empty()
     }
 
     /// Adds the context to a failure to reach the cluster, or to authenticate.

@@ -72,8 +72,8 @@ fn describe(command: &mut Command, mut globals: Vec<Id>, printed: &mut BTreeSet<
     {
         let _ = writeln!(page, "\n```text\n{notes}\n```");
     }
-    for below in command.get_subcommands_mut().filter(|below| !below.is_hide_set()) {
-        describe(below, globals.clone(), printed, page);
+    for subcommand in command.get_subcommands_mut().filter(|subcommand| !subcommand.is_hide_set()) {
+        describe(subcommand, globals.clone(), printed, page);
     }
 }
 

@@ -40,8 +40,8 @@ pub(crate) fn read(input: &mut dyn Read, mut shown: Option<&mut dyn Write>) -> i
         if count == 0 {
             return Ok(if line.text.is_empty() { PromptInput::End } else { line.finish() });
         }
-        line.waiting.extend_from_slice(&chunk[..count]);
-        let response = line.take();
+        line.pending.extend_from_slice(&chunk[..count]);
+        let response = line.parse_pending();
         if let Some(shown) = &mut shown {
             shown.write_all(&std::mem::take(&mut line.echo))?;
             shown.flush()?;
@@ -57,7 +57,7 @@ pub(crate) fn read(input: &mut dyn Read, mut shown: Option<&mut dyn Write>) -> i
 struct Line {
     text: Vec<u8>,
     /// Bytes that were received and not parsed yet.
-    waiting: Vec<u8>,
+    pending: Vec<u8>,
     /// Text to write to the terminal.
     echo: Vec<u8>,
     is_pasting: bool,
@@ -65,9 +65,9 @@ struct Line {
 
 impl Line {
     /// Parses the received bytes; `None` while the answer is not complete.
-    fn take(&mut self) -> Option<PromptInput> {
-        let waiting = std::mem::take(&mut self.waiting);
-        let mut rest = &waiting[..];
+    fn parse_pending(&mut self) -> Option<PromptInput> {
+        let pending = std::mem::take(&mut self.pending);
+        let mut rest = &pending[..];
         while let Some((&byte, after)) = rest.split_first() {
             let mark = if self.is_pasting { PASTE_END } else { PASTE_START };
             if let Some(after) = rest.strip_prefix(mark) {
@@ -77,7 +77,7 @@ impl Line {
             }
             if mark.starts_with(rest) {
                 // The end of the mark has not arrived yet.
-                self.waiting = rest.to_vec();
+                self.pending = rest.to_vec();
                 return None;
             }
             match byte {

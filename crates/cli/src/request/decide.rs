@@ -5,7 +5,7 @@ use capstan_client::{
     cluster::{AwaitedApproval, Decide, RequestDetail},
 };
 
-use super::about_request;
+use super::request_failure;
 use crate::{
     confirm::{self, Consent},
     console::Console,
@@ -34,7 +34,7 @@ pub(super) async fn run(
     console: &mut Console,
 ) -> Result<(), Failure> {
     let client = options.client()?;
-    let request = client.request_detail(&id, ReadOptions::default()).await.map_err(about_request(&id))?;
+    let request = client.request_detail(&id, ReadOptions::default()).await.map_err(request_failure(&id))?;
     let awaited = choose(&request, job.as_deref())?;
     if approved && let Some(later) = &request.superseded_by {
         console.note(&format!(
@@ -47,7 +47,7 @@ pub(super) async fn run(
     }
     let decide = Decide { comment, try_no: Some(awaited.try_no) };
     let decided = client.decide_approval(&id, &awaited.job_id, approved, &decide).await;
-    let request = decided.map_err(about_request(&id))?;
+    let request = decided.map_err(request_failure(&id))?;
     let verb = if approved { "approved" } else { "rejected" };
     options.output.print(&request, format!("{verb} {} of {id}", escape::line(&awaited.name)), console)
 }

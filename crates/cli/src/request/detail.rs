@@ -53,7 +53,7 @@ pub(super) fn lines(request: &RequestDetail, kept: usize, now: UtcTime) -> Vec<S
     }
     for awaited in &request.awaiting {
         fact("waiting", waiting(awaited, now));
-        // The id, because several jobs may have the name, and a shell may split a name.
+        // Suggest the id, because several jobs may share a name, and a shell may split a name.
         fact("", format!("capstan request approve {} {}", request.id, awaited.job_id));
     }
     lines

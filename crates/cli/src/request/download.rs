@@ -14,7 +14,7 @@ use capstan_os::{
 use clap::ValueHint;
 use serde_json::json;
 
-use super::about_request;
+use super::request_failure;
 use crate::{
     console::Console,
     failure::{Exit, Failure},
@@ -48,7 +48,7 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let client = options.client()?;
     let id = &download.id;
-    let all = client.artifacts(id, ReadOptions::default()).await.map_err(about_request(id))?;
+    let all = client.artifacts(id, ReadOptions::default()).await.map_err(request_failure(id))?;
     let chosen = download.choose(&all)?;
     let targets = chosen.iter().map(|artifact| download.target(artifact)).collect::<Result<Vec<_>, _>>()?;
     let mut saved = Vec::new();

@@ -32,14 +32,14 @@ pub(super) async fn run(export: Export, options: &CallOptions, console: &mut Con
                 count += 1;
             }
             Ok(None) => break,
-            Err(error) => return Err(broken(error, last.as_deref())),
+            Err(error) => return Err(stream_failure(error, last.as_deref())),
         }
     }
     Ok(console.note(&words::count(count, "request"))?)
 }
 
 /// The failure of an export that broke off. It suggests how to continue.
-fn broken(error: CallError, last: Option<&[u8]>) -> Failure {
+fn stream_failure(error: CallError, last: Option<&[u8]>) -> Failure {
     #[derive(Deserialize)]
     struct ExportPosition {
         cursor: String,

@@ -21,9 +21,9 @@ use futures::{
 use tokio::time::{Instant, sleep_until};
 
 use super::{
-    about_request,
     log::{self, Log},
     output::{self, SeenLines},
+    request_failure,
     steps::{self, Steps},
 };
 use crate::{console::Console, failure::Failure, options::Output, text::escape};
@@ -51,11 +51,11 @@ const WAITING: [&str; 6] = [
 ];
 
 /// The id of a job, and the number of its try.
-type Key = (String, u64);
+type TryKey = (String, u64);
 
 /// A try whose output is followed.
 struct FollowedTry {
-    key: Key,
+    key: TryKey,
     name: String,
     kind: String,
 }
@@ -80,19 +80,19 @@ struct Follower<'a> {
     log: &'a Log,
     client: &'a Client,
     output: Output,
-    tries: BTreeMap<Key, Progress>,
-    seen: BTreeMap<Key, SeenLines>,
+    tries: BTreeMap<TryKey, Progress>,
+    seen: BTreeMap<TryKey, SeenLines>,
     streams: SelectAll<BoxStream<'static, (Arc<FollowedTry>, Vec<StreamItem>)>>,
     /// The try that the last line belongs to.
-    last: Option<Key>,
+    last: Option<TryKey>,
     /// The number of complete jobs at the last poll, and the active tries, each with whether it waited for a machine.
-    running: (u64, Vec<(Key, bool)>),
+    running: (u64, Vec<(TryKey, bool)>),
     /// Whether tries may have ended since the log was read.
-    is_log_old: bool,
+    is_log_stale: bool,
     /// Whether the output so far has no gap.
-    is_whole: bool,
+    is_complete: bool,
     /// The earliest time to read the log again.
-    log_at: Instant,
+    next_log_read_at: Instant,
     /// The reasons to wait that were shown.
     waits: BTreeSet<String>,
     steps: Steps,
@@ -113,9 +113,9 @@ pub(super) async fn run(
         streams: SelectAll::new(),
         last: None,
         running: (0, Vec::new()),
-        is_log_old: false,
-        is_whole: true,
-        log_at: Instant::now(),
+        is_log_stale: false,
+        is_complete: true,
+        next_log_read_at: Instant::now(),
         waits: BTreeSet::new(),
         steps: Steps::default(),
     };
@@ -127,7 +127,7 @@ pub(super) async fn run(
         console.flush()?;
         tokio::select! {
             Some((followed, batch)) = follower.streams.next() => {
-                batch.into_iter().try_for_each(|next| follower.take(&followed, next, console))?;
+                batch.into_iter().try_for_each(|next| follower.handle_item(&followed, next, console))?;
             }
             () = sleep_until(poll_at), if !is_over => {
                 is_over = match follower.poll(console).await {
@@ -143,10 +143,10 @@ pub(super) async fn run(
         }
     }
     follower.show_ended(console).await?;
-    log.verdict(follower.is_whole)
+    log.check_complete(follower.is_complete)
 }
 
-fn waits(job: &JobStatus) -> bool {
+fn is_waiting(job: &JobStatus) -> bool {
     WAITING.iter().any(|status| job.status.starts_with(status))
 }
 
@@ -159,8 +159,8 @@ impl Follower<'_> {
         let options = ReadOptions { consistency: Consistency::Stale, ..ReadOptions::default() };
         let status = self.client.running(Some(id), options).await?;
         let is_new =
-            |job: &JobStatus| !waits(job) && !self.tries.contains_key(&(job.job_id.clone(), job.try_no));
-        let is_unknown = |job: &JobStatus| is_new(job) && !self.steps.knows(&job.job_id);
+            |job: &JobStatus| !is_waiting(job) && !self.tries.contains_key(&(job.job_id.clone(), job.try_no));
+        let is_unknown = |job: &JobStatus| is_new(job) && !self.steps.contains(&job.job_id);
         let keeps_order = self.log.is_run && self.tries.len() < ORDERED_TRIES;
         if keeps_order && status.jobs.iter().any(is_new) {
             // The output of a step comes after that of the steps before it.
@@ -175,11 +175,11 @@ impl Follower<'_> {
             }
         }
         for job in &status.jobs {
-            let runs = !waits(job);
-            // Without the outline, its lines would lack their item.
-            let is_named =
-                !self.log.is_run || self.steps.knows(&job.job_id) || self.tries.len() < ORDERED_TRIES;
-            if runs && is_named && self.log.has_job(&self.steps, &job.job_id, &job.name) {
+            let runs = !is_waiting(job);
+            // `capstan run` labels lines with their item, such as `test[eu]`, which only the outline has.
+            let can_be_labelled =
+                !self.log.is_run || self.steps.contains(&job.job_id) || self.tries.len() < ORDERED_TRIES;
+            if runs && can_be_labelled && self.log.selects_job(&self.steps, &job.job_id, &job.name) {
                 self.follow(job).await?;
             } else if self.log.is_run && job.status == "(waiting for approval)" {
                 self.note_wait(
@@ -195,8 +195,11 @@ impl Follower<'_> {
             }
         }
         let Some(request) = status.requests.get(id) else {
-            let request =
-                self.client.request(id, ReadOptions::default()).await.map_err(about_request(&self.log.id))?;
+            let request = self
+                .client
+                .request(id, ReadOptions::default())
+                .await
+                .map_err(request_failure(&self.log.id))?;
             if self.log.is_run && request.state == State::Pending {
                 let waits = self.client.request_detail(id, ReadOptions::default()).await?.waits;
                 if let Some(reason) = waits.and_then(|waits| waits.turn((console.now)())) {
@@ -208,9 +211,9 @@ impl Follower<'_> {
         let job_state =
             |job: &JobStatus| ((job.job_id.clone(), job.try_no), job.status.starts_with(NO_MACHINE));
         let running = (request.finished_jobs, status.jobs.iter().map(job_state).collect::<Vec<_>>());
-        self.is_log_old |= running != self.running;
+        self.is_log_stale |= running != self.running;
         self.running = running;
-        if self.is_log_old && Instant::now() >= self.log_at {
+        if self.is_log_stale && Instant::now() >= self.next_log_read_at {
             self.show_ended(console).await?;
         }
         Ok(false)
@@ -231,7 +234,8 @@ impl Follower<'_> {
         if self.tries.contains_key(&key) || self.streams.len() >= STREAMS_MAX {
             return Ok(());
         }
-        let opened = match output::open(self.log, self.client, &job.job_id, job.try_no, true).await {
+        let follow = true;
+        let opened = match output::open(self.log, self.client, &job.job_id, job.try_no, follow).await {
             // Nodes of an older version do not have this call. Then the log shows the output.
             Err(error) if error.is_not_found() => return Ok(()),
             opened => opened?,
@@ -243,7 +247,7 @@ impl Follower<'_> {
         Ok(())
     }
 
-    fn take(
+    fn handle_item(
         &mut self,
         followed: &FollowedTry,
         next: StreamItem,
@@ -253,13 +257,13 @@ impl Follower<'_> {
             StreamItem::Line(line) => self.show_line(followed, line, console),
             StreamItem::End => {
                 self.tries.insert(followed.key.clone(), Progress::Read);
-                self.is_log_old = true;
+                self.is_log_stale = true;
                 Ok(())
             }
-            // Another server can continue it.
+            // Forget the try, so that the next poll opens its stream again, possibly at another server.
             StreamItem::Broken => {
                 self.tries.remove(&followed.key);
-                self.is_log_old = true;
+                self.is_log_stale = true;
                 let name = escape::line(&followed.name);
                 self.note_wait(format!("reconnecting to the output of {name}"), console)
             }
@@ -278,9 +282,9 @@ impl Follower<'_> {
         if is_repeated {
             return Ok(());
         }
-        self.is_whole &= !line.is_note;
+        self.is_complete &= !line.is_note;
         if self.log.raw || self.output == Output::Json {
-            return log::show_in(self.output, self.log, (job_id, name, *try_no), line, console);
+            return log::show_formatted_line(self.output, self.log, (job_id, name, *try_no), line, console);
         }
         if self.log.is_run {
             return steps::show_line(&self.steps.name(job_id, name), &line.text, console);
@@ -297,16 +301,16 @@ impl Follower<'_> {
     async fn show_ended(&mut self, console: &mut Console) -> Result<bool, Failure> {
         let begun = Instant::now();
         let read = self.client.request_log(&self.log.id, ReadOptions::default()).await;
-        let mut entries = read.map_err(about_request(&self.log.id))?;
+        let mut entries = read.map_err(request_failure(&self.log.id))?;
         let outline = self.steps.read(self.client, &self.log.id).await?;
         if self.log.is_run {
-            for reason in steps::unmatched(&outline.items, (console.now)()) {
+            for reason in steps::machine_wait_reasons(&outline.items, (console.now)()) {
                 self.note_wait(reason, console)?;
             }
         }
-        self.is_log_old = false;
-        self.log_at = Instant::now() + LOG_PAUSE * begun.elapsed();
-        entries.retain(|entry| self.log.has_job(&self.steps, &entry.job_id, &entry.name));
+        self.is_log_stale = false;
+        self.next_log_read_at = Instant::now() + LOG_PAUSE * begun.elapsed();
+        entries.retain(|entry| self.log.selects_job(&self.steps, &entry.job_id, &entry.name));
         if !self.log.is_run {
             entries.retain(|entry| !self.log.hides(entry));
         }
@@ -320,7 +324,7 @@ impl Follower<'_> {
                 (Output::Table, None) if self.log.is_run => {
                     let name = self.steps.name(&entry.job_id, &entry.name);
                     let show = |line: JobOutputLine| steps::show_line(&name, &line.text, console);
-                    output::of_ended(
+                    output::show_ended_try(
                         self.log,
                         self.client,
                         entry,
@@ -335,7 +339,7 @@ impl Follower<'_> {
                     let is_try_whole =
                         log::show(self.log, self.client, &self.steps, (entry, seen), self.output, console)
                             .await?;
-                    self.is_whole &= is_try_whole;
+                    self.is_complete &= is_try_whole;
                 }
                 (Output::Table, Some(Progress::Read)) if self.log.is_run => {
                     self.steps.show(entry, &entries, console)?;
@@ -344,8 +348,8 @@ impl Follower<'_> {
                     if output == Output::Table && !self.log.raw {
                         log::show_result(&self.steps, entry, console)?;
                     }
-                    let is_lost = log::note_loss(self.log, entry, console)?;
-                    self.is_whole &= !is_lost;
+                    let is_lost = log::warn_if_node_lost(self.log, entry, console)?;
+                    self.is_complete &= !is_lost;
                 }
             }
             self.tries.insert(key, Progress::Shown);

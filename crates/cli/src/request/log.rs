@@ -11,8 +11,9 @@ use capstan_client::{
 use capstan_model::requests::job::is_child;
 
 use super::{
-    about_request, follow,
+    follow,
     output::{self, SeenLines},
+    request_failure,
     steps::Steps,
 };
 use crate::{
@@ -55,27 +56,27 @@ pub struct Log {
 }
 
 impl Log {
-    pub(super) fn of_steps(id: &str, flags: String) -> Self {
+    pub(super) fn for_capstan_run(id: &str, flags: String) -> Self {
         Self { id: id.to_owned(), follow: true, is_run: true, flags, ..Self::default() }
     }
 
     /// The id or the name of the job to show; `None` for all jobs.
-    pub(super) fn only(&self) -> Option<&str> {
+    pub(super) fn job_filter(&self) -> Option<&str> {
         self.job.as_deref().or(self.job_flag.as_deref())
     }
 
-    pub(super) fn has_job(&self, steps: &Steps, id: &str, name: &str) -> bool {
-        self.only().is_none_or(|only| only == id || only == name || only == steps.name(id, name))
+    pub(super) fn selects_job(&self, steps: &Steps, id: &str, name: &str) -> bool {
+        self.job_filter().is_none_or(|only| only == id || only == name || only == steps.name(id, name))
     }
 
     /// Whether the caller relies on all output: a file or a search does not show which tries it lacks.
-    fn needs_all(&self) -> bool {
+    fn needs_complete_output(&self) -> bool {
         self.raw || self.grep.is_some()
     }
 
     /// Fails if the output has a gap, and the caller relies on all of it.
-    pub(super) fn verdict(&self, is_whole: bool) -> Result<(), Failure> {
-        if is_whole || !self.needs_all() {
+    pub(super) fn check_complete(&self, is_complete: bool) -> Result<(), Failure> {
+        if is_complete || !self.needs_complete_output() {
             return Ok(());
         }
         Err(Failure::new(
@@ -89,7 +90,7 @@ impl Log {
     pub(super) fn hides(&self, entry: &JobLogEntry) -> bool {
         let is_noop_or_group = entry.kind == "noop" || is_child(&entry.kind);
         let is_uneventful = is_noop_or_group && entry.state == State::Complete;
-        is_uneventful && !self.all && self.only().is_none()
+        is_uneventful && !self.all && self.job_filter().is_none()
     }
 }
 
@@ -101,20 +102,20 @@ pub(super) async fn run(log: Log, options: &CallOptions, console: &mut Console) 
     if log.follow {
         return follow::run(&log, &client, options.output, console).await;
     }
-    // The outline comes first, so that the log has each try that ends in between.
+    // Read the outline before the log, so that a try that ends between the two reads is in the log.
     let mut steps = Steps::default();
     let outline = steps.read(&client, &log.id).await?;
     // Without a search, JSON is a list of the ended tries only.
     let is_list = options.output == Output::Json && log.grep.is_none();
     let mut entries =
-        client.request_log(&log.id, ReadOptions::default()).await.map_err(about_request(&log.id))?;
+        client.request_log(&log.id, ReadOptions::default()).await.map_err(request_failure(&log.id))?;
     let running: Vec<_> = outline
         .jobs()
-        .filter(|job| !is_list && log.has_job(&steps, &job.id, &job.name) && runs(job, &entries))
+        .filter(|job| !is_list && log.selects_job(&steps, &job.id, &job.name) && is_running(job, &entries))
         .collect();
-    if let Some(job) = log.only() {
+    if let Some(job) = log.job_filter() {
         let before = entries.len();
-        entries.retain(|entry| log.has_job(&steps, &entry.job_id, &entry.name));
+        entries.retain(|entry| log.selects_job(&steps, &entry.job_id, &entry.name));
         if entries.is_empty() && running.is_empty() {
             let message = format!("the log has {before} entries, none of job {job}; it may not have run yet");
             return Err(Failure::new(Exit::NotFound, message, format!("capstan request show {}", log.id)));
@@ -124,19 +125,19 @@ pub(super) async fn run(log: Log, options: &CallOptions, console: &mut Console) 
     if is_list {
         return Ok(console.json(&entries)?);
     }
-    let mut is_whole = true;
+    let mut is_complete = true;
     for entry in entries.iter().filter(|entry| !log.hides(entry)) {
         let unseen = (entry, &mut SeenLines::default());
-        is_whole &= show(&log, &client, &steps, unseen, options.output, console).await?;
+        is_complete &= show(&log, &client, &steps, unseen, options.output, console).await?;
     }
     for job in running {
-        is_whole &= show_running(&log, &client, &steps, job, options.output, console).await?;
+        is_complete &= show_running(&log, &client, &steps, job, options.output, console).await?;
     }
-    log.verdict(is_whole)
+    log.check_complete(is_complete)
 }
 
 /// Whether the newest try of a job has begun, and is not among the `ended` ones.
-fn runs(job: &OutlineItem, ended: &[JobLogEntry]) -> bool {
+fn is_running(job: &OutlineItem, ended: &[JobLogEntry]) -> bool {
     let is_newest = |entry: &JobLogEntry| entry.job_id == job.id && entry.try_no == u64::from(job.try_no);
     job.state == State::Running.name() && job.try_no > 0 && !ended.iter().any(is_newest)
 }
@@ -150,21 +151,21 @@ async fn show_running(
     format: Output,
     console: &mut Console,
 ) -> Result<bool, Failure> {
-    let mut is_whole = true;
+    let mut is_complete = true;
     let try_no = u64::from(job.try_no);
     let needs_head = format == Output::Table && !log.raw;
     let mut head =
         if needs_head { Some(head(steps, &job.name, &job.id, &job.called, try_no, console)) } else { None };
     let show = |line: JobOutputLine| {
-        is_whole &= !line.is_note;
+        is_complete &= !line.is_note;
         if let Some(head) = head.take() {
             console.line(format!("{head}: RUNNING"))?;
         }
-        show_in(format, log, (&job.id, &job.name, try_no), line, console)
+        show_formatted_line(format, log, (&job.id, &job.name, try_no), line, console)
     };
-    output::so_far(log, client, (&job.id, try_no), &mut SeenLines::default(), show).await?;
+    output::show_streamed(log, client, (&job.id, try_no), &mut SeenLines::default(), show).await?;
     console.note(&format!("{} still runs: --follow shows its next lines", steps.name(&job.id, &job.name)))?;
-    Ok(is_whole)
+    Ok(is_complete)
 }
 
 /// Sorts tries by the time of their start.
@@ -182,31 +183,35 @@ pub(super) async fn show(
     format: Output,
     console: &mut Console,
 ) -> Result<bool, Failure> {
-    let mut is_whole = true;
+    let mut is_complete = true;
     let mut needs_head = format == Output::Table && !log.raw;
     if log.grep.is_none() && needs_head {
         needs_head = false;
         show_result(steps, entry, console)?;
     }
     let show = |line: JobOutputLine| {
-        is_whole &= !line.is_note;
+        is_complete &= !line.is_note;
         if needs_head {
             needs_head = false;
             show_result(steps, entry, console)?;
         }
-        show_in(format, log, (&entry.job_id, &entry.name, entry.try_no), line, console)
+        show_formatted_line(format, log, (&entry.job_id, &entry.name, entry.try_no), line, console)
     };
-    output::of_ended(log, client, entry, seen, show).await?;
-    let is_lost = note_loss(log, entry, console)?;
-    Ok(is_whole && !is_lost)
+    output::show_ended_try(log, client, entry, seen, show).await?;
+    let is_lost = warn_if_node_lost(log, entry, console)?;
+    Ok(is_complete && !is_lost)
 }
 
 /// Warns that lines may be missing if a try was lost with its node and the caller relies on all output. Returns
 /// whether it has warned. No offset shows what such a try wrote last.
-pub(super) fn note_loss(log: &Log, entry: &JobLogEntry, console: &mut Console) -> Result<bool, Failure> {
+pub(super) fn warn_if_node_lost(
+    log: &Log,
+    entry: &JobLogEntry,
+    console: &mut Console,
+) -> Result<bool, Failure> {
     let was_lost =
         entry.cause.map_or_else(|| legacy::is_lost_try(&entry.error), |cause| cause == TryCause::NodeLost);
-    let is_lost = log.needs_all() && was_lost;
+    let is_lost = log.needs_complete_output() && was_lost;
     if is_lost {
         console.note(&escape::line(&format!("[lines of {} may be missing: {}]", entry.name, entry.error)))?;
     }
@@ -214,7 +219,7 @@ pub(super) fn note_loss(log: &Log, entry: &JobLogEntry, console: &mut Console) -
 }
 
 /// Prints a line of a try in the format that the caller chose.
-pub(super) fn show_in(
+pub(super) fn show_formatted_line(
     format: Output,
     log: &Log,
     (job_id, name, try_no): (&str, &str, u64),

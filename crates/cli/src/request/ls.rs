@@ -52,7 +52,7 @@ pub(super) async fn run(ls: Ls, options: &CallOptions, console: &mut Console) ->
         Output::Json => console.json(&requests)?,
         Output::Table if requests.is_empty() => console.note_dim("no requests")?,
         Output::Table => {
-            outline::recount_all(&client, requests.iter_mut().collect()).await?;
+            outline::use_outline_counts_for_all(&client, requests.iter_mut().collect()).await?;
             console.line(table(&requests, now).render(console))?;
         }
     }

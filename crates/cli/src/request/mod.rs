@@ -107,15 +107,15 @@ pub(crate) async fn follow_to_end(
     console: &mut Console,
 ) -> Result<(), Failure> {
     let flags = temporary.map(|address| format!(" --addr {address}")).unwrap_or_default();
-    follow::run(&log::Log::of_steps(id, flags), client, options.output, console).await?;
+    follow::run(&log::Log::for_capstan_run(id, flags), client, options.output, console).await?;
     let mut request = client.request(id, ReadOptions::default()).await?;
     if temporary.is_some() {
         download::save_all(client, id, console).await?;
     }
     if options.output == Output::Table {
-        outline::recount(client, &mut request).await?;
+        outline::use_outline_counts(client, &mut request).await?;
         if request.kind.strip_prefix("run:") == Some(crate::run::COMMAND)
-            && let Some(machines) = outline::machines(client, id).await?
+            && let Some(machines) = outline::summarize_machines(client, id).await?
         {
             console.note(&crate::text::escape::line(&machines))?;
         }
@@ -128,7 +128,7 @@ pub(crate) async fn follow_to_end(
 }
 
 /// Names a new request, or waits for its end.
-pub(crate) async fn started(
+pub(crate) async fn report_started(
     client: &Client,
     request: &RequestDetail,
     wait: bool,
@@ -149,7 +149,7 @@ pub(crate) async fn started(
 }
 
 /// Adds a next step if the request does not exist. A name that is not an id may be a request type.
-fn about_request(id: &str) -> impl Fn(CallError) -> Failure {
+fn request_failure(id: &str) -> impl Fn(CallError) -> Failure {
     move |error| match error.status() {
         Some(404) if id.parse::<RequestId>().is_err() => {
             let next = format!("capstan request ls --type {} lists the ids of that request type", quoted(id));

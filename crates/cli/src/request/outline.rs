@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// In requests with more jobs, the table hides the steps of groups that are complete or have not begun.
-const OPEN_JOBS_MAX: u32 = 30;
+const EXPANDED_JOBS_MAX: u32 = 30;
 /// The most elements of a list in the table. Those with problems have priority.
 const ELEMENTS_MAX: usize = 12;
 /// The outlines that a list of requests reads at a time.
@@ -42,7 +42,7 @@ struct Rows<'a> {
     table: Table,
     /// The number of jobs that the table leaves out.
     hidden: u32,
-    is_small: bool,
+    expands_all_groups: bool,
     elements_max: usize,
     /// Whether the table has a column for the machines of placed jobs.
     has_nodes: bool,
@@ -71,25 +71,31 @@ pub(super) async fn steps(client: &Client, id: &str) -> Result<Option<RequestOut
 
 /// Replaces Spin Cycle's counts of jobs, which include the noops around sequences and lists, by those of the
 /// outline.
-pub(super) async fn recount(client: &Client, request: &mut Request) -> Result<(), Failure> {
+pub(super) async fn use_outline_counts(client: &Client, request: &mut Request) -> Result<(), Failure> {
     if let Some(RequestOutline { counts, .. }) = steps(client, &request.id).await? {
-        request.finished_jobs = of_state(&counts, State::Complete).into();
+        request.finished_jobs = count_in_state(&counts, State::Complete).into();
         request.total_jobs = total(&counts).into();
     }
     Ok(())
 }
 
-/// As [`recount`], for the requests of a table.
-pub(super) async fn recount_all(client: &Client, requests: Vec<&mut Request>) -> Result<(), Failure> {
+/// As [`use_outline_counts`], for the requests of a table.
+pub(super) async fn use_outline_counts_for_all(
+    client: &Client,
+    requests: Vec<&mut Request>,
+) -> Result<(), Failure> {
     let mut requests = requests.into_iter().peekable();
     while requests.peek().is_some() {
-        try_join_all(requests.by_ref().take(READS_AT_ONCE).map(|request| recount(client, request))).await?;
+        try_join_all(
+            requests.by_ref().take(READS_AT_ONCE).map(|request| use_outline_counts(client, request)),
+        )
+        .await?;
     }
     Ok(())
 }
 
 /// The number of jobs that a retry has kept, and of all its jobs. Only those of the outline count.
-pub(super) async fn kept(client: &Client, retry: &RequestDetail) -> Result<(usize, u32), Failure> {
+pub(super) async fn count_kept_jobs(client: &Client, retry: &RequestDetail) -> Result<(usize, u32), Failure> {
     let kept: BTreeSet<&str> = retry.jobs.iter().filter(|job| job.kept).map(|job| &*job.id).collect();
     let Some(steps) = steps(client, &retry.id).await? else { return Ok((kept.len(), retry.total_jobs)) };
     let has_children = retry.jobs.iter().any(|job| is_child(&job.kind));
@@ -111,7 +117,7 @@ pub(super) async fn kept(client: &Client, retry: &RequestDetail) -> Result<(usiz
 impl Outline {
     /// The number of complete jobs, and of all jobs.
     pub(super) fn progress(&self) -> (u32, u32) {
-        (of_state(&self.steps.counts, State::Complete), total(&self.steps.counts))
+        (count_in_state(&self.steps.counts, State::Complete), total(&self.steps.counts))
     }
 
     /// Whether the machine of any placed job is known.
@@ -133,7 +139,7 @@ impl Outline {
             table: Table::with(&head, &["NODE"], has_nodes),
             has_nodes,
             hidden: 0,
-            is_small: all || total(&self.steps.counts) <= OPEN_JOBS_MAX,
+            expands_all_groups: all || total(&self.steps.counts) <= EXPANDED_JOBS_MAX,
             elements_max: if all { usize::MAX } else { ELEMENTS_MAX },
             failed: &self.failed,
             running: running.iter().map(|job| (job.job_id.as_str(), job)).collect(),
@@ -156,8 +162,8 @@ impl Rows<'_> {
         let is_list = item.kind == OutlineKind::Repeat;
         let name = if is_list { format!("{name} × {}", item.items.len()) } else { name };
         self.group(&name, &item.called, Some(&item.state), &item.counts);
-        let is_quiet = [State::Complete, State::Pending].iter().any(|state| state.name() == item.state);
-        if is_quiet && !self.is_small {
+        let is_collapsible = [State::Complete, State::Pending].iter().any(|state| state.name() == item.state);
+        if is_collapsible && !self.expands_all_groups {
             self.hidden += total(&item.counts);
         } else if is_list {
             self.elements(&item.items, depth + 1);
@@ -213,11 +219,12 @@ impl Rows<'_> {
 
     /// A row for several jobs.
     fn group(&mut self, name: &str, called: &str, state: Option<&str>, counts: &Counts) {
-        let mut parts = vec![format!("{} of {} complete", of_state(counts, State::Complete), total(counts))];
+        let mut parts =
+            vec![format!("{} of {} complete", count_in_state(counts, State::Complete), total(counts))];
         for (state, word) in
             [(State::Fail, "failed"), (State::Stopped, "stopped"), (State::Running, "running")]
         {
-            let count = of_state(counts, state);
+            let count = count_in_state(counts, state);
             if count > 0 {
                 parts.push(format!("{count} {word}"));
             }
@@ -240,7 +247,7 @@ impl Rows<'_> {
     /// attention share one row.
     fn elements(&mut self, items: &[OutlineItem], depth: usize) {
         let mut shown: Vec<(usize, &OutlineItem)> = (1..).zip(items).collect();
-        shown.sort_by_key(|(_, item)| calmness(&item.state));
+        shown.sort_by_key(|(_, item)| attention_rank(&item.state));
         let rest = shown.split_off(shown.len().min(self.elements_max));
         shown.sort_by_key(|(number, _)| *number);
         for (number, item) in shown {
@@ -287,7 +294,7 @@ fn has_nodes(items: &[OutlineItem]) -> bool {
 
 /// Counts the machines of `capstan run --everywhere` by their results, and names those that did not complete.
 /// `None` if the request has no such step.
-pub(super) async fn machines(client: &Client, id: &str) -> Result<Option<String>, Failure> {
+pub(super) async fn summarize_machines(client: &Client, id: &str) -> Result<Option<String>, Failure> {
     let step = steps(client, id).await?.and_then(|outline| outline.items.into_iter().next());
     let Some(step) = step.filter(|step| step.name == COMMAND && step.kind == OutlineKind::Repeat) else {
         return Ok(None);
@@ -339,7 +346,7 @@ fn failure(failed: &JobTry) -> String {
 }
 
 /// Lower for states that need attention.
-fn calmness(state: &str) -> usize {
+fn attention_rank(state: &str) -> usize {
     let order = [State::Fail, State::Stopped, State::Running, State::Pending, State::Complete];
     order.iter().position(|other| other.name() == state).unwrap_or(0)
 }
@@ -348,7 +355,7 @@ fn shade(state: &str) -> Shade {
     state.parse().map_or(Shade::Plain, shade_of)
 }
 
-fn of_state(counts: &Counts, state: State) -> u32 {
+fn count_in_state(counts: &Counts, state: State) -> u32 {
     counts.get(state.name()).copied().unwrap_or(0)
 }
 

@@ -61,7 +61,7 @@ pub(super) async fn open(
 }
 
 /// Passes the lines of an ended try to `show`, except those that were `seen`.
-pub(super) async fn of_ended(
+pub(super) async fn show_ended_try(
     log: &Log,
     client: &Client,
     entry: &JobLogEntry,
@@ -74,12 +74,12 @@ pub(super) async fn of_ended(
         }
         return Ok(());
     }
-    so_far(log, client, (&entry.job_id, entry.try_no), seen, show).await
+    show_streamed(log, client, (&entry.job_id, entry.try_no), seen, show).await
 }
 
 /// Streams the lines that a try has written so far to `show`, except those that were `seen`. Reconnects if the
 /// stream breaks.
-pub(super) async fn so_far(
+pub(super) async fn show_streamed(
     log: &Log,
     client: &Client,
     (job, try_no): (&str, u64),
@@ -87,7 +87,8 @@ pub(super) async fn so_far(
     mut show: impl FnMut(JobOutputLine) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     seen.rewind();
-    let mut opened = open(log, client, job, try_no, false).await?;
+    let follow = false;
+    let mut opened = open(log, client, job, try_no, follow).await?;
     let mut reconnects = 0;
     loop {
         match opened.next().await {
@@ -101,7 +102,7 @@ pub(super) async fn so_far(
             Err(_) => {
                 reconnects += 1;
                 seen.rewind();
-                opened = open(log, client, job, try_no, false).await?;
+                opened = open(log, client, job, try_no, follow).await?;
             }
         }
     }
@@ -113,7 +114,7 @@ fn needs_stream(log: &Log, entry: &JobLogEntry) -> bool {
     // A try that was lost with its node has reported no output, but the machine may be back.
     let may_be_lost = is_empty && entry.state != State::Complete;
     let needs_interleaving = !entry.stdout.is_empty() && !entry.stderr.is_empty();
-    let wants_lost_output = may_be_lost && (log.raw || log.only().is_some());
+    let wants_lost_output = may_be_lost && (log.raw || log.job_filter().is_some());
     let needs_search = log.grep.is_some() && (may_be_lost || !is_empty);
     entry.truncated || needs_interleaving || wants_lost_output || needs_search
 }

@@ -1,6 +1,6 @@
 //! `capstan request pause ID` and `resume ID`.
 
-use super::about_request;
+use super::request_failure;
 use crate::{console::Console, failure::Failure, options::CallOptions};
 
 #[derive(Debug, clap::Args)]
@@ -17,7 +17,7 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let client = options.client()?;
     let changed = if paused { client.pause_request(&id).await } else { client.resume_request(&id).await };
-    let request = changed.map_err(about_request(&id))?;
+    let request = changed.map_err(request_failure(&id))?;
     if !paused {
         return options.output.print(&request, format!("resumed {id}"), console);
     }

@@ -22,7 +22,7 @@ pub(super) fn print(plan: &RequestPlan, options: &CallOptions, console: &mut Con
     if options.output == Output::Json {
         return Ok(console.json(plan)?);
     }
-    let rows = with_inner(&plan.jobs);
+    let rows = flatten_jobs(&plan.jobs);
     let jobs: Vec<&PlannedJob> =
         rows.iter().copied().filter(|job| !job.added && job.steps.is_empty()).collect();
     let mut types = BTreeMap::<&str, usize>::new();
@@ -55,8 +55,8 @@ pub(super) fn print(plan: &RequestPlan, options: &CallOptions, console: &mut Con
 }
 
 /// Each job, followed by those inside it.
-fn with_inner(jobs: &[PlannedJob]) -> Vec<&PlannedJob> {
-    jobs.iter().flat_map(|job| [job].into_iter().chain(with_inner(&job.steps))).collect()
+fn flatten_jobs(jobs: &[PlannedJob]) -> Vec<&PlannedJob> {
+    jobs.iter().flat_map(|job| [job].into_iter().chain(flatten_jobs(&job.steps))).collect()
 }
 
 fn row(job: &PlannedJob) -> [Cell; 6] {

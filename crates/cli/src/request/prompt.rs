@@ -41,7 +41,7 @@ pub(super) fn complete(
             console.err.flush()?;
             let shown: Option<&mut dyn Write> = if keys.is_some() { Some(&mut console.err) } else { None };
             let response = answer::read(&mut console.input, shown)?;
-            // With single keys the terminal does not show the enter key. The end of the input is not a line.
+            // End the line ourselves: the terminal echoes no newline in single-key mode, nor at the end of input.
             if keys.is_some() || response == PromptInput::End {
                 writeln!(console.err)?;
             }

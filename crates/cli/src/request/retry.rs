@@ -4,7 +4,7 @@ use capstan_client::{ReadOptions, cluster::RequestDetail};
 use capstan_model::requests::{job::is_child, steps::FINALLY};
 use serde_json::Value;
 
-use super::{about_request, outline, plan, wait};
+use super::{outline, plan, request_failure, wait};
 use crate::{
     console::Console,
     failure::Failure,
@@ -30,22 +30,23 @@ pub struct Retry {
 pub(super) async fn run(retry: Retry, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     let client = options.client()?;
     let args = arg::by_name(retry.args, console)?;
-    // If this fails, so does the retry, with a better message.
+    // An error is ignored here, because the retry below then fails too, with a better message.
     let finished = client.request_detail(&retry.id, ReadOptions::default()).await;
     for warning in finished.iter().flat_map(warnings) {
         console.note(&escape::line(&format!("warning: {warning}")))?;
     }
     if retry.preview {
-        let plan = client.preview_retry(&retry.id, args).await.map_err(about_request(&retry.id))?;
+        let plan = client.preview_retry(&retry.id, args).await.map_err(request_failure(&retry.id))?;
         return plan::print(&plan, options, console);
     }
-    let request = client.retry_request(&retry.id, args).await.map_err(about_request(&retry.id))?;
+    let request = client.retry_request(&retry.id, args).await.map_err(request_failure(&retry.id))?;
     // The retry has started, so its id must be shown even if no node responds now.
-    let counts = outline::kept(&client, &request).await.ok();
+    let counts = outline::count_kept_jobs(&client, &request).await.ok();
     // A group that runs again finds its kept steps only when it starts. `finally` keeps none.
-    let is_known = request.jobs.iter().all(|job| job.kept || !is_child(&job.kind) || job.name == FINALLY);
+    let is_kept_count_final =
+        request.jobs.iter().all(|job| job.kept || !is_child(&job.kind) || job.name == FINALLY);
     let counts = match counts {
-        Some((kept, total)) if is_known => format!(": {kept} of {total} jobs kept"),
+        Some((kept, total)) if is_kept_count_final => format!(": {kept} of {total} jobs kept"),
         _ => String::new(),
     };
     let summary = format!("{} retries {}{counts}", request.id, retry.id);

@@ -35,7 +35,7 @@ pub(super) async fn run(
         Output::Json => console.json(&status)?,
         Output::Table if status.jobs.is_empty() => console.note_dim("no running jobs")?,
         Output::Table => {
-            outline::recount_all(&client, status.requests.values_mut().collect()).await?;
+            outline::use_outline_counts_for_all(&client, status.requests.values_mut().collect()).await?;
             let now = (console.now)();
             console.line(table(&status.jobs, &status.requests, now).render(console))?;
         }

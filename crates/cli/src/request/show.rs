@@ -9,7 +9,7 @@ use capstan_client::{
     words::plain,
 };
 
-use super::{about_request, detail, download, outline};
+use super::{detail, download, outline, request_failure};
 use crate::{
     console::{Console, shade_of},
     failure::Failure,
@@ -42,9 +42,10 @@ struct RequestJson {
 
 pub(super) async fn run(show: Show, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     let client = options.client()?;
-    let request = client.request(&show.id, ReadOptions::default()).await.map_err(about_request(&show.id))?;
+    let request =
+        client.request(&show.id, ReadOptions::default()).await.map_err(request_failure(&show.id))?;
     let capstan =
-        client.request_detail(&show.id, ReadOptions::default()).await.map_err(about_request(&show.id))?;
+        client.request_detail(&show.id, ReadOptions::default()).await.map_err(request_failure(&show.id))?;
     let artifacts = download::list(&client, &show.id).await?;
     if options.output == Output::Json {
         return Ok(console.json(&RequestJson { request, capstan, artifacts })?);
@@ -63,7 +64,7 @@ pub(super) async fn run(show: Show, options: &CallOptions, console: &mut Console
     };
     console.line(facts(&request, &capstan, progress, now, console))?;
     let (kept, _total) =
-        if capstan.retry_of.is_some() { outline::kept(&client, &capstan).await? } else { (0, 0) };
+        if capstan.retry_of.is_some() { outline::count_kept_jobs(&client, &capstan).await? } else { (0, 0) };
     for line in detail::lines(&capstan, kept, now) {
         console.line(line)?;
     }

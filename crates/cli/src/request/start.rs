@@ -38,7 +38,7 @@ pub(super) async fn run(start: Start, options: &CallOptions, console: &mut Conso
         && error.code() == Some("denied")
         && client.projects().await.is_ok_and(|projects| !projects.is_empty())
     {
-        // The list leaves out the types of other projects.
+        // The list leaves out the types of other projects, so report the denial instead of an unknown request.
         return Err(error.into());
     }
     suggest::check(&start.name, &args, &offered)?;
@@ -46,7 +46,7 @@ pub(super) async fn run(start: Start, options: &CallOptions, console: &mut Conso
         console.note(&format!("the time is {}", at.strftime("%Y-%m-%d %H:%M:%S %Z (%:z)")))?;
         let at = UtcTime::from_unix_nanos(u64::try_from(at.timestamp().as_nanosecond()).unwrap_or_default());
         let request = client.schedule_request(&ScheduleRequest { kind: start.name, args, at }).await?;
-        return super::started(&client, &request, start.wait, options, console).await;
+        return super::report_started(&client, &request, start.wait, options, console).await;
     }
     let args = if args.is_empty() { None } else { Some(args) };
     let create = CreateRequest { kind: start.name, args };

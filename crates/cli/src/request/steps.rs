@@ -37,25 +37,25 @@ impl Steps {
     pub(super) async fn read(&mut self, client: &Client, id: &str) -> Result<RequestOutline, Failure> {
         let outline = match client.request_outline(id, ReadOptions::default()).await {
             Err(error) if error.is_not_found() => RequestOutline::default(),
-            read => read.map_err(super::about_request(id))?,
+            read => read.map_err(super::request_failure(id))?,
         };
-        self.learn(&outline.items, "");
+        self.add_outline(&outline.items, "");
         Ok(outline)
     }
 
     /// Records the steps of an outline, and those inside them. `outer` are the items around the steps, such as
     /// `[eu]`.
-    pub(super) fn learn(&mut self, outline: &[OutlineItem], outer: &str) {
+    pub(super) fn add_outline(&mut self, outline: &[OutlineItem], outer: &str) {
         for step in outline {
             let item = step.element.get("item").and_then(|item| item.as_str());
             let items = item.map_or(outer.to_owned(), |item| format!("{outer}[{item}]"));
-            self.learn(&step.items, &items);
+            self.add_outline(&step.items, &items);
             self.0.insert(step.id.clone(), Step { items, is_skipped: step.skipped });
         }
     }
 
     /// Whether a job was in an outline.
-    pub(super) fn knows(&self, job_id: &str) -> bool {
+    pub(super) fn contains(&self, job_id: &str) -> bool {
         self.0.contains_key(job_id)
     }
 
@@ -70,12 +70,14 @@ impl Steps {
         if self.0.get(&entry.job_id).is_some_and(|step| step.is_skipped) {
             return Ok(console.line(format!("{name} SKIPPED"))?);
         }
-        let is_quoted = |inner: &JobLogEntry| !is_child(&inner.kind) && legacy::quotes_try(entry, inner);
-        let repeats_inner = match entry.cause {
+        let repeats_error_of =
+            |inner: &JobLogEntry| !is_child(&inner.kind) && legacy::quotes_try(entry, inner);
+        let is_caused_by_inner_step = match entry.cause {
             Some(cause) => cause == TryCause::InnerStep,
-            None => is_child(&entry.kind) && all.iter().any(is_quoted),
+            // The entry has no cause, so compare the error of a group with those of the steps.
+            None => is_child(&entry.kind) && all.iter().any(repeats_error_of),
         };
-        if entry.state == State::Complete || repeats_inner {
+        if entry.state == State::Complete || is_caused_by_inner_step {
             return Ok(());
         }
         let state = console.painted(shade_of(entry.state), entry.state.name());
@@ -123,7 +125,7 @@ pub(super) fn show_line(name: &str, line: &str, console: &mut Console) -> Result
 }
 
 /// Why no machine can run a step, for the first item of each step that waits for one.
-pub(super) fn unmatched(outline: &[OutlineItem], now: UtcTime) -> Vec<String> {
+pub(super) fn machine_wait_reasons(outline: &[OutlineItem], now: UtcTime) -> Vec<String> {
     let mut reasons = BTreeMap::new();
     let mut unvisited = Vec::from_iter(outline);
     while let Some(step) = unvisited.pop() {

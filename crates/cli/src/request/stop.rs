@@ -2,7 +2,7 @@
 
 use capstan_client::{ReadOptions, spin_cycle::State};
 
-use super::about_request;
+use super::request_failure;
 use crate::{console::Console, failure::Failure, options::CallOptions};
 
 #[derive(Debug, clap::Args)]
@@ -18,13 +18,13 @@ pub(super) async fn run(stop: Stop, options: &CallOptions, console: &mut Console
     let client = options.client()?;
     if stop.force {
         match client.force_stop_request(&stop.id).await {
-            Err(error) if error.code() != Some("ended") => return Err(about_request(&stop.id)(error)),
+            Err(error) if error.code() != Some("ended") => return Err(request_failure(&stop.id)(error)),
             Ok(_) | Err(_) => {}
         }
     }
-    client.stop_request(&stop.id).await.map_err(about_request(&stop.id))?;
+    client.stop_request(&stop.id).await.map_err(request_failure(&stop.id))?;
     let mut request =
-        client.request(&stop.id, ReadOptions::default()).await.map_err(about_request(&stop.id))?;
+        client.request(&stop.id, ReadOptions::default()).await.map_err(request_failure(&stop.id))?;
     request.job_chain = None;
     let line = match request.state {
         State::Stopped => format!("stopped {}", stop.id),

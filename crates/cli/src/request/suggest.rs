@@ -26,8 +26,11 @@ pub(super) fn check(
     };
     let names = || entry.args.iter().map(|arg| arg.name.as_str());
     if let Some(unknown) = args.keys().find(|given| names().all(|known| known != given.as_str())) {
-        let message =
-            format!("{name} has no arg {unknown}{}\n{}", did_you_mean(unknown, names()), described(entry));
+        let message = format!(
+            "{name} has no arg {unknown}{}\n{}",
+            did_you_mean(unknown, names()),
+            describe_args(entry)
+        );
         return Err(Failure::new(Exit::Usage, message, usage(entry)));
     }
     let required = entry.args.iter().filter(|arg| arg.kind == ArgKind::Required);
@@ -36,7 +39,7 @@ pub(super) fn check(
     if missing.is_empty() {
         return Ok(());
     }
-    let message = format!("{name} needs {}\n{}", missing.join(", "), described(entry));
+    let message = format!("{name} needs {}\n{}", missing.join(", "), describe_args(entry));
     Err(Failure::new(Exit::Usage, message, usage(entry)))
 }
 
@@ -56,7 +59,7 @@ fn unknown_request(name: &str, offered: &[RequestListEntry]) -> Failure {
 }
 
 /// The args of a request, one a line.
-fn described(entry: &RequestListEntry) -> String {
+fn describe_args(entry: &RequestListEntry) -> String {
     if entry.args.is_empty() {
         return format!("{} has no args", entry.name);
     }
@@ -65,12 +68,12 @@ fn described(entry: &RequestListEntry) -> String {
     for arg in &entry.args {
         let mark = if arg.kind == ArgKind::Required { '*' } else { ' ' };
         // Writing to a String cannot fail.
-        let _ = write!(text, "\n  {mark} {:width$}  {}", arg.name, escape::line(&meaning(arg)));
+        let _ = write!(text, "\n  {mark} {:width$}  {}", arg.name, escape::line(&arg_help(arg)));
     }
     text
 }
 
-fn meaning(arg: &RequestArg) -> String {
+fn arg_help(arg: &RequestArg) -> String {
     match (&arg.default, arg.kind) {
         (_, ArgKind::Required) => arg.desc.clone(),
         (Value::String(default), _) => format!("{} (default: {default})", arg.desc),

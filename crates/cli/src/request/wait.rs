@@ -11,7 +11,7 @@ use capstan_model::requests::job::is_child;
 use indicatif::ProgressBar;
 use tokio::time::Instant;
 
-use super::{about_request, outline, steps::Steps};
+use super::{outline, request_failure, steps::Steps};
 use crate::{
     console::{Console, shade_of},
     failure::{Exit, Failure},
@@ -61,7 +61,7 @@ pub(super) async fn until_ended(
         console.json(&request)?;
     } else {
         // The outcome is known, so the exit code must not depend on this call.
-        let _ = outline::recount(client, &mut request).await;
+        let _ = outline::use_outline_counts(client, &mut request).await;
         console.line(summary(&request, console))?;
         if !complete {
             let log = client.request_log(id, ReadOptions::default()).await?;
@@ -69,7 +69,7 @@ pub(super) async fn until_ended(
             if log.iter().any(|entry| is_child(&entry.kind))
                 && let Ok(Some(outline)) = outline::steps(client, id).await
             {
-                steps.learn(&outline.items, "");
+                steps.add_outline(&outline.items, "");
             }
             for line in failed_jobs(&log, &steps) {
                 console.note(&escape::indented(&line))?;
@@ -98,7 +98,9 @@ async fn follow(
                 has_responded = true;
                 progress.show(&polled, console)?;
             }
-            Err(failure) if has_responded && failure.is_unavailable() => progress.show_silence(console)?,
+            Err(failure) if has_responded && failure.is_unavailable() => {
+                progress.show_no_response(console)?;
+            }
             Err(failure) => return Err(failure),
         }
         tokio::time::sleep(pause).await;
@@ -128,15 +130,15 @@ async fn poll(
             Some((before, counts)) if before == finished_in_chain => {
                 (request.finished_jobs, request.total_jobs) = counts;
             }
-            _ => outline::recount(client, &mut request).await?,
+            _ => outline::use_outline_counts(client, &mut request).await?,
         }
         *counted = Some((finished_in_chain, (request.finished_jobs, request.total_jobs)));
         let is_shown = |status: &&str| running.jobs.iter().any(|job| job.status == **status);
         return Ok(PolledRequest { request, waits_for: WAITS_FOR_PERSON.into_iter().find(is_shown) });
     }
-    let mut request = client.request(id, ReadOptions::default()).await.map_err(about_request(id))?;
+    let mut request = client.request(id, ReadOptions::default()).await.map_err(request_failure(id))?;
     if !request.state.is_final() {
-        outline::recount(client, &mut request).await?;
+        outline::use_outline_counts(client, &mut request).await?;
     }
     Ok(PolledRequest { request, waits_for: None })
 }
@@ -146,13 +148,13 @@ struct Progress {
     bar: Option<ProgressBar>,
     started: Instant,
     shown: Option<(State, u64, Option<&'static str>)>,
-    silent: bool,
+    is_unreachable: bool,
 }
 
 impl Progress {
     fn new(console: &Console) -> Self {
         let bar = bar(console, "jobs");
-        Self { bar, started: Instant::now(), shown: None, silent: false }
+        Self { bar, started: Instant::now(), shown: None, is_unreachable: false }
     }
 
     fn show(
@@ -160,7 +162,7 @@ impl Progress {
         PolledRequest { request, waits_for }: &PolledRequest,
         console: &mut Console,
     ) -> Result<(), Failure> {
-        self.silent = false;
+        self.is_unreachable = false;
         let state = waits_for.map_or(Cow::Borrowed(request.state.name()), |waits_for| {
             Cow::Owned(format!("{} {waits_for}", request.state))
         });
@@ -180,13 +182,13 @@ impl Progress {
         Ok(console.note(&line)?)
     }
 
-    fn show_silence(&mut self, console: &mut Console) -> Result<(), Failure> {
+    fn show_no_response(&mut self, console: &mut Console) -> Result<(), Failure> {
         if let Some(bar) = &self.bar {
             bar.set_message("no response");
             return Ok(());
         }
-        if !self.silent {
-            self.silent = true;
+        if !self.is_unreachable {
+            self.is_unreachable = true;
             console.note("no node responds; still waiting")?;
         }
         Ok(())
@@ -224,7 +226,7 @@ fn failed_jobs(log: &[JobLogEntry], steps: &Steps) -> Vec<String> {
         let why = if entry.error.is_empty() { format!("exit {}", entry.exit) } else { entry.error.clone() };
         let name = steps.name(&entry.job_id, &entry.name);
         summary.push(format!("job {name} ({}) failed in try {}: {why}", entry.job_id, entry.try_no));
-        // The program of a step may have printed its error too.
+        // Do not show the error twice if standard error ends with it.
         let stderr = entry.stderr.trim_end().strip_suffix(&format!("\n{why}"));
         let stderr = if entry.stderr.trim_end() == why { "" } else { stderr.unwrap_or(&entry.stderr) };
         let lines: Vec<&str> = stderr.lines().filter(|line| is_in_summary(line)).collect();

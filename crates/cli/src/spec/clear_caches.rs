@@ -16,7 +16,7 @@ pub(super) async fn run(
     console: &mut Console,
 ) -> Result<(), Failure> {
     let client = options.client()?;
-    // The type of `capstan run FILE` is in no spec.
+    // Also search past requests, because the request type of `capstan run FILE` is in no spec.
     let runs = RequestFilter { kind: Some(request_type.clone()), ..RequestFilter::default() };
     let types = client.request_list().await?;
     let is_known = types.iter().any(|entry| entry.name == request_type)

@@ -29,31 +29,31 @@ pub(super) async fn current(client: &Client) -> Result<Option<SpecsContent>, Fai
     match client.specs_version(CURRENT, ReadOptions::default()).await {
         Ok(content) => Ok(Some(content)),
         Err(error) if error.is_not_found() => Ok(None),
-        Err(error) => Err(about_read(error)),
+        Err(error) => Err(read_failure(error)),
     }
 }
 
 /// A version by its first digits, or the current one.
 pub(super) async fn version(client: &Client, named: &str) -> Result<SpecsContent, Failure> {
-    client.specs_version(named, ReadOptions::default()).await.map_err(about_version)
+    client.specs_version(named, ReadOptions::default()).await.map_err(version_failure)
 }
 
 /// Suggests the list of versions after an unknown one.
-pub(super) fn about_version(error: CallError) -> Failure {
+pub(super) fn version_failure(error: CallError) -> Failure {
     let unknown = error.is_not_found();
-    about_read(error).suggesting_if(unknown, "capstan spec ls")
+    read_failure(error).suggesting_if(unknown, "capstan spec ls")
 }
 
 /// Suggests `--project` after a denial. If the caller gave that flag, an earlier check has shown that they may
 /// read.
-pub(super) fn about_read(error: CallError) -> Failure {
+pub(super) fn read_failure(error: CallError) -> Failure {
     let is_denied = error.status() == Some(403);
     let next = "add --project NAME for the specs of a project, or use a token with a role that allows this";
     Failure::from(error).suggesting_if(is_denied, next)
 }
 
 /// Suggests the list of versions if the specs have changed in the meantime.
-pub(super) fn about_change(error: CallError) -> Failure {
+pub(super) fn change_failure(error: CallError) -> Failure {
     let moved = error.status() == Some(412);
     let next = "capstan spec ls shows the newer version; look at it, then try again";
     Failure::from(error).suggesting_if(moved, next)

@@ -14,7 +14,7 @@ use capstan_model::{
 };
 use serde_json::{Value, json};
 
-use super::note_passed_over;
+use super::note_ignored_files;
 use crate::{
     console::{Console, Shade},
     failure::{Exit, Failure},
@@ -58,7 +58,7 @@ pub(super) async fn run(
         linted = lint_ad_hoc(&name.to_string_lossy(), texts(), &jobs);
     }
     if linted.sequences.is_empty() && linted.is_ok() {
-        linted.findings.push(nothing_there(&options.directory));
+        linted.findings.push(no_specs_finding(&options.directory));
     }
     let only = options.shown(&linted)?;
     let verdict = Verdict::of(&linted.findings, options, &only);
@@ -70,7 +70,7 @@ pub(super) async fn run(
         }
         Output::Table => show(&verdict.shown, console)?,
     }
-    note_passed_over(&passed_over, console)?;
+    note_ignored_files(&passed_over, console)?;
     note_schedules(&linted, console)?;
     console.note(&verdict.summary(&linted, options))?;
     if verdict.is_ok { Ok(()) } else { Err(Failure::Shown(Exit::Refused)) }
@@ -170,7 +170,7 @@ impl<'a> Verdict<'a> {
     }
 }
 
-fn nothing_there(directory: &Path) -> Finding {
+fn no_specs_finding(directory: &Path) -> Finding {
     Finding {
         level: Level::Error,
         rule: Rule::Parse,

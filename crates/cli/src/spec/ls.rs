@@ -2,7 +2,7 @@
 
 use capstan_client::{ReadOptions, cluster::SpecsList};
 
-use super::{cluster::about_read, project::InProject};
+use super::{cluster::read_failure, project::InProject};
 use crate::{
     console::{Console, Shade},
     failure::Failure,
@@ -21,7 +21,7 @@ pub struct Ls {
 }
 
 pub(super) async fn run(ls: &Ls, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
-    let list = ls.scope.client(options).await?.specs(ReadOptions::default()).await.map_err(about_read)?;
+    let list = ls.scope.client(options).await?.specs(ReadOptions::default()).await.map_err(read_failure)?;
     match options.output {
         Output::Json => console.json(&list)?,
         Output::Table if list.versions.is_empty() => console.note_dim("no specs yet")?,
@@ -33,8 +33,9 @@ pub(super) async fn run(ls: &Ls, options: &CallOptions, console: &mut Console) -
 fn table(list: &SpecsList, console: &Console) -> Table {
     let mut table = Table::new(&["NUMBER", "VERSION", "PUSHED", "BY", "FILES", "BYTES", "BEFORE"]);
     let now = (console.now)();
-    for (place, version) in list.versions.iter().enumerate() {
-        let shade = if place == 0 { Shade::Good } else { Shade::Plain };
+    for (index, version) in list.versions.iter().enumerate() {
+        let is_newest = index == 0;
+        let shade = if is_newest { Shade::Good } else { Shade::Plain };
         table.row([
             Cell::number(version.number),
             Cell::text(short(&version.version)).shaded(shade),

@@ -90,7 +90,7 @@ fn load(directory: &Path, tools: &dyn SpecTools) -> Result<Specs, Failure> {
 }
 
 /// Names the files that were not read, because one may hold specs under a wrong name.
-fn note_passed_over(files: &[String], console: &mut Console) -> io::Result<()> {
+fn note_ignored_files(files: &[String], console: &mut Console) -> io::Result<()> {
     const SHOWN_MAX: usize = 10;
     if files.is_empty() {
         return Ok(());

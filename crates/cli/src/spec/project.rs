@@ -20,7 +20,7 @@ pub(crate) struct InProject {
 
 impl InProject {
     /// Warns of the `compose` steps that deploy the files of a project with the rights of the whole cluster.
-    pub(crate) async fn warn_of_rights(
+    pub(crate) async fn warn_of_cluster_wide_rights(
         &self,
         sequences: impl Iterator<Item = &Sequence>,
         client: &Client,
@@ -62,7 +62,7 @@ impl InProject {
     pub(crate) async fn client(&self, options: &CallOptions) -> Result<Client, Failure> {
         let Some(project) = &self.project else { return options.client() };
         let client = options.client()?;
-        // Older nodes would ignore the project, and replace all specs. A cluster with a project has none of them.
+        // Older nodes would ignore the project, and replace all specs. If the project exists, no node is that old.
         let known = client.projects().await?;
         if known.iter().all(|known| known.name != *project) {
             let message = format!(

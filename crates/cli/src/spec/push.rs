@@ -11,7 +11,7 @@ use capstan_formats::spec::{SpecFiles, lint};
 use super::{
     cluster::{self, Files},
     lint::{job_types, show},
-    note_passed_over,
+    note_ignored_files,
     project::InProject,
 };
 use crate::{
@@ -47,7 +47,7 @@ pub(super) async fn run(
     console: &mut Console,
 ) -> Result<(), Failure> {
     let SpecFiles { files: read, passed_over } = tools.read(&push.directory)?;
-    note_passed_over(&passed_over, console)?;
+    note_ignored_files(&passed_over, console)?;
     let linted = lint(
         read.iter().map(|(path, text)| (path, text.as_ref().map_err(Clone::clone))),
         &job_types(push.jobs.as_deref(), tools).await?,
@@ -78,12 +78,12 @@ pub(super) async fn run(
     }
     let files: Files = read.into_iter().filter_map(|(path, text)| Some((path, text.ok()?))).collect();
     let client = push.scope.client(options).await?;
-    push.scope.warn_of_rights(linted.built(), &client, console).await?;
+    push.scope.warn_of_cluster_wide_rights(linted.built(), &client, console).await?;
     let current = cluster::current(&client).await?;
-    let expected = current.as_ref().map(|current| current.version.version.clone());
+    let expected_version = current.as_ref().map(|current| current.version.version.clone());
     let before = current.map(|current| cluster::files(current.files)).unwrap_or_default();
     if before == files
-        && let Some(version) = expected.clone()
+        && let Some(version) = expected_version.clone()
     {
         return cluster::show_pushed(&SpecsPushed { version, changed: false }, options.output, console);
     }
@@ -94,13 +94,14 @@ pub(super) async fn run(
     confirm::ask(&format!("Push this? {files_changed} changed."), push.consent, console)?;
     let files = files.into_iter().map(|(path, text)| SpecText { path, text }).collect();
     let pushed = if removes_all {
-        client.remove_specs(expected.as_deref()).await
+        client.remove_specs(expected_version.as_deref()).await
     } else {
-        client.push_specs(&SpecsPush { files }, expected.as_deref()).await
+        client.push_specs(&SpecsPush { files }, expected_version.as_deref()).await
     };
-    cluster::show_pushed(&pushed.map_err(cluster::about_change)?, options.output, console)?;
-    let renamed = linted.built().filter(|sequence| sequence.is_request && sequence.project.is_some());
-    let names: Vec<&str> = renamed.map(|sequence| &*sequence.name).collect();
+    cluster::show_pushed(&pushed.map_err(cluster::change_failure)?, options.output, console)?;
+    let project_requests =
+        linted.built().filter(|sequence| sequence.is_request && sequence.project.is_some());
+    let names: Vec<&str> = project_requests.map(|sequence| &*sequence.name).collect();
     if !names.is_empty() {
         console.note(&escape::line(&format!("request types: {}", names.join(", "))))?;
     }

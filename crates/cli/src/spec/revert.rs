@@ -42,6 +42,6 @@ pub(super) async fn run(
     }
     let question = format!("Replace version {} by {}?", short(&from), short(&to_version));
     confirm::ask(&question, revert.consent, console)?;
-    let pushed = client.revert_specs(&to_version, &from).await.map_err(cluster::about_change)?;
+    let pushed = client.revert_specs(&to_version, &from).await.map_err(cluster::change_failure)?;
     cluster::show_pushed(&pushed, options.output, console)
 }

@@ -106,17 +106,21 @@ impl Report {
         };
 
         let mut report = Self::default();
-        let cluster = report.called(Part::Cluster, cluster);
-        let approvals = report.called(Part::Approvals, approvals).unwrap_or_default();
-        let updates = report.called(Part::Updates, updates);
+        let cluster = report.ok_or_mark_unchecked(Part::Cluster, cluster);
+        let approvals = report.ok_or_mark_unchecked(Part::Approvals, approvals).unwrap_or_default();
+        let updates = report.ok_or_mark_unchecked(Part::Updates, updates);
         // Updates and stacks share a part, which must be listed as unchecked only once.
-        let stacks = if updates.is_some() { report.called(Part::Updates, stacks) } else { stacks.ok() };
+        let stacks =
+            if updates.is_some() { report.ok_or_mark_unchecked(Part::Updates, stacks) } else { stacks.ok() };
         let stacks = stacks.unwrap_or_default();
         let updates = updates.unwrap_or_default();
-        let processes = report.called(Part::Processes, processes);
-        let failures = report.called(Part::FailedRequests, failures);
-        let triggers = report.called(Part::Triggers, triggers).map(|list| list.triggers).unwrap_or_default();
-        let requests = report.called(Part::Requests, requests);
+        let processes = report.ok_or_mark_unchecked(Part::Processes, processes);
+        let failures = report.ok_or_mark_unchecked(Part::FailedRequests, failures);
+        let triggers = report
+            .ok_or_mark_unchecked(Part::Triggers, triggers)
+            .map(|list| list.triggers)
+            .unwrap_or_default();
+        let requests = report.ok_or_mark_unchecked(Part::Requests, requests);
 
         let more = [
             (Part::Approvals, approvals.next.is_some()),
@@ -152,7 +156,7 @@ impl Report {
     }
 
     /// The response of a part. Without one, the part is listed as unchecked.
-    fn called<T>(&mut self, part: Part, response: Result<T, CallError>) -> Option<T> {
+    fn ok_or_mark_unchecked<T>(&mut self, part: Part, response: Result<T, CallError>) -> Option<T> {
         if let Err(error) = &response {
             self.unchecked.push(UncheckedPart::of(part, error));
         }

@@ -40,7 +40,7 @@ struct List<'a> {
 }
 
 impl List<'_> {
-    fn has_rest(&self) -> bool {
+    fn has_hidden_items(&self) -> bool {
         self.is_truncated || self.shown < self.items.len()
     }
 
@@ -48,7 +48,7 @@ impl List<'_> {
     fn lines(&self) -> usize {
         let consequences =
             self.items[..self.shown].iter().filter(|item| !item.consequences.is_empty()).count();
-        2 * self.shown + consequences + usize::from(self.has_rest())
+        2 * self.shown + consequences + usize::from(self.has_hidden_items())
     }
 }
 
@@ -56,7 +56,7 @@ pub(super) fn render(report: &Report, console: &Console) -> String {
     let mut lines = vec![counts(report, console), String::new()];
     let unchecked = unchecked(&report.unchecked, console);
     let waits = waits(report, console);
-    let lists = fitted(report, LINES_MAX - HEAD_LINES - unchecked.len() - waits.len());
+    let lists = fit_lists(report, LINES_MAX - HEAD_LINES - unchecked.len() - waits.len());
     for ((part, one, many, command), list) in LISTS.into_iter().zip(&lists) {
         let mark = match part {
             Part::Approvals => console.painted(Shade::Busy, "?"),
@@ -70,7 +70,7 @@ pub(super) fn render(report: &Report, console: &Console) -> String {
             }
             lines.push(next);
         }
-        if list.has_rest() {
+        if list.has_hidden_items() {
             let rest = match (list.items.len() - list.shown, list.is_truncated) {
                 (0, _) => format!("further {many} were not checked"),
                 (left, true) => format!("and at least {left} more {}", if left == 1 { one } else { many }),
@@ -88,7 +88,7 @@ pub(super) fn render(report: &Report, console: &Console) -> String {
 }
 
 /// The lists of all parts, which together take at most `lines_max` lines.
-fn fitted(report: &Report, lines_max: usize) -> [List<'_>; 6] {
+fn fit_lists(report: &Report, lines_max: usize) -> [List<'_>; 6] {
     let mut lists = LISTS.map(|(part, ..)| {
         let items: Vec<&Item> = report.attention.iter().filter(|item| item.part == part).collect();
         List { shown: items.len().min(lines_max), items, is_truncated: report.truncated.contains(&part) }
@@ -152,8 +152,8 @@ fn counts(report: &Report, console: &Console) -> String {
 fn unchecked(parts: &[UncheckedPart], console: &Console) -> Vec<String> {
     let mark = console.painted(Shade::Bad, "!");
     let mut lines = Vec::new();
-    for (place, UncheckedPart { reason, next, .. }) in parts.iter().enumerate() {
-        let is_new_reason = parts[..place].iter().all(|earlier| earlier.reason != *reason);
+    for (index, UncheckedPart { reason, next, .. }) in parts.iter().enumerate() {
+        let is_new_reason = parts[..index].iter().all(|earlier| earlier.reason != *reason);
         if is_new_reason {
             let alike = parts.iter().filter(|other| other.reason == *reason);
             let names: Vec<&str> = alike.map(|other| name(other.part)).collect();

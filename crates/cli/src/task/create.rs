@@ -9,7 +9,7 @@ use capstan_client::{
 use capstan_model::processes::{lrp::cell::assume_known, task::validate};
 use serde_json::json;
 
-use super::{about_task, state_of, suggest_logs};
+use super::{state_of, suggest_logs, task_failure};
 use crate::{
     console::Console,
     failure::{Exit, Failure, suggest_on},
@@ -51,7 +51,7 @@ pub(super) async fn run(
         let message = format!("{}: the task has no name", manifest.place());
         return Err(Failure::new(Exit::Usage, message, "add name, or give one with --set name=NAME"));
     }
-    // Diego's API would ignore some further fields without an image.
+    // Validate the extra fields here, because Diego's API would ignore some of them in a task without an image.
     let mut checked = draft.base.clone();
     assume_known(&mut checked.cell);
     if !draft.extras.is_empty()
@@ -71,11 +71,11 @@ pub(super) async fn run(
         .map_err(suggest_on(409, format!("capstan task show {guid}")))?;
     if create.wait {
         let ended = tokio::time::timeout(create.wait_max, until_ended(&client, guid)).await;
-        let task = ended.map_err(|_| {
+        let result = ended.map_err(|_| {
             let message = format!("{guid} still runs after {}", humantime::format_duration(create.wait_max));
             Failure::new(Exit::Unknown, message, format!("capstan task show {guid}"))
-        })??;
-        return conclude(&task, options, console);
+        })?;
+        return conclude(&result?, options, console);
     }
     options.output.print(&json!({ "task_guid": guid }), format!("created task {guid}"), console)?;
     options.output.suggest(&format!("capstan task show {guid}"), console)
@@ -85,7 +85,7 @@ pub(super) async fn run(
 pub(crate) async fn until_ended(client: &Client, guid: &str) -> Result<Task, Failure> {
     let mut pause = REPOLL_MIN;
     loop {
-        match client.task(guid).await.map_err(|error| about_task(error, guid)) {
+        match client.task(guid).await.map_err(|error| task_failure(error, guid)) {
             Ok(task) if matches!(task.state, TaskState::Completed | TaskState::Resolving) => return Ok(task),
             Ok(_) => {}
             Err(failure) if failure.is_unavailable() => {}

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::about_task;
+use super::task_failure;
 use crate::{console::Console, failure::Failure, options::CallOptions};
 
 #[derive(Debug, clap::Args)]
@@ -28,7 +28,7 @@ pub(super) async fn cancel(
     options.client()?.cancel_task(guid).await.map_err(|error| {
         let has_ended = error.status() == Some(409);
         let next = format!("capstan task show {guid} shows how it ended");
-        about_task(error, guid).suggesting_if(has_ended, next)
+        task_failure(error, guid).suggesting_if(has_ended, next)
     })?;
     options.output.print(&json!({ "task_guid": guid }), format!("cancelled {guid}"), console)
 }
@@ -38,7 +38,7 @@ pub(super) async fn rm(rm: &Rm, options: &CallOptions, console: &mut Console) ->
     options.client()?.delete_task(guid).await.map_err(|error| {
         let is_running = error.status() == Some(409);
         let next = format!("capstan task cancel {guid}, or wait until it ends");
-        about_task(error, guid).suggesting_if(is_running, next)
+        task_failure(error, guid).suggesting_if(is_running, next)
     })?;
     options.output.print(&json!({ "task_guid": guid }), format!("removed {guid}"), console)
 }

@@ -2,7 +2,7 @@
 
 use capstan_client::LogQuery;
 
-use super::about_task;
+use super::task_failure;
 use crate::{console::Console, failure::Failure, lrp::logs::show_line, options::CallOptions};
 
 #[derive(Debug, clap::Args)]
@@ -24,7 +24,7 @@ pub(super) async fn run(logs: &Logs, options: &CallOptions, console: &mut Consol
         .client()?
         .task_logs(&logs.guid, query)
         .await
-        .map_err(|error| about_task(error, &logs.guid))?;
+        .map_err(|error| task_failure(error, &logs.guid))?;
     while let Some(line) = lines.next().await? {
         show_line(line, options.output, console)?;
         if logs.follow {

@@ -16,7 +16,7 @@ use capstan_client::{
 
 use crate::{
     console::{Console, Shade},
-    failure::{Failure, reworded},
+    failure::{Failure, with_not_found_message},
     options::CallOptions,
 };
 
@@ -52,9 +52,9 @@ pub(crate) async fn run(
     }
 }
 
-fn about_task(error: CallError, guid: &str) -> Failure {
+fn task_failure(error: CallError, guid: &str) -> Failure {
     let missing = error.is_not_found();
-    let error = reworded(error, format!("there is no task {guid}"));
+    let error = with_not_found_message(error, format!("there is no task {guid}"));
     Failure::from(error).suggesting_if(missing, "capstan task ls lists the tasks")
 }
 

@@ -2,7 +2,7 @@
 
 use capstan_client::{Client, EventQuery, ReadOptions, spin_cycle::UtcTime};
 
-use super::{about_task, state_of, suggest_logs};
+use super::{state_of, suggest_logs, task_failure};
 use crate::{
     console::Console,
     failure::Failure,
@@ -25,7 +25,7 @@ pub struct Show {
 
 pub(super) async fn run(show: &Show, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     let client = options.client()?;
-    let mut task = client.task(&show.guid).await.map_err(|error| about_task(error, &show.guid))?;
+    let mut task = client.task(&show.guid).await.map_err(|error| task_failure(error, &show.guid))?;
     if options.output == Output::Json {
         return Ok(console.json(&task)?);
     }

@@ -41,35 +41,35 @@ enum BrowserRoute {
 pub(crate) async fn run(ui: &Ui, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     let page = page(ui.page.as_deref().unwrap_or_default())?;
     let client = options.client()?;
-    let is_required = client.auth().await?.required;
-    let way = BrowserRoute::find(options, &client).await?;
-    let address = format!("{}/ui/{page}", way.address()?);
+    let requires_token = client.auth().await?.required;
+    let route = BrowserRoute::find(options, &client).await?;
+    let address = format!("{}/ui/{page}", route.address()?);
 
-    let code = code(&client, is_required).await?;
-    let signed_in = with_code(&address, code.as_ref());
+    let code = code(&client, requires_token).await?;
+    let sign_in_url = with_code(&address, code.as_ref());
     match options.output {
         Output::Json => {
             let expires_at = code.as_ref().map(|code| code.expires_at);
-            console.json(&json!({ "address": signed_in, "expires_at": expires_at }))?;
+            console.json(&json!({ "address": sign_in_url, "expires_at": expires_at }))?;
         }
         Output::Table => {
-            if matches!(way, BrowserRoute::Trusted(_)) && console.terminal.out_colour {
+            if matches!(route, BrowserRoute::Trusted(_)) && console.terminal.out_colour {
                 // Each code signs in one browser, so the phone gets its own.
-                let code = self::code(&client, is_required).await?;
+                let code = self::code(&client, requires_token).await?;
                 console.line(qr::drawn(&with_code(&address, code.as_ref()))?)?;
             }
-            console.line(&signed_in)?;
+            console.line(&sign_in_url)?;
         }
     }
     if code.is_some() {
         console.note("the address signs in once, within a minute")?;
     }
     if !ui.no_open
-        && let Err(reason) = browser::open(&signed_in).await
+        && let Err(reason) = browser::open(&sign_in_url).await
     {
         console.note(&format!("no browser was opened: {reason}"))?;
     }
-    let BrowserRoute::Forwarded(listener) = way else { return Ok(()) };
+    let BrowserRoute::Forwarded(listener) = route else { return Ok(()) };
     console.note(&format!("forwarding to {} until ctrl-C", client.addresses().join(", ")))?;
     Ok(proxy::serve(&listener, &client, |problem| console.note(problem)).await?)
 }
@@ -87,7 +87,8 @@ impl BrowserRoute {
                 return Ok(Self::Local(address));
             }
             let status = if is_plain { None } else { node.cluster_status().await.ok() };
-            if status.and_then(|status| status.diagnosis?.certificate).is_some() {
+            let configured_certificate = status.and_then(|status| status.diagnosis?.certificate);
+            if configured_certificate.is_some() {
                 return Ok(Self::Trusted(address));
             }
         }
@@ -113,8 +114,8 @@ fn page(given: &str) -> Result<&str, Failure> {
 }
 
 /// A code that signs one browser in; `None` if the cluster requires no tokens.
-async fn code(client: &Client, is_required: bool) -> Result<Option<SessionCode>, Failure> {
-    if is_required { Ok(Some(client.session_code().await?)) } else { Ok(None) }
+async fn code(client: &Client, requires_token: bool) -> Result<Option<SessionCode>, Failure> {
+    if requires_token { Ok(Some(client.session_code().await?)) } else { Ok(None) }
 }
 
 /// Appends the code as the fragment of the address. Browsers do not send that to a server, so no log has the code.

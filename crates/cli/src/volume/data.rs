@@ -17,8 +17,9 @@ use capstan_model::processes::volumes::instance;
 use capstan_os::{DraftFile, volume_archive};
 
 use super::{
-    about, find, show,
+    find, show,
     transfer::{self, LocalEnd},
+    volume_failure,
 };
 use crate::{
     confirm::{self, Consent},
@@ -77,17 +78,18 @@ pub(super) async fn export(export: Export, client: &Client, console: &mut Consol
     let Export { name, file: path, live } = export;
     // Only a regular file is written as a draft, which replaces it at the end.
     let mut draft = None;
-    let file = if is_standard(&path, console.terminal.out)? {
+    let file = if is_stdio(&path, console.terminal.out)? {
         io::stdout().as_fd().try_clone_to_owned()?.into()
     } else if path.symlink_metadata().is_ok_and(|metadata| !metadata.is_file()) {
-        File::create(&path).map_err(at(&path))?
+        File::create(&path).map_err(file_failure(&path))?
     } else {
-        let new = DraftFile::create(path.with_added_extension("partial"), 0o600, b"").map_err(at(&path))?;
+        let new = DraftFile::create(path.with_added_extension("partial"), 0o600, b"")
+            .map_err(file_failure(&path))?;
         draft.insert(new).file.try_clone()?
     };
     let kind = if live { VolumeTransferKind::LiveExport } else { VolumeTransferKind::Export };
     transfer::run(client, &name, &start(kind, None), LocalEnd::Output(file), console).await?;
-    draft.map_or(Ok(()), |draft| draft.commit(&path)).map_err(at(&path))
+    draft.map_or(Ok(()), |draft| draft.commit(&path)).map_err(file_failure(&path))
 }
 
 pub(super) async fn import(
@@ -97,9 +99,9 @@ pub(super) async fn import(
     console: &mut Console,
 ) -> Result<(), Failure> {
     let Import { name, file: path, cell, for_host, consent } = import;
-    let input: Box<dyn Read + Send> = match is_standard(&path, console.terminal.input)? {
+    let input: Box<dyn Read + Send> = match is_stdio(&path, console.terminal.input)? {
         true => Box::new(io::stdin()),
-        false => Box::new(File::open(&path).map_err(at(&path))?),
+        false => Box::new(File::open(&path).map_err(file_failure(&path))?),
     };
     let (kind, cell) = match (find(client, &name).await?, cell) {
         (None, None) => {
@@ -109,9 +111,9 @@ pub(super) async fn import(
         (None, cell) => (VolumeTransferKind::Create, cell),
         (Some(volume), cell) if volume.state == VolumeState::Lost => (VolumeTransferKind::Import, cell),
         (Some(volume), cell) => {
-            if let Some(cell) = cell.filter(|cell| !is_on(&volume, cell)) {
-                // The cluster resolves the name, and refuses another cell.
-                client.create_volume(&name, &cell).await.map_err(about(&name))?;
+            if let Some(cell) = cell.filter(|cell| !is_on_cell(&volume, cell)) {
+                // The volume exists, so this creates nothing. It fails unless `cell` is another name of its cell.
+                client.create_volume(&name, &cell).await.map_err(volume_failure(&name))?;
             }
             if volume.state == VolumeState::Used {
                 confirm::ask(
@@ -137,15 +139,15 @@ pub(super) async fn relocate(
 ) -> Result<(), Failure> {
     let Move { mut names, cell, copy, empty } = options;
     if copy {
-        names.extend(companions(client, &names).await?);
+        names.extend(per_instance_volumes(client, &names).await?);
     }
     let start = |kind| start(kind, Some(cell.clone()));
     for name in &names {
         let volume = client.volume(name).await;
         if !copy && !empty {
-            // The move itself needs no right to read.
+            // A failed read is ignored, because the move itself needs no permission to read the volume.
             let was_lost = volume.is_ok_and(|volume| volume.state == VolumeState::Lost);
-            let moved = client.move_volume(name, &cell).await.map_err(about(name))?;
+            let moved = client.move_volume(name, &cell).await.map_err(volume_failure(name))?;
             show(&moved, "", output, console)?;
             warn_of_other_cells(&moved, client, console).await?;
             if moved.state == VolumeState::Used {
@@ -159,9 +161,9 @@ pub(super) async fn relocate(
             }
             continue;
         }
-        let volume = volume.map_err(about(name))?;
+        let volume = volume.map_err(volume_failure(name))?;
         let (kind, local, result) = match copy {
-            true if is_on(&volume, &cell) => {
+            true if is_on_cell(&volume, &cell) => {
                 show(&volume, " already", output, console)?;
                 continue;
             }
@@ -185,7 +187,7 @@ pub(super) async fn relocate(
 
 /// Lists the per-instance volumes of the LRPs that mount these volumes. Those instances have to follow the move,
 /// and would otherwise leave their data behind.
-async fn companions(client: &Client, names: &[String]) -> Result<Vec<String>, Failure> {
+async fn per_instance_volumes(client: &Client, names: &[String]) -> Result<Vec<String>, Failure> {
     let volumes = client.volumes().await?;
     let named = volumes.iter().filter(|it| names.contains(&it.name) && instance::owner(&it.name).is_none());
     let mut companions = BTreeSet::new();
@@ -201,7 +203,7 @@ async fn companions(client: &Client, names: &[String]) -> Result<Vec<String>, Fa
 /// Names the LRPs that cannot follow a volume, because their manifests name a cell.
 async fn warn_of_other_cells(volume: &VolumeEntry, client: &Client, console: &mut Console) -> io::Result<()> {
     for guid in &volume.lrps {
-        // The move has succeeded, also for a caller who may not read LRPs.
+        // A failed read is ignored: the move has succeeded, and the caller may lack the permission to read LRPs.
         let Ok(lrp) = client.desired_lrp(guid).await.map(|lrp| lrp.manifest) else { continue };
         if !lrp.cell.is_empty() && lrp.cell != volume.cell {
             console.note(&escape::line(&format!(
@@ -213,7 +215,7 @@ async fn warn_of_other_cells(volume: &VolumeEntry, client: &Client, console: &mu
     Ok(())
 }
 
-fn is_on(volume: &VolumeEntry, cell: &str) -> bool {
+fn is_on_cell(volume: &VolumeEntry, cell: &str) -> bool {
     let has_cell = volume.cell == cell || volume.cell_name.as_deref() == Some(cell);
     has_cell && volume.state != VolumeState::Lost
 }
@@ -223,15 +225,15 @@ fn start(kind: VolumeTransferKind, cell: Option<String>) -> VolumeTransferStart 
 }
 
 /// Whether the archive is a standard stream, which must be no terminal.
-fn is_standard(path: &Path, is_terminal: bool) -> Result<bool, Failure> {
+fn is_stdio(path: &Path, is_terminal: bool) -> Result<bool, Failure> {
     match path.as_os_str() == "-" {
         true if is_terminal => {
             Err(Failure::new(Exit::Usage, "a terminal cannot carry an archive", "name a file, or use a pipe"))
         }
-        is_standard => Ok(is_standard),
+        is_dash => Ok(is_dash),
     }
 }
 
-fn at(path: &Path) -> impl Fn(io::Error) -> Failure {
+fn file_failure(path: &Path) -> impl Fn(io::Error) -> Failure {
     move |error| Failure::new(Exit::Refused, format!("{}: {error}", path.display()), "check the path")
 }

@@ -62,9 +62,12 @@ pub(crate) async fn run(
     let client = options.client()?;
     let output = options.output;
     match command {
-        VolumeCommand::Create(Location { name, cell }) => {
-            show(&client.create_volume(&name, &cell).await.map_err(about(&name))?, "", output, console)
-        }
+        VolumeCommand::Create(Location { name, cell }) => show(
+            &client.create_volume(&name, &cell).await.map_err(volume_failure(&name))?,
+            "",
+            output,
+            console,
+        ),
         VolumeCommand::Ls => output.print_list(&client.volumes().await?, table, "no volumes", console),
         VolumeCommand::Rm(rm) => remove(&rm, &client, output, console).await,
         VolumeCommand::Move(options) => data::relocate(options, &client, output, console).await,
@@ -94,7 +97,7 @@ fn table(volumes: &[VolumeEntry]) -> Table {
 }
 
 async fn remove(rm: &Rm, client: &Client, output: Output, console: &mut Console) -> Result<(), Failure> {
-    let volume = client.volume(&rm.name).await.map_err(about(&rm.name))?;
+    let volume = client.volume(&rm.name).await.map_err(volume_failure(&rm.name))?;
     let name = escape::line(&volume.name);
     let cell = escape::line(&words::machine(&volume.cell, volume.cell_name.as_deref()));
     // The cluster would refuse too, but only after the question.
@@ -108,7 +111,7 @@ async fn remove(rm: &Rm, client: &Client, output: Output, console: &mut Console)
         return Err(Failure::new(Exit::Refused, format!("volume {name} is used by {users}"), next));
     }
     confirm::ask(&format!("Delete volume {name} on {cell}, with all its data?"), rm.consent, console)?;
-    client.remove_volume(&rm.name).await.map_err(about(&rm.name))?;
+    client.remove_volume(&rm.name).await.map_err(volume_failure(&rm.name))?;
     match output {
         Output::Json => console.json(&json!({ "name": volume.name }))?,
         Output::Table if volume.state == VolumeState::Lost => {
@@ -128,7 +131,7 @@ fn users(volume: &VolumeEntry) -> Option<String> {
 }
 
 /// Suggests the next step after a refused API call about a volume.
-fn about(name: &str) -> impl Fn(CallError) -> Failure {
+fn volume_failure(name: &str) -> impl Fn(CallError) -> Failure {
     move |error| match error.code() {
         // The cluster's message is for manifests, and says how to create it.
         Some("no_such_volume") => {

@@ -25,7 +25,7 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use super::{about, find};
+use super::{find, volume_failure};
 use crate::{
     console::Console,
     failure::{Exit, Failure},
@@ -67,7 +67,7 @@ pub(super) async fn run(
         failed("interrupted")
     };
     let started = tokio::select! {
-        started = client.start_volume_transfer(name, start) => started.map_err(about(name))?,
+        started = client.start_volume_transfer(name, start) => started.map_err(volume_failure(name))?,
         failure = interrupted() => return Err(failure),
     };
     let transfer = Transfer { client, name, started };
@@ -85,7 +85,7 @@ pub(super) async fn run(
     // `None` if this wait fails, and `Some(None)` if the volume is gone.
     let wait = if may_be_stored || copied.is_ok() { CELL_WAIT } else { CLOSE_WAIT };
     let after = tokio::select! {
-        volume = transfer.until(|volume| !transfer.is_active(volume)) => volume.ok(),
+        volume = transfer.poll_until(|volume| !transfer.is_active(volume)) => volume.ok(),
         _ = timeout(wait, interrupted()) => None,
     };
     match (copied, after) {
@@ -117,7 +117,7 @@ impl Transfer<'_> {
         may_be_stored: &mut bool,
         console: &mut Console,
     ) -> Result<VolumeEntry, Failure> {
-        timeout(CELL_WAIT, self.await_sessions()).await.map_err(|_| failed("a node does not respond"))??;
+        within_cell_wait(self.await_sessions()).await?;
         let (sender, pieces) = mpsc::channel(2);
         let mut output = None;
         match local {
@@ -125,14 +125,16 @@ impl Transfer<'_> {
             LocalEnd::Input(input) => read_in_background(input, sender.clone()),
             LocalEnd::Output(file) => output = Some(Arc::new(file)),
         }
-        // A failure ends the join at once, so `deliver` never takes it for the end of the archive.
-        let download = async move { self.follow(self.started.sender.as_deref(), Some(&sender)).await };
+        // A failed download closes the channel too, but `try_join!` then stops before `deliver` can take that for the
+        // end of the archive.
+        let download = async move { self.read_session(self.started.sender.as_deref(), Some(&sender)).await };
         let deliver = self.deliver(pieces, output, may_be_stored, console);
-        tokio::try_join!(download, deliver, self.follow(self.started.receiver.as_deref(), None))?;
+        tokio::try_join!(download, deliver, self.read_session(self.started.receiver.as_deref(), None))?;
         let is_export = self.started.receiver.is_none();
-        let decided = self.until(|volume| is_export || self.is_stored(volume) || !self.is_active(volume));
-        let volume = timeout(CELL_WAIT, decided).await.map_err(|_| failed("a node does not respond"))??;
-        volume.filter(|it| self.is_stored(it) || self.is_active(it)).ok_or_else(|| failed(ENDED))
+        let decided =
+            self.poll_until(|volume| is_export || self.is_stored(volume) || !self.is_active(volume));
+        let volume = within_cell_wait(decided).await?;
+        volume.filter(|it| self.is_stored(it) || self.is_active(it)).ok_or_else(|| failed(SESSION_ENDED))
     }
 
     /// Waits until the sessions accept input. A cell opens its session only when it learns of the transfer.
@@ -140,9 +142,9 @@ impl Transfer<'_> {
         for session in self.sessions() {
             while self.client.write_exec(session, &ExecInput::default()).await.is_err() {
                 if find(self.client, self.name).await?.is_none_or(|volume| !self.is_active(&volume)) {
-                    // The receiver may know why.
-                    self.follow(self.started.receiver.as_deref(), None).await?;
-                    return Err(failed(ENDED));
+                    // The transfer has ended. Prefer the error in the receiver's output, if it has one.
+                    self.read_session(self.started.receiver.as_deref(), None).await?;
+                    return Err(failed(SESSION_ENDED));
                 }
                 sleep(POLL_EVERY).await;
             }
@@ -151,7 +153,7 @@ impl Transfer<'_> {
     }
 
     /// Passes the output of a session on, until its command has succeeded.
-    async fn follow(
+    async fn read_session(
         &self,
         session: Option<&str>,
         to: Option<&mpsc::Sender<io::Result<Vec<u8>>>>,
@@ -160,7 +162,7 @@ impl Transfer<'_> {
         let mut offset = 0;
         let mut errors = Vec::new();
         loop {
-            let output = self.client.read_exec(session, offset).await.map_err(lost)?;
+            let output = self.client.read_exec(session, offset).await.map_err(session_failure)?;
             offset = output.offset;
             errors.extend(output.stderr.0);
             if let Some(to) = to {
@@ -190,7 +192,7 @@ impl Transfer<'_> {
     ) -> Result<(), Failure> {
         let mut offset = 0;
         let mut shown_at = Instant::now();
-        let (every, end) =
+        let (progress_interval, line_end) =
             if console.terminal.err { (POLL_EVERY, "\x1b[K\r") } else { (Duration::from_secs(10), "\n") };
         while let Some(piece) = pieces.recv().await {
             let piece = piece.map_err(|error| failed(&format!("cannot read the archive: {error}")))?;
@@ -202,9 +204,9 @@ impl Transfer<'_> {
                 }
             }
             offset += bytes;
-            if shown_at.elapsed() >= every {
+            if shown_at.elapsed() >= progress_interval {
                 shown_at = Instant::now();
-                write!(console.err, "{}: copied {} so far{end}", self.name, words::size(offset))?;
+                write!(console.err, "{}: copied {} so far{line_end}", self.name, words::size(offset))?;
                 console.err.flush()?;
             }
         }
@@ -215,9 +217,9 @@ impl Transfer<'_> {
     async fn upload(&self, input: ExecInput) -> Result<(), Failure> {
         let Some(session) = &self.started.receiver else { return Ok(()) };
         loop {
-            let accepted = self.client.write_exec(session, &input).await.map_err(lost)?;
+            let accepted = self.client.write_exec(session, &input).await.map_err(session_failure)?;
             if accepted.closed && !input.eof {
-                // The command has failed, and `follow` gets the reason.
+                // The command has failed, and `read_session` gets the reason.
                 return std::future::pending().await;
             }
             let is_delivered = !input.eof && accepted.offset >= input.offset + input.data.0.len() as u64;
@@ -241,7 +243,10 @@ impl Transfer<'_> {
 
     /// Polls the volume until `is_done`. Returns `None` if it is gone, as after a failed import that was to create
     /// it.
-    async fn until(&self, is_done: impl Fn(&VolumeEntry) -> bool) -> Result<Option<VolumeEntry>, Failure> {
+    async fn poll_until(
+        &self,
+        is_done: impl Fn(&VolumeEntry) -> bool,
+    ) -> Result<Option<VolumeEntry>, Failure> {
         loop {
             match find(self.client, self.name).await {
                 Ok(volume) if volume.as_ref().is_none_or(&is_done) => return Ok(volume),
@@ -264,15 +269,19 @@ impl Transfer<'_> {
     }
 }
 
-const ENDED: &str = "a node has restarted or was lost, or this command has paused for too long";
+const SESSION_ENDED: &str = "a node has restarted or was lost, or this command has paused for too long";
+
+async fn within_cell_wait<T>(wait: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    timeout(CELL_WAIT, wait).await.map_err(|_| failed("a node does not respond"))?
+}
 
 fn failed(reason: &str) -> Failure {
     Failure::new(Exit::Refused, reason, "remove the cause, and run the command again")
 }
 
-fn lost(error: CallError) -> Failure {
+fn session_failure(error: CallError) -> Failure {
     match error {
-        CallError::Refused { status: 404 | 409, .. } => failed(ENDED),
+        CallError::Refused { status: 404 | 409, .. } => failed(SESSION_ENDED),
         error => error.into(),
     }
 }

@@ -9,7 +9,7 @@ use super::window::LineWindow;
 use crate::{
     console::{Console, Shade},
     failure::{Exit, Failure},
-    lrp::about_lrp,
+    lrp::lrp_failure,
     options::Output,
     text::escape,
 };
@@ -24,7 +24,7 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let follow = query.follow;
     let mut records = client.lrp_output(guid, query).await.map_err(|error| match error.code() {
-        Some("no_such_lrp") => about_lrp(error),
+        Some("no_such_lrp") => lrp_failure(error),
         _ => error.into(),
     })?;
     let mut width = 0;
