@@ -40,7 +40,7 @@ pub(super) struct AddressBook {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Node<'a> {
     /// The index in the address book.
-    pub(super) place: usize,
+    pub(super) node_index: usize,
     /// `http://host:port/` or `https://host:port/`.
     pub(super) url: &'a Url,
 }
@@ -58,7 +58,7 @@ impl AddressBook {
 
     /// The nodes as URLs, in the order given.
     pub(super) fn all(&self) -> Vec<String> {
-        self.urls.iter().map(shown).collect()
+        self.urls.iter().map(display_url).collect()
     }
 
     pub(super) fn has_https(&self) -> bool {
@@ -74,20 +74,20 @@ impl AddressBook {
     pub(super) fn in_order(&self) -> impl Iterator<Item = Node<'_>> {
         let first = self.preferred.load(Ordering::Relaxed);
         (0..self.urls.len()).map(move |step| {
-            let place = (first + step) % self.urls.len();
-            Node { place, url: &self.urls[place] }
+            let node_index = (first + step) % self.urls.len();
+            Node { node_index, url: &self.urls[node_index] }
         })
     }
 
     /// Remembers that `node` responded. This is only a hint, because concurrent calls overwrite each other's
     /// node.
     pub(super) fn prefer(&self, node: Node<'_>) {
-        self.preferred.store(node.place, Ordering::Relaxed);
+        self.preferred.store(node.node_index, Ordering::Relaxed);
     }
 }
 
 /// A node's URL with its port. A missing port shows as 80, which is seldom the right one.
-pub(super) fn shown(url: &Url) -> String {
+pub(super) fn display_url(url: &Url) -> String {
     let port = url.port_or_known_default().unwrap_or_default();
     format!("{}://{}:{port}", url.scheme(), url.host_str().unwrap_or_default())
 }
@@ -183,7 +183,7 @@ mod tests {
     #[test]
     fn the_node_that_answered_comes_first_and_the_others_follow_in_turn() {
         let book = book(&["a:1", "b:1", "c:1"]).expect("three addresses");
-        let order = |book: &AddressBook| book.in_order().map(|n| n.place).collect::<Vec<_>>();
+        let order = |book: &AddressBook| book.in_order().map(|n| n.node_index).collect::<Vec<_>>();
         assert_eq!(order(&book), [0, 1, 2]);
         let second = book.in_order().nth(1).expect("three nodes");
         book.prefer(second);

@@ -41,7 +41,7 @@ impl Client {
     /// Sets the repository or its options, and enables backups. The code `wrong_password` means that the repository exists.
     pub async fn enable_backups(&self, setup: &BackupSetup) -> Result<BackupRepository, CallError> {
         let call = HttpRequest::new(Method::PUT, format!("{BACKUPS}/repository"), Repeat::Harmless);
-        self.call_slowly(call.with_json(setup)).await
+        self.call_with_long_timeout(call.with_json(setup)).await
     }
 
     /// Stops new backups. Restores keep working.
@@ -56,7 +56,7 @@ impl Client {
     ) -> Result<Vec<VolumeCoverage>, CallError> {
         let mut call = HttpRequest::new(Method::GET, format!("{BACKUPS}/volumes"), Repeat::Harmless);
         call.query.extend(subject.map(|subject| ("subject", subject.to_string())));
-        Ok(self.call_slowly::<VolumeCoverageList>(call).await?.volumes)
+        Ok(self.call_with_long_timeout::<VolumeCoverageList>(call).await?.volumes)
     }
 
     /// Reads what a user has chosen for a volume, which need not exist.
@@ -95,7 +95,7 @@ impl Client {
         self.call(&self.keyed(Method::DELETE, format!("{BACKUPS}/jobs/{number}"))).await.map(drop)
     }
 
-    async fn call_slowly<T: serde::de::DeserializeOwned>(
+    async fn call_with_long_timeout<T: serde::de::DeserializeOwned>(
         &self,
         mut call: HttpRequest,
     ) -> Result<T, CallError> {

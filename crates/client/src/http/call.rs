@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::{
     Client, Consistency, ReadOptions,
-    address::{Node, shown},
+    address::{Node, display_url},
     error::{CallError, Tried},
     tls,
 };
@@ -89,7 +89,7 @@ pub(super) struct Attempts {
     tried: Vec<Tried>,
     refusal: Option<CallError>,
     location: Option<String>,
-    uncertain: bool,
+    may_have_taken_effect: bool,
 }
 
 /// The shortest and the longest pause between two rounds over the nodes. An election takes about a second, so
@@ -157,9 +157,9 @@ impl Client {
         let started = Instant::now();
         let mut attempts = Attempts::default();
         match self.try_nodes(call, started, &mut attempts).await {
-            Some(result) => Outcome { result, repeated: attempts.uncertain },
+            Some(result) => Outcome { result, repeated: attempts.may_have_taken_effect },
             None => Outcome {
-                repeated: attempts.uncertain,
+                repeated: attempts.may_have_taken_effect,
                 result: Err(attempts.into_error(call, started.elapsed())),
             },
         }
@@ -184,7 +184,7 @@ impl Client {
                 if let Some(result) = self.attempt(call, node, left, attempts).await {
                     return Some(result);
                 }
-                if attempts.uncertain && call.repeat == Repeat::Harmful {
+                if attempts.may_have_taken_effect && call.repeat == Repeat::Harmful {
                     return None;
                 }
             }
@@ -209,7 +209,7 @@ impl Client {
         left: Duration,
         attempts: &mut Attempts,
     ) -> Option<Result<HttpResponse, CallError>> {
-        let address = shown(node.url);
+        let address = display_url(node.url);
         let response = match self.send_in_time(call, node, left).await {
             Ok(response) => response,
             Err(no_response) => {
@@ -223,8 +223,8 @@ impl Client {
             return None;
         }
         self.nodes.prefer(node);
-        let wanted = response.status.is_success() || call.target == Target::Node;
-        Some(if wanted { Ok(response) } else { Err(response.refusal()) })
+        let is_accepted = response.status.is_success() || call.target == Target::Node;
+        Some(if is_accepted { Ok(response) } else { Err(response.refusal()) })
     }
 
     /// Sends the call, and waits for as long as one attempt may take. `left` is the rest of the time of the call.
@@ -277,7 +277,7 @@ impl Client {
             let response = self.begin(call, node).await?;
             let status = response.status();
             let headers = response.headers().clone();
-            Ok(HttpResponse { status, headers, body: response.body().await?, address: shown(node.url) })
+            Ok(HttpResponse { status, headers, body: response.body().await?, address: display_url(node.url) })
         };
         tokio::time::timeout(timeout, exchange).await?
     }
@@ -329,7 +329,7 @@ impl Attempts {
         let failure = match no_response {
             NoResponse::BeforeSending(failure) => failure,
             NoResponse::AfterSending(failure) => {
-                self.uncertain = true;
+                self.may_have_taken_effect = true;
                 failure
             }
         };
@@ -338,7 +338,7 @@ impl Attempts {
 
     pub(super) fn note_refused(&mut self, response: HttpResponse, verdict: Verdict) {
         if verdict == Verdict::MayHaveHappened {
-            self.uncertain = true;
+            self.may_have_taken_effect = true;
             self.location = response.header(&header::LOCATION).or(self.location.take());
         }
         let (message, _) = response.message();
@@ -348,17 +348,17 @@ impl Attempts {
     }
 
     pub(super) fn only_unreachable(&self) -> bool {
-        self.refusal.is_none() && !self.uncertain
+        self.refusal.is_none() && !self.may_have_taken_effect
     }
 
     pub(super) fn into_error(self, call: &HttpRequest, waited: Duration) -> CallError {
-        let Self { tried, refusal, location, uncertain } = self;
-        if uncertain && call.method != Method::GET {
+        let Self { tried, refusal, location, may_have_taken_effect } = self;
+        if may_have_taken_effect && call.method != Method::GET {
             return CallError::UnknownOutcome { waited, location, tried };
         }
         match refusal {
             Some(refusal) => refusal,
-            None if uncertain || tried.is_empty() => CallError::Timeout { waited, tried },
+            None if may_have_taken_effect || tried.is_empty() => CallError::Timeout { waited, tried },
             None => CallError::Unreachable { tried },
         }
     }

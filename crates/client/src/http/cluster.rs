@@ -30,7 +30,7 @@ impl Client {
     /// Reads a node's part of a support bundle, from the first node that responds.
     pub async fn node_bundle(&self) -> Result<NodeBundle, CallError> {
         let call = HttpRequest::read("/cluster/v1/bundle".to_owned(), ReadOptions::default());
-        // Its log may take longer than the time limit of one attempt.
+        // Read it as a stream, because sending the log may take longer than the time limit of one attempt.
         self.open(&call, None).await?.json().await
     }
 

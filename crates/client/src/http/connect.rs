@@ -17,7 +17,7 @@ use tokio_rustls::TlsConnector;
 
 use super::{
     Client,
-    address::{host, shown},
+    address::{display_url, host},
     error::{CallError, Tried},
     tls,
 };
@@ -81,7 +81,7 @@ impl Client {
         for node in self.nodes.in_order().filter(|node| node.url.scheme() == "https") {
             let config = Arc::new(tls::recording(Arc::clone(&seen)));
             let connected = timeout(self.options.attempt_timeout, connect_to(node.url, config)).await;
-            if let Some([_, fingerprint]) = seen.get() {
+            if let Some([_leaf, fingerprint]) = seen.get() {
                 return Ok(fingerprint.clone());
             }
             if let Err(error) = connected.unwrap_or_else(|elapsed| Err(elapsed.into())) {
@@ -120,5 +120,5 @@ async fn connect_to(url: &Url, tls: Arc<ClientConfig>) -> io::Result<Box<dyn Con
 }
 
 fn failed(url: &Url, error: &io::Error) -> Tried {
-    Tried { address: shown(url), failure: tls::explained(error).unwrap_or_else(|| error.to_string()) }
+    Tried { address: display_url(url), failure: tls::explained(error).unwrap_or_else(|| error.to_string()) }
 }

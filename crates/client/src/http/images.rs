@@ -59,7 +59,8 @@ impl Client {
         dir: &Path,
         mut progress: impl FnMut(u64, u64),
     ) -> Result<ImageEntry, PushError> {
-        let push = ImagePush::read(name, |file| at(&dir.join(file), |path| fs::read_to_string(path)))?;
+        let push =
+            ImagePush::read(name, |file| with_file_error(&dir.join(file), |path| fs::read_to_string(path)))?;
         let call = HttpRequest::new(Method::POST, IMAGES.to_owned(), Repeat::Harmless);
         let mut entry: ImageEntry = self.call(&call.with_json(&push)).await?.json()?;
         let mut blobs = Vec::new();
@@ -68,12 +69,12 @@ impl Client {
             let hex = Image::hex_of(&digest).filter(|hex| !entry.image.ends_with(hex));
             let file = dir.join(hex.unwrap_or(ImagePush::MANIFEST_FILE));
             let path = format!("{IMAGES}/{}/blobs/{}", segment(&entry.image)?, segment(&digest)?);
-            blobs.push((at(&file, Path::metadata)?.len(), file, path));
+            blobs.push((with_file_error(&file, Path::metadata)?.len(), file, path));
         }
-        // An upload outlasts an election, a restart, and a server that hangs.
-        let mut patient = self.clone();
-        patient.options.timeout += 2 * CHUNK_TIME;
-        patient.options.connect_patience += CHUNK_TIME;
+        // Longer timeouts let an upload outlast an election, a restart, or a server that hangs.
+        let mut upload_client = self.clone();
+        upload_client.options.timeout += 2 * CHUNK_TIME;
+        upload_client.options.connect_patience += CHUNK_TIME;
         let mut sent = 0;
         let total = blobs.iter().map(|(bytes, ..)| bytes).sum();
         for (bytes, file, path) in blobs {
@@ -81,10 +82,11 @@ impl Client {
             while !upload.stored {
                 let mut call = HttpRequest::new(Method::PUT, path.clone(), Repeat::Harmless);
                 call.query.push(("offset", upload.offset.to_string()));
-                call.body = at(&file, |file| read_chunk(file, upload))?.into();
+                call.body = with_file_error(&file, |file| read_chunk(file, upload))?.into();
                 call.extra_time = CHUNK_TIME;
-                upload = patient.call(&call).await?.json()?;
-                let sent_of_blob = if upload.bytes == 0 { bytes } else { upload.offset };
+                upload = upload_client.call(&call).await?.json()?;
+                let needs_no_more_chunks = upload.bytes == 0;
+                let sent_of_blob = if needs_no_more_chunks { bytes } else { upload.offset };
                 progress(sent + sent_of_blob, total);
             }
             sent += bytes;
@@ -103,6 +105,6 @@ fn read_chunk(path: &Path, wanted: BlobUpload) -> io::Result<Vec<u8>> {
     Ok(chunk)
 }
 
-fn at<T>(path: &Path, read: impl FnOnce(&Path) -> io::Result<T>) -> Result<T, PushError> {
+fn with_file_error<T>(path: &Path, read: impl FnOnce(&Path) -> io::Result<T>) -> Result<T, PushError> {
     read(path).map_err(|error| PushError::File { path: path.to_owned(), error })
 }

@@ -16,14 +16,20 @@ pub(super) struct Lines {
     /// The longest line in bytes.
     line_bytes_max: usize,
     /// The start of a line whose end is still to come.
-    part: Vec<u8>,
-    whole: VecDeque<Bytes>,
+    partial_line: Vec<u8>,
+    complete_lines: VecDeque<Bytes>,
     ended: bool,
 }
 
 impl Lines {
     pub(super) fn new(opened: OpenResponse, line_bytes_max: usize) -> Self {
-        Self { opened, line_bytes_max, part: Vec::new(), whole: VecDeque::new(), ended: false }
+        Self {
+            opened,
+            line_bytes_max,
+            partial_line: Vec::new(),
+            complete_lines: VecDeque::new(),
+            ended: false,
+        }
     }
 
     /// Waits for the next line, without its line feed; `None` at the end, and after an error.
@@ -32,17 +38,17 @@ impl Lines {
     /// The connection broke, or a line is too long.
     pub(super) async fn next(&mut self) -> Result<Option<Bytes>, CallError> {
         loop {
-            if let Some(line) = self.whole.pop_front() {
+            if let Some(line) = self.complete_lines.pop_front() {
                 return Ok(Some(line));
             }
             if self.ended {
                 return Ok(None);
             }
-            if self.part.len() > self.line_bytes_max {
+            if self.partial_line.len() > self.line_bytes_max {
                 return Err(self.broken(format!("a line has more than {} bytes", self.line_bytes_max)));
             }
             match self.opened.piece().await {
-                Ok(Some(piece)) => self.take(&piece),
+                Ok(Some(piece)) => self.split_into_lines(&piece),
                 Ok(None) => self.ended = true,
                 Err(error) => {
                     self.end();
@@ -54,7 +60,7 @@ impl Lines {
 
     /// Takes the text after the last line feed of a response that has ended.
     pub(super) fn take_rest(&mut self) -> Option<Vec<u8>> {
-        let rest = std::mem::take(&mut self.part);
+        let rest = std::mem::take(&mut self.partial_line);
         if rest.is_empty() { None } else { Some(rest) }
     }
 
@@ -66,15 +72,15 @@ impl Lines {
 
     fn end(&mut self) {
         self.ended = true;
-        self.part = Vec::new();
+        self.partial_line = Vec::new();
     }
 
-    fn take(&mut self, piece: &[u8]) {
+    fn split_into_lines(&mut self, piece: &[u8]) {
         for piece in piece.split_inclusive(|byte| *byte == b'\n') {
-            self.part.extend_from_slice(piece);
-            if self.part.last() == Some(&b'\n') {
-                self.part.pop();
-                self.whole.push_back(std::mem::take(&mut self.part).into());
+            self.partial_line.extend_from_slice(piece);
+            if self.partial_line.last() == Some(&b'\n') {
+                self.partial_line.pop();
+                self.complete_lines.push_back(std::mem::take(&mut self.partial_line).into());
             }
         }
     }

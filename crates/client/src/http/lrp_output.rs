@@ -81,7 +81,7 @@ impl Client {
         call.query.extend(cursor.map(|cursor| ("cursor", cursor)));
         let opened = self.open(&call, last_node).await?;
         let opened = if query.follow { opened.with_pings() } else { opened };
-        let node = opened.place;
+        let node = opened.node_index;
         Ok((Lines::new(opened, OUTPUT_LINE_BYTES_MAX), node))
     }
 }

@@ -43,7 +43,7 @@ impl Client {
         lost: bool,
         seen: Option<u64>,
     ) -> Result<NodeRemoval, CallError> {
-        self.call(&self.removal(node, lost, seen)).await?.json()
+        self.call(&self.removal_request(node, lost, seen)).await?.json()
     }
 
     /// The same, although the node has volumes. Their LRPs wait until somebody moves them.
@@ -53,14 +53,14 @@ impl Client {
         lost: bool,
         seen: Option<u64>,
     ) -> Result<NodeRemoval, CallError> {
-        let mut call = self.removal(node, lost, seen);
+        let mut call = self.removal_request(node, lost, seen);
         call.query.push(("lose_volumes", "true".to_owned()));
         self.call(&call).await?.json()
     }
 
     /// Removes a worker, and refuses its key at once. Its jobs move when their leases have ended.
     pub async fn revoke_worker(&self, node: u64, lose_volumes: bool) -> Result<NodeRemoval, CallError> {
-        let mut call = self.removal(node, false, None);
+        let mut call = self.removal_request(node, false, None);
         call.query.push(("now", "true".to_owned()));
         if lose_volumes {
             call.query.push(("lose_volumes", "true".to_owned()));
@@ -74,7 +74,7 @@ impl Client {
         self.call(&call.with_json(change)).await?.json()
     }
 
-    fn removal(&self, node: u64, lost: bool, seen: Option<u64>) -> HttpRequest {
+    fn removal_request(&self, node: u64, lost: bool, seen: Option<u64>) -> HttpRequest {
         let mut call = self.keyed(Method::DELETE, format!("/cluster/v1/nodes/{node}"));
         if lost {
             call.query.push(("lost", "true".to_owned()));

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::{
     Client,
-    address::shown,
+    address::display_url,
     call::{
         Attempts, HttpRequest, HttpResponse, NoResponse, PAUSE_MAX, PAUSE_MIN, Verdict, index_header, verdict,
     },
@@ -17,25 +17,25 @@ use super::{
 };
 
 /// A download that is idle for longer counts as broken, because a machine that fails sends no end.
-const DOWNLOAD_SILENCE_MAX: Duration = Duration::from_secs(60);
+const DOWNLOAD_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The same for a stream of events or output, which has missed two pings then. Nodes send one every ten seconds.
-const PINGED_SILENCE_MAX: Duration = Duration::from_secs(22);
+const PINGED_IDLE_TIMEOUT: Duration = Duration::from_secs(22);
 
 /// A streaming HTTP response whose body is still to be read.
 #[derive(Debug)]
 pub(super) struct OpenResponse {
     pub(super) response: Incoming,
     /// The index of the node in the address book.
-    pub(super) place: usize,
+    pub(super) node_index: usize,
     /// The node's address, for messages.
     pub(super) address: String,
-    silence_max: Duration,
+    idle_timeout: Duration,
 }
 
 impl OpenResponse {
     /// For a stream in which the node sends pings while it has no news.
     pub(super) fn with_pings(self) -> Self {
-        Self { silence_max: PINGED_SILENCE_MAX, ..self }
+        Self { idle_timeout: PINGED_IDLE_TIMEOUT, ..self }
     }
 
     /// The log index at which the stream starts.
@@ -48,7 +48,7 @@ impl OpenResponse {
     /// # Errors
     /// The connection broke, or the node is unresponsive.
     pub(super) async fn piece(&mut self) -> Result<Option<Bytes>, CallError> {
-        match tokio::time::timeout(self.silence_max, self.response.piece()).await {
+        match tokio::time::timeout(self.idle_timeout, self.response.piece()).await {
             Ok(Ok(piece)) => Ok(piece),
             Ok(Err(error)) => Err(self.broken(format!("the connection broke: {error}"))),
             Err(_) => Err(self.broken("no more data arrived".to_owned())),
@@ -87,7 +87,8 @@ impl Client {
         let mut pause = PAUSE_MIN;
         loop {
             let mut nodes: Vec<_> = self.nodes.in_order().collect();
-            if let Some(last_used) = after.and_then(|after| nodes.iter().position(|node| node.place == after))
+            if let Some(last_used) =
+                after.and_then(|after| nodes.iter().position(|node| node.node_index == after))
             {
                 let count = nodes.len();
                 nodes.rotate_left((last_used + 1) % count);
@@ -97,9 +98,9 @@ impl Client {
                 if left.is_zero() {
                     return Err(attempts.into_error(call, started.elapsed()));
                 }
-                let address = shown(node.url);
-                let patience = call.begins_within.unwrap_or(left.min(self.options.attempt_timeout));
-                let sent = tokio::time::timeout(patience, self.begin(call, node)).await;
+                let address = display_url(node.url);
+                let attempt_timeout = call.begins_within.unwrap_or(left.min(self.options.attempt_timeout));
+                let sent = tokio::time::timeout(attempt_timeout, self.begin(call, node)).await;
                 let response = match sent.map_err(NoResponse::from).flatten() {
                     Ok(response) => response,
                     Err(no_response) => {
@@ -109,10 +110,10 @@ impl Client {
                 };
                 if response.status().is_success() {
                     self.nodes.prefer(node);
-                    let silence_max = DOWNLOAD_SILENCE_MAX;
-                    return Ok(OpenResponse { response, place: node.place, address, silence_max });
+                    let idle_timeout = DOWNLOAD_IDLE_TIMEOUT;
+                    return Ok(OpenResponse { response, node_index: node.node_index, address, idle_timeout });
                 }
-                let refused = refusal(response, address, patience).await;
+                let refused = read_refusal(response, address, attempt_timeout).await;
                 match verdict(refused.status) {
                     Verdict::Final => return Err(refused.refusal()),
                     verdict => attempts.note_refused(refused, verdict),
@@ -134,7 +135,7 @@ impl Client {
 }
 
 /// Reads a refusal. The body is empty if it does not arrive in time.
-async fn refusal(response: Incoming, address: String, patience: Duration) -> HttpResponse {
+async fn read_refusal(response: Incoming, address: String, patience: Duration) -> HttpResponse {
     let status = response.status();
     let headers = response.headers().clone();
     let body = tokio::time::timeout(patience, response.body()).await;

@@ -86,8 +86,10 @@ impl Client {
     pub async fn deployment(&self, guid: &str, version: u32) -> Result<Deployment, CallError> {
         let mut explained = self.explain_lrp(guid).await?;
         // A node of 0.4.0 does not send its time.
-        let own_time =
-            || Some(UtcTime::from_unix_nanos(UNIX_EPOCH.elapsed().ok()?.as_nanos().try_into().ok()?));
+        let own_time = || {
+            let unix_nanos = UNIX_EPOCH.elapsed().ok()?.as_nanos();
+            Some(UtcTime::from_unix_nanos(unix_nanos.try_into().ok()?))
+        };
         explained.now = explained.now.or_else(own_time);
         if explained.update.is_none() {
             // If the LRP has no versions, this call fails with the reason.

@@ -26,7 +26,7 @@ pub struct EventStream {
     client: Client,
     connection: Option<OpenResponse>,
     /// The index of the last node.
-    last_place: Option<usize>,
+    last_node_index: Option<usize>,
     frames: Frames,
     waiting: VecDeque<Notice>,
 }
@@ -41,7 +41,7 @@ impl Client {
         let mut stream = EventStream {
             client: self.clone(),
             connection: None,
-            last_place: None,
+            last_node_index: None,
             frames: Frames::default(),
             waiting: VecDeque::new(),
         };
@@ -95,15 +95,16 @@ impl EventStream {
         {
             call.headers.insert(LAST_EVENT_ID, id);
         }
-        let opened = self.client.open(&call, self.last_place).await?.with_pings();
+        let opened = self.client.open(&call, self.last_node_index).await?.with_pings();
         self.frames.restart();
-        // The connection may break before its first event. The stream then resumes after all events of this entry.
+        // The connection may break before its first event. So make up an id to resume from: the log index at which
+        // the stream starts, with the highest possible event number.
         if self.frames.last_id().is_empty()
             && let Some(index) = opened.index()
         {
             self.frames.resume_after(format!("{index}-{}", u32::MAX));
         }
-        self.last_place = Some(opened.place);
+        self.last_node_index = Some(opened.node_index);
         self.connection = Some(opened);
         Ok(())
     }

@@ -73,13 +73,13 @@ impl Frames {
             }
             let line = std::mem::take(&mut self.line);
             let text = String::from_utf8_lossy(line.strip_suffix(b"\r").unwrap_or(&line)).into_owned();
-            events.extend(self.take_line(&text));
+            events.extend(self.parse_line(&text));
         }
         Ok(())
     }
 
     /// Parses one line. An empty line ends the frame, and returns its event if it has data.
-    fn take_line(&mut self, line: &str) -> Option<Notice> {
+    fn parse_line(&mut self, line: &str) -> Option<Notice> {
         if line.is_empty() {
             self.bytes = 0;
             if let Some(id) = self.id.take() {
