@@ -33,7 +33,7 @@ use crate::{
 };
 
 /// The leader generates the internal CA within a second of the first configuration.
-const CA_AWAITED: Duration = Duration::from_secs(3);
+const CA_WAIT_MAX: Duration = Duration::from_secs(3);
 
 pub(crate) async fn config(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let view = read::view(&api.parts.cluster, head).await?;
@@ -65,7 +65,7 @@ pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Respon
     let visible = VisibleObjects::objects(&view, head);
     let mut list = host_certificates(view.state());
     list.retain(|certificate| visible.has(ObjectKind::HostName, &certificate.host));
-    // Without its key, this server still knows the stored facts.
+    // If this server cannot decrypt the certificates, the list has only what the state stores in the clear.
     if let Ok(served) = ServedCertificates::read(api, view.state()).await {
         for certificate in &mut list {
             served.describe(certificate);
@@ -89,7 +89,7 @@ pub(crate) async fn retry(api: &Context, head: &RequestHead<'_>, host: &str) -> 
 pub(crate) async fn ca(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let cluster = &api.parts.cluster;
     if read::view(cluster, head).await?.state().certificates.config().is_some() {
-        _ = timeout(CA_AWAITED, read::until(cluster, |state| state.certificates.keys().is_some())).await;
+        _ = timeout(CA_WAIT_MAX, read::until(cluster, |state| state.certificates.keys().is_some())).await;
     }
     let view = cluster.view();
     let keys = view.state().certificates.keys().ok_or(InputError::NoInternalCa)?;
@@ -108,8 +108,8 @@ pub(crate) fn challenge(api: &Context, token: &str) -> Result<Response, ApiError
     Ok(response::with_body(StatusCode::OK, response::TEXT, format!("{token}.{}", keys.thumbprint)))
 }
 
-/// Refuses an own certificate that the leader would refuse. Without the ingress it is a secret like any other.
-pub(super) async fn check_own(
+/// Refuses an operator's certificate that the leader would refuse. Without the ingress it is a secret like any other.
+pub(super) async fn check_user_certificate(
     api: &Context,
     state: &State,
     name: &SecretName,

@@ -44,16 +44,16 @@ pub(crate) async fn start(
     if !view.state().allows(V4) {
         return Err(requests::RequestRefusal::NeedsVersion { what: "exec".to_owned(), version: V4 }.into());
     }
-    let (key, instance) = choose(view.state(), &decode_segment(guid)?, start.index)?;
+    let (key, instance) = choose_instance(view.state(), &decode_segment(guid)?, start.index)?;
     let node = instance.cell.node;
     let index = key.index;
     let command = start.command.iter().map(|word| quoted(word)).collect::<Vec<_>>().join(" ");
     let record = RecordExec { key, user: start.user.as_deref().map(quoted), command };
     let record = Command::Auth(AuthCommand::RecordExec(Box::new(record)));
-    auth::commands::check(api, head, &record, None).await?;
+    auth::commands::check(api, head, &record, auth::NO_ACL).await?;
     let number = api.parts.exec.create(node, head.author(None), instance.instance_guid, start).await?;
-    // A command in an instance is the way to delete files in a volume.
-    let options = ProposeOptions { frees_space: true, ..auth::options_for(head, None, None) };
+    // Exec must work on a full disk, because it is the way to delete files in a volume.
+    let options = ProposeOptions { frees_space: true, ..auth::options_without_key(head) };
     let log_index = api.commit(record, options).await?;
     let started = ExecStarted { session: session_id(node, number), index };
     Ok(at_index(response::json(StatusCode::CREATED, &started), log_index))
@@ -70,7 +70,7 @@ pub(crate) async fn input(
         let reason = format!("data has more than {EXEC_BYTES_MAX} bytes: send it in parts");
         return Err(InputError::Body { reason }.into());
     }
-    let (node, session) = find(api, head, id)?;
+    let (node, session) = find_session(api, head, id)?;
     Ok(response::json(StatusCode::OK, &api.parts.exec.write(node, session, input).await?))
 }
 
@@ -81,7 +81,7 @@ pub(crate) async fn output(
     body: &[u8],
 ) -> Result<Response, ApiError> {
     let ExecRead { offset } = json_body::read(body)?;
-    let (node, session) = find(api, head, id)?;
+    let (node, session) = find_session(api, head, id)?;
     Ok(response::json(StatusCode::OK, &api.parts.exec.read(node, session, offset).await?))
 }
 
@@ -100,7 +100,11 @@ fn check(start: &ExecStart) -> Result<(), InputError> {
 }
 
 /// The instance at an index. Without one, the lowest that is healthy, or else the lowest that is starting.
-fn choose(state: &State, name: &str, index: Option<u32>) -> Result<(ActualKey, InstanceKey), ApiError> {
+fn choose_instance(
+    state: &State,
+    name: &str,
+    index: Option<u32>,
+) -> Result<(ActualKey, InstanceKey), ApiError> {
     let unknown = || lrps::LrpRefusal::NoSuchLrp { guid: excerpt(name) };
     let guid: ProcessGuid = name.parse().map_err(|_| unknown())?;
     let groups = state.lrps.groups_of(&guid).filter(|(key, _)| index.is_none_or(|index| index == key.index));
@@ -123,20 +127,21 @@ pub(super) fn session_id(node: NodeId, number: u128) -> String {
 
 /// Parses the id of a session into its node and its key. A malformed id counts as unknown, and so does the
 /// transfer of a volume that the caller may not see.
-fn find(api: &Context, head: &RequestHead<'_>, id: &str) -> Result<(NodeId, SessionKey), ExecError> {
+fn find_session(api: &Context, head: &RequestHead<'_>, id: &str) -> Result<(NodeId, SessionKey), ExecError> {
     let parse = |(node, number): (&str, &str)| {
         Some((NodeId(node.parse().ok()?), u128::from_str_radix(number, 16).ok()?))
     };
     let (node, number) = id.split_once('-').and_then(parse).ok_or(ExecError::NoSession)?;
     let view = api.parts.cluster.view();
-    // The session of a transfer has no owner, and its client chooses the number.
+    // The session of a volume transfer has no owner that the cell could check, and its client chooses the number. So
+    // this node checks that the caller may see the volume.
     let visible = VisibleObjects::new(view.state(), &head.caller(), Operation::ExecInLrps);
-    let is_foreign = !visible.is_all()
+    let is_hidden_transfer = !visible.is_all()
         && view.state().volumes.iter().any(|(name, volume)| {
             volume.transfer.is_some_and(|transfer| transfer.number() == number)
                 && !visible.has(ObjectKind::Volume, name.as_str())
         });
-    if is_foreign || view.state().record(node).is_none() {
+    if is_hidden_transfer || view.state().record(node).is_none() {
         return Err(ExecError::NoSession);
     }
     Ok((node, SessionKey { number, caller: head.author(None) }))

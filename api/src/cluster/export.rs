@@ -39,7 +39,7 @@ pub(crate) async fn export(api: &Context, head: &RequestHead<'_>) -> Result<Resp
     let open = api.open_stream(head)?;
     let view = read::view(&api.parts.cluster, head).await?;
     let index = view.index();
-    // Without a filter, no request can match.
+    // `filter` is `None` if no request can match the query. The export is empty then.
     let next = if filter.is_some() { Some(page) } else { None };
     let filter = VisibleObjects::requests(&view, head).narrow(filter.unwrap_or_default());
     let reader =
@@ -72,7 +72,7 @@ impl Reader {
             let view = self.view.clone();
             let filter = self.filter.clone();
             let with_logs = self.with_logs;
-            let read = move || (step(&view, &filter, page, with_logs, lines), permit);
+            let read = move || (append_batch(&view, &filter, page, with_logs, lines), permit);
             let (stepped, _permit) = busy::run_blocking(read).await?;
             (lines, part) = stepped.map_err(ArchiveError::from)?;
         }
@@ -85,7 +85,7 @@ impl Reader {
 
 /// Adds the lines of one batch of requests, until the piece is full. Returns the lines, and the rest of the
 /// list if there may be one.
-fn step(
+fn append_batch(
     view: &View,
     filter: &Filter,
     part: Page,
@@ -97,7 +97,7 @@ fn step(
     let found = model::find(view.state(), view, filter, batch, model::FIND_ROWS_MAX)?;
     let mut rest = part;
     for summary in &found.requests {
-        push(&mut lines, view, summary.place(), with_logs)?;
+        append_request(&mut lines, view, summary.place(), with_logs)?;
         let limit = rest.limit.map(|limit| limit - 1);
         rest = Page { after: Some(summary.place()), offset: 0, limit };
         if lines.len() >= PIECE_BYTES {
@@ -114,7 +114,12 @@ fn step(
 }
 
 /// Adds the line of a request, unless it was deleted meanwhile.
-fn push(lines: &mut Vec<u8>, view: &View, place: ArchiveCursor, with_logs: bool) -> Result<(), LoadError> {
+fn append_request(
+    lines: &mut Vec<u8>,
+    view: &View,
+    place: ArchiveCursor,
+    with_logs: bool,
+) -> Result<(), LoadError> {
     let Some(detail) = model::request(view.state(), view, place.id())? else { return Ok(()) };
     let logs = if with_logs { Some(model::job_logs(view, place.id())?) } else { None };
     let exported = ExportedRequest {

@@ -51,7 +51,7 @@ const PINGS: [(&str, &str); 2] = [("x-github-event", "ping"), ("x-event-key", "d
 /// The headers with the name of the event.
 const EVENT_HEADERS: [&str; 4] = ["x-gitea-event", "x-github-event", "x-gitlab-event", "x-event-key"];
 /// Anybody can call without a proof, so the cluster records one such call in this time.
-const UNPROVED_PERIOD: Duration = Duration::from_secs(5);
+const AUTH_FAILURE_PERIOD: Duration = Duration::from_secs(5);
 
 enum DeliveryOutcome {
     Started(RequestId),
@@ -70,34 +70,34 @@ pub(crate) async fn call(
     let state = view.state();
     let trigger = state.triggers.get(&name).ok_or(InputError::HookRefused)?;
     let TriggerSource::Webhook { secret } = &trigger.when else { return Err(InputError::HookRefused.into()) };
-    let flaw = match api.parts.secret_keys.reveal(state, secret).await {
+    let auth_failure = match api.parts.secret_keys.reveal(state, secret).await {
         Ok(value) => {
             let headers = head.headers.clone();
             let body = body.clone();
             let checked = runtime::spawn_blocking(move || check_proof(&headers, &body, &value));
             let proof = checked.await.map_err(ArchiveError::Task)?;
-            proof.err().map(|flaw| format!("{flaw} secret {secret}"))
+            proof.err().map(|problem| format!("{problem} secret {secret}"))
         }
         Err(error @ SecretError::NoKey(_)) => return Err(error.into()),
         Err(error) => Some(error.to_string()),
     };
-    if let Some(flaw) = flaw {
-        note_unproved(api, &name, trigger, &flaw).await;
+    if let Some(reason) = auth_failure {
+        record_auth_failure(api, &name, trigger, &reason).await;
         return Err(InputError::HookRefused.into());
     }
-    match accept(api, head, state, &name, body).await {
+    match handle_authenticated(api, head, state, &name, body).await {
         Ok(DeliveryOutcome::Started(id)) => {
             Ok(response::json(StatusCode::CREATED, &HookAccepted { id: Some(id.to_string()) }))
         }
         Ok(DeliveryOutcome::Ignored(reason)) => {
-            note(api, &name, StatusCode::OK, &reason).await;
+            record_delivery(api, &name, StatusCode::OK, &reason).await;
             Ok(response::json(StatusCode::OK, &HookAccepted { id: None }))
         }
         Err(error) => {
             let (status, reason) = error.shown(&state.names());
             // Without a leader, nothing can be recorded.
             if !matches!(error, ApiError::Create(_)) {
-                note(api, &name, status, &reason).await;
+                record_delivery(api, &name, status, &reason).await;
             }
             Err(error)
         }
@@ -105,7 +105,7 @@ pub(crate) async fn call(
 }
 
 /// Serves a call with a valid proof.
-async fn accept(
+async fn handle_authenticated(
     api: &Context,
     head: &RequestHead<'_>,
     state: &State,
@@ -119,8 +119,9 @@ async fn accept(
     let spec = spec.ok_or_else(|| Rejection::NoSuchTrigger { name: trigger.clone() })?;
     let event =
         EVENT_HEADERS.iter().find_map(|name| header(head.headers, name)).unwrap_or_default().to_owned();
-    let parsed =
-        runtime::spawn_blocking(move || read(&spec, &body, &event)).await.map_err(ArchiveError::Task)?;
+    let parsed = runtime::spawn_blocking(move || evaluate_trigger(&spec, &body, &event))
+        .await
+        .map_err(ArchiveError::Task)?;
     let scope = match parsed? {
         Ok(scope) => scope,
         Err(reason) => return Ok(DeliveryOutcome::Ignored(reason)),
@@ -147,8 +148,12 @@ async fn accept(
     Ok(DeliveryOutcome::Started(id))
 }
 
-/// The scope of a call, or why its webhook ignores it.
-fn read(spec: &TriggerSpec, body: &[u8], event: &str) -> Result<Result<Scope, String>, InputError> {
+/// Applies the trigger's `paths` and `if` to a call. Returns the scope for its expressions, or why the call is ignored.
+fn evaluate_trigger(
+    spec: &TriggerSpec,
+    body: &[u8],
+    event: &str,
+) -> Result<Result<Scope, String>, InputError> {
     let body = json(body)?;
     if !spec.may_change_paths(&body) {
         return Ok(Err("the push changes no file in 'paths'".to_owned()));
@@ -167,7 +172,7 @@ fn read(spec: &TriggerSpec, body: &[u8], event: &str) -> Result<Result<Scope, St
 }
 
 /// Records a call that has started no request. The response does not depend on that.
-async fn note(api: &Context, trigger: &Arc<str>, status: StatusCode, reason: &str) {
+async fn record_delivery(api: &Context, trigger: &Arc<str>, status: StatusCode, reason: &str) {
     let cluster = &api.parts.cluster;
     let status = status.as_u16();
     tracing::info!(trigger = &**trigger, status, reason, "a webhook started no request");
@@ -179,18 +184,19 @@ async fn note(api: &Context, trigger: &Arc<str>, status: StatusCode, reason: &st
     }
 }
 
-/// Records a call without a valid proof, unless one was recorded within [`UNPROVED_PERIOD`] or is being
+/// Records a call without a valid proof, unless one was recorded within [`AUTH_FAILURE_PERIOD`] or is being
 /// recorded now.
-async fn note_unproved(api: &Context, name: &Arc<str>, trigger: &Trigger, flaw: &str) {
+async fn record_auth_failure(api: &Context, name: &Arc<str>, trigger: &Trigger, reason: &str) {
     let last = trigger.deliveries.iter().find(|delivery| delivery.is_unproved());
-    let is_due = last.is_none_or(|last| api.parts.clock.wall().since(last.at) >= UNPROVED_PERIOD);
-    if is_due && let Ok(_guard) = api.unproved_hook.try_lock() {
-        note(api, name, StatusCode::UNAUTHORIZED, flaw).await;
+    let is_due = last.is_none_or(|last| api.parts.clock.wall().since(last.at) >= AUTH_FAILURE_PERIOD);
+    if is_due && let Ok(_guard) = api.unauthenticated_hook_lock.try_lock() {
+        record_delivery(api, name, StatusCode::UNAUTHORIZED, reason).await;
     }
 }
 
 /// Looks for a signature of the body, or the secret itself. One valid proof suffices, because Gitea sends empty
-/// signatures beside a token. All comparisons take constant time. The error is a sentence without its object.
+/// signatures beside a token. All comparisons take constant time. The caller appends the name of the secret
+/// to the error.
 fn check_proof(headers: &HeaderMap, body: &[u8], secret: &[u8]) -> Result<(), &'static str> {
     let signatures =
         SIGNATURE_HEADERS.iter().filter_map(|(name, prefix)| header(headers, name)?.strip_prefix(prefix));
@@ -211,7 +217,7 @@ fn check_proof(headers: &HeaderMap, body: &[u8], secret: &[u8]) -> Result<(), &'
         let is_signed = |bytes: &&[u8]| signatures.iter().any(|tag| hmac::verify(&key, bytes, tag).is_ok());
         signed.iter().flatten().any(is_signed) || tokens.iter().any(is_secret)
     };
-    // A secret from a file ends with a line ending, which no form of a sender keeps.
+    // A secret that was read from a file ends with a newline, which the settings form of a sender drops. Accept both.
     let line = secret.strip_suffix(b"\n").map(|line| line.strip_suffix(b"\r").unwrap_or(line));
     if proves(secret) || line.is_some_and(|line| !line.is_empty() && proves(line)) {
         return Ok(());

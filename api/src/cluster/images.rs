@@ -56,7 +56,7 @@ pub(crate) async fn declare(
     let new = Arc::new(NewImage::of(&push).map_err(Rejection::from)?);
     let cluster = &api.parts.cluster;
     let command = Command::Blobs(BlobCommand::DeclareImage(Arc::clone(&new)));
-    auth::commands::check(api, head, &command, None).await?;
+    auth::commands::check(api, head, &command, auth::NO_ACL).await?;
     let CommittedReply { reply, index } = cluster.propose(command, auth::options(head, body)?).await?;
     if let Err(rejection) = reply {
         return Ok(refused(api, rejection, index));

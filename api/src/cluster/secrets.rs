@@ -54,7 +54,7 @@ pub(crate) async fn put(
     if value.is_empty() {
         return Err(InputError::Body { reason: "the value of a secret cannot be empty".to_owned() }.into());
     }
-    // This reveals no value: a wrong guess replaces it.
+    // `if_changed` does not let a caller probe for the value, because a wrong guess overwrites it.
     if query::bare_flag(head.query, "if_changed")? {
         let view = api.parts.cluster.read(Consistency::Linearizable).await?;
         if let Some(old) = view.state().secrets.get(name.as_str())
@@ -64,11 +64,11 @@ pub(crate) async fn put(
             return Ok(at_index(response::json(StatusCode::OK, &kept), view.index()));
         }
     }
-    // A hash of the value would let readers of the log guess short ones.
+    // The idempotency key gets no hash of the body, because readers of the log could guess a short value from it.
     let idempotency = headers::idempotency(head, b"")?;
     for _ in 0..ATTEMPTS_MAX {
         let view = api.parts.cluster.read(Consistency::Linearizable).await?;
-        super::certificates::check_own(api, view.state(), &name, value).await?;
+        super::certificates::check_user_certificate(api, view.state(), &name, value).await?;
         let Some(key) = usable_key(api, head, view.state()).await? else { continue };
         let revision = view.state().secrets.get(name.as_str()).map_or(0, |old| old.revision) + 1;
         let sealed = seal(api, &key, (&name, revision), value);
@@ -109,7 +109,8 @@ pub(crate) async fn rotate(api: &Context, head: &RequestHead<'_>) -> Result<Resp
     let state = view.state();
     let with_other_key =
         |current: KeyId| state.secrets.iter().filter(move |(_, secret)| secret.key != current);
-    let key = match state.secrets.current_key().filter(|current| with_other_key(*current).next().is_some()) {
+    let is_rotation_unfinished = |current: &KeyId| with_other_key(*current).next().is_some();
+    let key = match state.secrets.current_key().filter(is_rotation_unfinished) {
         Some(current) => api.parts.secret_keys.get(current).await.map_err(SecretError::from)?,
         None => use_new_key(api, head, state).await?,
     };
@@ -163,7 +164,7 @@ async fn use_new_key(api: &Context, head: &RequestHead<'_>, state: &State) -> Re
         return Err(RequestRefusal::NeedsVersion { what: "a secret".to_owned(), version: V4 }.into());
     }
     let key = api.parts.secret_keys.create().await.map_err(SecretError::from)?;
-    let mut options = auth::options_for(head, None, None);
+    let mut options = auth::options_without_key(head);
     // The first secret may come from a scoped caller. Then the cluster itself adds the key.
     let policy = state.auth.policy();
     let caller = head.caller();

@@ -55,11 +55,11 @@ pub(crate) async fn create_code(api: &Context, head: &RequestHead<'_>) -> Result
 pub(crate) async fn open(api: &Context, body: &[u8]) -> Result<Response, ApiError> {
     let SessionCreate { code } = json_body::read(body)?;
     let cluster = &api.parts.cluster;
-    let known_here = known(cluster.view().state(), &code);
+    let known_here = verify_code(cluster.view().state(), &code);
     let code = match known_here {
         Some(code) => code,
         // This node may not have applied the code yet.
-        None => known(cluster.read(Consistency::Linearizable).await?.state(), &code)
+        None => verify_code(cluster.read(Consistency::Linearizable).await?.state(), &code)
             .ok_or(InputError::NoSuchCode)?,
     };
     let generated = GeneratedToken::generate(&*api.parts.entropy);
@@ -91,7 +91,7 @@ pub(crate) async fn end(api: &Context, head: &RequestHead<'_>) -> Result<Respons
 }
 
 /// The id of a code, if its secret is right.
-fn known(state: &State, code: &str) -> Option<TokenId> {
+fn verify_code(state: &State, code: &str) -> Option<TokenId> {
     let (id, secret) = code.split_once('.')?;
     let token = state.auth.token(id.parse().ok()?)?;
     let is_code = state.auth.origin(token.id).is_some_and(SessionOrigin::is_code);

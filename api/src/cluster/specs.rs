@@ -88,7 +88,7 @@ pub(crate) async fn push(api: &Context, head: &RequestHead<'_>, body: Bytes) -> 
     })?;
     let files = sorted_files(push.files);
     let may_be_empty = head.project().is_some() || crate::http::query::bare_flag(head.query, "allow_empty")?;
-    let (files, specs) = match check(files, head.project().map(Arc::from), may_be_empty, body).await? {
+    let (files, specs) = match lint_files(files, head.project().map(Arc::from), may_be_empty, body).await? {
         Ok(checked) => checked,
         Err(findings) => return Ok(response::json(StatusCode::BAD_REQUEST, &invalid_specs(&findings))),
     };
@@ -111,7 +111,8 @@ pub(crate) async fn revert(
     let text_bytes = view.state().specs.files(to).map(|(_, text)| text.len()).sum();
     let _permit =
         api.memory.admit(head.account(), Work::Body, BodyFormat::Specs.work_bytes(text_bytes, true)).await?;
-    // The secrets of an older version may have been deleted. Specs that cannot be loaded need none.
+    // Load the older version, so that `replace` can check that its secrets still exist. Outside a project, a version
+    // that cannot be loaded skips that check.
     let all = match SpecsInUse::default().version(view.state(), Some(to.id)).await {
         Err(error) if head.project().is_some() => return Err(InputError::SpecsUnusable(error).into()),
         loaded => loaded.unwrap_or_default(),
@@ -123,8 +124,9 @@ pub(crate) async fn revert(
         .files_of(to, head.project())
         .map(|(path, text)| SpecFile { path: path.into(), text: text.clone() })
         .collect();
-    let whole = (!to.has_projects()).then_some(to.id);
-    replace(api, head, PushSpecs { files, expected, ..PushSpecs::default() }, whole, &specs, options).await
+    let identical_version = (!to.has_projects()).then_some(to.id);
+    let push = PushSpecs { files, expected, ..PushSpecs::default() };
+    replace(api, head, push, identical_version, &specs, options).await
 }
 
 fn authorise(state: &State, head: &RequestHead<'_>, operation: Operation) -> Result<(), InputError> {
@@ -133,26 +135,26 @@ fn authorise(state: &State, head: &RequestHead<'_>, operation: Operation) -> Res
     Ok(authorise_in(state.auth.policy(), &head.caller(), operation, None, &files, head.project())?)
 }
 
-/// Stores the files of `specs`. In a revert, `whole` is a version that has exactly these files.
+/// Stores the files of `specs`. In a revert, `identical_version` is a version that has exactly these files.
 async fn replace(
     api: &Context,
     head: &RequestHead<'_>,
     mut push: PushSpecs,
-    whole: Option<SpecsId>,
+    identical_version: Option<SpecsId>,
     specs: &Specs,
     options: ProposeOptions,
 ) -> Result<Response, ApiError> {
-    check_needs(api, specs).await?;
+    check_runnable(api, specs).await?;
     push.by = head.caller().name;
     push.project = head.project().map(Arc::from);
     let mut rechecks = 0;
     loop {
         let view = api.parts.cluster.view();
         if push.project.is_some() || push.checked.is_some() || view.state().specs.has_projects() {
-            check_beside(api, view.state(), specs, head.project()).await?;
+            check_against_other_projects(api, view.state(), specs, head.project()).await?;
             push.checked = Some(view.state().specs.newest());
         }
-        let command = match whole {
+        let command = match identical_version {
             Some(to) if push.checked.is_none() => {
                 Command::RevertSpecs(RevertSpecs { to, expected: push.expected, by: push.by.clone() })
             }
@@ -193,7 +195,7 @@ async fn respond(
 
 /// Returns the files if requests can be built from them, else the findings. Files without any sequence have
 /// no findings. The work keeps `body`, which owns the lease of its memory.
-async fn check(
+async fn lint_files(
     files: Vec<SpecFile>,
     project: Option<Arc<str>>,
     may_be_empty: bool,
@@ -214,7 +216,7 @@ async fn check(
 }
 
 /// Refuses specs that this cluster cannot run.
-async fn check_needs(api: &Context, specs: &Specs) -> Result<(), ApiError> {
+async fn check_runnable(api: &Context, specs: &Specs) -> Result<(), ApiError> {
     for sequence in specs.sequences() {
         sequence.check_rights(api.parts.cluster.view().state()).map_err(InputError::from)?;
     }
@@ -232,7 +234,7 @@ async fn check_needs(api: &Context, specs: &Specs) -> Result<(), ApiError> {
 }
 
 /// Refuses specs that do not fit beside those that the push keeps.
-async fn check_beside(
+async fn check_against_other_projects(
     api: &Context,
     state: &State,
     specs: &Specs,
@@ -240,7 +242,7 @@ async fn check_beside(
 ) -> Result<(), ApiError> {
     let current = match api.specs_in_use(state).await {
         Ok(in_use) => in_use.specs,
-        // Only a push can repair them.
+        // Unusable specs must not block the push, because only a push can repair them.
         Err(ApiError::Input(InputError::SpecsUnusable(SpecsError::Unusable { .. }))) => Arc::default(),
         Err(error) => return Err(error),
     };

@@ -75,7 +75,7 @@ fn check_spelling(policy: &AuthPolicy, roles: &[String]) -> Result<(), Rejection
         "the project of {role} does not exist, so the role would apply in the whole cluster; did you mean {project}? If \
          not, add --force"
     );
-    // No flag permits that for a built-in role.
+    // For a built-in role even `--force` does not help, so its own error takes precedence.
     check_scopes(policy, &[role.as_str().into()])?;
     Err(Rejection::InvalidAuth { what: "the token".to_owned(), reason })
 }

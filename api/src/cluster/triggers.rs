@@ -119,7 +119,7 @@ pub(super) async fn fire(
         let committed = api.parts.cluster.propose(command, options.clone()).await;
         let committed =
             committed.map_err(|source| CreateError { source, location: requests::location(id) })?;
-        if !rebuilds.is_due(&committed) {
+        if !rebuilds.should_rebuild(&committed) {
             return Ok(committed);
         }
     }

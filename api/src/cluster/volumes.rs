@@ -96,7 +96,7 @@ pub(crate) async fn transfer(
     };
     let command = VolumeCommand::BeginTransfer { name: name.clone(), kind, ticket, is_for_host: for_host };
     let command = Command::Volume(command);
-    auth::commands::check(api, head, &command, None).await?;
+    auth::commands::check(api, head, &command, auth::NO_ACL).await?;
     let CommittedReply { reply, index } = cluster.propose(command, auth::options(head, body)?).await?;
     if let Err(rejection) = reply {
         return Ok(refused(api, rejection, index));

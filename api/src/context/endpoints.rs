@@ -38,7 +38,7 @@ struct TableSubscription {
 
 impl EndpointCache {
     pub(crate) fn tables(&self, cluster: &ClusterHandle) -> Tables {
-        self.followed(cluster).tables
+        self.subscription(cluster).tables
     }
 
     /// Waits until the table shows everything that this node has applied by now, and at least the log index
@@ -46,8 +46,12 @@ impl EndpointCache {
     ///
     /// # Errors
     /// As [`ClusterHandle::read`].
-    pub(crate) async fn reach(&self, cluster: &ClusterHandle, after: u64) -> Result<Tables, ReadError> {
-        let TableSubscription { tables, mut index } = self.followed(cluster);
+    pub(crate) async fn wait_for_index(
+        &self,
+        cluster: &ClusterHandle,
+        after: u64,
+    ) -> Result<Tables, ReadError> {
+        let TableSubscription { tables, mut index } = self.subscription(cluster);
         let wanted = after.max(cluster.view().index()).max(1);
         let reached = async { index.wait_for(|index| *index >= wanted).await.map(drop) };
         let reached = timeout(CLIENT_DEADLINE, reached).await;
@@ -60,7 +64,7 @@ impl EndpointCache {
         }
     }
 
-    fn followed(&self, cluster: &ClusterHandle) -> TableSubscription {
+    fn subscription(&self, cluster: &ClusterHandle) -> TableSubscription {
         let start = || {
             let (newest, tables) = watch::channel(None);
             let (reached, index) = watch::channel(0);
@@ -106,7 +110,7 @@ async fn follow(
         if has_changed {
             newest.send_replace(Some(Arc::new(endpoints.table().clone())));
         }
-        // This comes after the table, for `EndpointCache::reach`.
+        // The index is sent after the table, so that `EndpointCache::wait_for_index` never returns an older table.
         reached.send_replace(index);
         if has_changed {
             sleep(PAUSE).await;

@@ -99,7 +99,7 @@ pub(crate) struct Context {
     pub(crate) proxy_configs: ProxyConfigs,
     pub(crate) proxy_polls: ProxyPolls,
     /// Held while the node records a webhook call without a proof.
-    pub(crate) unproved_hook: tokio::sync::Mutex<()>,
+    pub(crate) unauthenticated_hook_lock: tokio::sync::Mutex<()>,
     specs: SpecsInUse,
 }
 
@@ -114,7 +114,7 @@ impl Context {
             memory: Memory::default(),
             proxy_configs: ProxyConfigs::default(),
             proxy_polls: ProxyPolls::new(),
-            unproved_hook: tokio::sync::Mutex::new(()),
+            unauthenticated_hook_lock: tokio::sync::Mutex::new(()),
             specs: SpecsInUse::default(),
             parts,
         }

@@ -11,11 +11,11 @@ use tokio::{sync::Mutex, time::Instant};
 use super::{Context, ports::ProviderCalls};
 use crate::http::error::InputError;
 
-/// So long a server still trusts a key that its issuer has withdrawn.
+/// How long keys are cached, and so how long a server still trusts a key that its issuer has withdrawn.
 const KEYS_AGE_MAX: Duration = Duration::from_secs(10 * 60);
 /// The pause between two fetches for an unknown key.
 const REFETCH_PAUSE: Duration = Duration::from_secs(60);
-/// So long a failed fetch is the result for all callers.
+/// How long the error of a failed fetch is cached.
 const FAILURE_PAUSE: Duration = Duration::from_secs(5);
 
 /// The endpoints and signing keys of an OpenID provider.
@@ -54,16 +54,23 @@ pub(crate) enum ProviderError {
 }
 
 impl Context {
-    /// Returns the endpoints and keys of an issuer, from the cache or freshly fetched. `lacks_key` says that
-    /// the cached keys did not verify a token.
+    /// Returns the endpoints and keys of an issuer, from the cache or freshly fetched.
     ///
     /// # Errors
     /// [`InputError::IssuerUnreachable`].
-    pub(crate) async fn provider(
-        &self,
-        issuer: &Issuer,
-        lacks_key: bool,
-    ) -> Result<Arc<Provider>, InputError> {
+    pub(crate) async fn provider(&self, issuer: &Issuer) -> Result<Arc<Provider>, InputError> {
+        let lacks_key = false;
+        self.load_provider(issuer, lacks_key).await
+    }
+
+    /// As [`Self::provider`], after the cached keys did not verify a token. Bypasses the cache, at most once in
+    /// [`REFETCH_PAUSE`].
+    pub(crate) async fn refetch_provider(&self, issuer: &Issuer) -> Result<Arc<Provider>, InputError> {
+        let lacks_key = true;
+        self.load_provider(issuer, lacks_key).await
+    }
+
+    async fn load_provider(&self, issuer: &Issuer, lacks_key: bool) -> Result<Arc<Provider>, InputError> {
         let current: Vec<_> =
             self.parts.cluster.view().state().auth.policy().issuers.iter().map(Issuer::trust).collect();
         let entry = {

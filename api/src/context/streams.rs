@@ -27,8 +27,8 @@ pub(crate) const METRICS: &[Metric] = &[OPEN];
 /// The time without events after which a stream sends a heartbeat. Less than half of the time after which a
 /// idle connection is closed.
 pub const HEARTBEAT_AFTER: Duration = Duration::from_secs(10);
-// They take less than half of the connections, so calls always find one.
-/// The most streams and long polls of a node.
+/// The most streams and long polls of a node. They take less than half of its connections, which leaves room for
+/// ordinary calls.
 pub const STREAMS_MAX: usize = 4_096;
 /// The most streams and long polls of a node that any caller may open; the rest is a reserve.
 pub const SHARED_STREAMS_MAX: usize = 3_584;
@@ -37,7 +37,7 @@ pub const RESERVED_STREAMS_MAX: usize = 16;
 
 /// Tracks and limits the open streaming responses of a node.
 pub(crate) struct StreamRegistry {
-    places: Places,
+    slots: StreamSlots,
     stopping: watch::Sender<bool>,
     open: Gauge,
 }
@@ -54,9 +54,9 @@ pub(crate) struct OpenStream {
     operation: Operation,
     /// The policy when the stream began, if the caller had a scoped role. Under another policy its objects may belong
     /// to another project, so an endless stream ends, and the client connects again.
-    scoped_under: Option<Box<AuthPolicy>>,
+    scoped_policy_at_start: Option<Box<AuthPolicy>>,
     _counted: GaugeGuard,
-    _place: StreamSlot,
+    _slot: StreamSlot,
 }
 
 /// The holder of streams. All callers without a token are one, so their long polls count apart from their
@@ -64,12 +64,12 @@ pub(crate) struct OpenStream {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Holder {
     token: Option<TokenId>,
-    polls: bool,
+    is_long_poll: bool,
 }
 
 /// The numbers of open streams.
 #[derive(Clone, Default)]
-struct Places(Arc<Mutex<StreamCounts>>);
+struct StreamSlots(Arc<Mutex<StreamCounts>>);
 
 #[derive(Default)]
 struct StreamCounts {
@@ -77,10 +77,10 @@ struct StreamCounts {
     by_holder: BTreeMap<Holder, usize>,
 }
 
-/// Takes a place until it is dropped.
-struct StreamSlot(Places, Holder);
+/// Takes a slot until it is dropped.
+struct StreamSlot(StreamSlots, Holder);
 
-impl Places {
+impl StreamSlots {
     fn take(&self, holder: Holder) -> Result<StreamSlot, InputError> {
         let mut taken = self.lock();
         let held = taken.by_holder.get(&holder).copied().unwrap_or_default();
@@ -100,8 +100,8 @@ impl Places {
 
 impl Drop for StreamSlot {
     fn drop(&mut self) {
-        let Self(places, holder) = &*self;
-        let mut taken = places.lock();
+        let Self(slots, holder) = &*self;
+        let mut taken = slots.lock();
         taken.all -= 1;
         let held = taken.by_holder.remove(holder).unwrap_or(0);
         if held > 1 {
@@ -130,7 +130,7 @@ impl StreamRegistry {
     pub(crate) fn new() -> Self {
         let open = OPEN.as_gauge(&[]);
         open.set(0);
-        Self { places: Places::default(), stopping: watch::Sender::new(false), open }
+        Self { slots: StreamSlots::default(), stopping: watch::Sender::new(false), open }
     }
 
     /// Ends all streams, also later ones.
@@ -144,8 +144,8 @@ impl Context {
     /// [`InputError::TooManyStreams`].
     pub(crate) fn open_stream(&self, head: &RequestHead<'_>) -> Result<OpenStream, InputError> {
         let streams = &self.streams;
-        let polls = head.path.starts_with("/cluster/v1/endpoints");
-        let place = streams.places.take(Holder { token: head.token(), polls })?;
+        let is_long_poll = head.path.starts_with("/cluster/v1/endpoints");
+        let slot = streams.slots.take(Holder { token: head.token(), is_long_poll })?;
         let counted = GaugeGuard::new(&streams.open);
         let view = self.parts.cluster.view();
         let policy = view.state().auth.policy();
@@ -156,9 +156,9 @@ impl Context {
             heartbeat_after: self.parts.heartbeat_after,
             author: head.author(None),
             operation: Operation::Read,
-            scoped_under: policy.has_scoped_role(&head.caller()).then(|| Box::new(policy.clone())),
+            scoped_policy_at_start: policy.has_scoped_role(&head.caller()).then(|| Box::new(policy.clone())),
             _counted: counted,
-            _place: place,
+            _slot: slot,
         })
     }
 }
@@ -209,7 +209,8 @@ impl OpenStream {
     /// # Errors
     /// [`StreamError::Draining`] and [`StreamError::Denied`].
     pub(crate) fn may_continue_stale(&self, view: &View) -> Result<(), StreamError> {
-        let accepts_scoped = self.scoped_under.as_deref() == Some(view.state().auth.policy());
+        // A scoped role counts only while the policy is the same as at the start of the stream.
+        let accepts_scoped = self.scoped_policy_at_start.as_deref() == Some(view.state().auth.policy());
         permission::may_continue(view.state(), &self.author, self.operation, accepts_scoped)?;
         let record = view.state().nodes.get(&self.cluster.node_id());
         let is_over = *self.stopping.borrow()
@@ -228,7 +229,7 @@ impl OpenStream {
             self.cluster.view().state(),
             &self.author,
             operation,
-            self.scoped_under.is_some(),
+            self.scoped_policy_at_start.is_some(),
         )?;
         if *self.stopping.borrow() { Err(StreamError::Draining) } else { Ok(()) }
     }
@@ -261,10 +262,10 @@ mod tests {
 
     #[test]
     fn no_caller_takes_the_places_of_the_others() {
-        let places = Places::default();
-        let fill = |token: u8, polls| {
-            let holder = Holder { token: Some(TokenId([token; 8])), polls };
-            std::iter::from_fn(|| places.take(holder).ok()).collect::<Vec<_>>()
+        let slots = StreamSlots::default();
+        let fill = |token: u8, is_long_poll| {
+            let holder = Holder { token: Some(TokenId([token; 8])), is_long_poll };
+            std::iter::from_fn(|| slots.take(holder).ok()).collect::<Vec<_>>()
         };
         let greedy = fill(0, true);
         assert_eq!(greedy.len(), SHARED_STREAMS_MAX);
@@ -272,7 +273,7 @@ mod tests {
         assert!(others.iter().all(|held| held.len() == RESERVED_STREAMS_MAX));
         assert!(fill(99, false).is_empty(), "the node is full");
         drop((greedy, others));
-        let taken = places.lock();
+        let taken = slots.lock();
         assert_eq!((taken.all, taken.by_holder.len()), (0, 0));
     }
 }

@@ -27,7 +27,7 @@ pub struct HostNames(BTreeSet<String>);
 
 impl FromIterator<String> for HostNames {
     fn from_iter<I: IntoIterator<Item = String>>(names: I) -> Self {
-        Self(names.into_iter().map(|name| comparable(&name)).collect())
+        Self(names.into_iter().map(|name| normalise_host(&name)).collect())
     }
 }
 
@@ -35,7 +35,7 @@ impl HostNames {
     /// Whether `host` is an address or a name of this node. The owner of another site can make a name of that
     /// site lead here (DNS rebinding), but cannot choose the other two.
     fn has(&self, host: &str) -> bool {
-        let name = comparable(without_port(host));
+        let name = normalise_host(without_port(host));
         let is_address = name.starts_with('[') || name.parse::<Ipv4Addr>().is_ok();
         is_address || name == "localhost" || self.0.contains(&name)
     }
@@ -64,16 +64,16 @@ pub(crate) enum BrowserRefusal {
     UnknownHost { host: String },
 }
 
-/// Refuses calls that a page of another site may have sent. It calls `open_to` only for calls of browsers.
-/// `open_to` returns the names of a node that requires no credentials. Otherwise it returns `None`, because a
-/// page of another site has no credentials.
+/// Refuses calls that a page of another site may have sent. It calls `names_if_no_auth` only for calls of browsers.
+/// That returns the host names of a node that requires no credentials. Otherwise it returns `None`, because a page of
+/// another site has no credentials.
 ///
 /// # Errors
 /// The reason why the call is refused.
 pub(crate) fn check<'n>(
     method: &Method,
     headers: &HeaderMap,
-    open_to: impl FnOnce() -> Option<&'n HostNames>,
+    names_if_no_auth: impl FnOnce() -> Option<&'n HostNames>,
 ) -> Result<(), BrowserRefusal> {
     if !is_browser(headers) {
         return Ok(());
@@ -82,7 +82,7 @@ pub(crate) fn check<'n>(
         headers.get(name).map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned())
     };
     let host = text(&HOST).unwrap_or_default();
-    if let Some(names) = open_to()
+    if let Some(names) = names_if_no_auth()
         && !host.is_empty()
         && !names.has(&host)
     {
@@ -140,7 +140,7 @@ fn is_origin_of(origin: &str, host: &str) -> bool {
         Some(("https", authority)) => (":443", authority),
         _ => return false,
     };
-    let plain = |authority: &str| comparable(authority.strip_suffix(default_port).unwrap_or(authority));
+    let plain = |authority: &str| normalise_host(authority.strip_suffix(default_port).unwrap_or(authority));
     plain(authority) == plain(host)
 }
 
@@ -152,7 +152,7 @@ fn without_port(host: &str) -> &str {
 }
 
 /// Normalises a host name: lower case, and without a trailing dot.
-fn comparable(name: &str) -> String {
+fn normalise_host(name: &str) -> String {
     name.strip_suffix('.').unwrap_or(name).to_ascii_lowercase()
 }
 
@@ -174,11 +174,15 @@ mod tests {
     }
     use Decision::{OtherOrigin, Passes, UnknownHost};
 
-    fn decision(method: &str, headers: &[(&'static str, &str)], open_to: Option<&HostNames>) -> Decision {
+    fn decision(
+        method: &str,
+        headers: &[(&'static str, &str)],
+        names_if_no_auth: Option<&HostNames>,
+    ) -> Decision {
         let header = |(name, value): &(&'static str, &str)| {
             (HeaderName::from_static(name), HeaderValue::from_str(value).unwrap())
         };
-        match check(&method.parse().unwrap(), &headers.iter().map(header).collect(), || open_to) {
+        match check(&method.parse().unwrap(), &headers.iter().map(header).collect(), || names_if_no_auth) {
             Ok(()) => Passes,
             Err(BrowserRefusal::OtherOrigin { .. }) => OtherOrigin,
             Err(BrowserRefusal::UnknownHost { .. }) => UnknownHost,

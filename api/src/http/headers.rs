@@ -111,7 +111,7 @@ pub(crate) fn seen_members(headers: &HeaderMap) -> Result<Option<u64>, InputErro
 /// [`InputError::Header`] for any other form.
 pub(crate) fn expected_version(headers: &HeaderMap) -> Result<Option<u32>, InputError> {
     let expected = single(headers, &IF_MATCH, "If-Match")?.map(revision).transpose()?;
-    // No LRP has version 0.
+    // A number that is too large becomes version 0, which no LRP has.
     Ok(expected.map(|version| u32::try_from(version).unwrap_or(0)))
 }
 

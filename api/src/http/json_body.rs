@@ -22,7 +22,7 @@ pub(crate) fn text(body: &[u8]) -> Result<&[u8], InputError> {
 }
 
 /// Whether a body looks like JSON rather than a form.
-pub(crate) fn is_likely(text: &[u8]) -> bool {
+pub(crate) fn looks_like_json(text: &[u8]) -> bool {
     matches!(text.trim_ascii_start().first(), Some(b'{' | b'['))
 }
 

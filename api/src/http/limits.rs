@@ -41,10 +41,10 @@ pub(crate) fn may_be_large(headers: &HeaderMap, bytes_max: usize) -> bool {
         return false;
     }
     let is_unknown = headers.contains_key(TRANSFER_ENCODING) || headers.contains_key(CONTENT_ENCODING);
-    is_unknown || announced(headers).is_some_and(|bytes| bytes > SMALL_BYTES_MAX)
+    is_unknown || content_length(headers).is_some_and(|bytes| bytes > SMALL_BYTES_MAX)
 }
 
-fn announced(headers: &HeaderMap) -> Option<usize> {
+fn content_length(headers: &HeaderMap) -> Option<usize> {
     headers.get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok()
 }
 
@@ -65,7 +65,7 @@ where
     B: Buf,
 {
     let encoding = Encoding::of(headers)?;
-    if announced(headers).is_some_and(|bytes| bytes > bytes_max) {
+    if content_length(headers).is_some_and(|bytes| bytes > bytes_max) {
         return Err(InputError::BodyTooLarge { bytes_max });
     }
     let body = {

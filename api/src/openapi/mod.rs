@@ -85,7 +85,7 @@ fn operation(route: &Route, schemas: &mut Schemas) -> Value {
         "security": security(route),
     });
     if let Some(body) = &route.body {
-        let content = schemas.sent(body.content);
+        let content = schemas.request_content(body.content);
         operation["requestBody"] = json!({ "required": body.is_required, "content": content });
     }
     operation
@@ -153,7 +153,7 @@ fn responses(route: &Route, schemas: &mut Schemas) -> Value {
         .collect();
     for (status, content) in route.responses {
         let mut response = json!({ "description": meaning(*status), "headers": headers(route.headers) });
-        if let Some(content) = schemas.answered(*content) {
+        if let Some(content) = schemas.response_content(*content) {
             response["content"] = content;
         }
         responses.insert(*status, response);

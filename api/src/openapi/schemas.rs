@@ -10,15 +10,15 @@ use serde_json::{Map, Value, json};
 use crate::{http::request::ApiFamily, routes::Content};
 
 /// The place of the schemas of responses in the document.
-const ANSWERED: &str = "/components/schemas";
+const RESPONSE_SCHEMAS: &str = "/components/schemas";
 /// The place of the schemas of calls until [`Schemas::complete`] moves them to the others.
-const SENT: &str = "/components/sent";
+const REQUEST_SCHEMAS: &str = "/components/sent";
 
 /// Collects schemas. A type may have two, because fields with a default may be missing in an HTTP request,
 /// but never in a response.
 pub(super) struct Schemas {
-    sent: SchemaGenerator,
-    answered: SchemaGenerator,
+    requests: SchemaGenerator,
+    responses: SchemaGenerator,
 }
 
 impl Schemas {
@@ -30,24 +30,24 @@ impl Schemas {
             })
         };
         Self {
-            sent: settings(SENT).for_deserialize().into_generator(),
-            answered: settings(ANSWERED).for_serialize().into_generator(),
+            requests: settings(REQUEST_SCHEMAS).for_deserialize().into_generator(),
+            responses: settings(RESPONSE_SCHEMAS).for_serialize().into_generator(),
         }
     }
 
     /// The content of an HTTP request's body.
-    pub(super) fn sent(&mut self, content: Content) -> Option<Value> {
-        shown(&mut self.sent, content)
+    pub(super) fn request_content(&mut self, content: Content) -> Option<Value> {
+        content_object(&mut self.requests, content)
     }
 
     /// The content of a response; `None` when it is empty.
-    pub(super) fn answered(&mut self, content: Content) -> Option<Value> {
-        shown(&mut self.answered, content)
+    pub(super) fn response_content(&mut self, content: Content) -> Option<Value> {
+        content_object(&mut self.responses, content)
     }
 
     /// The content of a refusal, in the shapes of its API.
     pub(super) fn refusal(&mut self, api_family: ApiFamily, status: u16) -> Value {
-        let schemas = &mut self.answered;
+        let schemas = &mut self.responses;
         match api_family {
             ApiFamily::Cluster | ApiFamily::Ui | ApiFamily::Live => {
                 json!({ "application/json": { "schema": schemas.subschema_for::<cluster::ErrorBody>() } })
@@ -73,7 +73,7 @@ impl Schemas {
 
     /// Adds the schemas to the document that refers to them.
     pub(super) fn complete(mut self, document: &mut Value) {
-        let mut schemas = self.answered.take_definitions(true);
+        let mut schemas = self.responses.take_definitions(true);
         let shared_names: Vec<String> = schemas.keys().cloned().collect();
         let input_name = |name: &str| {
             if shared_names.iter().any(|shared| shared == name) {
@@ -83,7 +83,7 @@ impl Schemas {
             }
         };
         schemas.extend(
-            self.sent
+            self.requests
                 .take_definitions(true)
                 .into_iter()
                 .map(|(type_name, schema)| (input_name(&type_name), schema)),
@@ -91,17 +91,17 @@ impl Schemas {
         document["components"]["schemas"] = Value::Object(schemas);
         each_object(document, &|object| {
             if let Some(Value::String(reference)) = object.get_mut("$ref")
-                && let Some(type_name) = reference.strip_prefix(&format!("#{SENT}/"))
+                && let Some(type_name) = reference.strip_prefix(&format!("#{REQUEST_SCHEMAS}/"))
             {
-                *reference = format!("#{ANSWERED}/{}", input_name(type_name));
+                *reference = format!("#{RESPONSE_SCHEMAS}/{}", input_name(type_name));
             }
-            list_words(object);
+            one_of_to_enum(object);
             widen_numbers(object);
         });
     }
 }
 
-fn shown(schemas: &mut SchemaGenerator, content: Content) -> Option<Value> {
+fn content_object(schemas: &mut SchemaGenerator, content: Content) -> Option<Value> {
     // JSON Schema's keywords for a string that holds JSON. OpenAPI 3.1 has no keyword for a string of many JSON
     // objects.
     let text_of = |schema, description| {
@@ -122,7 +122,7 @@ fn shown(schemas: &mut SchemaGenerator, content: Content) -> Option<Value> {
             ("text/event-stream", text_of(schema_of(schemas), "Server-sent events with this data"))
         }
         Content::EventsOrJson(events, page) => {
-            let mut both = shown(schemas, Content::Events(events))?;
+            let mut both = content_object(schemas, Content::Events(events))?;
             both["application/json"] = json!({ "schema": page(schemas) });
             return Some(both);
         }
@@ -151,7 +151,7 @@ fn each_object(value: &mut Value, change: &impl Fn(&mut Map<String, Value>)) {
 
 /// Turns a `oneOf` of constants into an `enum`, which generators of clients understand. `schemars` writes the
 /// former if the variants have doc comments.
-fn list_words(schema: &mut Map<String, Value>) {
+fn one_of_to_enum(schema: &mut Map<String, Value>) {
     let Some(Value::Array(variants)) = schema.get("oneOf") else { return };
     let words: Option<Vec<Value>> = variants.iter().map(|variant| variant.get("const").cloned()).collect();
     if let Some(words) = words {
@@ -183,7 +183,7 @@ mod tests {
             "items": [{ "format": "uint64" }, { "oneOf": [{ "const": "a" }, { "type": "object" }] }],
         });
         each_object(&mut schema, &|object| {
-            list_words(object);
+            one_of_to_enum(object);
             widen_numbers(object);
         });
         let expected = json!({

@@ -26,9 +26,11 @@ fn operation(name: &str) -> Result<Operation, InputError> {
 }
 
 pub(crate) fn to_wire(record: AuditRow) -> AuditRecord {
-    let in_text = || legacy::audit_words(&record.what).find(|(_, is_id)| *is_id).map(|(id, _)| id.to_owned());
+    // A record without the field `request` may still name one in its description.
+    let request_in_text =
+        || legacy::audit_words(&record.what).find(|(_, is_id)| *is_id).map(|(id, _)| id.to_owned());
     AuditRecord {
-        request: record.request.map(|id| id.to_string()).or_else(in_text),
+        request: record.request.map(|id| id.to_string()).or_else(request_in_text),
         number: record.number,
         index: record.index,
         at: utc(record.at),

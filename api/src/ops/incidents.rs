@@ -20,7 +20,7 @@ use capstan_types::{
 
 use super::{
     machines, nodes,
-    problems::{blocking_node, incident_name, is_away, outage, suspects},
+    problems::{blocking_node, incident_name, is_away, outage, possibly_down},
     volumes,
 };
 use crate::context::Context;
@@ -30,9 +30,9 @@ const SILENCE_MAX: Duration = Duration::from_secs(60 * 60);
 /// The most consequences that the message about a node lists.
 const CONSEQUENCES_NAMED: usize = 8;
 const NODES_MAX: usize = 16;
-/// Each incident has this fact.
+/// An incident fires again when it gains a fact, a short statement of what is wrong. Each incident has this one.
 const EXISTS: &str = "it exists";
-/// So a problem that outlasts its cause fires by itself.
+/// A problem gains this fact when it outlasts the node outage that caused it, so that it then fires by itself.
 const HAS_NO_CAUSE: &str = "no node explains it";
 
 /// A problem before its cause is known.
@@ -65,12 +65,12 @@ pub(crate) async fn all(api: &Context) -> Problems {
         for consequence in &mut consequences {
             consequence.reason.cause = Some(name.clone());
         }
-        if !has_alerts_held(node) || is_open(state, &name) {
+        if !has_alerts_held(node) || has_open_incident(state, &name) {
             problems.insert(name, of_node(state, node, &consequences));
         }
     }
     for Candidate { name, mut reason, blocking_node, .. } in candidates {
-        if blocking_node.is_some_and(has_alerts_held) && !is_open(state, &name) {
+        if blocking_node.is_some_and(has_alerts_held) && !has_open_incident(state, &name) {
             continue;
         }
         if reason.cause.is_none() {
@@ -79,6 +79,7 @@ pub(crate) async fn all(api: &Context) -> Problems {
         problems.insert(name, reason);
     }
 
+    // An unreachable machine cannot report its problems, so the open incidents of the cluster stay open.
     if may_hide_problems(state, &views, wall) {
         for (name, reason) in state.triggers.incidents().filter(|(name, _)| name.starts_with("cluster/")) {
             let present = problems.entry(name.clone()).or_insert_with(|| reason.clone());
@@ -93,7 +94,7 @@ pub(crate) async fn all(api: &Context) -> Problems {
     problems
 }
 
-fn is_open(state: &State, name: &str) -> bool {
+fn has_open_incident(state: &State, name: &str) -> bool {
     state.triggers.incidents().any(|(open, _)| **open == *name)
 }
 
@@ -107,7 +108,7 @@ fn may_hide_problems(state: &State, views: &[NodeView], wall: Timestamp) -> bool
 }
 
 fn of_lrps(state: &State, wall: Timestamp) -> Vec<Candidate> {
-    let candidates = suspects(state).filter_map(|desired| {
+    let candidates = possibly_down(state).filter_map(|desired| {
         let outage = outage(state, desired, |_| true, wall)?;
         let finding = outage.finding();
         // A site needs both its LRP and a proxy, so the end of one incident does not say that it is back.
@@ -135,7 +136,8 @@ fn of_node(state: &State, node: NodeId, consequences: &[&mut Candidate]) -> Inci
             consequences.len() - CONSEQUENCES_NAMED
         ));
     }
-    // These count as running until the node is declared lost, and must not fire again then.
+    // Pinned instances count as running until the node is declared lost. List them already now, so that the incident
+    // does not gain a fact and fire again then.
     let mut pinned = volumes::pinned_to(state, node);
     pinned.retain(|guid| consequences.iter().all(|it| it.name.strip_prefix("lrp/") != Some(guid)));
     if !pinned.is_empty() {
@@ -157,13 +159,14 @@ fn of_cluster(
     state: &State,
     views: &[NodeView],
     wall: Timestamp,
-    is_held: impl Fn(NodeId) -> bool,
+    has_alerts_held: impl Fn(NodeId) -> bool,
 ) -> Vec<Candidate> {
     let statuses: Vec<_> = views.iter().filter_map(|view| view.status.as_ref()).collect();
     let findings = doctor::findings(&statuses, UtcTime::from_unix_nanos(wall.0));
     let (log_outage, log_losses) = doctor::log_findings(&statuses);
-    let is_all_held = |finding: &Finding| {
-        !finding.nodes.is_empty() && finding.nodes.iter().all(|name| state.named(name).is_some_and(&is_held))
+    let are_all_alerts_held = |finding: &Finding| {
+        !finding.nodes.is_empty()
+            && finding.nodes.iter().all(|name| state.named(name).is_some_and(&has_alerts_held))
     };
     let candidates = CLUSTER_PROBLEMS.into_iter().filter_map(|(name, codes)| {
         let mut relevant: Vec<&Finding> = match name {
@@ -171,7 +174,7 @@ fn of_cluster(
             LOST_LOGS_PROBLEM => log_losses.iter().collect(),
             _ => findings.iter().filter(|it| codes.contains(&it.code)).collect(),
         };
-        relevant.retain(|finding| is_open(state, name) || !is_all_held(finding));
+        relevant.retain(|finding| has_open_incident(state, name) || !are_all_alerts_held(finding));
         of_findings(state, name, &relevant)
     });
     candidates.collect()

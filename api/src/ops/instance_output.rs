@@ -51,7 +51,7 @@ pub(crate) async fn first_page(
     }
     match node {
         Some(node) => Ok((node, api.parts.output.read(node, selection.clone()).await?)),
-        None => of_servers(api, view, selection).await,
+        None => first_page_from_any_server(api, view, selection).await,
     }
 }
 
@@ -109,7 +109,7 @@ pub(crate) async fn last_matches(
 }
 
 /// The first server with output, starting with this one, and its first page.
-async fn of_servers(
+async fn first_page_from_any_server(
     api: &Context,
     view: &View,
     selection: &ReadOutput,

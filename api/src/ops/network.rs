@@ -22,7 +22,7 @@ pub(crate) fn report(state: &State, is_visible: impl Fn(&str) -> bool) -> Networ
     report.refuses_plain_tunnels = network_policy::refuses_plain_tunnels(state);
     report.plain_nodes =
         network_policy::plain_nodes(state).map(|node| state.name(node).to_string()).collect();
-    // The ports of the proxies are the way in.
+    // The proxies are left out, because their ports are meant to be public.
     let listed =
         state.lrps.all_desired().filter(|it| it.guid.as_str() != PROXY && is_visible(it.guid.as_str()));
     for desired in listed {

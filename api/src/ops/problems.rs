@@ -20,7 +20,7 @@ use capstan_types::cluster::{MachineState, Outage};
 use super::{ingress, lrps::summary, machines};
 use crate::context::Context;
 
-/// Each is a finding of its own.
+/// The most outages that a status lists. Each becomes a finding of the doctor.
 const SITES_NAMED: usize = 20;
 /// The most host names of one outage.
 const HOSTS_MAX: usize = 1_000;
@@ -30,7 +30,7 @@ const BLOCKED_MAX: usize = 200;
 /// How far log time is ahead of this node's clock; `None` if that is less than a minute.
 pub(crate) fn time_ahead(api: &Context) -> Option<Duration> {
     let view = api.parts.cluster.view();
-    // Without entries, log time continues almost at the real speed.
+    // Estimate the present log time: without new entries, it advances at 98% of the real speed.
     let now = view.state().log_time().after(view.age() / 100 * 98);
     let ahead = now.since(api.parts.clock.wall());
     if ahead.as_secs() >= 60 { Some(ahead) } else { None }
@@ -41,7 +41,7 @@ pub(crate) fn sites_down(state: &State, is_visible: impl Fn(&str) -> bool, wall:
     if state.is_held() {
         return Vec::new();
     }
-    let down = suspects(state).filter(|lrp| is_visible(lrp.guid.as_str()) || is_proxy(state, &lrp.guid));
+    let down = possibly_down(state).filter(|lrp| is_visible(lrp.guid.as_str()) || is_proxy(state, &lrp.guid));
     let sites = down.filter_map(|lrp| {
         let outage = outage(state, lrp, &is_visible, wall)?;
         let has_port = !lrp.definition.publish.is_empty() && !is_proxy(state, &lrp.guid);
@@ -52,7 +52,7 @@ pub(crate) fn sites_down(state: &State, is_visible: impl Fn(&str) -> bool, wall:
 
 /// Lists the LRPs that may be down: those that lack an instance, and idle sites. The proxy is always listed,
 /// because it lacks no instance once its machines are gone.
-pub(super) fn suspects(state: &State) -> impl Iterator<Item = &Arc<DesiredRecord>> {
+pub(super) fn possibly_down(state: &State) -> impl Iterator<Item = &Arc<DesiredRecord>> {
     let proxy = state.lrps.desired(PROXY).filter(|lrp| is_proxy(state, &lrp.guid));
     let others = state.lrps.down_after(None).chain(state.lrps.idle_sites());
     proxy.into_iter().chain(others.filter(|lrp| !is_proxy(state, &lrp.guid)))
@@ -82,6 +82,7 @@ pub(crate) fn outage(
     let counted = summary::to_wire(state, desired, &state.lrps.summary(desired, state.log_time().max(wall)));
     let exited = state.lrps.exited_of_site(desired);
     let is_scaled_to_zero = counted.wanted == 0 && !is_proxy(state, &desired.guid);
+    // Instances of a site that have exited with 0 count as running, but serve nothing.
     if counted.running > exited || is_scaled_to_zero {
         return None;
     }
@@ -114,7 +115,7 @@ pub(crate) fn outage(
 
 /// The node that takes no work, and without which an instance of the LRP cannot run.
 pub(crate) fn blocking_node(state: &State, desired: &DesiredRecord) -> Option<NodeId> {
-    let is_closed = |node: &NodeId| machines::machine_state(state, *node) != MachineState::Up;
+    let takes_no_work = |node: &NodeId| machines::machine_state(state, *node) != MachineState::Up;
     let groups = state.lrps.desired_groups(desired);
     let instances = groups.filter_map(|(_, group)| group.instance.as_deref());
     let pinned = instances.filter(|actual| !actual.is_running()).find_map(|actual| {
@@ -125,14 +126,14 @@ pub(crate) fn blocking_node(state: &State, desired: &DesiredRecord) -> Option<No
             return None;
         }
         let pinned = volumes::pin(&state.volumes, actual.bindings.as_deref()?).ok()?;
-        pinned.filter(is_closed)
+        pinned.filter(takes_no_work)
     });
     if pinned.is_some() {
         return pinned;
     }
     let matching = || state.matching(desired.definition.selector());
-    let are_all_closed = matching().all(|node| is_closed(&node));
-    if are_all_closed { matching().next() } else { None }
+    let none_takes_work = matching().all(|node| takes_no_work(&node));
+    if none_takes_work { matching().next() } else { None }
 }
 
 pub(crate) fn is_away(state: &State, node: NodeId) -> bool {
@@ -142,7 +143,7 @@ pub(crate) fn is_away(state: &State, node: NodeId) -> bool {
 /// The name of the node that keeps each `lrp/GUID` and `backup/SUBJECT` from running.
 pub(crate) fn blocked(state: &State) -> BTreeMap<String, String> {
     let mut blocked = BTreeMap::new();
-    for desired in suspects(state).take(BLOCKED_MAX) {
+    for desired in possibly_down(state).take(BLOCKED_MAX) {
         if let Some(node) = blocking_node(state, desired) {
             blocked.insert(
                 incident_name(desired),

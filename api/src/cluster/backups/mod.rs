@@ -34,7 +34,7 @@ pub(crate) async fn overview(api: &Context, head: &RequestHead<'_>) -> Result<Re
     let state = view.state();
     let is_visible = visible_subjects(state, &head.caller(), Operation::Read);
     let mut shown = view::overview(state, &is_visible, api.parts.clock.wall().max(state.log_time()));
-    // The address and restic's messages about it belong to the cluster.
+    // Only a caller who may see the cluster's own backups gets the address, and restic's messages about it.
     if let Some(repository) = &mut shown.repository
         && !is_visible(&BackupSubject::Cluster)
     {
@@ -152,8 +152,8 @@ async fn propose(
     command: BackupsCommand,
 ) -> Result<CommittedReply, ApiError> {
     let command = Command::Backups(Box::new(command));
-    auth::commands::check(api, head, &command, None).await?;
-    // A full disk is a reason to want a backup, or a restore on another node.
+    auth::commands::check(api, head, &command, auth::NO_ACL).await?;
+    // `frees_space` admits the command on a full disk, which is a reason to want a backup or a restore elsewhere.
     let options = ProposeOptions { frees_space: true, ..auth::options(head, body)? };
     Ok(api.parts.cluster.propose(command, options).await?)
 }

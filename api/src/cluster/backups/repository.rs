@@ -38,8 +38,9 @@ pub(crate) async fn enable(api: &Context, head: &RequestHead<'_>, body: &[u8]) -
         setup.every_seconds.or(current.map(|it| it.every_secs)).unwrap_or(INTERVAL_DEFAULT.as_secs());
     check_interval(every_secs).map_err(Rejection::from)?;
     let allows_pauses = setup.allow_pauses.or(current.map(|it| it.allows_pauses)).unwrap_or_default();
-    let access = access_of(api, &state, &setup).await?;
-    let (id, created) = open(api, &access, setup.repository.is_some()).await.map_err(refusal)?;
+    let access = merge_access(api, &state, &setup).await?;
+    let may_create = setup.repository.is_some();
+    let (id, created) = open_or_create(api, &access, may_create).await.map_err(refusal)?;
 
     let name = RepositoryAccess::secret_name();
     let value = serde_json::to_vec(&access).expect("it has only strings");
@@ -57,7 +58,7 @@ pub(crate) async fn enable(api: &Context, head: &RequestHead<'_>, body: &[u8]) -
             revision,
         };
         let command = Command::Backups(Box::new(BackupsCommand::Enable(enable)));
-        let index = match api.commit(command, auth::options_for(head, None, None)).await {
+        let index = match api.commit(command, auth::options_without_key(head)).await {
             Err(ApiError::Refused(Rejection::SecretsChanged)) => continue,
             committed => committed?,
         };
@@ -75,7 +76,11 @@ pub(crate) async fn disable(api: &Context, head: &RequestHead<'_>) -> Result<Res
 
 /// Merges the setup with the stored address and credentials. The stored credentials are kept only if the
 /// address stays the same.
-async fn access_of(api: &Context, state: &State, setup: &BackupSetup) -> Result<RepositoryAccess, Rejection> {
+async fn merge_access(
+    api: &Context,
+    state: &State,
+    setup: &BackupSetup,
+) -> Result<RepositoryAccess, Rejection> {
     let stored = api.parts.secret_keys.decrypt(state, &RepositoryAccess::secret_name()).await.ok();
     let stored = stored.and_then(|json| serde_json::from_slice::<RepositoryAccess>(&json).ok());
     let mut access = match (stored, &setup.repository) {
@@ -91,7 +96,7 @@ async fn access_of(api: &Context, state: &State, setup: &BackupSetup) -> Result<
 }
 
 /// Returns the id of the repository, and whether it is new.
-async fn open(
+async fn open_or_create(
     api: &Context,
     access: &RepositoryAccess,
     may_create: bool,

@@ -28,7 +28,7 @@ use crate::{
     ops::backups::visible_subjects,
 };
 
-/// Each starts a process on the node of its volume.
+/// The most concurrent surveys. Each starts a process on the node of its volume.
 const SURVEYS_AT_ONCE: usize = 8;
 
 /// Responds with the backup method of each visible volume, including those that have no backup.
@@ -46,7 +46,7 @@ pub(crate) async fn coverage(api: &Context, head: &RequestHead<'_>) -> Result<Re
             state.backups.policy(name.as_str()).is_some_and(|it| it.method == Some(BackupMethod::Off));
         let is_in_use = volume.is_attached && volume.was_used;
         if is_in_use && let Some(guid) = instance::owner(name.as_str()).map(|key| key.guid) {
-            if let Some(coverage) = of_instance(state, name, &guid)
+            if let Some(coverage) = instance_volume_coverage(state, name, &guid)
                 && is_shown(&coverage.subject)
                 && volumes_by_subject.contains_key(&coverage.subject)
             {
@@ -58,7 +58,7 @@ pub(crate) async fn coverage(api: &Context, head: &RequestHead<'_>) -> Result<Re
     }
     let mut surveys = Vec::new();
     for (subject, names) in volumes_by_subject.iter().filter(|(subject, _)| is_shown(subject)) {
-        surveys.extend(names.iter().map(|name| of_volume(api, state, subject, name)));
+        surveys.extend(names.iter().map(|name| volume_coverage(api, state, subject, name)));
     }
     let mut list = VolumeCoverageList::default();
     list.volumes = stream::iter(surveys).buffered(SURVEYS_AT_ONCE).collect().await;
@@ -67,19 +67,19 @@ pub(crate) async fn coverage(api: &Context, head: &RequestHead<'_>) -> Result<Re
     Ok(at_index(response::json(StatusCode::OK, &list), state.index()))
 }
 
-async fn of_volume(
+async fn volume_coverage(
     api: &Context,
     state: &State,
     subject: &BackupSubject,
     name: &VolumeName,
 ) -> VolumeCoverage {
-    // Before `enable`, the list shows the pauses that it would ask about.
+    // Without a repository, assume that pauses are allowed. The list then shows those that `enable` would ask about.
     let allows_pauses = state.backups.repository().is_none_or(|repository| repository.allows_pauses);
     // The outer error means that the survey has failed, the inner one that no method is safe.
     let method: Result<Result<Method, Unsafe>, String> =
         match (method::chosen(state, name), state.volumes.get(name.as_str())) {
             (Some(method), _) => Ok(method),
-            (None, volume) => facts(api, state, name, volume)
+            (None, volume) => survey_volume(api, state, name, volume)
                 .await
                 .map(|facts| method::by_facts(state, name, facts, allows_pauses)),
         };
@@ -96,7 +96,7 @@ async fn of_volume(
     shown
 }
 
-async fn facts(
+async fn survey_volume(
     api: &Context,
     state: &State,
     name: &VolumeName,
@@ -113,7 +113,7 @@ async fn facts(
 }
 
 /// Describes a volume that belongs to one instance, and so has no backup. Returns `None` if its LRP is gone.
-fn of_instance(state: &State, name: &VolumeName, guid: &ProcessGuid) -> Option<VolumeCoverage> {
+fn instance_volume_coverage(state: &State, name: &VolumeName, guid: &ProcessGuid) -> Option<VolumeCoverage> {
     let definition = &state.lrps.desired(guid.as_str())?.definition;
     let mut shown = VolumeCoverage::default();
     shown.volume = name.to_string();

@@ -54,7 +54,8 @@ pub(crate) async fn get(api: &Context, head: &RequestHead<'_>, name: &str) -> Re
         let project = project(view.state(), &name)?.detail();
         Ok::<_, Rejection>(at_index(response::json(StatusCode::OK, &project), view.index()))
     });
-    Ok(shown.await??)
+    let response = shown.await?;
+    Ok(response?)
 }
 
 pub(crate) async fn put(
@@ -68,8 +69,8 @@ pub(crate) async fn put(
     // The record has the revision that its caller has read, and this node must know all releases up to that.
     let view = api.parts.cluster.read(Consistency::Linearizable).await?;
     let command = Command::PutCompose(PutCompose::of(view.state(), name, author(api, head)?, record));
-    auth::commands::check(api, head, &command, None).await?;
-    // `compose down` writes the record too.
+    auth::commands::check(api, head, &command, auth::NO_ACL).await?;
+    // `compose down` writes the record too, and must work on a full disk.
     let options = ProposeOptions { frees_space: true, ..auth::options(head, body)? };
     let index = api.commit(command, options).await?;
     Ok(at_index(response::empty(StatusCode::NO_CONTENT), index))
@@ -91,11 +92,11 @@ pub(crate) async fn rollback(
         .and_then(|project| project.direct_rollback(&rollback, &by, || generate(&*api.parts.entropy)))
         .map_err(Rejection::from)?;
     for command in &commands {
-        auth::commands::check(api, head, command, None).await?;
+        auth::commands::check(api, head, command, auth::NO_ACL).await?;
     }
     let mut last_index = view.index();
     for command in commands {
-        last_index = api.commit(command, auth::options_for(head, None, None)).await?;
+        last_index = api.commit(command, auth::options_without_key(head)).await?;
     }
     Ok(at_index(response::empty(StatusCode::ACCEPTED), last_index))
 }

@@ -61,7 +61,8 @@ pub(crate) async fn upload(api: &Context, call: HttpRequest<'_>) -> Result<Respo
     let manifest = Manifest::from(validate::extended_manifest(&sent, &sent.extras).map_err(LrpRefusal::Lrp)?);
     let mut receipt = ManifestReceipt::default();
     receipt.id = manifest.id();
-    // Most manifests of a release are those of the last one. Only the holder of the lock can drop them.
+    // Skip the commit if the stack has this manifest already, as for most manifests of a release. That is safe while
+    // the caller holds the lock, because only the holder can drop manifests.
     let name = decode_segment(call.params[0])?;
     let view = api.parts.cluster.view();
     let stack = view.state().compose.get(&name);
@@ -86,15 +87,17 @@ pub(crate) async fn submit(api: &Context, call: HttpRequest<'_>) -> Result<Respo
     let submission: ReleaseSubmission = json_body::read(&call.body)?;
     let name = decode_segment(call.params[0])?;
     let view = api.parts.cluster.read(Consistency::Linearizable).await?;
-    let present = releases::project(view.state(), &name).map(|project| project.with_releases(usize::MAX));
+    let existing_stack =
+        releases::project(view.state(), &name).map(|project| project.with_releases(usize::MAX));
 
     let mut begin = begin_command(api, call.head, ticket(&call)?)?;
     begin.entry.describe(&submission.message, &submission.commit);
     begin.entry.rollback_to = submission.rollback_to;
     begin.plan = Some(Arc::new(submission.plan));
     begin.is_atomic = submission.atomic;
-    begin.records_present =
-        submission.rollback_to.is_none() && present.is_ok_and(|it| it.has_unknown_release(submission.atomic));
+    // Running services that no release has recorded first get a release of their own.
+    begin.records_present = submission.rollback_to.is_none()
+        && existing_stack.is_ok_and(|it| it.has_unknown_release(submission.atomic));
     self::begin(api, &call, begin).await
 }
 
@@ -118,7 +121,7 @@ pub(crate) async fn roll_back(api: &Context, call: HttpRequest<'_>) -> Result<Re
 
 pub(crate) async fn progress(api: &Context, call: HttpRequest<'_>) -> Result<Response, ApiError> {
     let from_line = query::parsed(call.head.query, "from_line", "is not the number of a line")?;
-    let number = number(&call)?;
+    let number = release_number(&call)?;
     let view = read::view(&api.parts.cluster, call.head).await?;
     show(view.state(), &call, number, from_line.unwrap_or(0), StatusCode::OK)
 }
@@ -131,11 +134,11 @@ pub(crate) async fn cancel(api: &Context, call: HttpRequest<'_>) -> Result<Respo
     };
     let next = format!("capstan compose -p {:.256} history", call.params[0]);
     let failure = ReleaseFailure::new(ReleaseFailureKind::Cancelled, message, next);
-    commit(api, &call, StackAction::Cancel { release: number(&call)?, failure }).await.map(done)
+    commit(api, &call, StackAction::Cancel { release: release_number(&call)?, failure }).await.map(done)
 }
 
 pub(crate) async fn abandon(api: &Context, call: HttpRequest<'_>) -> Result<Response, ApiError> {
-    commit(api, &call, StackAction::Abandon { release: number(&call)? }).await.map(done)
+    commit(api, &call, StackAction::Abandon { release: release_number(&call)? }).await.map(done)
 }
 
 fn lock_command(
@@ -187,8 +190,8 @@ async fn commit(api: &Context, call: &HttpRequest<'_>, action: StackAction) -> R
     let frees_space = !matches!(action, StackAction::Upload { .. } | StackAction::Begin(_));
     let command =
         Command::Stack(Box::new(StackCommand { stack: decode_segment(call.params[0])?.into(), action }));
-    auth::commands::check(api, call.head, &command, None).await?;
-    api.commit(command, ProposeOptions { frees_space, ..auth::options_for(call.head, None, None) }).await
+    auth::commands::check(api, call.head, &command, auth::NO_ACL).await?;
+    api.commit(command, ProposeOptions { frees_space, ..auth::options_without_key(call.head) }).await
 }
 
 fn show(
@@ -217,7 +220,7 @@ fn ticket(call: &HttpRequest<'_>) -> Result<Arc<str>, InputError> {
     Ok(ticket.into())
 }
 
-fn number(call: &HttpRequest<'_>) -> Result<u32, InputError> {
+fn release_number(call: &HttpRequest<'_>) -> Result<u32, InputError> {
     call.params[1].parse().map_err(|_| refused_segment(call.params[1], "it is not the number of a release"))
 }
 

@@ -33,7 +33,7 @@ use crate::{
 
 /// A version of a list that a caller may have.
 #[derive(Clone, Copy)]
-struct Version<'a> {
+struct KnownVersion<'a> {
     /// `None` stands for all lists together.
     name: Option<&'a str>,
     after: Option<u64>,
@@ -42,16 +42,21 @@ struct Version<'a> {
 /// Responds with the endpoints under all names.
 pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let wanted = EndpointsQuery::of(head.query)?;
-    let (table, stale_for) = newest(api, head, None, &wanted).await?;
+    let (table, stale_for) = long_poll(api, head, None, &wanted).await?;
     let view = api.parts.cluster.view();
     let visible = VisibleObjects::new(view.state(), &head.caller(), Operation::Endpoints);
     // A large cluster has hundreds of thousands of names.
-    let build = move |_: &View| all(&table, &visible, stale_for, wanted.format);
+    let build = move |_: &View| list_response(&table, &visible, stale_for, wanted.format);
     let response = api.build_list(head, view, StatePart::Lrps, build).await?;
     Ok(api.memory.count(|| head.account(), response)?)
 }
 
-fn all(table: &EndpointTable, visible: &VisibleObjects, stale_for: Option<u64>, format: Format) -> Response {
+fn list_response(
+    table: &EndpointTable,
+    visible: &VisibleObjects,
+    stale_for: Option<u64>,
+    format: Format,
+) -> Response {
     let lists: Vec<_> = table.lists().filter(|(name, _)| visible.has(ObjectKind::Endpoint, name)).collect();
     let response = match format {
         Format::Own => {
@@ -70,7 +75,7 @@ fn all(table: &EndpointTable, visible: &VisibleObjects, stale_for: Option<u64>, 
 pub(crate) async fn get(api: &Context, head: &RequestHead<'_>, name: &str) -> Result<Response, ApiError> {
     let name = decode_segment(name)?;
     let wanted = EndpointsQuery::of(head.query)?;
-    let (table, stale_for) = newest(api, head, Some(&name), &wanted).await?;
+    let (table, stale_for) = long_poll(api, head, Some(&name), &wanted).await?;
     let list = table.list(&name).ok_or_else(|| InputError::NoSuchName { name: excerpt(&name) })?;
     let lists = [(&*name, list)];
     let response = match wanted.format {
@@ -85,25 +90,26 @@ pub(crate) async fn get(api: &Context, head: &RequestHead<'_>, name: &str) -> Re
     Ok(at_index(response, table.index()))
 }
 
-/// The newest table, and its age as in [`age`]. If the caller has its version already, waits for the next
+/// The newest table, and its age as in [`staleness_secs`]. If the caller has its version already, waits for the next
 /// one.
-async fn newest(
+async fn long_poll(
     api: &Context,
     head: &RequestHead<'_>,
     name: Option<&str>,
     wanted: &EndpointsQuery,
 ) -> Result<(Arc<EndpointTable>, Option<u64>), ApiError> {
-    let stale_for = age(api, wanted)?;
-    let version = Version { name, after: wanted.after };
-    let mut tables = api.endpoints.reach(&api.parts.cluster, wanted.after.unwrap_or_default()).await?;
-    let known = present(&tables);
-    if version.is_before(&known) {
-        return Ok((known, stale_for));
+    let stale_for = staleness_secs(api, wanted)?;
+    let version = KnownVersion { name, after: wanted.after };
+    let mut tables =
+        api.endpoints.wait_for_index(&api.parts.cluster, wanted.after.unwrap_or_default()).await?;
+    let table = current_table(&tables);
+    if version.is_outdated_by(&table) {
+        return Ok((table, stale_for));
     }
     let mut open = api.open_stream(head)?;
     // A node that stops responds at once, and the caller continues at another one.
     tokio::select! {
-        () = version.next(&mut tables) => {}
+        () = version.wait_for_newer(&mut tables) => {}
         () = sleep(wanted.wait) => {}
         () = open.ended() => {}
     }
@@ -111,24 +117,24 @@ async fn newest(
     if let Err(StreamError::Denied(denied)) = open.may_finish(Operation::Endpoints) {
         return Err(InputError::from(denied).into());
     }
-    Ok((present(&tables), age(api, wanted)?))
+    Ok((current_table(&tables), staleness_secs(api, wanted)?))
 }
 
 /// The table of a node that has caught up.
-fn present(tables: &Tables) -> Arc<EndpointTable> {
+fn current_table(tables: &Tables) -> Arc<EndpointTable> {
     tables.borrow().clone().expect("`follow` sends a table before it sends an index")
 }
 
-impl Version<'_> {
+impl KnownVersion<'_> {
     /// Waits for a table with a newer version, or until the node stops.
-    async fn next(self, tables: &mut Tables) {
+    async fn wait_for_newer(self, tables: &mut Tables) {
         let has_next =
-            |table: &Option<Arc<EndpointTable>>| table.as_deref().is_some_and(|it| self.is_before(it));
+            |table: &Option<Arc<EndpointTable>>| table.as_deref().is_some_and(|it| self.is_outdated_by(it));
         let _ = tables.wait_for(has_next).await;
     }
 
     /// Whether a table has a newer version. Also true if the caller has none, or if the list is gone.
-    fn is_before(self, table: &EndpointTable) -> bool {
+    fn is_outdated_by(self, table: &EndpointTable) -> bool {
         let index = match self.name {
             Some(name) => table.list(name).map(List::index),
             None => Some(table.index()),
@@ -142,7 +148,7 @@ impl Version<'_> {
 ///
 /// # Errors
 /// [`InputError::TooStale`] if the caller does not accept that.
-fn age(api: &Context, wanted: &EndpointsQuery) -> Result<Option<u64>, InputError> {
+fn staleness_secs(api: &Context, wanted: &EndpointsQuery) -> Result<Option<u64>, InputError> {
     let cluster = &api.parts.cluster;
     let Some(silence) = cluster.silence() else { return Ok(None) };
     if wanted.max_stale.is_some_and(|max| silence > max) {

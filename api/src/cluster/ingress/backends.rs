@@ -1,6 +1,7 @@
 //! Traefik's services and transports for the instances behind a route.
 //!
-//! An instance with a port for proxies has its own certificate. A proxy trusts it, and also shows it as its own.
+//! An instance with a port for proxies has its own certificate. A proxy trusts it, and also uses it as its client
+//! certificate.
 
 use std::collections::BTreeSet;
 

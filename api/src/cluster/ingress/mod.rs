@@ -38,16 +38,17 @@ const MAJORITY_WAIT: Duration = Duration::from_secs(1);
 pub(crate) async fn configuration(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let cluster = &api.parts.cluster;
     let index = query::index(head.query)?;
+    // The proxies that Capstan runs itself send the index of their instance.
     let is_managed = index.is_some();
     let view = if is_managed && head.headers.contains_key(HAS_ROUTES) {
-        // These proxies ask the servers in turn, and must never go back in time.
+        // These proxies ask the servers in turn, and must never get an older configuration than they have.
         cluster.read(Consistency::Linearizable).await?
     } else if is_managed
         && let Ok(Ok(view)) = timeout(MAJORITY_WAIT, cluster.read(Consistency::Linearizable)).await
     {
         view
     } else {
-        api.endpoints.reach(cluster, 0).await?;
+        api.endpoints.wait_for_index(cluster, 0).await?;
         cluster.view()
     };
     let served = ServedCertificates::read(api, view.state()).await?;
@@ -103,7 +104,8 @@ async fn shared_configuration(
         let json = traefik::configuration(&inputs, view.state(), is_managed, bytes_max(view.state()))?;
         Ok((configs[slot].insert(ProxyConfig::new(inputs, json)).body(), view.index()))
     });
-    Ok(built.await??)
+    let configuration = built.await?;
+    Ok(configuration?)
 }
 
 /// The largest configuration. Sites with different lists of networks still repeat the trusted proxies.

@@ -152,7 +152,7 @@ pub(super) fn configuration(
 
 fn http<'a>(inputs: &'a ProxyInputs, sites: &'a Sites, is_managed: bool) -> Http<'a> {
     let config = &inputs.config;
-    let mut http = shared(inputs);
+    let mut http = common_entries(inputs);
     if is_managed {
         add_own_routers(&mut http, inputs);
     }
@@ -181,11 +181,11 @@ fn http<'a>(inputs: &'a ProxyInputs, sites: &'a Sites, is_managed: bool) -> Http
             middlewares.insert(0, "no-forwarded".to_owned());
         }
         if with_restricted_path.contains(&site.host) {
-            http.middlewares.set("plain-slashes", plain_slashes());
+            http.middlewares.set("plain-slashes", reject_encoded_slashes());
             middlewares.insert(0, "plain-slashes".to_owned());
         }
         Router { name, rule: rule(site), rank, allow, middlewares, service }.add(&mut http, config);
-        http.routers.set(format!("redirect-{site}"), to_https(&rule(site), config));
+        http.routers.set(format!("redirect-{site}"), https_redirect_router(&rule(site), config));
     }
     http
 }
@@ -230,7 +230,7 @@ impl io::Write for ByteCounter {
 
 /// Builds the middleware that refuses encoded slashes in paths. An application may decode `/admin%2Fusers`,
 /// which the rule for `/admin` does not match.
-fn plain_slashes() -> Value {
+fn reject_encoded_slashes() -> Value {
     json!({ "encodedCharacters": {
         "allowEncodedSemicolon": true, "allowEncodedPercent": true, "allowEncodedQuestionMark": true, "allowEncodedHash": true,
     } })
@@ -286,7 +286,8 @@ impl<'a> Router<'a> {
                 if entry == "websecure" {
                     router["tls"] = json!({});
                 }
-                // A condition makes a rule longer, but must not put it before a longer prefix.
+                // By default the longest rule wins. An added condition must not beat a longer path prefix, so the
+                // priority is explicit.
                 if is_behind_proxy || self.rank > SITE_PART_BYTES_MAX {
                     router["priority"] = json!(2 + 2 * self.rank + usize::from(is_forwarded));
                 }
@@ -296,7 +297,7 @@ impl<'a> Router<'a> {
     }
 }
 
-fn to_https(rule: &str, config: &Config) -> Value {
+fn https_redirect_router(rule: &str, config: &Config) -> Value {
     let mut router =
         json!({ "entryPoints": ["web"], "rule": rule, "middlewares": ["https"], "service": "noop@internal" });
     if !config.trusted_proxies.is_empty() {
@@ -307,7 +308,7 @@ fn to_https(rule: &str, config: &Config) -> Value {
 
 fn add_own_routers<'a>(http: &mut Http<'a>, inputs: &'a ProxyInputs) {
     let config = &inputs.config;
-    // So a proxy is healthy only once it has its routes.
+    // The health check of a proxy needs this router, so it passes only once the proxy has its routes.
     http.routers.set(
         "ready",
         json!({ "entryPoints": ["capstan"], "rule": "Path(`/ready`)", "service": "ping@internal" }),
@@ -321,8 +322,8 @@ fn add_own_routers<'a>(http: &mut Http<'a>, inputs: &'a ProxyInputs) {
         "rule": "ClientIP(`127.0.0.1`) && Host(`127.0.0.1`) && Path(`/cluster/v1/ingress`)", "service": "servers@file",
     }));
     // Traefik checks only the `X-Forwarded` headers, but some frameworks read the visitor's address from this one.
-    http.middlewares.set("no-forwarded", setting_header("Forwarded", ""));
-    http.middlewares.set("has-routes", setting_header(super::HAS_ROUTES, "true"));
+    http.middlewares.set("no-forwarded", set_header_middleware("Forwarded", ""));
+    http.middlewares.set("has-routes", set_header_middleware(super::HAS_ROUTES, "true"));
 
     let hooks = " && Method(`POST`) && PathRegexp(`^/cluster/v1/hooks/[^/]+/[^/]+$`)";
     for (name, host, paths) in [("hooks", &config.hooks_host, hooks), ("ui", &config.ui_host, "")] {
@@ -331,8 +332,8 @@ fn add_own_routers<'a>(http: &mut Http<'a>, inputs: &'a ProxyInputs) {
             let middlewares = ["via-ingress", "retry"].map(String::from).into();
             http.services
                 .set("api", balancer(&inputs.server_urls.iter().cloned().collect(), "api@file", true));
-            http.middlewares.set("via-ingress", setting_header(VIA_INGRESS.as_str(), "true"));
-            http.routers.set(format!("{name}-to-https"), to_https(&rule, config));
+            http.middlewares.set("via-ingress", set_header_middleware(VIA_INGRESS.as_str(), "true"));
+            http.routers.set(format!("{name}-to-https"), https_redirect_router(&rule, config));
             let rank = OWN_PRIORITY / 4 + paths.len();
             Router { name: name.into(), rule, rank, allow: Vec::new(), middlewares, service: "api".into() }
                 .add(http, config);
@@ -340,12 +341,12 @@ fn add_own_routers<'a>(http: &mut Http<'a>, inputs: &'a ProxyInputs) {
     }
 }
 
-fn setting_header(name: &str, value: &str) -> Value {
+fn set_header_middleware(name: &str, value: &str) -> Value {
     json!({ "headers": { "customRequestHeaders": { name: value } } })
 }
 
 /// All that belongs to no site.
-fn shared(inputs: &ProxyInputs) -> Http<'_> {
+fn common_entries(inputs: &ProxyInputs) -> Http<'_> {
     let config = &inputs.config;
     let mut http = Http::default();
     let nodes = Vec::from_iter(inputs.server_urls.iter().map(|url| json!({ "url": url })));
@@ -363,11 +364,12 @@ fn shared(inputs: &ProxyInputs) -> Http<'_> {
     http.services.set("challenge", json!({ "loadBalancer": challenge }));
     let redirect = json!({ "scheme": "https", "port": config.public_port().to_string(), "permanent": true });
     http.middlewares.set("https", json!({ "redirectScheme": redirect }));
-    // Only if no byte of the request was sent.
+    // `retry` repeats a request only if no byte of it was sent.
     http.middlewares.set("retry", json!({ "retry": { "attempts": 4, "initialInterval": "50ms" } }));
     http.middlewares.set("next-node", json!({ "retry": { "attempts": 6, "status": ["404", "500-504"] } }));
     http.servers_transports.set(PLAIN_TRANSPORT, plain_transport());
-    // The response is public and travels on as plain HTTP, and a server may have a certificate of any CA.
+    // Challenges skip TLS verification: their response is public and travels on as plain HTTP, and a server may have
+    // a certificate of any CA.
     let timeouts = json!({ "dialTimeout": "1s", "responseHeaderTimeout": "2s" });
     http.servers_transports
         .set("challenge", json!({ "insecureSkipVerify": true, "forwardingTimeouts": timeouts }));

@@ -52,8 +52,9 @@ pub(crate) async fn apply(
     let mut manifest = manifest::read(&decode_segment(guid)?, body)?;
     nodes::resolve_cell(api, &mut manifest.lrp.cell).await?;
     let mut apply = apply::command(api, head, &manifest, if_version)?;
-    // A plan proposes nothing, and the next step reads the image.
-    auth::commands::check(api, head, &Command::Lrp(LrpCommand::Apply(Arc::new(apply.clone()))), None).await?;
+    // Check the caller's rights now: a plan never reaches `propose`, and the next step already reads the image.
+    auth::commands::check(api, head, &Command::Lrp(LrpCommand::Apply(Arc::new(apply.clone()))), auth::NO_ACL)
+        .await?;
     let resolved = async {
         images::add_digest(api, &mut apply).await?;
         manifest.lrp.rootfs = apply.definition.rootfs.to_string();
@@ -70,10 +71,10 @@ pub(crate) async fn apply(
     }
     let guid = apply.guid.clone();
     let unenforced = enforcement::of_manifest(api.parts.cluster.view().state(), &apply);
-    let key = apply::key_of_job(api, head).await?.or(headers::idempotency(head, body)?);
+    let key = apply::job_idempotency_key(api, head).await?.or(headers::idempotency(head, body)?);
     let response = match resolved {
         Ok(_) => propose(api, head, &guid, key, LrpCommand::Apply(Arc::new(apply))).await?,
-        Err(error) => first_response(api, &guid, key).await?.ok_or(error)?,
+        Err(error) => replayed_response(api, &guid, key).await?.ok_or(error)?,
     };
     if !response.status().is_success() {
         return Ok(response);
@@ -83,7 +84,7 @@ pub(crate) async fn apply(
 
 /// Continues an update after its canaries.
 pub(crate) async fn promote(api: &Context, head: &RequestHead<'_>, guid: &str) -> Result<Response, ApiError> {
-    let target = of_version(api, head, guid)?;
+    let target = change_target(api, head, guid)?;
     propose(api, head, &target.guid.clone(), headers::idempotency(head, b"")?, LrpCommand::Promote(target))
         .await
 }
@@ -96,19 +97,19 @@ pub(crate) async fn revert(
     body: &[u8],
 ) -> Result<Response, ApiError> {
     let LrpRevert { to } = json_body::read_or_default(body)?;
-    let of = of_version(api, head, guid)?;
-    propose(api, head, &of.guid.clone(), headers::idempotency(head, body)?, LrpCommand::Revert { of, to })
-        .await
+    let target = change_target(api, head, guid)?;
+    let key = headers::idempotency(head, body)?;
+    propose(api, head, &target.guid.clone(), key, LrpCommand::Revert { of: target, to }).await
 }
 
 /// Does a rolling restart, through a new version that is equal to the present one.
 pub(crate) async fn restart(api: &Context, head: &RequestHead<'_>, guid: &str) -> Result<Response, ApiError> {
-    let target = of_version(api, head, guid)?;
+    let target = change_target(api, head, guid)?;
     propose(api, head, &target.guid.clone(), headers::idempotency(head, b"")?, LrpCommand::RestartAll(target))
         .await
 }
 
-fn of_version(api: &Context, head: &RequestHead<'_>, guid: &str) -> Result<OfVersion, InputError> {
+fn change_target(api: &Context, head: &RequestHead<'_>, guid: &str) -> Result<OfVersion, InputError> {
     Ok(OfVersion {
         guid: process_guid(guid)?,
         if_version: headers::expected_version(head.headers)?,
@@ -127,14 +128,14 @@ async fn propose(
 ) -> Result<Response, ApiError> {
     let command = Command::Lrp(command);
     let options = auth::options_for(head, key, None);
-    auth::commands::check(api, head, &command, None).await?;
+    auth::commands::check(api, head, &command, auth::NO_ACL).await?;
     let CommittedReply { reply, index } = api.parts.cluster.propose(command, options).await?;
     Ok(respond(api, guid, reply, index))
 }
 
 /// The response to an earlier call with the same idempotency key. A repeat gets it even if the registry has
 /// failed since.
-async fn first_response(
+async fn replayed_response(
     api: &Context,
     guid: &ProcessGuid,
     key: Option<Idempotency>,

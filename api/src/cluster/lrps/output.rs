@@ -106,8 +106,8 @@ impl MergedReader {
             if !is_due {
                 continue;
             }
-            let has_news = !records.is_empty() || self.cursor.as_ref() != Some(&cursor);
-            if self.follow && has_news {
+            let has_progress = !records.is_empty() || self.cursor.as_ref() != Some(&cursor);
+            if self.follow && has_progress {
                 records.push(LrpOutputRecord::Cursor { cursor: cursor.to_string() });
             }
             let is_first = self.cursor.is_none();
@@ -121,7 +121,7 @@ impl MergedReader {
         }
     }
 
-    /// Waits for the next poll if there is nothing to read. A busy instance does not put it off.
+    /// Waits for the next poll if there is nothing to read. Otherwise it polls only if a poll is already due.
     async fn poll(&mut self) -> Result<(), StreamError> {
         if self.merge.is_caught_up() {
             tokio::select! {

@@ -57,9 +57,9 @@ pub(crate) async fn remove(api: &Context, head: &RequestHead<'_>, id: &str) -> R
     };
     let has_seen_newest = seen.is_none_or(|seen| seen == state.members.revision());
     if !is_repeated && has_seen_newest {
-        // During a change of voters, the new ones come last.
+        // During a joint consensus Raft has two sets of voters. The last one is the new set.
         let voters: Vec<NodeId> = cluster.raft_members().voters.pop().into_iter().flatten().collect();
-        check(state, &voters, node, lost)?;
+        check_removal(state, &voters, node, lost)?;
     }
     // An older cluster has no volumes, and would refuse a command with this field.
     let lose_volumes = lose_volumes && state.allows(V4);
@@ -90,7 +90,7 @@ async fn propose(
 }
 
 /// Refuses to remove a node as lost while it is active, and to take a vote that the others need.
-fn check(state: &State, voters: &[NodeId], node: NodeId, lost: bool) -> Result<(), MemberRefusal> {
+fn check_removal(state: &State, voters: &[NodeId], node: NodeId, lost: bool) -> Result<(), MemberRefusal> {
     let is_lost = |node: &NodeId| state.nodes.get(node).is_none_or(|record| record.lost);
     if lost && !is_lost(&node) {
         return Err(MemberRefusal::NodeActive { node: state.names().node(node) });

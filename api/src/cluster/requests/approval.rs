@@ -45,7 +45,8 @@ pub(crate) async fn decide(
     // does not wait is proposed too, because a repeat with the same idempotency key must get the first
     // response.
     let holder = view.state().requests.holder(request, job_id);
-    let newest = holder.and_then(|live| live.job(job_id)).map_or(TryNo(0), |(_, job)| job.try_no);
+    let no_try = TryNo(0);
+    let newest = holder.and_then(|live| live.job(job_id)).map_or(no_try, |(_, job)| job.try_no);
     let command = Command::DecideApproval(DecideApproval {
         request: holder.map_or(request, LiveRequest::id),
         job: job_id,

@@ -49,10 +49,12 @@ pub(crate) async fn get(
     let is_download = wanted.download;
     let mut response = if let Some(open) = open {
         // A job that has not run yet begins with its first try.
-        let reader = TryReader::new(api, request, job, try_no.max(TryNo(1)), wanted.reach()).patient();
+        let reader = TryReader::new(api, request, job, try_no.max(TryNo(1)), wanted.read_range())
+            .tolerate_unreachable();
         response::in_pieces(response::LINES, Follower::new(open, reader, wanted, Bytes::new()).pieces())
     } else {
-        so_far(api, head, &view, TryReader::new(api, request, job, try_no, wanted.reach()), wanted).await?
+        let reader = TryReader::new(api, request, job, try_no, wanted.read_range());
+        respond_without_follow(api, head, &view, reader, wanted).await?
     };
     if is_search {
         response.headers_mut().insert(headers::FILTERED, HeaderValue::from_static("grep"));
@@ -65,8 +67,8 @@ pub(crate) async fn get(
     Ok(at_index(response, view.index()))
 }
 
-/// Responds with the lines so far. Only a log needs a stream.
-async fn so_far(
+/// Responds with the lines so far. The response is streamed only if a log file has to be read page by page.
+async fn respond_without_follow(
     api: &Context,
     head: &RequestHead<'_>,
     view: &View,
@@ -77,12 +79,14 @@ async fn so_far(
     let mut lines = Vec::new();
     if reader.poll_fresh(view, &mut lines).await? == PollOutcome::Behind {
         wanted.reserve().map_err(InputError::from)?;
-        let first = wanted.select(lines, false).await?;
+        let has_caught_up = false;
+        let first = wanted.select(lines, has_caught_up).await?;
         let follower = Follower::new(open_stream(api, head)?, reader, wanted, first);
         return Ok(response::in_pieces(content_type, follower.pieces()));
     }
     reader.finish(&mut lines);
-    Ok(response::with_body(StatusCode::OK, content_type, wanted.select(lines, true).await?))
+    let has_caught_up = true;
+    Ok(response::with_body(StatusCode::OK, content_type, wanted.select(lines, has_caught_up).await?))
 }
 
 fn open_stream(api: &Context, head: &RequestHead<'_>) -> Result<OpenStream, InputError> {

@@ -67,7 +67,7 @@ pub(crate) async fn retry(
             .get_or_insert_with(|| create::generate_request_id(&*api.parts.clock, &*api.parts.entropy));
         let committed = create::propose(api, head, retry.into_command(id, head.caller().name), options).await;
         let committed = committed.map_err(|source| not_stored(source, request, id))?;
-        if !rebuilds.is_due(&committed) {
+        if !rebuilds.should_rebuild(&committed) {
             break committed;
         }
     };

@@ -75,13 +75,13 @@ pub(crate) async fn run(api: &Context, head: &RequestHead<'_>, body: Bytes) -> R
     let id = create::generate_request_id(&*api.parts.clock, &*api.parts.entropy);
     let mut rebuilds = Rebuilds::default();
     loop {
-        allow_children(api, head, &mut built).await?;
+        authorise_children(api, head, &mut built).await?;
         let acl = Acl::of_ad_hoc(api.parts.cluster.view().state().auth.policy());
         let options = auth::options_for(head, headers::idempotency(head, &body)?, acl);
         let committed =
             create::propose(api, head, built.clone().into_command(id, head.caller().name), options).await;
         let committed = committed.map_err(|source| CreateError { source, location: location(id) })?;
-        if !rebuilds.is_due(&committed) {
+        if !rebuilds.should_rebuild(&committed) {
             return super::created(api, committed).await;
         }
     }
@@ -91,7 +91,8 @@ pub(crate) async fn run(api: &Context, head: &RequestHead<'_>, body: Bytes) -> R
 fn only_project(policy: &AuthPolicy, caller: &Caller) -> Option<Arc<str>> {
     let mut projects =
         caller.roles.iter().map(|role| policy.projects.split(role).map(|(_, project)| project));
-    let first = projects.next()??;
+    let project_of_first_role = projects.next()?;
+    let first = project_of_first_role?;
     projects.all(|project| project == Some(first)).then(|| first.into())
 }
 
@@ -113,7 +114,7 @@ async fn lint(
 }
 
 /// Checks that the caller may start the request types of the steps, and pins the specs that allow it.
-async fn allow_children(
+async fn authorise_children(
     api: &Context,
     head: &RequestHead<'_>,
     built: &mut BuiltRequest,

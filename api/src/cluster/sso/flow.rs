@@ -31,7 +31,7 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'
 pub(crate) async fn list(api: &Context) -> Result<Response, ApiError> {
     let mut issuers = api.parts.cluster.view().state().auth.policy().issuers.clone();
     issuers.retain(|issuer| issuer.browser);
-    let fetches: Vec<_> = issuers.iter().map(|issuer| api.provider(issuer, false)).collect();
+    let fetches: Vec<_> = issuers.iter().map(|issuer| api.provider(issuer)).collect();
     let providers = join_all(fetches).await;
     let offered = issuers.iter().zip(providers).filter(|(_, provider)| {
         provider.as_ref().ok().is_none_or(|provider| provider.authorization_endpoint.is_some())
@@ -43,19 +43,19 @@ pub(crate) async fn list(api: &Context) -> Result<Response, ApiError> {
 pub(crate) async fn start(api: &Context, body: &[u8]) -> Result<Response, ApiError> {
     let start: SsoStart = json_body::read(body)?;
     let issuer = issuer_of(api, &start).await?;
-    let endpoint = api.provider(&issuer, false).await?.authorization_endpoint.clone();
+    let endpoint = api.provider(&issuer).await?.authorization_endpoint.clone();
     let endpoint = endpoint.ok_or_else(|| no_such_issuer(&start))?;
     let mut flow = SsoFlow::default();
     flow.verifier = GeneratedToken::generate(&*api.parts.entropy).secret;
-    flow.state = derive("state", &flow);
+    flow.state = hash_verifier("state", &flow);
     let parameters = form(&[
         ("response_type", "code"),
         ("client_id", issuer.audience.as_str()),
         ("redirect_uri", start.redirect_uri.as_str()),
         ("scope", issuer.scopes.join(" ").as_str()),
         ("state", flow.state.as_str()),
-        ("nonce", derive("nonce", &flow).as_str()),
-        ("code_challenge", derive("", &flow).as_str()),
+        ("nonce", hash_verifier("nonce", &flow).as_str()),
+        ("code_challenge", hash_verifier("", &flow).as_str()),
         ("code_challenge_method", "S256"),
     ]);
     flow.url = format!("{endpoint}{}{parameters}", if endpoint.contains('?') { '&' } else { '?' });
@@ -72,15 +72,15 @@ pub(super) async fn redeem(
 ) -> Result<(String, Option<String>), ApiError> {
     let parameter = |name: &'static str| query::first(callback, name).map(String::from);
     // `iss` shows if one provider has sent the browser on to another (RFC 9207).
-    if parameter("state") != Some(derive("state", flow))
+    if parameter("state") != Some(hash_verifier("state", flow))
         || parameter("iss").is_some_and(|url| url != issuer.url)
     {
         return Err(rejected("the state or issuer of the callback is that of another sign-in: start again"));
     }
     let code = parameter("code").ok_or_else(|| refused("code", parameter))?;
-    let provider = api.provider(issuer, false).await?;
+    let provider = api.provider(issuer).await?;
     let endpoint = provider.token_endpoint.as_ref().ok_or_else(|| no_such_issuer(&flow.start))?;
-    if !api.rates.redemptions.admits("", Instant::now()) {
+    if !api.rates.redemptions.try_acquire("", Instant::now()) {
         return Err(InputError::TooManySignIns.into());
     }
     let mut form = form(&[
@@ -129,7 +129,7 @@ pub(super) async fn user_info(
     issuer: &Issuer,
     access_token: &str,
 ) -> Result<Option<Value>, providers::ProviderError> {
-    let provider = api.provider(issuer, false).await?;
+    let provider = api.provider(issuer).await?;
     let Some(endpoint) = &provider.userinfo_endpoint else { return Ok(None) };
     providers::get(&*api.parts.providers, issuer, endpoint, Some(format!("Bearer {access_token}")))
         .await
@@ -157,7 +157,7 @@ fn no_such_issuer(start: &SsoStart) -> ApiError {
 
 /// Hashes the verifier of a flow behind the prefix `purpose`. With an empty purpose, the result is PKCE's
 /// code challenge.
-pub(super) fn derive(purpose: &str, flow: &SsoFlow) -> String {
+pub(super) fn hash_verifier(purpose: &str, flow: &SsoFlow) -> String {
     BASE64_URL_SAFE_NO_PAD.encode(sha256::of(format!("{purpose}{}", flow.verifier)))
 }
 

@@ -53,7 +53,7 @@ async fn sign_in(api: &Context, sent: TokenExchange, caller: &mut Arc<str>) -> R
         (None, Some(flow), Some(callback)) => {
             let issuer = flow::issuer_of(api, &flow.start).await?;
             let tokens = flow::redeem(api, &issuer, &flow, &callback).await?;
-            (tokens, vec![issuer], Some(flow::derive("nonce", &flow)))
+            (tokens, vec![issuer], Some(flow::hash_verifier("nonce", &flow)))
         }
         _ => {
             let reason = "the body needs either id_token, or flow and callback".to_owned();
@@ -63,13 +63,13 @@ async fn sign_in(api: &Context, sent: TokenExchange, caller: &mut Arc<str>) -> R
     let mut id_token = IdToken::parse(&text).map_err(rejected)?;
     let issuer = id_token.issuer(&issuers).map_err(|error| with_claims(&id_token, error))?;
     let now = api.parts.clock.wall();
-    let mut claims = id_token.verify(&api.provider(issuer, false).await?.keys, nonce.as_deref(), now);
+    let mut claims = id_token.verify(&api.provider(issuer).await?.keys, nonce.as_deref(), now);
     // The issuer may have a new key, so fetch its keys again.
     if claims == Err(IdTokenError::Signature) {
-        claims = id_token.verify(&api.provider(issuer, true).await?.keys, nonce.as_deref(), now);
+        claims = id_token.verify(&api.refetch_provider(issuer).await?.keys, nonce.as_deref(), now);
     }
     let mut claims = claims.map_err(|error| with_claims(&id_token, error))?;
-    // An address from UserInfo must not rename a caller.
+    // Read the caller's name before UserInfo adds its claims, so that an email address from there cannot rename it.
     let name_in_id_token = id_token.caller(issuer);
     let mut user_info_failure = String::new();
     if let Some(token) = access_token
@@ -77,7 +77,7 @@ async fn sign_in(api: &Context, sent: TokenExchange, caller: &mut Arc<str>) -> R
     {
         let user_info = flow::user_info(api, issuer, &token).await.map_err(|error| error.to_string());
         let complete = |info: Value| id_token.complete(&info, issuer).map_err(|error| error.to_string());
-        // The claims of the ID token may suffice.
+        // A failure of UserInfo does not end the sign-in, because the claims of the ID token may suffice.
         match user_info.and_then(|info| info.map(complete).transpose()) {
             Ok(completed) => claims = completed.unwrap_or(claims),
             Err(reason) => {
@@ -93,11 +93,11 @@ async fn sign_in(api: &Context, sent: TokenExchange, caller: &mut Arc<str>) -> R
 
     let generated = GeneratedToken::generate(&*api.parts.entropy);
     let exchange = Exchange::new(generated.id, generated.hash(), issuer, Arc::clone(caller), &claims);
-    // Every customer of a hosted issuer gets this far, and must not cause a write.
+    // Check the grants before proposing: every customer of a hosted issuer gets this far, and must not cause a write.
     exchange
         .token(&api.parts.cluster.view().state().auth, now)
         .map_err(|error| with_claims(error.to_string()))?;
-    if !api.rates.sign_ins.admits(caller, Instant::now()) {
+    if !api.rates.sign_ins.try_acquire(caller, Instant::now()) {
         return Err(InputError::TooManySignIns.into());
     }
     let created = create_token(api, AuthCommand::Exchange(Box::new(exchange)), generated.id).await;

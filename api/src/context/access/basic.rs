@@ -40,9 +40,9 @@ impl Credentials {
         let username = parts.next().unwrap_or_default();
         let password = parts.next();
         // Both comparisons always run, so that the time reveals nothing.
-        let same = same(username, self.username.as_bytes())
-            & same(password.unwrap_or_default(), self.password.as_bytes());
-        same && password.is_some()
+        let are_equal = constant_time_eq(username, self.username.as_bytes())
+            & constant_time_eq(password.unwrap_or_default(), self.password.as_bytes());
+        are_equal && password.is_some()
     }
 }
 
@@ -76,7 +76,7 @@ pub(crate) fn cookie_of(headers: &HeaderMap) -> Option<Vec<u8>> {
 }
 
 /// Compares two strings in a time that does not depend on where they differ.
-fn same(given: &[u8], expected: &[u8]) -> bool {
+fn constant_time_eq(given: &[u8], expected: &[u8]) -> bool {
     let padded = expected.iter().copied().chain(std::iter::repeat(0));
     let differences = given.iter().zip(padded).fold(0, |seen, (a, b)| seen | (a ^ b));
     std::hint::black_box(differences) == 0 && given.len() == expected.len()

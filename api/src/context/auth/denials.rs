@@ -44,7 +44,7 @@ pub(crate) fn of_write(state: &State, head: &RequestHead<'_>, error: &ApiError) 
 pub(crate) async fn record(api: &Context, denial: RecordDenial) {
     // Callers without a token must not suppress the records of others.
     let bucket = if denial.token.is_some() { "write" } else { "sign-in" };
-    if api.rates.denials.admits(bucket, Instant::now()) {
+    if api.rates.denials.try_acquire(bucket, Instant::now()) {
         let command = Command::Auth(AuthCommand::RecordDenial(Box::new(denial.shortened())));
         let options = ProposeOptions { author: None, ..ProposeOptions::client() };
         let _ = api.parts.cluster.propose(command, options).await;

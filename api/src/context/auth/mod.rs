@@ -32,6 +32,9 @@ use crate::{
     },
 };
 
+/// For the check of a command that changes no request. Only requests have an ACL.
+pub(crate) const NO_ACL: Option<&Acl> = None;
+
 /// Identifies the caller. An HTTP request without credentials is anonymous, unless the cluster requires auth.
 ///
 /// # Errors
@@ -43,24 +46,24 @@ pub(crate) fn identify(
     head: &RequestHead<'_>,
 ) -> Result<Identity, InputError> {
     if let Some(ReleaseAttempt(attempt)) = head.release {
-        return known(state, head, "", Credential::Release(attempt));
+        return identity_for(state, head, "", Credential::Release(attempt));
     }
     let is_receptor = api_family == ApiFamily::Receptor;
     if is_receptor && let Some(name) = access.configured_caller(head) {
-        return known(state, head, name, Credential::Receptor);
+        return identity_for(state, head, name, Credential::Receptor);
     }
     // The whole internet can call through the ingress, so that needs a token even if the cluster requires none.
     let is_public = head.headers.contains_key(headers::VIA_INGRESS);
     match credentials::read(head.headers, is_receptor) {
         Ok(Credentials::Nothing) if is_public => Err(NotAuthenticated::Nothing.into()),
-        Ok(Credentials::Nothing) => known(state, head, "", Credential::None),
+        Ok(Credentials::Nothing) => identity_for(state, head, "", Credential::None),
         Ok(Credentials::Token { id, hash }) => match state.auth.token(id) {
-            Some(token) if token.hash.is(&hash) => known(state, head, "", Credential::Token(id)),
+            Some(token) if token.hash.is(&hash) => identity_for(state, head, "", Credential::Token(id)),
             _ => Err(NotAuthenticated::NoSuchToken.into()),
         },
         // Without auth Diego ignores credentials that are not its own.
         Ok(Credentials::Unknown) | Err(_) if is_receptor && !is_public && !state.auth.policy().required => {
-            known(state, head, "", Credential::None)
+            identity_for(state, head, "", Credential::None)
         }
         Ok(Credentials::Unknown) => Err(NotAuthenticated::NoSuchToken.into()),
         Err(error) => Err(error),
@@ -69,7 +72,7 @@ pub(crate) fn identify(
 
 /// Builds the identity for a verified credential. If the call is narrowed to a project, that must exist, and
 /// the caller must be allowed to read its requests.
-fn known(
+fn identity_for(
     state: &State,
     head: &RequestHead<'_>,
     name: &str,
@@ -95,6 +98,11 @@ fn known(
 /// [`InputError::Header`] for a malformed key.
 pub(crate) fn options(head: &RequestHead<'_>, body: &[u8]) -> Result<ProposeOptions, InputError> {
     Ok(options_for(head, headers::idempotency(head, body)?, None))
+}
+
+/// As [`options`], for a command without an idempotency key.
+pub(crate) fn options_without_key(head: &RequestHead<'_>) -> ProposeOptions {
+    options_for(head, None, None)
 }
 
 /// As [`options`], for a command that changes a request with this ACL.

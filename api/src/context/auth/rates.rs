@@ -41,7 +41,7 @@ impl Default for Rates {
 
 impl Rate {
     /// Takes a token from the bucket of `key`. Returns false if the bucket is empty.
-    pub(crate) fn admits(&self, key: &str, now: Instant) -> bool {
+    pub(crate) fn try_acquire(&self, key: &str, now: Instant) -> bool {
         let mut full_at = self.full_at.lock().expect("no holder panics");
         full_at.retain(|_, at| *at > now);
         let next_full_at = *full_at.get(key).unwrap_or(&now) + self.interval;
@@ -62,7 +62,7 @@ mod tests {
         let rate = Rates::default().denials;
         let start = Instant::now();
         let admitted = |(key, after): (&str, u32)| {
-            (0..100).map(|_| u32::from(rate.admits(key, start + rate.interval * after))).sum::<u32>()
+            (0..100).map(|_| u32::from(rate.try_acquire(key, start + rate.interval * after))).sum::<u32>()
         };
         let calls = [("a", 0), ("a", 0), ("b", 0), ("a", 2), ("a", 1_000)];
         assert_eq!(calls.map(admitted), [DENIALS_MAX, 0, DENIALS_MAX, 2, DENIALS_MAX]);

@@ -61,7 +61,7 @@ pub(crate) fn may_start_children<'a>(
     let mut unknown = None;
     for step in frame.all_steps() {
         if step.is_compose() {
-            // It sets the secrets of its project with the token of a server.
+            // A `compose` step sets the secrets of its project with a server's token, so the caller needs that right.
             decide(api, head, Operation::WriteSecrets, None, parent_type)?;
         }
         if let Action::Request { request_type, .. } = &step.action
@@ -89,17 +89,17 @@ pub(crate) async fn may_change(
         return Ok(None);
     }
     let specs = api.specs_in_use(view.state()).await?.specs;
-    let is_open = !policy.required && !policy.strict && !policy.is_scoped(&head.caller());
-    if is_open && specs.sequences().all(|spec| spec.acl.is_empty()) {
+    let allows_everyone = !policy.required && !policy.strict && !policy.is_scoped(&head.caller());
+    if allows_everyone && specs.sequences().all(|spec| spec.acl.is_empty()) {
         return Ok(None);
     }
-    let request_type = match type_in(view.clone(), request).await? {
+    let found = match type_and_policy(view.clone(), request).await? {
         Some(known) => Some(known),
         // This node may not have applied the request yet.
-        None => type_in(api.parts.cluster.read(Consistency::Linearizable).await?, request).await?,
+        None => type_and_policy(api.parts.cluster.read(Consistency::Linearizable).await?, request).await?,
     };
     let (request_type, request_policy) =
-        request_type.ok_or_else(|| InputError::NoSuchRequest { id: request.to_string() })?;
+        found.ok_or_else(|| InputError::NoSuchRequest { id: request.to_string() })?;
     let type_in_project = (&*request_type, request_policy.project.as_deref());
     let ad_hoc = request_policy.frame.as_ref().filter(|frame| frame.is_ad_hoc);
     let acl = if ad_hoc.is_some() { Acl::of_ad_hoc(policy) } else { acl_of(&specs, &request_type, policy) };
@@ -155,7 +155,10 @@ pub(crate) fn acl_of(specs: &Specs, request_type: &str, policy: &AuthPolicy) -> 
 }
 
 /// The type and the policy of a request. A child has the rights of its root.
-async fn type_in(view: View, request: RequestId) -> Result<Option<(Arc<str>, Arc<RequestPolicy>)>, ApiError> {
+async fn type_and_policy(
+    view: View,
+    request: RequestId,
+) -> Result<Option<(Arc<str>, Arc<RequestPolicy>)>, ApiError> {
     let requests = &view.state().requests;
     if let Some(root) = requests.get(&request).and_then(|live| requests.get(&live.root())) {
         return Ok(Some((root.created.request_type.clone(), root.policy.clone())));

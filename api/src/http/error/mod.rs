@@ -125,18 +125,18 @@ impl ApiError {
         names: &MachineNames,
         write: impl FnOnce(StatusCode, &'static str, String) -> Response,
     ) -> Response {
-        let (mut status, code) = self.verdict();
+        let (mut status, code) = self.status_and_code();
         let is_for_browser = matches!(self, Self::Input(InputError::Browser(_)));
-        let knows_403 = !matches!(api_family, ApiFamily::SpinCycle | ApiFamily::Receptor);
-        let hides_403 = status == StatusCode::FORBIDDEN && !knows_403 && !is_for_browser;
-        if hides_403 {
+        let api_has_403 = !matches!(api_family, ApiFamily::SpinCycle | ApiFamily::Receptor);
+        let sends_401_for_403 = status == StatusCode::FORBIDDEN && !api_has_403 && !is_for_browser;
+        if sends_401_for_403 {
             status = StatusCode::UNAUTHORIZED;
         }
         let message = self.public_message(status, names);
         let mut response = write(status, code, message);
         let status = response.status();
         let headers = response.headers_mut();
-        if hides_403 {
+        if sends_401_for_403 {
             headers.insert(super::headers::CODE, HeaderValue::from_static(code));
         }
         match status {
@@ -164,7 +164,7 @@ impl ApiError {
 
     /// The status and the message for the caller.
     pub(crate) fn shown(&self, names: &MachineNames) -> (StatusCode, String) {
-        let (status, _) = self.verdict();
+        let (status, _) = self.status_and_code();
         (status, self.public_message(status, names))
     }
 

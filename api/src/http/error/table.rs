@@ -61,7 +61,7 @@ const TOO_LARGE: Row = (StatusCode::PAYLOAD_TOO_LARGE, "too_large");
 const UNAUTHENTICATED: Row = (StatusCode::UNAUTHORIZED, "unauthenticated");
 
 impl ApiError {
-    pub(super) fn verdict(&self) -> Row {
+    pub(super) fn status_and_code(&self) -> Row {
         use StatusCode as S;
         use lrps::LrpRefusal;
         use members::MemberRefusal;

@@ -37,7 +37,7 @@ pub(super) struct Cursor<S> {
     /// The number of the next event.
     next: u64,
     /// The time of the next heartbeat.
-    beat_at: Instant,
+    heartbeat_at: Instant,
 }
 
 impl<S> Cursor<S>
@@ -47,8 +47,8 @@ where
     /// Starts at the event with this number. `show` selects events and gives them their form.
     pub(super) fn new(open: OpenStream, next: u64, show: S, visible: VisibleObjects) -> Self {
         let applied = open.cluster().watch();
-        let beat_at = open.next_heartbeat();
-        Self { open, applied, show, visible, next, beat_at }
+        let heartbeat_at = open.next_heartbeat();
+        Self { open, applied, show, visible, next, heartbeat_at }
     }
 
     /// The body of the response. It has no end.
@@ -60,24 +60,24 @@ where
         let mut may_read = true;
         mutant!("event-wakeup-lost", may_read = false);
         loop {
-            // First, so that a change from here on wakes the cursor.
+            // Mark earlier changes as seen before reading the state, so that any later change wakes the cursor.
             self.applied.borrow_and_update();
-            let piece = match self.news()? {
+            let piece = match self.view_with_new_events()? {
                 Some(view) if may_read => self.read(view).await?,
                 _ => {
                     tokio::select! {
                         () = self.open.ended() => return Err(StreamError::Draining),
                         changed = self.applied.changed() => changed.map_err(|_| StreamError::Draining)?,
-                        () = sleep_until(self.beat_at) => {}
+                        () = sleep_until(self.heartbeat_at) => {}
                     }
                     Vec::new()
                 }
             };
             may_read = true;
-            let is_due = self.beat_at <= Instant::now();
+            let is_due = self.heartbeat_at <= Instant::now();
             let piece = if piece.is_empty() && is_due { HEARTBEAT.to_vec() } else { piece };
             if !piece.is_empty() {
-                self.beat_at = self.open.next_heartbeat();
+                self.heartbeat_at = self.open.next_heartbeat();
                 return Ok(Some((piece.into(), self)));
             }
         }
@@ -85,7 +85,7 @@ where
 
     /// Returns the current view if it has new events. Otherwise it drops the view, which would keep its whole
     /// state in memory during the wait. Fails if the stream must end.
-    fn news(&self) -> Result<Option<View>, StreamError> {
+    fn view_with_new_events(&self) -> Result<Option<View>, StreamError> {
         let view = self.open.cluster().view();
         let allowed = self.open.may_continue(&view);
         sometimes!(

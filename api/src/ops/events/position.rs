@@ -39,14 +39,14 @@ pub(super) async fn find(cluster: &ClusterHandle, head: &RequestHead<'_>) -> Res
         mutant!("stream-begins-stale", return Ok(end_of(cluster.view())));
         return Ok(end_of(read::view(cluster, head).await?));
     };
-    let mut view = reach(cluster, id).await?;
+    let mut view = view_including(cluster, id).await?;
     loop {
         let index = view.index();
         let history = view.state().history;
         let found = archive::read(view, move |view| first_after(history, view, id)).await;
         view = cluster.view();
         match found {
-            // Rows that were deleted meanwhile look like damage.
+            // Old events were deleted during the read, which then fails as if the rows were damaged. Try again.
             Err(_) if view.state().history.first() > history.first() => {}
             Err(error) => return Err(error.into()),
             Ok(Some(next)) => return Ok(Position { next, index }),
@@ -57,7 +57,7 @@ pub(super) async fn find(cluster: &ClusterHandle, head: &RequestHead<'_>) -> Res
 
 /// A view that includes the event's log entry. Nodes send only committed events, so a linearizable read
 /// includes the entry unless the id is from another cluster.
-async fn reach(cluster: &ClusterHandle, id: EventId) -> Result<View, ApiError> {
+async fn view_including(cluster: &ClusterHandle, id: EventId) -> Result<View, ApiError> {
     let view = cluster.view();
     mutant!("event-not-awaited", return Ok(view));
     if view.index() >= id.index {

@@ -57,23 +57,16 @@ pub(crate) fn to_wire(recorded: &RecordedEvent) -> Option<EventFrame> {
 }
 
 fn of_request(at: UtcTime, news: &RequestNews) -> EventFrame {
-    let bare = |id: &RequestId| {
-        let request_type = None;
-        let user = None;
-        let state = None;
-        let by = None;
-        let node = None;
-        RequestEvent {
-            at,
-            id: id.to_string(),
-            request_type,
-            title: None,
-            user,
-            state,
-            by,
-            node,
-            reason: None,
-        }
+    let bare = |id: &RequestId| RequestEvent {
+        at,
+        id: id.to_string(),
+        request_type: None,
+        title: None,
+        user: None,
+        state: None,
+        by: None,
+        node: None,
+        reason: None,
     };
     let event = |id: &RequestId, state: RequestState| RequestEvent {
         state: Some(state.name().to_owned()),

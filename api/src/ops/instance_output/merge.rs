@@ -94,11 +94,11 @@ impl Merge {
     ) -> Result<Self, ArchiveError> {
         let mut merge = Self::new(output, query, now);
         if let Some(cursor) = cursor {
-            merge.resume(cursor, now.after(placements::linger(view.state(), &merge.query.guid)));
+            merge.resume(cursor, now.after(placements::grace_period(view.state(), &merge.query.guid)));
             merge.poll(view, now).await?;
         } else {
-            let mut found = merge.find(view).await?;
-            placements::guess(view.state(), &merge.query, &mut found);
+            let mut found = merge.find_sources(view).await?;
+            placements::add_servers_for_old_crashes(view.state(), &merge.query, &mut found);
             let from = OutputFrom::Lines { since: merge.query.since, tail: merge.query.tail };
             merge.add(found, |_| from);
             merge.note_unreachable(view);
@@ -142,14 +142,14 @@ impl Merge {
     /// Adds the sources of new instances, drops those that have ended, and asks all others for new lines.
     pub(crate) async fn poll(&mut self, view: &View, now: Timestamp) -> Result<(), ArchiveError> {
         self.now = now;
-        let found = self.find(view).await?;
+        let found = self.find_sources(view).await?;
         self.advance(found);
         self.note_unreachable(view);
         Ok(())
     }
 
     fn advance(&mut self, found: BTreeMap<SourceId, Placement>) {
-        // The cell may still have lines of an instance that ran there long ago.
+        // A new source starts at its placement, because the cell may still have lines of an instance from long ago.
         let since = self.query.since;
         self.add(found, |placement| OutputFrom::Lines {
             since: since.max(Some(placement.from.before(CLOCK_SKEW))),
@@ -161,7 +161,7 @@ impl Merge {
 
     /// Returns the sources in the state and in the new events. Beyond [`INSTANCES_MAX`] indices, it narrows
     /// the query and adds a notice.
-    async fn find(&mut self, view: &View) -> Result<BTreeMap<SourceId, Placement>, ArchiveError> {
+    async fn find_sources(&mut self, view: &View) -> Result<BTreeMap<SourceId, Placement>, ArchiveError> {
         let state = view.state();
         let indices = self.query.indices.clone();
         self.names = state.names();
@@ -173,7 +173,7 @@ impl Merge {
         }
         let mut found = placements::find(view, &self.query, self.next_event, self.now).await?;
         for ((index, node), _) in found.extract_if(.., |(_, node), _| !state.is_known(*node)) {
-            // Whoever asks for a period must not take lost lines for silence.
+            // A caller who asks for a period gets a notice, so that it does not conclude that nothing was written.
             if self.query.since.is_some() {
                 let message =
                     format!("its lines on node {} were lost with that machine", self.names.node(node));
@@ -197,7 +197,8 @@ impl Merge {
         if self.sources.len() > SOURCES_MAX {
             let mut ids: Vec<_> = self.sources.iter().map(|(id, source)| (source.until, *id)).collect();
             ids.sort_unstable();
-            for (_, id) in &ids[..ids.len() - SOURCES_MAX] {
+            let excess = ids.len() - SOURCES_MAX;
+            for (_, id) in &ids[..excess] {
                 let removed = self.sources.remove(id);
                 if removed.is_some_and(|source| !source.is_caught_up()) {
                     let (index, node) = *id;
@@ -226,7 +227,8 @@ impl Merge {
         let moved: Vec<Vec<SourceId>> = moved.map(<[SourceId]>::to_vec).collect();
         let from = OutputFrom::Lines { since: self.query.since, tail: Some(tail) };
         for of_index in moved {
-            let reads: Vec<_> = of_index.iter().map(|id| self.call(*id, from, source::times)).collect();
+            let reads: Vec<_> =
+                of_index.iter().map(|id| self.prepare_read(*id, from, source::times)).collect();
             let times = in_parallel(reads).await;
             let mut newest: Vec<(Timestamp, SourceId)> = Vec::new();
             for (id, times) in of_index.iter().zip(&times) {
@@ -251,18 +253,18 @@ impl Merge {
         let mut ids = Vec::new();
         let mut reads = Vec::new();
         for (id, source) in &self.sources {
-            if let Some(from) = source.wanted() {
+            if let Some(from) = source.next_read() {
                 let end = source.end(self.query.follow);
                 ids.push(*id);
-                reads.push(
-                    self.call(*id, from, move |output, node, query| source::page(output, node, query, end)),
-                );
+                reads.push(self.prepare_read(*id, from, move |output, node, query| {
+                    source::page(output, node, query, end)
+                }));
             }
         }
         let mut records = std::mem::take(&mut self.notices);
         for (id, read) in ids.into_iter().zip(in_parallel(reads).await) {
             let Some(source) = self.sources.get_mut(&id) else { continue };
-            records.extend(source.take(id, read, self.now, &self.names));
+            records.extend(source.accept_page(id, read, self.now, &self.names));
         }
         // `None` sorts first, so one source without a horizon holds back all lines.
         let horizon = self.sources.values().map(MergeSource::horizon).min().flatten();
@@ -281,7 +283,7 @@ impl Merge {
     }
 
     /// Prepares a read of a source, which fails at once if its node is known to be unreachable.
-    fn call<T, F>(
+    fn prepare_read<T, F>(
         &self,
         (index, node): SourceId,
         from: OutputFrom,

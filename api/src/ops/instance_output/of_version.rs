@@ -25,7 +25,7 @@ use crate::{
 /// The most events of one search.
 const EVENTS_MAX: usize = 1_000;
 /// The clock of a cell may differ from log time by this much.
-const CLOCKS_DIFFER: Duration = Duration::from_secs(1);
+const CLOCK_SKEW: Duration = Duration::from_secs(1);
 
 /// The last node on which a version of an LRP ran at an index, and the period. Several instances may have run there one
 /// after the other.
@@ -57,7 +57,7 @@ pub(crate) fn find(view: &View, key: &ActualKey, version: u32) -> Result<Option<
     let state = view.state();
     let mut range = state.history.range();
     let created = state.lrps.versions_of(&key.guid).find(|(number, _)| *number == version);
-    // The first version may be older than its row.
+    // Search only since the creation of the version. The first version may have run before its row was stored.
     if version > version::FIRST
         && let Some((_, created)) = created
     {
@@ -71,8 +71,8 @@ pub(crate) fn find(view: &View, key: &ActualKey, version: u32) -> Result<Option<
         for recorded in &found.events {
             let Some(node) = host(&recorded.event, key, version) else { continue };
             let end = RunEnd {
-                earliest: recorded.at.before(CLOCKS_DIFFER),
-                latest: recorded.at.after(lasts(state, key, &recorded.event)),
+                earliest: recorded.at.before(CLOCK_SKEW),
+                latest: recorded.at.after(write_grace_period(state, key, &recorded.event)),
             };
             let newest = run.get_or_insert(Run { node, from: None, end: Some(end) });
             if newest.node != node {
@@ -102,14 +102,14 @@ fn host(event: &PublicEvent, wanted_key: &ActualKey, version: u32) -> Option<Nod
 
 /// The time for which an instance may still write after its last event. A replaced instance stops only after
 /// that event.
-fn lasts(state: &State, key: &ActualKey, event: &PublicEvent) -> Duration {
+fn write_grace_period(state: &State, key: &ActualKey, event: &PublicEvent) -> Duration {
     let is_replaced = matches!(event, PublicEvent::Lrp(LrpEvent::ActualRemoved { .. }));
     if !is_replaced {
-        return CLOCKS_DIFFER;
+        return CLOCK_SKEW;
     }
     let rules = state.lrps.rollout(key.guid.as_str()).map(|rollout| rollout.rules);
     let stop_ms = rules.map_or(0, |rules| rules.stop_after_ms + rules.stop_within_ms);
-    Duration::from_millis(stop_ms) + CLOCKS_DIFFER
+    Duration::from_millis(stop_ms) + CLOCK_SKEW
 }
 
 impl Run {
@@ -121,7 +121,7 @@ impl Run {
 
 /// The first wanted line that is not older than `start`, in log time.
 pub(crate) fn not_before(start: Option<Timestamp>, from: OutputFrom) -> OutputFrom {
-    let start = start.map(|start| start.before(CLOCKS_DIFFER));
+    let start = start.map(|start| start.before(CLOCK_SKEW));
     match from {
         OutputFrom::Lines { since, tail } => OutputFrom::Lines { since: since.max(start), tail },
         OutputFrom::Place(place) => OutputFrom::Place(place),
@@ -151,7 +151,8 @@ pub(crate) async fn read(
         }
         selection.from = OutputFrom::Place(page.next);
     }
-    // After a revert, the next version starts within the tolerance for clocks.
+    // After a revert, the next version starts within the clock skew, so its lines may be among these. After the last
+    // exit, keep only lines that have a version: the cell has already filtered those.
     let is_exit = |line: &OutputLine| {
         line.at >= end.earliest
             && matches!(to_wire(line).event_or_inferred(), Some(OutputEvent::Exited { .. }))

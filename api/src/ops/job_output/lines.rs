@@ -30,7 +30,7 @@ struct StreamLines {
     /// The beginning of a line whose end was not read yet.
     line: Vec<u8>,
     /// Whether the last byte was a carriage return. A line feed after it ends the same line.
-    is_returned: bool,
+    is_after_cr: bool,
 }
 
 impl Default for Lines {
@@ -92,35 +92,38 @@ impl Lines {
 
 impl StreamLines {
     fn new(stream: Stream) -> Self {
-        Self { stream, place: 0, at: None, line: Vec::new(), is_returned: false }
+        Self { stream, place: 0, at: None, line: Vec::new(), is_after_cr: false }
     }
 
     /// Takes the bytes after the first `start` ones. A mark stands for bytes that were dropped before them.
     fn take(&mut self, start: u64, bytes: &[u8], at: Option<UtcTime>, to: &mut Vec<JobOutputLine>) {
-        // The tail overlaps the log.
-        let mut known = usize::try_from(self.place.saturating_sub(start)).unwrap_or(usize::MAX);
-        capstan_model::mutant!("tail-repeats-log", known = 0);
-        let Some(mut rest) = bytes.get(known..) else { return };
+        // The tail overlaps the log, so skip the bytes that were read before.
+        let mut already_read = usize::try_from(self.place.saturating_sub(start)).unwrap_or(usize::MAX);
+        capstan_model::mutant!("tail-repeats-log", already_read = 0);
+        let Some(mut rest) = bytes.get(already_read..) else { return };
         if start > self.place {
             self.finish(to);
             let cut = cut_character_bytes(bytes);
             rest = &bytes[cut..];
             self.at = at;
-            to.push(JobOutputLine { is_note: true, ..self.shown(cut_mark(start + cut as u64 - self.place)) });
+            to.push(JobOutputLine {
+                is_note: true,
+                ..self.line_from_text(cut_mark(start + cut as u64 - self.place))
+            });
         }
         self.place = start + bytes.len() as u64;
         self.at = at;
         for part in rest.split_inclusive(ends_line) {
-            let was_returned = mem::take(&mut self.is_returned);
-            if was_returned && part == b"\n" {
+            let was_after_cr = mem::take(&mut self.is_after_cr);
+            if was_after_cr && part == b"\n" {
                 continue;
             }
             match part.split_last().filter(|(last, _)| ends_line(last)) {
                 Some((end, text)) => {
                     self.extend(text, to);
                     let line = mem::take(&mut self.line);
-                    to.push(self.shown_bytes(&line));
-                    self.is_returned = *end == b'\r';
+                    to.push(self.line_from_bytes(&line));
+                    self.is_after_cr = *end == b'\r';
                 }
                 None => self.extend(part, to),
             }
@@ -133,23 +136,23 @@ impl StreamLines {
             let cut = whole_characters(&self.line[..LINE_BYTES_MAX]);
             let rest = self.line.split_off(cut);
             let line = mem::replace(&mut self.line, rest);
-            to.push(JobOutputLine { is_partial: true, ..self.shown_bytes(&line) });
+            to.push(JobOutputLine { is_partial: true, ..self.line_from_bytes(&line) });
         }
     }
 
     fn finish(&mut self, to: &mut Vec<JobOutputLine>) {
-        self.is_returned = false;
+        self.is_after_cr = false;
         let line = mem::take(&mut self.line);
         if !line.is_empty() {
-            to.push(self.shown_bytes(&line));
+            to.push(self.line_from_bytes(&line));
         }
     }
 
-    fn shown_bytes(&self, line: &[u8]) -> JobOutputLine {
-        self.shown(String::from_utf8_lossy(line).into_owned())
+    fn line_from_bytes(&self, line: &[u8]) -> JobOutputLine {
+        self.line_from_text(String::from_utf8_lossy(line).into_owned())
     }
 
-    fn shown(&self, text: String) -> JobOutputLine {
+    fn line_from_text(&self, text: String) -> JobOutputLine {
         JobOutputLine { at: self.at, ..JobOutputLine::new(self.stream, text) }
     }
 }

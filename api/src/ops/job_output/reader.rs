@@ -28,7 +28,7 @@ use crate::{
 /// nodes read output from each other.
 pub(crate) const APPEARS_LATER: &str = "[the output appears when the try ends]";
 /// A follower waits this long for a machine with a log, which may only restart.
-const LOG_PATIENCE: Duration = Duration::from_secs(15);
+const LOG_WAIT_MAX: Duration = Duration::from_secs(15);
 
 /// Reads the output of one try, line by line.
 pub(crate) struct TryReader {
@@ -38,12 +38,12 @@ pub(crate) struct TryReader {
     job: JobId,
     try_no: TryNo,
     lines: Lines,
-    reach: ReadRange,
+    range: ReadRange,
     /// The tail that follows when the log is read, and the time of the last page.
     backlog: Option<(TryTail, Instant)>,
     /// Whether [`APPEARS_LATER`] was sent.
-    has_noted: bool,
-    is_patient: bool,
+    has_sent_placeholder: bool,
+    tolerates_unreachable: bool,
 }
 
 /// How far back a reader begins.
@@ -79,7 +79,7 @@ impl TryReader {
         request: RequestId,
         job: JobId,
         try_no: TryNo,
-        reach: ReadRange,
+        range: ReadRange,
     ) -> Self {
         Self {
             cluster: api.parts.cluster.clone(),
@@ -88,22 +88,22 @@ impl TryReader {
             job,
             try_no,
             lines: Lines::default(),
-            reach,
+            range,
             backlog: None,
-            has_noted: false,
-            is_patient: false,
+            has_sent_placeholder: false,
+            tolerates_unreachable: false,
         }
     }
 
     /// Reports a node that does not respond as [`PollOutcome::Silent`], and not as an error.
-    pub(crate) fn patient(self) -> Self {
-        Self { is_patient: true, ..self }
+    pub(crate) fn tolerate_unreachable(self) -> Self {
+        Self { tolerates_unreachable: true, ..self }
     }
 
     pub(crate) fn go_to_next_try(&mut self) {
         self.try_no.0 += 1;
         self.lines = Lines::default();
-        self.has_noted = false;
+        self.has_sent_placeholder = false;
     }
 
     /// Adds the next lines.
@@ -119,7 +119,7 @@ impl TryReader {
         let try_no = self.try_no;
         match tries::stage(view.state(), request, job, try_no) {
             TryStage::ToCome => {
-                // All its lines will be new.
+                // Drop the limit of `LastLines`: the try has not begun, so all its lines will be new.
                 self.take_line_limit();
                 Ok(PollOutcome::Open)
             }
@@ -161,8 +161,8 @@ impl TryReader {
         to: &mut Vec<JobOutputLine>,
     ) -> Result<PollOutcome, OutputError> {
         if node != self.cluster.node_id() && !view.state().allows(versions::MEMBERS) {
-            if !self.has_noted {
-                self.has_noted = true;
+            if !self.has_sent_placeholder {
+                self.has_sent_placeholder = true;
                 let text = APPEARS_LATER.to_owned();
                 to.push(JobOutputLine::note(OutputStream::Stdout, text));
             }
@@ -180,7 +180,7 @@ impl TryReader {
                 Ok(self.catch_up(TryTail::of_running((node, holder), pieces), Instant::now(), view, to).await)
             }
             Ok(JobOutputRead::Ended { index }) => Ok(PollOutcome::Outdated { index }),
-            Err(OutputError::Unreachable { .. }) if self.is_patient => Ok(PollOutcome::Silent),
+            Err(OutputError::Unreachable { .. }) if self.tolerates_unreachable => Ok(PollOutcome::Silent),
             Err(error) => Err(error),
         }
     }
@@ -194,7 +194,7 @@ impl TryReader {
         to: &mut Vec<JobOutputLine>,
     ) -> PollOutcome {
         let has_logs = |node| node == self.cluster.node_id() || view.state().allows_on(node, versions::V5);
-        let origin = tail.origin.filter(|(node, _)| self.reach != ReadRange::Tail && has_logs(*node));
+        let origin = tail.origin.filter(|(node, _)| self.range != ReadRange::Tail && has_logs(*node));
         let line_limit = self.take_line_limit();
         if let Some(count) = line_limit
             && origin.is_some()
@@ -205,7 +205,8 @@ impl TryReader {
         if let Some((node, request)) = origin
             && tail.needs_log(after)
         {
-            let may_wait = self.is_patient && tail.is_beyond(after) && read_at.elapsed() < LOG_PATIENCE;
+            let may_wait =
+                self.tolerates_unreachable && tail.is_beyond(after) && read_at.elapsed() < LOG_WAIT_MAX;
             let selection = ReadJobLog { request, job: self.job, try_no: self.try_no, after };
             let reason = match self.output.read_log(node, selection).await {
                 Ok(page) if !page.is_empty() => {
@@ -232,8 +233,8 @@ impl TryReader {
     /// Returns the count of [`ReadRange::LastLines`] once: it applies only to the lines that exist at the
     /// first poll.
     fn take_line_limit(&mut self) -> Option<usize> {
-        let ReadRange::LastLines(count) = self.reach else { return None };
-        self.reach = ReadRange::Whole;
+        let ReadRange::LastLines(count) = self.range else { return None };
+        self.range = ReadRange::Whole;
         Some(count)
     }
 

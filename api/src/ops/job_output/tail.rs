@@ -39,12 +39,13 @@ impl TryTail {
         let is_empty = kept.iter().all(|kept| kept.text.is_empty());
         // A try that was lost with its node has reported no output, but the machine may be back.
         let may_be_lost = is_empty && log.state != JobState::Complete;
-        // Only a log has the order of the streams. That is not worth the wait for a lost machine.
+        // If both streams have output, only the log shows how they interleave. That alone is not worth waiting for a
+        // machine that is down.
         let is_up =
             |node| state.record(node).is_some_and(|record| !record.lost) && !state.is_unreachable(node);
-        let has_order = |node| kept.iter().all(|kept| !kept.text.is_empty()) && is_up(node);
-        let origin =
-            origin.filter(|(node, _)| may_be_lost || start != JobOutputPlace::default() || has_order(*node));
+        let needs_interleaving = |node| kept.iter().all(|kept| !kept.text.is_empty()) && is_up(node);
+        let is_truncated = start != JobOutputPlace::default();
+        let origin = origin.filter(|(node, _)| may_be_lost || is_truncated || needs_interleaving(*node));
         Self { origin, start, content: Content::Ended(Box::new(log)) }
     }
 

@@ -105,11 +105,15 @@ async fn newest(view: &View, request: RequestId, job: JobId) -> Result<TryNo, Ap
         if let Some(log) = model::newest_job_log(view, request, job)? {
             return Ok(Ok(log.try_no));
         }
-        Ok(match model::request(view.state(), view, model::holder(view, request, job)?)? {
+        let holder = model::holder(view, request, job)?;
+        let detail = model::request(view.state(), view, holder)?;
+        Ok(match detail {
+            // The job exists, but has not run yet.
             Some(detail) if detail.created.chain.place(job).is_some() => Ok(TryNo(0)),
             Some(_) => Err(no_such_job()),
             None => Err(no_such_request(&request.to_string())),
         })
     });
-    Ok(found.await??)
+    let try_no = found.await?;
+    Ok(try_no?)
 }

@@ -72,7 +72,7 @@ pub(crate) fn author(api: &Context, head: &RequestHead<'_>) -> Result<Arc<str>, 
 
 /// The idempotency key of the job that makes this call. A try that continues a lost one has the same key, so it
 /// cannot overwrite a later change of the LRP.
-pub(crate) async fn key_of_job(
+pub(crate) async fn job_idempotency_key(
     api: &Context,
     head: &RequestHead<'_>,
 ) -> Result<Option<Idempotency>, ApiError> {

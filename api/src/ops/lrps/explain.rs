@@ -152,10 +152,11 @@ fn one_more(state: &State, desired: &DesiredRecord) -> OneMore {
     let key = ActualKey::new(&desired.guid, desired.instances());
     let work = AuctionWork::of(state, &key, ModificationTag { epoch: 0, index: 0 }, definition);
     let mut auction = Auction::about(state, std::slice::from_ref(&work));
-    // No cell takes a second instance with a volume. The verdicts still show which one could run the first.
-    let mut judged = work.clone();
-    judged.constraints.pin = Constraints::of(state, definition.bindings().as_deref()).pin;
-    let mut verdicts = auction::explain(&auction, &judged);
+    // No cell takes a second instance with a volume. So the verdicts use the pin of the first instance, and still show
+    // which cell could run that.
+    let mut as_first_instance = work.clone();
+    as_first_instance.constraints.pin = Constraints::of(state, definition.bindings().as_deref()).pin;
+    let mut verdicts = auction::explain(&auction, &as_first_instance);
     let outcome = auction::plan(&mut auction, vec![work]).pop().expect("one piece of work, one outcome");
     let more_cells = verdicts.len().saturating_sub(VERDICTS_MAX) as u64;
     if more_cells > 0 {

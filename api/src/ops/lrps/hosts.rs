@@ -17,14 +17,14 @@ pub(crate) async fn add_defaults(
     let view = api.parts.cluster.view();
     let lrp = &manifest.base.lrp;
     let state = view.state();
-    // Manifests of earlier releases may have that key for another router. None of them has `like_docker`.
-    let is_ours = state.certificates.config().is_some() || manifest.extras.like_docker;
-    if !is_ours || !defaults::are_missing(&manifest.base) {
+    // Manifests of earlier releases may use `routes.hosts` for another router. None of them has `like_docker`.
+    let is_for_ingress = state.certificates.config().is_some() || manifest.extras.like_docker;
+    if !is_for_ingress || !defaults::are_missing(&manifest.base) {
         return Ok(false);
     }
     let image = match (known, Image::from_rootfs(&lrp.rootfs)) {
         (None, Some(Ok(image))) => match images::inspect(api, &image).await {
-            // A plan comes before the push.
+            // A plan is made before its image is pushed to the cluster's store.
             Err(InputError::NoSuchImage { .. }) if is_plan && image.is_stored() => return Ok(false),
             read => read,
         },
@@ -33,7 +33,7 @@ pub(crate) async fn add_defaults(
     let (exposed, has_check) = match image {
         Ok(image) => (image.ports, image.has_healthcheck),
         Err(error) => {
-            // An unchanged image needs no registry.
+            // If the image is unchanged, the stored manifest provides the defaults without the registry.
             let desired =
                 state.lrps.desired(&lrp.process_guid).filter(|it| *it.definition.rootfs == *lrp.rootfs);
             let stored = desired.zip(state.lrps.rollout(&lrp.process_guid));

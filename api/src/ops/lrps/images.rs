@@ -29,8 +29,9 @@ pub(crate) async fn add_digest(api: &Context, apply: &mut Apply) -> Result<(), I
         return Err(InputError::Body { reason: BlobError::ImageReference(image).to_string() });
     }
     let resolved = timeout(RESOLVE_TIME_MAX, api.parts.image_tags.resolve(image.clone())).await;
-    let mut resolved = resolved.map_err(late).flatten();
-    // As with Docker, a present image will do. It must not replace a stored digest, which may be newer.
+    let mut resolved = resolved.map_err(timed_out).flatten();
+    // If the registry is unreachable, use the image that a cell already has, as Docker does. That must not replace a
+    // stored digest, which may be newer.
     if matches!(resolved, Err(ResolveError::Unreachable(_)))
         && apply.definition.sandbox.extras.as_ref().is_some_and(|extras| extras.like_docker)
         && api.parts.cluster.view().state().allows(versions::V5)
@@ -45,9 +46,9 @@ pub(crate) async fn add_digest(api: &Context, apply: &mut Apply) -> Result<(), I
             Arc::make_mut(&mut apply.definition).rootfs = rootfs.into();
             Ok(())
         }
-        // After a digest, the bare tag would be a new version, whose instances follow the tag.
+        // Keep the bare tag only if the LRP has no digest. After one, it would be a new version that follows the tag.
         Err(ResolveError::NoCell) if !has_digest(api, apply) => Ok(()),
-        Err(error) => Err(failure(image, error)),
+        Err(error) => Err(to_input_error(image, error)),
     }
 }
 
@@ -74,7 +75,10 @@ pub(crate) async fn add_volumes(
     }
     let is_stored = image.is_stored();
     let image = image.to_string();
-    match timeout(RESOLVE_TIME_MAX, api.parts.image_tags.inspect(image.clone())).await.map_err(late).flatten()
+    match timeout(RESOLVE_TIME_MAX, api.parts.image_tags.inspect(image.clone()))
+        .await
+        .map_err(timed_out)
+        .flatten()
     {
         Ok(defaults) => {
             extras.image_volumes = Some(defaults.volumes.clone());
@@ -82,23 +86,23 @@ pub(crate) async fn add_volumes(
         }
         // The plan says that no cell takes the instances.
         Err(ResolveError::NoCell) if is_plan => Ok(None),
-        // A plan comes before the push.
+        // A plan is made before its image is pushed to the cluster's store.
         Err(ResolveError::Refused(_)) if is_stored && is_plan => Ok(None),
         Err(ResolveError::Refused(reason)) if is_stored => Err(InputError::Body { reason }),
-        Err(error) => Err(failure(image, error)),
+        Err(error) => Err(to_input_error(image, error)),
     }
 }
 
 pub(super) async fn inspect(api: &Context, image: &Image) -> Result<ImageDefaults, InputError> {
     let read = timeout(RESOLVE_TIME_MAX, api.parts.image_tags.inspect(image.to_string())).await;
-    read.map_err(late).flatten().map_err(|error| failure(image.to_string(), error))
+    read.map_err(timed_out).flatten().map_err(|error| to_input_error(image.to_string(), error))
 }
 
-fn late(_: Elapsed) -> ResolveError {
+fn timed_out(_: Elapsed) -> ResolveError {
     ResolveError::Unreachable(format!("no response within {}s", RESOLVE_TIME_MAX.as_secs()))
 }
 
-fn failure(image: String, error: ResolveError) -> InputError {
+fn to_input_error(image: String, error: ResolveError) -> InputError {
     match error {
         ResolveError::NoCell => {
             InputError::RegistryUnreachable { image, reason: "no node runs images now".to_owned() }

@@ -56,7 +56,7 @@ pub(crate) fn to_wire(state: &State, desired: &DesiredRecord, summary: &Summary<
 /// Why an instance does not run, without a time: the text stays the same until the record changes.
 pub(crate) fn problem(state: &State, key: &ActualKey, actual: &ActualRecord) -> String {
     let index = key.index;
-    let state = match &actual.phase {
+    let status = match &actual.phase {
         InstancePhase::Unclaimed { placement_error } if !placement_error.is_empty() => {
             return format!("index {index} has no node: {placement_error}");
         }
@@ -70,7 +70,7 @@ pub(crate) fn problem(state: &State, key: &ActualKey, actual: &ActualRecord) -> 
         InstancePhase::Crashed => format!("index {index} waits for its restart"),
     };
     let times = match actual.crash_count {
-        0 => return state,
+        0 => return status,
         1 => "once".to_owned(),
         count => format!("{count} times in a row"),
     };
@@ -78,7 +78,7 @@ pub(crate) fn problem(state: &State, key: &ActualKey, actual: &ActualRecord) -> 
         "" => String::new(),
         reason => format!(", last: {reason}"),
     };
-    format!("{state}; it has crashed {times}{last}")
+    format!("{status}; it has crashed {times}{last}")
 }
 
 #[cfg(test)]

@@ -43,10 +43,10 @@ pub(crate) async fn measure(
     let mut by_node: BTreeMap<NodeId, Vec<u128>> = BTreeMap::new();
     for InstanceKey { instance_guid, cell } in instances {
         // Before version 2, other nodes may run a program that cannot measure instances for this node.
-        let is_asked = cell.node == me || state.allows(MEMBERS);
+        let supports_measuring = cell.node == me || state.allows(MEMBERS);
         // A node that restarts does not respond, although its guardian keeps the instances.
         let responds = state.lrps.cell_of(cell).is_some_and(|cell| !cell.silent);
-        if is_asked && responds {
+        if supports_measuring && responds {
             by_node.entry(cell.node).or_default().push(instance_guid);
         }
     }

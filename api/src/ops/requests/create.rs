@@ -91,7 +91,7 @@ pub(crate) async fn build_and_store(
             Ok::<_, ApiError>((allowed?, build_in_time(&api.parts, in_use, (kind, args), started).await?))
         };
         let (acl, mut built) = match built.await {
-            Err(_) if Box::pin(rebuilds.is_due_after_refusal(api, version)).await => continue,
+            Err(_) if Box::pin(rebuilds.should_rebuild_after_refusal(api, version)).await => continue,
             built => built?,
         };
         built.policy.not_before = not_before;
@@ -100,7 +100,7 @@ pub(crate) async fn build_and_store(
         let id = *new_id.get_or_insert_with(|| generate_request_id(&*api.parts.clock, &*api.parts.entropy));
         let committed = propose(api, head, built.into_command(id, head.caller().name), options).await;
         let committed = committed.map_err(|source| CreateError { source, location: location(id) })?;
-        if !rebuilds.is_due(&committed) {
+        if !rebuilds.should_rebuild(&committed) {
             return Ok((id, committed));
         }
     }
@@ -119,8 +119,8 @@ pub(crate) async fn propose(
         && cluster.view().state().allows(versions::V4)
     {
         match cluster.propose(parent.adopt(command.clone()), options.clone()).await {
-            // With an added field, the whole command has the larger encoding. A trace must not cost a
-            // request.
+            // The trace field makes the whole command use the larger encoding. If that is too large, propose the
+            // command without the trace.
             Err(ProposeError::TooLarge { .. }) => {}
             outcome => return outcome,
         }
@@ -134,7 +134,7 @@ pub(crate) struct Rebuilds(u32);
 
 impl Rebuilds {
     /// Whether to build the request again. This node has already applied the new specs.
-    pub(crate) fn is_due(&mut self, committed: &CommittedReply) -> bool {
+    pub(crate) fn should_rebuild(&mut self, committed: &CommittedReply) -> bool {
         let is_old = matches!(committed.reply, Err(Rejection::BuiltFromOtherSpecs { .. }));
         let is_due = is_old && self.0 < REBUILDS_MAX;
         sometimes!("a request is built again, because other specs are in use", is_due);
@@ -143,7 +143,7 @@ impl Rebuilds {
     }
 
     /// Whether this node has refused a request by specs that a push had already replaced.
-    async fn is_due_after_refusal(&mut self, api: &Context, used: Option<SpecsId>) -> bool {
+    async fn should_rebuild_after_refusal(&mut self, api: &Context, used: Option<SpecsId>) -> bool {
         self.0 += 1;
         if self.0 > REBUILDS_MAX {
             return false;
@@ -172,8 +172,8 @@ pub(crate) async fn build_in_time(
     let state = Box::new(parts.cluster.view().state().clone());
     let built = Box::pin(build(&*parts.job_types, &parts.entropy, specs, (kind, args), &state));
     let built = timeout_at(started + wait_max, built).await;
-    let built = built.map_err(|_| InputError::CreateTimeout { wait_max })??;
-    Ok(BuiltRequest { specs: version, ..built })
+    let built = built.map_err(|_| InputError::CreateTimeout { wait_max })?;
+    Ok(BuiltRequest { specs: version, ..built? })
 }
 
 /// Builds a request for the version and the machines of a cluster.
@@ -246,10 +246,10 @@ mod tests {
         let refused = |rejection| CommittedReply { reply: Err(rejection), index: 1 };
         let other_specs = refused(Rejection::BuiltFromOtherSpecs { current: None });
         let mut rebuilds = Rebuilds::default();
-        assert!(!rebuilds.is_due(&refused(Rejection::NotFinished { request: RequestId([1; 12]) })));
+        assert!(!rebuilds.should_rebuild(&refused(Rejection::NotFinished { request: RequestId([1; 12]) })));
         for _ in 0..REBUILDS_MAX {
-            assert!(rebuilds.is_due(&other_specs));
+            assert!(rebuilds.should_rebuild(&other_specs));
         }
-        assert!(!rebuilds.is_due(&other_specs));
+        assert!(!rebuilds.should_rebuild(&other_specs));
     }
 }

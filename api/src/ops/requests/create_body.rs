@@ -34,7 +34,7 @@ pub(crate) fn read(head: &RequestHead<'_>, body: &[u8]) -> Result<NewRequest, In
     let is = |prefix: &str| {
         content_type.get(..prefix.len()).is_some_and(|start| start.eq_ignore_ascii_case(prefix.as_bytes()))
     };
-    if is("application/json") || is("text/json") || json_body::is_likely(body) {
+    if is("application/json") || is("text/json") || json_body::looks_like_json(body) {
         from_json(body)
     } else if is("application/x-www-form-urlencoded") {
         let form = std::str::from_utf8(body).map_err(|_| refused("the form is not UTF-8".to_owned()))?;
@@ -61,22 +61,22 @@ fn from_json(body: &[u8]) -> Result<NewRequest, InputError> {
         Some(b'n') => return Ok(NewRequest::default()),
         _ => return Err(type_error(body, value, "proto.CreateRequest", "")),
     }
-    let Members(members) = serde_json::from_str(value.get()).map_err(|e| syntax(body, &e))?;
+    let Members(members) = serde_json::from_str(value.get()).map_err(|e| syntax_error(body, &e))?;
     let mut request = NewRequest::default();
     for (name, member) in members {
         if member.get() == "null" {
             continue;
         }
         if name.eq_ignore_ascii_case("type") {
-            request.kind = bind(body, member, "string", "Type")?;
+            request.kind = parse_field(body, member, "string", "Type")?;
         } else if name.eq_ignore_ascii_case("args") {
-            request.args = bind(body, member, "map[string]interface {}", "Args")?;
+            request.args = parse_field(body, member, "map[string]interface {}", "Args")?;
         }
     }
     Ok(request)
 }
 
-fn bind<'a, T: Deserialize<'a>>(
+fn parse_field<'a, T: Deserialize<'a>>(
     body: &[u8],
     member: &'a RawValue,
     expected: &str,
@@ -84,7 +84,7 @@ fn bind<'a, T: Deserialize<'a>>(
 ) -> Result<T, InputError> {
     serde_json::from_str(member.get()).map_err(|e| match e.classify() {
         Category::Data => type_error(body, member, expected, field),
-        Category::Syntax | Category::Eof | Category::Io => syntax(body, &e),
+        Category::Syntax | Category::Eof | Category::Io => syntax_error(body, &e),
     })
 }
 
@@ -97,7 +97,7 @@ fn first_value(body: &[u8]) -> Result<&RawValue, InputError> {
             Ok(value)
         }
         Some(Err(e)) if e.is_eof() => Err(refused("unexpected EOF".to_owned())),
-        Some(Err(e)) => Err(syntax(body, &e)),
+        Some(Err(e)) => Err(syntax_error(body, &e)),
         None => Err(refused("EOF".to_owned())),
     }
 }
@@ -129,7 +129,7 @@ impl<'de> Deserialize<'de> for Members<'de> {
     }
 }
 
-fn syntax(body: &[u8], error: &serde_json::Error) -> InputError {
+fn syntax_error(body: &[u8], error: &serde_json::Error) -> InputError {
     let before: usize =
         body.split_inclusive(|b| *b == b'\n').take(error.line().saturating_sub(1)).map(<[u8]>::len).sum();
     let text = error.to_string();

@@ -38,14 +38,14 @@ pub(crate) fn read(query: &str) -> Result<RequestQuery, InputError> {
 
     let states = all("state").map(|name| state(&name)).collect::<Result<Vec<_>, _>>()?;
     let args = distinct(all("arg").map(|pair| arg(&pair)).collect::<Result<Vec<_>, _>>()?)?;
-    let since = given("since").map(|text| moment("since", &text)).transpose()?;
-    let until = given("until").map(|text| moment("until", &text)).transpose()?;
+    let since = given("since").map(|text| parse_time("since", &text)).transpose()?;
+    let until = given("until").map(|text| parse_time("until", &text)).transpose()?;
     let limit = given("limit").map(|text| count("limit", &text)).transpose()?;
     let offset = match limit {
         Some(_) => given("offset").map(|text| count("offset", &text)).transpose()?,
         None => None,
     };
-    let after = given("after").map(|text| place(&text)).transpose()?;
+    let after = given("after").map(|text| parse_cursor(&text)).transpose()?;
     let kind = given("type").map(Into::into);
     let user = given("user").map(Into::into);
     let wanted = RequestFilter { kind, user, states, args, since, until, ..RequestFilter::default() };
@@ -95,7 +95,7 @@ fn page(after: Option<ArchiveCursor>, limit: Option<u64>, offset: Option<u64>) -
     }
 }
 
-fn place(text: &str) -> Result<ArchiveCursor, InputError> {
+fn parse_cursor(text: &str) -> Result<ArchiveCursor, InputError> {
     text.parse().map_err(|error| {
         let shown = quoted(&excerpt(text));
         let header = capstan_types::NEXT_HEADER;
@@ -114,7 +114,7 @@ fn arg(pair: &str) -> Result<(String, String), InputError> {
     }
 }
 
-fn moment(name: &str, text: &str) -> Result<UtcTime, InputError> {
+fn parse_time(name: &str, text: &str) -> Result<UtcTime, InputError> {
     UtcTime::parse(text).ok_or_else(|| {
         let (rest, element) = go_time::first_mismatch(text);
         let [text, rest] = [text, rest].map(quoted);

@@ -86,27 +86,27 @@ fn to_wire(
     let mut items = Items { chain, jobs, outline: &outline, state, machine, unmatched: BTreeMap::new() };
     // The steps of each group, the last one first. A group comes before its steps, so the loop runs
     // backwards.
-    let mut inside = vec![RequestOutline::default(); outline.steps.len()];
+    let mut members = vec![RequestOutline::default(); outline.steps.len()];
     let mut whole = RequestOutline::default();
     for (at, step) in outline.steps.iter().enumerate().rev() {
-        let inner = std::mem::take(&mut inside[at]);
+        let inner = std::mem::take(&mut members[at]);
         let wait = waits[at].take();
         let mut item = items.item(step, inner, wait);
         if let Some(reason) = live.and_then(|live| state.why_detached(live, step.first)) {
             item.waits = Some(JobWait { detail: Some(reason), ..JobWait::new(WaitReason::Machine) });
         }
-        let around = match step.group {
-            Some(group) => &mut inside[group],
+        let parent = match step.group {
+            Some(group) => &mut members[group],
             None => &mut whole,
         };
         if step.kind == StepKind::Job {
-            *around.counts.entry(item.state.clone()).or_default() += 1;
+            *parent.counts.entry(item.state.clone()).or_default() += 1;
         }
         for (state, count) in &item.counts {
-            *around.counts.entry(state.clone()).or_default() += count;
+            *parent.counts.entry(state.clone()).or_default() += count;
         }
         if depths[at] < DEPTH_MAX {
-            around.items.push(item);
+            parent.items.push(item);
         }
     }
     whole.items.reverse();

@@ -28,17 +28,17 @@ pub(super) fn outline(
 ) -> Result<RequestOutline, LoadError> {
     let children = archive::descendants(view, policy.parent.map_or(request, |parent| parent.root))?;
     let children = children.into_iter().map(|child| (child.job.to_string(), child)).collect();
-    Ok(counted(items(view, request, policy, &children)?))
+    Ok(with_job_counts(items(view, request, policy, &children)?))
 }
 
 /// `outline` is that of the frame's chain.
 pub(super) fn of_plan(frame: &Frame, mut outline: RequestOutline) -> RequestOutline {
     for (place, item) in (1..).map(JobPlace).zip(&mut outline.items) {
         if let Some(step) = frame.step(place) {
-            describe(item, step, &StepEnds::new());
+            apply_step_definition(item, step, &StepEnds::new());
         }
     }
-    counted(unguarded(frame, outline.items))
+    with_job_counts(flatten_guarded(frame, outline.items))
 }
 
 /// Builds the items of a request, and replaces each job that has started a child by the items of that child.
@@ -55,7 +55,7 @@ fn items(
     for (place, item) in (1..).map(JobPlace).zip(&mut items) {
         let Some(step) = frame.step(place) else { continue };
         let ends = policy.retry_of.as_ref().and_then(|retry_of| retry_of.ends.get(&place));
-        describe(item, step, ends.unwrap_or(&StepEnds::new()));
+        apply_step_definition(item, step, ends.unwrap_or(&StepEnds::new()));
         if let (FrameShape::Each { .. }, Some(element)) = (&frame.shape, frame.item(place)) {
             let shortened: String = element.to_plain().chars().take(100).collect();
             item.element.insert("item".to_owned(), shortened.into());
@@ -88,12 +88,12 @@ fn items(
             }
         }
     }
-    Ok(unguarded(frame, items))
+    Ok(flatten_guarded(frame, items))
 }
 
-/// Gives an item the words of the file. The steps of a group have no jobs before its child starts, so they get
+/// Fills an item from its step in the spec. The steps of a group have no jobs before its child starts, so they get
 /// ids of their own, such as `0003.1`. `ends` is empty unless a retry has kept the step.
-fn describe(item: &mut OutlineItem, step: &Step, ends: &StepEnds) {
+fn apply_step_definition(item: &mut OutlineItem, step: &Step, ends: &StepEnds) {
     step.called().clone_into(&mut item.called);
     if let Some(end) = ends.get(&step.name) {
         end.real_state().name().clone_into(&mut item.state);
@@ -120,7 +120,7 @@ fn describe(item: &mut OutlineItem, step: &Step, ends: &StepEnds) {
             items: Vec::new(),
             ..item.clone()
         };
-        describe(&mut inner, step, ends);
+        apply_step_definition(&mut inner, step, ends);
         inner
     });
     item.items = inner.collect();
@@ -128,7 +128,7 @@ fn describe(item: &mut OutlineItem, step: &Step, ends: &StepEnds) {
 }
 
 /// Shows the steps before `finally` as those of the request itself.
-fn unguarded(frame: &Frame, mut items: Vec<OutlineItem>) -> Vec<OutlineItem> {
+fn flatten_guarded(frame: &Frame, mut items: Vec<OutlineItem>) -> Vec<OutlineItem> {
     if frame.shape != FrameShape::Guarded {
         return items;
     }
@@ -148,7 +148,7 @@ fn unguarded(frame: &Frame, mut items: Vec<OutlineItem>) -> Vec<OutlineItem> {
 }
 
 /// Counts the jobs of all groups again.
-fn counted(mut items: Vec<OutlineItem>) -> RequestOutline {
+fn with_job_counts(mut items: Vec<OutlineItem>) -> RequestOutline {
     let mut counts = BTreeMap::<String, u32>::new();
     for item in &mut items {
         if item.kind == OutlineKind::Job {
@@ -158,7 +158,7 @@ fn counted(mut items: Vec<OutlineItem>) -> RequestOutline {
         // A group of Spin Cycle's that is nested too deeply has counts, but no items.
         if !item.items.is_empty() {
             RequestOutline { counts: item.counts, items: item.items } =
-                counted(std::mem::take(&mut item.items));
+                with_job_counts(std::mem::take(&mut item.items));
         }
         item.waits = None;
         for (state, count) in &item.counts {

@@ -47,7 +47,7 @@ impl JobOutputQuery {
         Ok(wanted)
     }
 
-    pub(super) fn reach(&self) -> ReadRange {
+    pub(super) fn read_range(&self) -> ReadRange {
         match &self.tail {
             Some((tail, _)) if !self.filter.is_search() => ReadRange::LastLines(tail.count),
             _ => ReadRange::Whole,

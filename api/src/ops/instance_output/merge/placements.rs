@@ -35,7 +35,7 @@ pub(super) async fn find(
 ) -> Result<BTreeMap<SourceId, Placement>, ArchiveError> {
     let state = view.state();
     let events = state.history.first().max(first_event)..state.history.next();
-    let linger = linger(state, &query.guid);
+    let grace = grace_period(state, &query.guid);
     let mut seen = Vec::new();
     if !events.is_empty() {
         let query = query.clone();
@@ -51,7 +51,7 @@ pub(super) async fn find(
     }
     let mut placements = BTreeMap::new();
     for (id, at) in seen {
-        let until = at.after(linger);
+        let until = at.after(grace);
         let placement = placements.entry(id).or_insert(Placement { from: at, until });
         *placement = Placement { from: placement.from.min(at), until: placement.until.max(until) };
     }
@@ -62,14 +62,19 @@ pub(super) async fn find(
 }
 
 /// The time for which a source stays after the last sign of its instance. A replaced instance stops only after
-/// its record is gone. A source that returns later starts [`CLOCK_SKEW`] early, by a clock that may be as wrong.
-pub(super) fn linger(state: &State, guid: &ProcessGuid) -> Duration {
+/// its record is gone. The skew counts twice: a source that returns later starts [`CLOCK_SKEW`] early, and the clock
+/// of its cell may be off by as much.
+pub(super) fn grace_period(state: &State, guid: &ProcessGuid) -> Duration {
     let rules = state.lrps.rollout(guid.as_str()).map_or_else(Rules::default, |rollout| rollout.rules);
     Duration::from_millis(rules.stop_after_ms + rules.stop_within_ms) + 2 * CLOCK_SKEW
 }
 
 /// Adds all servers for each index that has crashed so long ago that no event names its cell.
-pub(super) fn guess(state: &State, query: &MergeQuery, found: &mut BTreeMap<SourceId, Placement>) {
+pub(super) fn add_servers_for_old_crashes(
+    state: &State,
+    query: &MergeQuery,
+    found: &mut BTreeMap<SourceId, Placement>,
+) {
     for (key, group) in
         state.lrps.groups_of(&query.guid).filter(|(key, _)| query.indices.contains(&key.index))
     {

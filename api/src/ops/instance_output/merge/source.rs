@@ -72,7 +72,7 @@ impl MergeSource {
     }
 
     /// The start of the page to read now, if any.
-    pub(super) fn wanted(&self) -> Option<OutputFrom> {
+    pub(super) fn next_read(&self) -> Option<OutputFrom> {
         (self.lines.is_empty() && self.status == SourceStatus::Behind).then_some(self.next)
     }
 
@@ -92,7 +92,7 @@ impl MergeSource {
     }
 
     /// Takes the result of [`page`]. Returns a notice if the source begins or ceases to fail.
-    pub(super) fn take(
+    pub(super) fn accept_page(
         &mut self,
         (index, node): SourceId,
         read: Result<(OutputPage, OutputEnd), OutputError>,
@@ -102,7 +102,8 @@ impl MergeSource {
         let (mut page, mut end) = match read {
             Ok(read) => read,
             Err(error) => {
-                // Later, the last lines would be others, and those written meanwhile would be missing.
+                // Retry from now on, without the tail. A later tail would select other lines, and could skip some
+                // that are written meanwhile.
                 if let OutputFrom::Lines { since, tail: Some(tail) } = self.next {
                     self.has_lost_tail = tail > 0;
                     self.next = OutputFrom::Lines { since: since.max(Some(now)), tail: None };
@@ -120,7 +121,7 @@ impl MergeSource {
         self.lines = page.lines;
         self.end = Some(end);
         self.first = match self.next {
-            OutputFrom::Lines { .. } => self.by_time(),
+            OutputFrom::Lines { .. } => self.position_by_time(),
             place => place,
         };
         self.next = OutputFrom::Place(page.next);
@@ -148,11 +149,11 @@ impl MergeSource {
         let Some(last) = self.lines.iter().rposition(|line| line.at <= horizon) else { return Vec::new() };
         let released = self.lines.drain(..=last).collect();
         // All other lines are later than the last released one, so their time identifies them.
-        self.first = self.by_time();
+        self.first = self.position_by_time();
         released
     }
 
-    fn by_time(&self) -> OutputFrom {
+    fn position_by_time(&self) -> OutputFrom {
         OutputFrom::Lines { since: self.lines.iter().map(|line| line.at).min(), tail: None }
     }
 }
