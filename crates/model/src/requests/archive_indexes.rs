@@ -1,7 +1,7 @@
 //! The index rows of a finished request. Finds read them, and a trim removes them.
 //!
-//! Every key ends with the time of creation, inverted, and the id, except in the order of ends. So each index
-//! is in the order of lists, and several can be merged without reading other rows. Every row begins with the
+//! Every key ends with the time of creation, inverted, and the id, except in `Table::ByEnd`. So each index
+//! is sorted newest first, and several can be merged without reading other rows. Every row begins with the
 //! request's [`Fingerprint`]. Only the oldest rows are empty, so their requests may match any filter.
 
 use std::{collections::BTreeSet, sync::Arc};

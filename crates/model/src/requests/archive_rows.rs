@@ -124,7 +124,8 @@ pub(super) fn write_try(live: &LiveRequest, ended: &EndedTry, sink: &mut RowSink
     }
     let chain = live.chain();
     let spec = chain.job(job);
-    // The first job of a sequence runs once in each try of it. A kept one has run once before.
+    // The first job of a sequence runs once in each try of the sequence, so its try number counts those tries.
+    // If a retry has kept that job, it ran in the original request, which adds one.
     let begin = chain.sequence(spec.sequence).begin;
     let sequence_try = live.job_at(begin).try_no.0 + u32::from(live.policy.keeps(begin));
     let row = JobLogRow {
@@ -179,7 +180,7 @@ pub(super) fn write_created(live: &LiveRequest, sink: &mut RowSink) {
 }
 
 /// Writes the data that a retry of this request needs, and the parts that Spin Cycle does not have.
-fn write_rest(live: &LiveRequest, state: RequestState, sink: &mut RowSink) {
+fn write_policy_and_job_data(live: &LiveRequest, state: RequestState, sink: &mut RowSink) {
     if live.policy.row().is_some() || live.control.row().is_some() {
         let row = FinishedTermsRow { policy: live.policy.clone(), control: live.control.clone() };
         sink.archive(&finished_key(Table::FinishedTerms, live.id()), &row);
@@ -216,7 +217,7 @@ pub(super) fn write_finished(live: &LiveRequest, state: RequestState, at: Timest
     sink.archive(&finished_key(Table::FinishedRequest, created.id), &row);
     sink.archive(&finished_key(Table::FinishedChain, created.id), &**created);
     sink.archive(&finished_key(Table::FinishedJobs, created.id), &jobs);
-    write_rest(live, state, sink);
+    write_policy_and_job_data(live, state, sink);
     if row.root.is_none() {
         row.into_index_values(created.id, &created.args).write(sink);
     }

@@ -66,17 +66,14 @@ fn check_family(requests: &LiveRequests, live: &LiveRequest) -> Result<(), Strin
     if delegated != served {
         return Err(format!("it has delegated {delegated:?}, and has children for {served:?}"));
     }
-    match live.policy.parent.map(|parent| requests.get(&parent.request)) {
-        Some(None) => Err("it has outlived its parent".into()),
-        Some(Some(parent))
-            if parent.progress.stopped_at.is_some()
-                && live.progress.stopped_at.is_none()
-                && !live.control.is_closing =>
-        {
-            Err("the stop of its parent has not reached it".into())
-        }
-        _ => Ok(()),
+    let Some(link) = live.policy.parent else { return Ok(()) };
+    let Some(parent) = requests.get(&link.request) else { return Err("it has outlived its parent".into()) };
+    let is_parent_stopped = parent.progress.stopped_at.is_some();
+    let is_stopping = live.progress.stopped_at.is_some() || live.control.is_closing;
+    if is_parent_stopped && !is_stopping {
+        return Err("the stop of its parent has not reached it".into());
     }
+    Ok(())
 }
 
 fn check_request(live: &LiveRequest, state: &State) -> Result<(), String> {
@@ -86,11 +83,11 @@ fn check_request(live: &LiveRequest, state: &State) -> Result<(), String> {
     if live.failing != sequence::failing(live) {
         return Err("the failing sequences do not follow from the jobs".into());
     }
-    let is_due = |sequence: &&SequencePlace| {
+    let should_be_reset = |sequence: &&SequencePlace| {
         live.outermost_running(live.chain().sequence(**sequence).begin) == 0
             && live.progress.stopped_at.is_none()
     };
-    if let Some(sequence) = live.failing.keys().find(is_due) {
+    if let Some(sequence) = live.failing.keys().find(should_be_reset) {
         return Err(format!(
             "sequence {} has failed and is not reset, although none of its jobs runs",
             sequence.0
@@ -116,9 +113,9 @@ fn check_request(live: &LiveRequest, state: &State) -> Result<(), String> {
         if job.parents_left + complete_parents[place.0 as usize] != live.chain().parents(place) {
             return Err(format!("job {} waits for {} parents", spec.id, job.parents_left));
         }
-        let is_next =
+        let is_about_to_start =
             matches!(job.phase, JobPhase::Ready | JobPhase::RetryWait { .. } | JobPhase::Awaiting { .. });
-        if is_next && live.is_failing(place) {
+        if is_about_to_start && live.is_failing(place) {
             return Err(format!("job {} is about to start although its sequence is failing", spec.id));
         }
         if job.phase.runs() && live.runs_on(place).is_none() {
@@ -129,9 +126,9 @@ fn check_request(live: &LiveRequest, state: &State) -> Result<(), String> {
         if job.parents_left > 0 && job.phase != JobPhase::Pending {
             return Err(format!("job {} is {:?} before its parents are complete", spec.id, job.phase));
         }
-        let is_held = live.progress.stopped_at.is_some() || live.control.paused.is_some();
-        let may_rest = !may_start || is_held || !live.may_launch(place);
-        if job.parents_left == 0 && job.phase == JobPhase::Pending && !may_rest {
+        let is_stopped_or_paused = live.progress.stopped_at.is_some() || live.control.paused.is_some();
+        let may_stay_pending = !may_start || is_stopped_or_paused || !live.may_launch(place);
+        if job.parents_left == 0 && job.phase == JobPhase::Pending && !may_stay_pending {
             return Err(format!("job {} could start and does not", spec.id));
         }
     }

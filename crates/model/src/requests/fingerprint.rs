@@ -42,7 +42,7 @@ impl WantedFingerprint {
     }
 
     /// Whether a request with this fingerprint may match.
-    pub(crate) fn admit(&self, fingerprint: Fingerprint) -> bool {
+    pub(crate) fn may_match(&self, fingerprint: Fingerprint) -> bool {
         (self.states.is_empty() || self.states.contains(&fingerprint.state))
             && self.request_type.is_none_or(|wanted| wanted == fingerprint.request_type)
             && self.user.is_none_or(|wanted| wanted == fingerprint.user)
@@ -67,7 +67,7 @@ mod tests {
     fn matches_are_accepted_and_most_others_are_not() {
         let failed = Fingerprint::of(RequestState::Failed, "stop-host", "Ann");
         let wanted =
-            |state, request_type, user| WantedFingerprint::of(state, request_type, user).admit(failed);
+            |state, request_type, user| WantedFingerprint::of(state, request_type, user).may_match(failed);
         assert!(wanted(&[], None, None));
         assert!(wanted(&[RequestState::Complete, RequestState::Failed], Some("stop-host"), Some("aNN")));
         assert!(!wanted(&[RequestState::Complete], Some("stop-host"), Some("ann")));

@@ -216,14 +216,17 @@ impl Indexes {
                     self.locks.hold(lock, key.claim);
                 }
                 if takes_slot(key.job_type) {
-                    *self.slots_taken.entry(key.slot_of(runner)).or_insert(0) += 1;
+                    *self.slots_taken.entry(key.slot_holder(runner)).or_insert(0) += 1;
                 }
             }
             _ if key.paused => {}
             (JobPhase::Ready, Some(_), runner) => match (&key.lock, runner, &key.part) {
                 (Some(lock), ..) => self.locks.wait(lock, key.claim),
                 (None, Some(runner), _) if key.memory_mb() > 0 => {
-                    self.ready_by_memory.entry((runner, key.memory_mb())).or_default().insert(key.turn());
+                    self.ready_by_memory
+                        .entry((runner, key.memory_mb()))
+                        .or_default()
+                        .insert(key.slot_order());
                 }
                 (None, Some(runner), _) => {
                     self.ready.insert((runner, key.claim.rank, key.request, key.job));
@@ -231,7 +234,7 @@ impl Indexes {
                 (None, None, part) => {
                     let needs =
                         part.as_ref().expect("only a placed job has an owner and no runner").needs.clone();
-                    self.unplaced.entry(needs).or_default().insert(key.turn());
+                    self.unplaced.entry(needs).or_default().insert(key.slot_order());
                 }
             },
             (JobPhase::RetryWait { until }, Some(owner), _) => {
@@ -265,7 +268,7 @@ impl Indexes {
         if let Some(shared) = part.shared {
             self.sharers.remove(&(shared, key.request, key.job));
         }
-        dequeue(&mut self.unplaced, &part.needs, key.turn());
+        dequeue(&mut self.unplaced, &part.needs, key.slot_order());
     }
 
     pub(super) fn remove_job(&mut self, key: &JobKey<'_>, job: &Job) {
@@ -288,11 +291,11 @@ impl Indexes {
                 self.running.remove(&(runner, key.request, key.job));
                 self.resize_memory(runner.node, key.memory_mb(), 0);
                 if takes_slot(key.job_type) {
-                    self.free_slot(key.slot_of(runner));
+                    self.free_slot(key.slot_holder(runner));
                 }
             }
             (JobPhase::Ready, _, Some(runner)) if key.memory_mb() > 0 => {
-                dequeue(&mut self.ready_by_memory, &(runner, key.memory_mb()), key.turn());
+                dequeue(&mut self.ready_by_memory, &(runner, key.memory_mb()), key.slot_order());
             }
             (JobPhase::Ready, _, Some(runner)) => {
                 self.ready.remove(&(runner, key.claim.rank, key.request, key.job));
@@ -330,8 +333,8 @@ impl Indexes {
     }
 
     /// Updates the indexes of a request's jobs after a change of the request.
-    pub(super) fn move_jobs(&mut self, before: &LiveRequest, live: &LiveRequest) {
-        if before.keys_of_jobs() == live.keys_of_jobs() {
+    pub(super) fn reindex_jobs(&mut self, before: &LiveRequest, live: &LiveRequest) {
+        if before.job_index_inputs() == live.job_index_inputs() {
             return;
         }
         for (place, (spec, job)) in live.chain().places().zip(live.jobs()) {
@@ -344,9 +347,9 @@ impl Indexes {
 }
 
 /// Removes a job from its queue, and the queue with its last job.
-fn dequeue<K: Ord + Clone>(queues: &mut OrdMap<K, OrdSet<SlotOrder>>, key: &K, turn: SlotOrder) {
+fn dequeue<K: Ord + Clone>(queues: &mut OrdMap<K, OrdSet<SlotOrder>>, key: &K, entry: SlotOrder) {
     if let Some(queue) = queues.get_mut(key) {
-        queue.remove(&turn);
+        queue.remove(&entry);
         if queue.is_empty() {
             queues.remove(key);
         }
@@ -369,7 +372,7 @@ impl LiveRequest {
 
     /// The parts of a request on which the indexes of its jobs depend: its owner, and whether it is paused or
     /// being stopped.
-    fn keys_of_jobs(&self) -> (Option<Incarnation>, bool, bool) {
+    fn job_index_inputs(&self) -> (Option<Incarnation>, bool, bool) {
         (self.progress.owner, self.control.paused.is_some(), self.progress.stopped_at.is_some())
     }
 }
@@ -397,7 +400,7 @@ impl<'a> JobKey<'a> {
         key
     }
 
-    fn turn(&self) -> SlotOrder {
+    fn slot_order(&self) -> SlotOrder {
         (self.claim.rank, self.request, self.job)
     }
 
@@ -410,7 +413,7 @@ impl<'a> JobKey<'a> {
     }
 
     /// The incarnation of which a running try takes a slot.
-    fn slot_of(&self, runner: Incarnation) -> Incarnation {
+    fn slot_holder(&self, runner: Incarnation) -> Incarnation {
         mutant!("slots-counted-on-owner", return self.owner.unwrap_or(runner));
         runner
     }

@@ -236,8 +236,8 @@ impl Job {
     /// Resets it to the beginning of its sequence, except for the numbers of its tries, their output and its
     /// data.
     pub(super) fn reset(&mut self, parents_left: u32) {
-        let rests = !self.phase.runs() && !matches!(self.phase, JobPhase::Awaiting { .. });
-        assert!(rests, "a running job was reset");
+        let is_idle = !self.phase.runs() && !matches!(self.phase, JobPhase::Awaiting { .. });
+        assert!(is_idle, "a running job was reset");
         self.phase = JobPhase::Pending;
         self.parents_left = parents_left;
         mutant!("retries-not-renewed", return);
@@ -245,7 +245,7 @@ impl Job {
     }
 
     /// Records that one more parent is complete, and takes its data.
-    pub(super) fn follow_parent(&mut self, passed_on: &SharedMap) {
+    pub(super) fn complete_parent(&mut self, passed_on: &SharedMap) {
         self.parents_left -= 1;
         mutant!("parent-data-lost", return);
         self.data.merge(passed_on);

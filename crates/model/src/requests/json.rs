@@ -147,7 +147,7 @@ impl<'a> ShallowJson<'a> {
             Some(b'[') => serde_json::from_str(json)
                 .map(|list: Vec<&RawValue>| Self::List(list.into_iter().map(RawValue::get).collect())),
             Some(b'{') => serde_json::Deserializer::from_str(json)
-                .deserialize_map(FieldsVisitor(None))
+                .deserialize_map(FieldsVisitor { only: None })
                 .map(Self::Mapping),
             Some(b'"') => serde_json::from_str(json).map(Self::String),
             _ => Ok(Self::Literal(json)),
@@ -158,7 +158,9 @@ impl<'a> ShallowJson<'a> {
 
 /// These fields of an object; none for other values. The other fields take no memory.
 pub(crate) fn pick<'a>(json: &'a str, names: &[&str]) -> BTreeMap<String, &'a str> {
-    serde_json::Deserializer::from_str(json).deserialize_map(FieldsVisitor(Some(names))).unwrap_or_default()
+    serde_json::Deserializer::from_str(json)
+        .deserialize_map(FieldsVisitor { only: Some(names) })
+        .unwrap_or_default()
 }
 
 /// An object with only these fields of another.
@@ -168,8 +170,10 @@ pub(crate) fn picked(whole: &JsonText, names: &[&str]) -> JsonText {
     JsonText(object(&fields.collect()).into())
 }
 
-/// Reads the fields with these names, or all.
-struct FieldsVisitor<'a>(Option<&'a [&'a str]>);
+/// Reads the fields named in `only`, or all if that is `None`.
+struct FieldsVisitor<'a> {
+    only: Option<&'a [&'a str]>,
+}
 
 impl<'de> Visitor<'de> for FieldsVisitor<'_> {
     type Value = BTreeMap<String, &'de str>;
@@ -181,7 +185,7 @@ impl<'de> Visitor<'de> for FieldsVisitor<'_> {
     fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<Self::Value, A::Error> {
         let mut kept = BTreeMap::new();
         while let Some((name, field)) = fields.next_entry::<String, &RawValue>()? {
-            if self.0.is_none_or(|names| names.contains(&&*name)) {
+            if self.only.is_none_or(|names| names.contains(&&*name)) {
                 kept.insert(name, field.get());
             }
         }

@@ -224,8 +224,8 @@ impl LiveRequests {
             WorkflowEvent::JobWithdrawn { request, job } => {
                 self.change_job(*request, *job, |job, kind| {
                     // A job that never ran in this try of its sequence counts as not reached.
-                    let fresh = job.phase == JobPhase::Ready && job.tries_failed == 0;
-                    let phase = if fresh { JobPhase::Pending } else { JobPhase::Stopped };
+                    let has_not_run = job.phase == JobPhase::Ready && job.tries_failed == 0;
+                    let phase = if has_not_run { JobPhase::Pending } else { JobPhase::Stopped };
                     job.enter(phase, kind);
                 });
             }
@@ -295,7 +295,7 @@ impl LiveRequests {
         assert!(from == to || from.may_become(to), "request {request} went from {from:?} to {to:?}");
         self.indexes.remove_request(&before);
         self.indexes.add_request(live);
-        self.indexes.move_jobs(&before, live);
+        self.indexes.reindex_jobs(&before, live);
     }
 
     /// Changes one job; the closure also gets its type.
@@ -308,7 +308,7 @@ impl LiveRequests {
         let live = Arc::make_mut(self.by_id.get_mut(&request).expect("events are about live requests"));
         let spec = live.created.chain.job(place);
         let mut key = JobKey::new(live, place, spec);
-        let bytes = live.grown_bytes();
+        let bytes_before = live.grown_bytes();
         let job = live.jobs.get_mut(place.0 as usize).expect("a chain has a job at each of its places");
         let before = job.clone();
         change(job, &spec.job_type);
@@ -325,7 +325,7 @@ impl LiveRequests {
             key.runner = None;
         }
         self.indexes.add_job(&key, job);
-        self.indexes.resize_family(live.root(), bytes, live.grown_bytes());
+        self.indexes.resize_family(live.root(), bytes_before, live.grown_bytes());
     }
 
     fn end_try(&mut self, ended: &EndedTry, sink: Option<&mut RowSink>) {
@@ -368,11 +368,11 @@ impl LiveRequests {
             tries::write(live, ended, began, sink);
         }
         if matches!(then, AfterTry::Complete) {
-            // A reference to the request itself would make each change of it copy a part of its jobs.
+            // Clone only the immutable part. While a clone of the request exists, each change below would copy jobs.
             let created = live.created.clone();
             let data = live.passed_on(*place);
             for successor in &created.chain.job(*place).successors {
-                self.change_job(*request, *successor, |job, _| job.follow_parent(&data));
+                self.change_job(*request, *successor, |job, _| job.complete_parent(&data));
             }
             if let Some(parallel) = created.chain.parallels().ended_by(*place) {
                 self.change_parallel(*request, parallel, |progress| progress.complete += 1);

@@ -197,7 +197,7 @@ fn remove_all(live: &LiveRequest, sink: &mut RowSink) {
 
 fn remove_jobs(live: &LiveRequest, sink: &mut RowSink) {
     mutant!("job-rows-left-behind", return);
-    for (spec, job) in touched(live) {
+    for (spec, job) in jobs_with_rows(live) {
         sink.replace(&job_key(live.id(), spec.id), Some(job), None);
     }
 }
@@ -208,7 +208,7 @@ fn write_new(live: &LiveRequest, sink: &mut RowSink) {
     sink.replace(&request_key(Table::Chain, live.id()), None, Some(&*live.created));
     sink.replace(&request_key(Table::Terms, live.id()), None, live.policy.row());
     sink.replace(&request_key(Table::Control, live.id()), None, live.control.row());
-    for (spec, job) in touched(live) {
+    for (spec, job) in jobs_with_rows(live) {
         sink.replace(&job_key(live.id(), spec.id), None, Some(job));
     }
     for (sequence, progress) in &live.sequences {
@@ -223,7 +223,7 @@ fn write_new(live: &LiveRequest, sink: &mut RowSink) {
 }
 
 /// The jobs that have a row.
-fn touched(live: &LiveRequest) -> impl Iterator<Item = (&JobSpec, &Job)> {
+fn jobs_with_rows(live: &LiveRequest) -> impl Iterator<Item = (&JobSpec, &Job)> {
     let chain = live.chain();
     chain.places().filter_map(move |place| Some((chain.job(place), job_row(live, place)?)))
 }

@@ -103,14 +103,14 @@ fn check_group(lrps: &Lrps, key: &ActualKey, group: &Group) -> Result<(), String
             return Err(format!("{presence:?}: it is neither desired nor being stopped"));
         }
         // With `overlap`, the old copy keeps its volumes until the next instance is placed or healthy.
-        let is_shared = presence == Presence::Evacuating
+        let shares_volumes = presence == Presence::Evacuating
             && group.instance.as_ref().is_some_and(|next| {
                 next.instance().is_some()
                     && !next.overlaps()
                     && next.volumes().iter().any(|it| actual.volumes().contains(it))
             });
         let mounts_volumes = actual.instance().is_some() && !actual.volumes().is_empty();
-        if mounts_volumes && (key.index > 0 || is_shared) {
+        if mounts_volumes && (key.index > 0 || shares_volumes) {
             return Err(format!("{presence:?}: it is a second instance with volumes"));
         }
     }
@@ -199,6 +199,6 @@ fn check_rollout(lrps: &Lrps, guid: &ProcessGuid, rollout: &Rollout) -> Result<(
 
 /// Whether both copies of an index may be healthy: during an update, or while they stop.
 fn may_both_run(lrps: &Lrps, key: &ActualKey, new: &ActualRecord, old: &ActualRecord) -> bool {
-    let is_updated = lrps.rollout(key.guid.as_str()).is_some_and(|rollout| rollout.is_active());
-    new.version != old.version && (is_updated || new.stopping().is_some())
+    let is_updating = lrps.rollout(key.guid.as_str()).is_some_and(|rollout| rollout.is_active());
+    new.version != old.version && (is_updating || new.stopping().is_some())
 }

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{ids::NodeId, machine::state::State, processes::volumes::instance, time::Timestamp};
 
-/// The places that the events of a command may have put out of step.
+/// The LRPs, indexes and nodes that need reconciliation after the events of a command.
 #[derive(Default, PartialEq)]
 struct AffectedPlaces {
     /// System LRPs that are new, or have another selector.
@@ -26,10 +26,10 @@ struct AffectedPlaces {
 }
 
 /// Appends their consequences to the events of a command. `state` does not include the events yet.
-pub(super) fn after(state: &State, at: Timestamp, events: Vec<LrpEvent>) -> Vec<LrpEvent> {
+pub(super) fn append_to(state: &State, at: Timestamp, events: Vec<LrpEvent>) -> Vec<LrpEvent> {
     let mut affected = AffectedPlaces::default();
     for event in &events {
-        affected.note(&state.lrps, event);
+        affected.add_event(&state.lrps, event);
     }
     if affected == AffectedPlaces::default() {
         return events;
@@ -38,20 +38,20 @@ pub(super) fn after(state: &State, at: Timestamp, events: Vec<LrpEvent>) -> Vec<
     for event in events {
         draft.record(event);
     }
-    affected.settle(state, draft)
+    affected.reconcile(state, draft)
 }
 
 /// The consequences of a node's new labels, which `state` includes.
 pub(super) fn of_labels(state: &State, node: NodeId) -> Vec<LrpEvent> {
     let mut affected = AffectedPlaces::default();
-    affected.note_cell(&state.lrps, node);
+    affected.add_node(&state.lrps, node);
     affected.unmatched.insert(node);
     mutant!("relabelled-not-evacuated", affected.unmatched.clear());
-    affected.settle(state, LrpDraft::new(state, state.log_time()))
+    affected.reconcile(state, LrpDraft::new(state, state.log_time()))
 }
 
 impl AffectedPlaces {
-    fn note(&mut self, lrps: &Lrps, event: &LrpEvent) {
+    fn add_event(&mut self, lrps: &Lrps, event: &LrpEvent) {
         match event {
             LrpEvent::DesiredCreated(desired) if desired.is_system() => {
                 self.selectors.insert(desired.guid.clone());
@@ -61,12 +61,12 @@ impl AffectedPlaces {
             {
                 self.selectors.insert(after.guid.clone());
             }
-            LrpEvent::CellChanged(cell) => self.note_cell(lrps, cell.incarnation.node),
-            LrpEvent::CellEnded { incarnation } => self.note_cell(lrps, incarnation.node),
-            LrpEvent::Restarted { node, .. } => self.note_cell(lrps, *node),
-            LrpEvent::ActualRemoved { key, presence: Presence::Ordinary, .. } => self.note_index(lrps, key),
+            LrpEvent::CellChanged(cell) => self.add_node(lrps, cell.incarnation.node),
+            LrpEvent::CellEnded { incarnation } => self.add_node(lrps, incarnation.node),
+            LrpEvent::Restarted { node, .. } => self.add_node(lrps, *node),
+            LrpEvent::ActualRemoved { key, presence: Presence::Ordinary, .. } => self.add_index(lrps, key),
             LrpEvent::ActualChanged { key, after, .. } if after.instance().is_none() => {
-                self.note_index(lrps, key);
+                self.add_index(lrps, key);
             }
             // An update has taken back an old copy, whose cell may have other labels by now.
             LrpEvent::ActualCreated { presence: Presence::Ordinary, actual, .. } => {
@@ -76,25 +76,25 @@ impl AffectedPlaces {
         }
     }
 
-    fn note_cell(&mut self, lrps: &Lrps, node: NodeId) {
+    fn add_node(&mut self, lrps: &Lrps, node: NodeId) {
         for guid in &lrps.indexes.system {
             self.indexes.entry(guid.clone()).or_default().insert(node);
         }
     }
 
-    fn note_index(&mut self, lrps: &Lrps, key: &ActualKey) {
+    fn add_index(&mut self, lrps: &Lrps, key: &ActualKey) {
         if lrps.is_system(&key.guid) {
             self.indexes.entry(key.guid.clone()).or_default().insert(NodeId(key.index.into()));
         }
     }
 
     /// Creates, retires and evacuates instances at the affected places. Returns all events of `draft`.
-    fn settle(self, state: &State, mut draft: LrpDraft) -> Vec<LrpEvent> {
+    fn reconcile(self, state: &State, mut draft: LrpDraft) -> Vec<LrpEvent> {
         for guid in &self.selectors {
-            system::follow_all(state, &mut draft, guid);
+            system::reconcile_all_nodes(state, &mut draft, guid);
         }
         for (guid, nodes) in self.indexes {
-            system::follow(state, &mut draft, &guid, nodes.into_iter());
+            system::reconcile_nodes(state, &mut draft, &guid, nodes.into_iter());
         }
         for node in self.unmatched {
             evacuate_unmatched(state, &mut draft, node);
@@ -103,7 +103,7 @@ impl AffectedPlaces {
     }
 }
 
-/// Moves the instances that a node no longer matches, as a drain would. Pinned ones stay, and those with data.
+/// Moves the instances that a node no longer matches, as a drain would. Pinned and stateful ones stay.
 pub(super) fn evacuate_unmatched(state: &State, draft: &mut LrpDraft, node: NodeId) {
     let lrps = draft.lrps.clone();
     let Some(cell) = lrps.cell_on(node) else { return };

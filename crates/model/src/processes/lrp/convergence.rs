@@ -53,15 +53,15 @@ pub enum ConvergenceStep {
 
 /// The steps that are due, most urgent first.
 pub fn steps(state: &State, at: Timestamp) -> impl Iterator<Item = ConvergenceStep> {
-    let nothing_is_urgent = urgent(state, at).next().is_none();
+    let nothing_is_urgent = urgent_steps(state, at).next().is_none();
     let update_steps = if nothing_is_urgent { Some(rollout::steps::due(state, at)) } else { None };
-    urgent(state, at).chain(update_steps.into_iter().flatten().map(ConvergenceStep::Update))
+    urgent_steps(state, at).chain(update_steps.into_iter().flatten().map(ConvergenceStep::Update))
 }
 
-fn urgent(state: &State, at: Timestamp) -> impl Iterator<Item = ConvergenceStep> {
+fn urgent_steps(state: &State, at: Timestamp) -> impl Iterator<Item = ConvergenceStep> {
     let lrps = &state.lrps;
     let given_up = restart::overdue(lrps, at).map(|node| ConvergenceStep::GiveUp { node });
-    given_up.chain(lost(lrps)).chain(to_evacuate(state)).chain(to_restart(lrps, at))
+    given_up.chain(replacement_steps(lrps)).chain(evacuation_steps(state)).chain(restart_steps(lrps, at))
 }
 
 /// The next time at which a step is due, if nothing else happens.
@@ -71,7 +71,7 @@ pub fn next_due(state: &State, at: Timestamp) -> Option<Timestamp> {
     [crashed, restart::next_due(lrps), rollout::steps::next_due(state, at)].into_iter().flatten().min()
 }
 
-fn lost(lrps: &Lrps) -> impl Iterator<Item = ConvergenceStep> {
+fn replacement_steps(lrps: &Lrps) -> impl Iterator<Item = ConvergenceStep> {
     let gone = lrps.indexes.closed.iter().filter(move |cell| is_gone(lrps, **cell));
     let records = gone.flat_map(|cell| lrps.on_cell(*cell)).filter(|record| !lrps.is_hosted(record.actual));
     records.map(|KeyedRecord { key, presence, .. }| ConvergenceStep::Replace { key: key.clone(), presence })
@@ -82,25 +82,25 @@ fn is_gone(lrps: &Lrps, cell: Incarnation) -> bool {
     !lrps.is_present(cell)
 }
 
-fn to_evacuate(state: &State) -> impl Iterator<Item = ConvergenceStep> {
+fn evacuation_steps(state: &State) -> impl Iterator<Item = ConvergenceStep> {
     let lrps = &state.lrps;
     let closed = lrps.indexes.closed.iter().filter_map(|cell| lrps.cell_of(*cell));
     let drained = closed.filter(|cell| cell.evacuating && !cell.silent).map(|cell| cell.incarnation);
     drained.flat_map(move |cell| {
         // System instances stop last, because they may collect the logs and metrics of the others.
-        let leaves_first = |record: KeyedRecord<'_>| {
+        let must_leave_first = |record: KeyedRecord<'_>| {
             !outlasts_drain(state, record.key, record.actual) && !lrps.is_system(&record.key.guid)
         };
-        let has_other_work = state.tasks.count_on(cell) > 0 || lrps.on_cell(cell).any(leaves_first);
+        let has_other_work = state.tasks.count_on(cell) > 0 || lrps.on_cell(cell).any(must_leave_first);
         let records =
             lrps.on_cell(cell).filter(move |record| !has_other_work || !lrps.is_system(&record.key.guid));
-        records.filter_map(move |record| leave(state, &record))
+        records.filter_map(move |record| drain_step(state, &record))
     })
 }
 
 /// The step for a record on a drained cell. During an update, the old copy of an index ends as soon as the
 /// new one is healthy. If its version is wanted again, it becomes the ordinary one first, and then moves.
-fn leave(state: &State, record: &KeyedRecord<'_>) -> Option<ConvergenceStep> {
+fn drain_step(state: &State, record: &KeyedRecord<'_>) -> Option<ConvergenceStep> {
     let lrps = &state.lrps;
     let key = record.key;
     let has_canaries = |rollout: &Arc<Rollout>| rollout.stage == RolloutStage::Canaries;
@@ -110,13 +110,13 @@ fn leave(state: &State, record: &KeyedRecord<'_>) -> Option<ConvergenceStep> {
     let is_leaving = |instance: InstanceKey| state.is_leaving(instance.cell.node);
     let stays =
         outlasts_drain(state, key, record.actual) && !record.actual.instance().is_some_and(is_leaving);
-    if is_active(record) && !stays {
+    if is_ordinary_and_not_stopping(record) && !stays {
         return Some(ConvergenceStep::Evacuate { key: key.clone() });
     }
-    let is_over = record.presence == Presence::Evacuating
+    let can_retire_old_copy = record.presence == Presence::Evacuating
         && rollout::is_replaced(lrps, key)
         && !rollout::wants_old_copy(lrps, key);
-    is_over.then(|| ConvergenceStep::Update(rollout::RolloutStep::Retire { key: key.clone() }))
+    can_retire_old_copy.then(|| ConvergenceStep::Update(rollout::RolloutStep::Retire { key: key.clone() }))
 }
 
 /// Whether an instance stays on a cell that is drained or shuts down, unless its node leaves the cluster.
@@ -135,14 +135,14 @@ pub(crate) fn to_move(lrps: &Lrps, cell: Incarnation) -> impl Iterator<Item = Ke
 }
 
 pub(super) fn is_movable(lrps: &Lrps, record: &KeyedRecord<'_>) -> bool {
-    is_active(record) && !record.actual.is_pinned() && !lrps.is_system(&record.key.guid)
+    is_ordinary_and_not_stopping(record) && !record.actual.is_pinned() && !lrps.is_system(&record.key.guid)
 }
 
-fn is_active(record: &KeyedRecord<'_>) -> bool {
+fn is_ordinary_and_not_stopping(record: &KeyedRecord<'_>) -> bool {
     record.presence == Presence::Ordinary && record.actual.stopping().is_none()
 }
 
-fn to_restart(lrps: &Lrps, mut at: Timestamp) -> impl Iterator<Item = ConvergenceStep> {
+fn restart_steps(lrps: &Lrps, mut at: Timestamp) -> impl Iterator<Item = ConvergenceStep> {
     mutant!("restart-before-its-time", at = at.after(Duration::from_secs(20)));
     let due = lrps.indexes.restarts.iter().take_while(move |(due, _)| *due <= at);
     due.map(|(_, key)| ConvergenceStep::Restart { key: key.clone() })
@@ -160,7 +160,7 @@ pub(super) fn converge(state: &State, at: Timestamp, draw: u128) -> Vec<LrpEvent
                 replace_lost(state, &mut draft, &key, presence, draw);
             }
             ConvergenceStep::Evacuate { key } => {
-                without_second_run(&mut draft, &key, |draft| evacuate(draft, &key, draw));
+                preserving_has_run(&mut draft, &key, |draft| evacuate(draft, &key, draw));
             }
             ConvergenceStep::Restart { key } => {
                 sometimes!("an instance is started again after its wait");
@@ -183,27 +183,27 @@ pub(super) fn replace_lost(
     draw: u128,
 ) {
     let old_copy = if presence == Presence::Evacuating { draft.actual(key, presence) } else { None };
-    stranded::keep(state, draft, key, presence);
-    without_second_run(draft, key, |draft| draft.replace(key, presence, draw));
+    stranded::remember(state, draft, key, presence);
+    preserving_has_run(draft, key, |draft| draft.replace(key, presence, draw));
     if let Some(copy) = old_copy.filter(|copy| !copy.is_idle()) {
         rollout::restore_lost_copy(draft, key, &copy);
     }
 }
 
-/// Calls `take`, which takes an index from its cell. If the index runs only once and has done so, marks its
+/// Calls `unassign`, which takes an index from its cell. If the index runs only once and has done so, marks its
 /// next record with `has_run`, so that it does not run again.
-fn without_second_run(draft: &mut LrpDraft, key: &ActualKey, take: impl FnOnce(&mut LrpDraft)) {
-    let done = draft.actual(key, Presence::Ordinary).filter(|actual| {
+fn preserving_has_run(draft: &mut LrpDraft, key: &ActualKey, unassign: impl FnOnce(&mut LrpDraft)) {
+    let finished = draft.actual(key, Presence::Ordinary).filter(|actual| {
         let Restarts { count_max, has_run, .. } = Restarts::of(actual);
         let runs_once = count_max == Some(0);
         let has_finished = has_run || actual.is_idle();
         runs_once && has_finished && actual.stopping().is_none()
     });
-    take(draft);
-    if let Some(done) = done
+    unassign(draft);
+    if let Some(finished) = finished
         && let Some(next) = draft.actual(key, Presence::Ordinary)
         && matches!(next.phase, InstancePhase::Unclaimed { .. })
-        && next.version == done.version
+        && next.version == finished.version
         && !Restarts::of(&next).has_run
     {
         draft.change(key, |next| {
@@ -253,7 +253,7 @@ pub(crate) fn begin_anew(state: &State, at: Timestamp, draw: u128) -> Vec<LrpEve
             draft.replace(key, presence, draw);
         }
     }
-    consequences::after(state, at, draft.into_events())
+    consequences::append_to(state, at, draft.into_events())
 }
 
 /// Its name in 0.2.0.

@@ -21,7 +21,7 @@ pub struct Counts {
 
 impl Counts {
     /// Returns the counter for records with this presence and phase.
-    pub(super) fn of(&mut self, presence: Presence, phase: &InstancePhase) -> &mut u64 {
+    pub(super) fn counter_mut(&mut self, presence: Presence, phase: &InstancePhase) -> &mut u64 {
         match (presence, phase) {
             (Presence::Evacuating, _) => &mut self.evacuating,
             (Presence::Ordinary, InstancePhase::Unclaimed { .. }) => &mut self.unclaimed,

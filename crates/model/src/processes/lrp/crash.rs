@@ -41,7 +41,7 @@ impl Restarts {
     }
 
     /// Whether an update fails if its instance waits after crash number `count`.
-    pub(super) fn fail_update(self, count: u32) -> bool {
+    pub(super) fn should_fail_update(self, count: u32) -> bool {
         !self.are_quick || count >= QUICK_FAILS_FROM || self.are_used_up(count)
     }
 
@@ -68,8 +68,8 @@ pub fn count_after(crashed: &ActualRecord, at: Timestamp) -> u32 {
     if mutant!("crash-forgotten-by-any-run") && crashed.is_running() {
         return 1;
     }
-    let forgotten = crashed.is_running() && at.since(crashed.since) > FORGOTTEN_AFTER;
-    if forgotten { 1 } else { crashed.crash_count.saturating_add(1) }
+    let resets_count = crashed.is_running() && at.since(crashed.since) > FORGOTTEN_AFTER;
+    if resets_count { 1 } else { crashed.crash_count.saturating_add(1) }
 }
 
 /// The reason of an instance that did not start because its node lacks a key of the secrets. Servers of 0.3.0

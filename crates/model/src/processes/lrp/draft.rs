@@ -96,7 +96,7 @@ impl LrpDraft {
         let definition = self.lrps.definition_of(desired, version);
         let purpose = Purpose::Record { index: key.index, presence: Presence::Ordinary };
         let tag = ModificationTag::drawn(draw, &key.guid, purpose);
-        let mut actual = waiting(&definition, version, self.at, tag);
+        let mut actual = unclaimed_record(&definition, version, self.at, tag);
         // The crash count restarts. The reason stays, so that no deployment mistakes the next start for a recovery.
         if let Some(crashed) = before
             && crashed.phase == InstancePhase::Crashed
@@ -168,11 +168,11 @@ impl LrpDraft {
     }
 
     /// Puts an index among those that wait for a cell, with another version and without its earlier crashes.
-    pub(super) fn renew(&mut self, key: &ActualKey, version: u32) {
+    pub(super) fn requeue_with_version(&mut self, key: &ActualKey, version: u32) {
         let Some(desired) = self.lrps.desired(key.guid.as_str()) else { return };
         let definition = self.lrps.definition_of(desired, version);
         let at = self.at;
-        self.change(key, |actual| *actual = waiting(&definition, version, at, actual.tag));
+        self.change(key, |actual| *actual = unclaimed_record(&definition, version, at, actual.tag));
     }
 
     pub(super) fn claim(&mut self, key: &ActualKey, instance: InstanceKey) {
@@ -191,19 +191,19 @@ impl LrpDraft {
 
     /// Records that an instance is healthy. The evacuating one is no longer needed, unless an update keeps it
     /// for a while.
-    pub(super) fn start(&mut self, key: &ActualKey, instance: InstanceKey, net: &Arc<NetInfo>) {
+    pub(super) fn mark_running(&mut self, key: &ActualKey, instance: InstanceKey, net: &Arc<NetInfo>) {
         let at = self.at;
-        let follows_address = self.allows(versions::V6);
+        let updates_cell_address = self.allows(versions::V6);
         self.change(key, |actual| {
             actual.phase = InstancePhase::Running { instance, net: net.clone(), stopping: None };
             // The node may have restarted with another address.
-            if follows_address && let Some(attachment) = &mut actual.attachment {
+            if updates_cell_address && let Some(attachment) = &mut actual.attachment {
                 Arc::make_mut(attachment).cell = net.address.clone();
             }
             actual.since = at;
         });
         stranded::forget(self, key);
-        rollout::note_health(self, &key.guid);
+        rollout::record_progress(self, &key.guid);
         if rollout::keeps_old_copy(&self.lrps, key) {
             sometimes!("an old copy stays for a while beside the new one");
             return;
@@ -242,7 +242,7 @@ impl LrpDraft {
                 if actual.stopping().is_none() {
                     self.record(LrpEvent::StopAsked { key: key.clone(), presence, cause });
                     if presence == Presence::Ordinary && actual.is_running() {
-                        self.withdraw(key, instance, cause);
+                        self.remove_from_routing(key, instance, cause);
                     }
                 }
             }
@@ -255,7 +255,7 @@ impl LrpDraft {
 
     /// Takes an instance that has to stop out of RUNNING. Diego's routers send traffic to every RUNNING
     /// record, and must drop this one during `stop.after`. Only LRPs with versions have that delay.
-    fn withdraw(&mut self, key: &ActualKey, instance: InstanceKey, cause: StopCause) {
+    fn remove_from_routing(&mut self, key: &ActualKey, instance: InstanceKey, cause: StopCause) {
         if self.allows(versions::V4) && self.lrps.rollout(key.guid.as_str()).is_some() {
             let at = self.at;
             self.change(key, |actual| {
@@ -267,7 +267,12 @@ impl LrpDraft {
 }
 
 /// The record of an index that waits for its first cell.
-fn waiting(definition: &Definition, version: u32, at: Timestamp, tag: ModificationTag) -> ActualRecord {
+fn unclaimed_record(
+    definition: &Definition,
+    version: u32,
+    at: Timestamp,
+    tag: ModificationTag,
+) -> ActualRecord {
     ActualRecord {
         domain: definition.domain.clone(),
         needs: ResourceNeeds { memory_mb: definition.memory_mb, disk_mb: definition.disk_mb },

@@ -35,7 +35,7 @@ pub fn all(state: &State, desired: &DesiredRecord) -> Vec<Exposure> {
     let definition = &desired.definition;
     let is_container = has_own_network(&definition.rootfs, &definition.sandbox);
     let lacking = lacking(state, desired);
-    // An older launcher closes no port.
+    // An instance without ingress TLS was started by an older launcher, which leaves all its ports open.
     let lacks_ingress_tls = lacking.iter().any(|(protection, _)| *protection == Protection::IngressTls);
     let closed = if is_container && !lacks_ingress_tls {
         plain_ports::closed(state, desired)

@@ -28,8 +28,8 @@ use crate::{
 pub(super) type LrpDecision = Result<Vec<LrpEvent>, Rejection>;
 
 pub(crate) fn handle(state: &State, at: Timestamp, command: &LrpCommand) -> LrpDecision {
-    let events = consequences::after(state, at, decide(state, at, command)?);
-    Ok(stranded::after(state, at, command, events))
+    let events = consequences::append_to(state, at, decide(state, at, command)?);
+    Ok(stranded::restore_if_cell_returns(state, at, command, events))
 }
 
 fn decide(state: &State, at: Timestamp, command: &LrpCommand) -> LrpDecision {
@@ -91,7 +91,7 @@ pub(crate) fn follow(state: &State, event: &Event) -> Vec<LrpEvent> {
         }
         _ => return vec![],
     };
-    consequences::after(state, state.log_time(), events)
+    consequences::append_to(state, state.log_time(), events)
 }
 
 /// The domains that expire with an entry.
@@ -139,31 +139,31 @@ fn update(state: &State, at: Timestamp, update: &UpdateDesired) -> LrpDecision {
     let UpdateDesired { guid, update, draw, if_tag } = update;
     let before = find(state, guid, *if_tag)?;
     let after = Arc::new(before.updated(update));
-    let had = before.instances();
-    let has = after.instances();
-    check_instances(state, guid, &after.definition, had, has)?;
-    if has > had {
-        check_single(guid, &after.definition, has)?;
+    let old_count = before.instances();
+    let new_count = after.instances();
+    check_instances(state, guid, &after.definition, old_count, new_count)?;
+    if new_count > old_count {
+        check_one_instance_with_volumes(guid, &after.definition, new_count)?;
     }
     let mut draft = LrpDraft::new(state, at);
     draft.record(LrpEvent::DesiredChanged { before: before.clone(), after });
-    scale(&mut draft, guid, had, has, *draw);
+    scale(&mut draft, guid, old_count, new_count, *draw);
     Ok(draft.into_events())
 }
 
-/// Creates or retires indices after the number of instances has changed from `had` to `has`.
-pub(super) fn scale(draft: &mut LrpDraft, guid: &ProcessGuid, had: u32, has: u32, draw: u128) {
+/// Creates or retires indices after the number of instances has changed from `old_count` to `new_count`.
+pub(super) fn scale(draft: &mut LrpDraft, guid: &ProcessGuid, old_count: u32, new_count: u32, draw: u128) {
     if draft.lrps.is_system(guid) {
         return;
     }
-    let mut missing = had..has;
+    let mut missing = old_count..new_count;
     mutant!("first-missing-not-created", missing.start += 1);
     draft.create_missing(guid, missing, draw);
-    if had != has {
+    if old_count != new_count {
         rollout::scaled(draft, guid);
     }
     mutant!("surplus-not-retired", return);
-    retire_from(draft, ActualKey::new(guid, has));
+    retire_from(draft, ActualKey::new(guid, new_count));
 }
 
 fn remove(state: &State, at: Timestamp, guid: &ProcessGuid, if_tag: Option<ModificationTag>) -> LrpDecision {
@@ -219,21 +219,25 @@ fn find<'a>(
     Ok(desired)
 }
 
-/// Checks a change from `had` to `has` instances against the limits. A system LRP cannot be scaled at all.
+/// Checks a change from `old_count` to `new_count` instances against the limits. A system LRP cannot be scaled at all.
 pub(super) fn check_instances(
     state: &State,
     guid: &ProcessGuid,
     definition: &Definition,
-    had: u32,
-    has: u32,
+    old_count: u32,
+    new_count: u32,
 ) -> Result<(), Rejection> {
     if definition.everywhere.is_some() {
-        return if had == has { Ok(()) } else { Err(Rejection::SystemLrpScaled { guid: guid.clone() }) };
+        return if old_count == new_count {
+            Ok(())
+        } else {
+            Err(Rejection::SystemLrpScaled { guid: guid.clone() })
+        };
     }
-    if has > INSTANCES_MAX {
+    if new_count > INSTANCES_MAX {
         return Err(Rejection::too_many("instances of an LRP", INSTANCES_MAX as usize));
     }
-    let more = has.saturating_sub(had) as usize;
+    let more = new_count.saturating_sub(old_count) as usize;
     if more > 0 && state.lrps.actual.len() + more > RECORDS_MAX {
         return Err(Rejection::too_many("instances in all", RECORDS_MAX));
     }
@@ -249,12 +253,16 @@ pub(crate) fn check_definition(
 ) -> Result<(), Rejection> {
     state.secrets.require(&definition.secret_refs())?;
     volumes::require(state, definition.bindings().as_deref())?;
-    check_single(guid, definition, instances)?;
+    check_one_instance_with_volumes(guid, definition, instances)?;
     network::check_names(&state.lrps, guid, definition)
 }
 
 /// Refuses more than one instance of an LRP with volumes.
-fn check_single(guid: &ProcessGuid, definition: &Definition, instances: u32) -> Result<(), Rejection> {
+fn check_one_instance_with_volumes(
+    guid: &ProcessGuid,
+    definition: &Definition,
+    instances: u32,
+) -> Result<(), Rejection> {
     let is_shared = instances > 1 && definition.sandbox.has_volumes();
     if is_shared { Err(Rejection::OneInstanceOnly { guid: guid.clone() }) } else { Ok(()) }
 }

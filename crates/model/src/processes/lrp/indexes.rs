@@ -94,7 +94,7 @@ impl Indexes {
     }
 
     pub(super) fn add(&mut self, key: &ActualKey, presence: Presence, actual: &ActualRecord) {
-        *self.counts.of(presence, &actual.phase) += 1;
+        *self.counts.counter_mut(presence, &actual.phase) += 1;
         self.plain_tunnels += usize::from(actual.has_plain_tunnel());
         self.addresses.extend(actual.attachment.as_ref().map(|attachment| (attachment.address, presence)));
         if let Some(instance) = actual.instance() {
@@ -104,7 +104,7 @@ impl Indexes {
                 self.bound.insert((instance.cell.node, key.clone(), presence));
             }
         }
-        if let Some((set, at)) = self.by_time(actual) {
+        if let Some((set, at)) = self.queue_of(actual) {
             set.insert((at, key.clone()));
         }
         if presence == Presence::Ordinary && actual.is_idle() {
@@ -116,7 +116,7 @@ impl Indexes {
     }
 
     pub(super) fn remove(&mut self, key: &ActualKey, presence: Presence, actual: &ActualRecord) {
-        *self.counts.of(presence, &actual.phase) -= 1;
+        *self.counts.counter_mut(presence, &actual.phase) -= 1;
         self.plain_tunnels -= usize::from(actual.has_plain_tunnel());
         if let Some(attachment) = &actual.attachment {
             self.addresses.remove(&(attachment.address, presence));
@@ -132,7 +132,7 @@ impl Indexes {
                 self.used.remove(&instance.cell);
             }
         }
-        if let Some((set, at)) = self.by_time(actual) {
+        if let Some((set, at)) = self.queue_of(actual) {
             set.remove(&(at, key.clone()));
         }
         if presence == Presence::Ordinary {
@@ -188,7 +188,10 @@ impl Indexes {
 
     /// Returns the queue in which a record waits, and its time in that queue. `None` if it is on a cell, or
     /// never restarts.
-    fn by_time(&mut self, actual: &ActualRecord) -> Option<(&mut OrdSet<(Timestamp, ActualKey)>, Timestamp)> {
+    fn queue_of(
+        &mut self,
+        actual: &ActualRecord,
+    ) -> Option<(&mut OrdSet<(Timestamp, ActualKey)>, Timestamp)> {
         match &actual.phase {
             InstancePhase::Unclaimed { placement_error } if placement_error.is_empty() => {
                 Some((&mut self.waiting, actual.since))

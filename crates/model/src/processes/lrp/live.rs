@@ -181,8 +181,8 @@ impl Lrps {
     /// The indices that wait for a cell, oldest first: those that were in no auction yet, then those that
     /// found no cell before `failed_before`.
     pub fn unclaimed(&self, failed_before: Timestamp) -> impl Iterator<Item = KeyedRecord<'_>> {
-        let again = self.indexes.unplaced.iter().take_while(move |(since, _)| *since < failed_before);
-        let keys = self.indexes.waiting.iter().chain(again).map(|(_, key)| key);
+        let due_for_retry = self.indexes.unplaced.iter().take_while(move |(since, _)| *since < failed_before);
+        let keys = self.indexes.waiting.iter().chain(due_for_retry).map(|(_, key)| key);
         keys.filter_map(|key| self.record(key, Presence::Ordinary))
     }
 
@@ -221,8 +221,8 @@ impl Lrps {
     pub(super) fn is_hosted(&self, actual: &ActualRecord) -> bool {
         let Some(InstanceKey { cell, .. }) = actual.instance() else { return false };
         mutant!("pinned-replaced", return self.is_present(cell));
-        let stays = actual.bindings.as_ref().is_some_and(|it| it.outlasts_silence());
-        self.is_present(cell) || (stays && self.cell_of(cell).is_some())
+        let outlasts_silence = actual.bindings.as_ref().is_some_and(|it| it.outlasts_silence());
+        self.is_present(cell) || (outlasts_silence && self.cell_of(cell).is_some())
     }
 
     /// Whether the guardian of a node keeps the instances and tasks of this incarnation while the node
@@ -262,8 +262,8 @@ impl Lrps {
             return Some(Program { definition: stored.definition.clone(), health: stored.health.clone() });
         }
         // An LRP without updates has only its first version, which is not stored.
-        let is_only = version == version::FIRST && self.rollout(guid.as_str()).is_none();
-        if !is_only {
+        let is_only_version = version == version::FIRST && self.rollout(guid.as_str()).is_none();
+        if !is_only_version {
             return None;
         }
         let desired = self.desired(guid.as_str())?;
@@ -311,12 +311,12 @@ impl Lrps {
     }
 
     /// The number of other indexes of the same LRP that have an instance on a cell.
-    pub(super) fn mates_on(&self, cell: Incarnation, key: &ActualKey) -> usize {
+    pub(super) fn other_indexes_on(&self, cell: Incarnation, key: &ActualKey) -> usize {
         let first = (cell, ActualKey::new(&key.guid, 0), Presence::Ordinary);
         let records = self.indexes.by_cell.range(first..);
-        let of_lrp = records.take_while(|(host, mate, _)| *host == cell && mate.guid == key.guid);
+        let of_lrp = records.take_while(|(host, other, _)| *host == cell && other.guid == key.guid);
         let indexes: BTreeSet<u32> =
-            of_lrp.map(|(_, mate, _)| mate.index).filter(|index| *index != key.index).collect();
+            of_lrp.map(|(_, other, _)| other.index).filter(|index| *index != key.index).collect();
         indexes.len()
     }
 
@@ -345,8 +345,11 @@ impl Lrps {
             LrpEvent::ActualChanged { key, presence, before, after } => {
                 let from = &before.phase;
                 let to = &after.phase;
-                let is_healed = from == to && after.crash_count > before.crash_count;
-                assert!(is_healed || from.may_become(to), "record {key} went from {from:?} to {to:?}");
+                let restarted_in_place = from == to && after.crash_count > before.crash_count;
+                assert!(
+                    restarted_in_place || from.may_become(to),
+                    "record {key} went from {from:?} to {to:?}"
+                );
                 self.set_actual(key, *presence, Some(after), sink);
             }
             LrpEvent::ActualRemoved { key, presence, .. } => self.set_actual(key, *presence, None, sink),
@@ -386,7 +389,7 @@ impl Lrps {
             }
             LrpEvent::RolloutChanged { guid, now } => {
                 let before = set_or_remove(&mut self.rollouts, guid.clone(), now.clone());
-                self.index_update(guid);
+                self.rebuild_rollout_counts(guid);
                 if let Some(sink) = sink {
                     sink.replace(&rollout_key(guid), before.as_deref(), now.as_deref());
                 }
@@ -443,17 +446,17 @@ impl Lrps {
         now: Option<&Arc<ActualRecord>>,
         sink: Option<&mut RowSink>,
     ) {
-        let is_updated = self.indexes.updates.contains_key(&key.guid);
-        if is_updated {
-            self.index_in_update(key, RolloutCounts::remove);
+        let is_updating = self.indexes.updates.contains_key(&key.guid);
+        if is_updating {
+            self.change_rollout_counts(key, RolloutCounts::remove);
         }
         let group = self.actual.entry(key.clone()).or_default();
         let before = std::mem::replace(group.slot(presence), now.cloned());
         if group.is_empty() {
             self.actual.remove(key);
         }
-        if is_updated {
-            self.index_in_update(key, RolloutCounts::add);
+        if is_updating {
+            self.change_rollout_counts(key, RolloutCounts::add);
         }
         if let Some(before) = &before {
             self.indexes.remove(key, presence, before);
@@ -502,7 +505,7 @@ impl Lrps {
 
     /// Rebuilds or drops the [`RolloutCounts`] of an LRP whose update has begun, ended, or got another target
     /// version.
-    fn index_update(&mut self, guid: &ProcessGuid) {
+    fn rebuild_rollout_counts(&mut self, guid: &ProcessGuid) {
         let active = self.rollouts.get(guid).filter(|rollout| rollout.is_active());
         let wanted = active.map(|rollout| rollout.wanted);
         if self.indexes.updates.get(guid).map(RolloutCounts::wanted) == wanted {
@@ -513,7 +516,11 @@ impl Lrps {
     }
 
     /// Calls `change` with the [`RolloutCounts`] of an LRP and the records of one index, if both exist.
-    fn index_in_update(&mut self, key: &ActualKey, change: impl FnOnce(&mut RolloutCounts, u32, &Group)) {
+    fn change_rollout_counts(
+        &mut self,
+        key: &ActualKey,
+        change: impl FnOnce(&mut RolloutCounts, u32, &Group),
+    ) {
         let progress = self.indexes.updates.get_mut(&key.guid);
         if let (Some(progress), Some(group)) = (progress, self.actual.get(key)) {
             change(progress, key.index, group);

@@ -120,7 +120,7 @@ pub(crate) fn members_for(state: &State, network: &str, worker: NodeId) -> Membe
     let has_addresses = addresses::are_known_to(state, worker);
     let has_tls = state.allows_on(worker, versions::V7);
     // Leaves out what a worker of an older version does not know.
-    let as_known = |mut peer: Peer| {
+    let for_worker_version = |mut peer: Peer| {
         if !has_tls {
             peer.tunnel_port.secret = None;
         }
@@ -142,7 +142,7 @@ pub(crate) fn members_for(state: &State, network: &str, worker: NodeId) -> Membe
         let mut serving = Vec::new();
         let mut others = Vec::new();
         let candidates = groups.flat_map(|(key, group)| peers(lrps, network, key, group));
-        for peer in candidates.chain(last_resorts(lrps, network, guid)).filter_map(as_known) {
+        for peer in candidates.chain(last_resorts(lrps, network, guid)).filter_map(for_worker_version) {
             if peer.is_serving() {
                 serving.push(peer);
             } else {
@@ -188,15 +188,15 @@ pub(crate) fn changed(before: &Lrps, after: &Lrps) -> BTreeSet<Arc<str>> {
     let guids =
         diff(&before.desired, &after.desired).map(|(guid, ..)| guid).chain(after.redefined_since(before));
     // Any other record may decide whether a stranded instance is a peer, or take its address.
-    let has_other_records = !after.actual.ptr_eq(&before.actual);
-    let stranded = has_other_records.then(|| after.stranded.keys()).into_iter().flatten();
+    let have_records_changed = !after.actual.ptr_eq(&before.actual);
+    let stranded = have_records_changed.then(|| after.stranded.keys()).into_iter().flatten();
     let stranded = stranded.chain(diff(&before.stranded, &after.stranded).map(|(key, ..)| key));
     let guids: BTreeSet<_> = guids.chain(stranded.map(|key| &key.guid)).collect();
     let of_lrps =
         guids.into_iter().flat_map(|guid| [networks_of(before, guid), networks_of(after, guid)]).flatten();
     let of_instances = diff(&before.actual, &after.actual).flat_map(|(key, then, now)| {
         networks_of(after, &key.guid).into_iter().filter(move |network| {
-            // An index that comes or goes may move the windows.
+            // An added or removed index may change the subset of peers that each worker gets (see `members_for`).
             let (Some(then), Some(now)) = (then, now) else { return true };
             peers(before, network, key, then) != peers(after, network, key, now)
         })

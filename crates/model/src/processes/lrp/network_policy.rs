@@ -35,7 +35,8 @@ pub fn of(state: &State, node: NodeId, assignment: &Assignment) -> Option<Networ
     }
     let of_instances = assignment.instances.values().map(|instance| instance.key.guid.as_str());
     let guids = BTreeSet::from_iter(of_instances.chain(assignment.tasks.keys().map(Guid::as_str)));
-    let units: BTreeMap<_, _> = guids.into_iter().map(|guid| (guid.into(), unit(state, guid))).collect();
+    let units: BTreeMap<_, _> =
+        guids.into_iter().map(|guid| (guid.into(), unit_policy(state, guid))).collect();
 
     let mut projects = BTreeSet::from([NO_PROJECT]);
     projects.extend(units.values().map(|unit| &*unit.project));
@@ -108,10 +109,10 @@ pub(crate) fn differs_everywhere(before: &State, after: &State) -> bool {
     let projects = &after.auth.policy().projects;
     let closes_plain_ports =
         |state: &State| state.certificates.config().is_some_and(|config| config.closes_plain_ports);
-    let has_other_rules = before.settings != after.settings
+    let have_rules_changed = before.settings != after.settings
         || before.auth.policy().projects != *projects
         || closes_plain_ports(before) != closes_plain_ports(after);
-    if has_other_rules {
+    if have_rules_changed {
         return true;
     }
     if after.lrps.is_unchanged(&before.lrps) {
@@ -135,7 +136,7 @@ pub(crate) fn rerouted_nodes<'a>(before: &'a State, after: &'a State) -> impl It
     records.filter_map(|actual| Some(actual.instance()?.cell.node))
 }
 
-fn unit(state: &State, guid: &str) -> UnitPolicy {
+fn unit_policy(state: &State, guid: &str) -> UnitPolicy {
     let closed_ports = state.lrps.desired(guid).map(|desired| plain_ports::closed(state, desired));
     UnitPolicy { project: project_of(state, guid).into(), closed_ports: closed_ports.unwrap_or_default() }
 }

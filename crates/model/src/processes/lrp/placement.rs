@@ -28,7 +28,7 @@ pub(super) fn place(state: &State, at: Timestamp, place: &AuctionResults) -> Lrp
     }
     let mut draft = LrpDraft::new(state, at);
     for placement in &place.placements {
-        let Some(actual) = seen(&draft, &placement.key, placement.tag) else {
+        let Some(actual) = unclaimed_if_unchanged(&draft, &placement.key, placement.tag) else {
             sometimes!("a placement comes too late for its index");
             continue;
         };
@@ -37,11 +37,11 @@ pub(super) fn place(state: &State, at: Timestamp, place: &AuctionResults) -> Lrp
         sometimes!("a placement finds its cell full or gone", !fits);
         if fits {
             draft.claim(&placement.key, placement.instance);
-            make_way(&mut draft, placement, &actual);
+            remove_conflicting_old_copy(&mut draft, placement, &actual);
         }
     }
     for failure in &place.failures {
-        if seen(&draft, &failure.key, failure.tag).is_some() && !failure.error.is_empty() {
+        if unclaimed_if_unchanged(&draft, &failure.key, failure.tag).is_some() && !failure.error.is_empty() {
             sometimes!("an index finds no cell");
             draft.change(&failure.key, |actual| {
                 actual.phase = InstancePhase::Unclaimed { placement_error: failure.error.clone() };
@@ -56,7 +56,7 @@ pub(super) fn place(state: &State, at: Timestamp, place: &AuctionResults) -> Lrp
 /// Removes the evacuating copy of an index that returns to the node of that copy, as after an undrain, if
 /// both share data. The new instance then waits for the end of the copy, so the copy cannot wait for the new
 /// instance.
-fn make_way(draft: &mut LrpDraft, placement: &Placement, new: &ActualRecord) {
+fn remove_conflicting_old_copy(draft: &mut LrpDraft, placement: &Placement, new: &ActualRecord) {
     let Some(copy) = draft.actual(&placement.key, Presence::Evacuating) else { return };
     let shares_data = new.bindings.iter().chain(&copy.bindings).any(|bindings| bindings.has_local_data())
         || !copy.volumes().is_empty();
@@ -102,7 +102,11 @@ impl Lrps {
 }
 
 /// The record of a waiting index, unless it has changed since the auction.
-fn seen(draft: &LrpDraft, key: &ActualKey, tag: ModificationTag) -> Option<Arc<ActualRecord>> {
+fn unclaimed_if_unchanged(
+    draft: &LrpDraft,
+    key: &ActualKey,
+    tag: ModificationTag,
+) -> Option<Arc<ActualRecord>> {
     let actual = draft.actual(key, Presence::Ordinary)?;
     let waits = matches!(actual.phase, InstancePhase::Unclaimed { .. });
     mutant!("stale-placement-accepted", return waits.then_some(actual));
@@ -133,5 +137,5 @@ fn is_allowed(
         && constraints.taken_port(draft.lrps.fixed_ports(cell.node)).is_none()
         && constraints
             .per_cell
-            .is_none_or(|limit| draft.lrps.mates_on(cell, key) < limit.indexes_max as usize)
+            .is_none_or(|limit| draft.lrps.other_indexes_on(cell, key) < limit.indexes_max as usize)
 }

@@ -47,7 +47,7 @@ pub(super) fn running(
         return Ok(vec![]);
     }
     let mut draft = LrpDraft::new(state, at);
-    draft.start(key, instance, net);
+    draft.mark_running(key, instance, net);
     Ok(draft.into_events())
 }
 
@@ -95,12 +95,12 @@ pub(super) fn stopped(state: &State, at: Timestamp, end: EndedInstance<'_>) -> L
     let (presence, actual) = find(state, end.key, end.instance)?;
     draft.replace(end.key, presence, end.draw);
     if actual.stopping() == Some(StopCause::Renewed) {
-        rollout::note_stop(&mut draft, &end.key.guid);
+        rollout::reset_deadline_after_stop(&mut draft, &end.key.guid);
     }
     Ok(draft.into_events())
 }
 
-/// Counts the crashes after which a cell has restarted an instance in place. A late repeat lowers no count.
+/// Counts the crashes after which a cell has restarted an instance in place. A late duplicate never lowers the count.
 pub(super) fn healed(
     state: &State,
     at: Timestamp,
@@ -109,24 +109,24 @@ pub(super) fn healed(
     reason: &Arc<str>,
 ) -> LrpDecision {
     check_size("the reason of a crash", reason, REASON_BYTES_MAX)?;
-    let is_news =
+    let is_new_crash =
         |actual: &ActualRecord| count >= crash::count_after(actual, at) && actual.stopping().is_none();
-    let counted = |actual: &ActualRecord| ActualRecord {
+    let with_crash = |actual: &ActualRecord| ActualRecord {
         crash_count: count,
         crash_reason: reason.clone(),
         since: at,
         ..actual.clone()
     };
     let mut draft = LrpDraft::new(state, at);
-    if let Some(actual) = find_stranded(state, key, instance).filter(|actual| is_news(actual)) {
-        draft.record(LrpEvent::Stranded { key: key.clone(), now: Some(Arc::new(counted(actual))) });
+    if let Some(actual) = find_stranded(state, key, instance).filter(|actual| is_new_crash(actual)) {
+        draft.record(LrpEvent::Stranded { key: key.clone(), now: Some(Arc::new(with_crash(actual))) });
     } else if let (Presence::Ordinary, actual) = find(state, key, instance)?
-        && is_news(actual)
+        && is_new_crash(actual)
     {
         if count == actual.crash_count {
             draft.record(LrpEvent::CrashedAgain { key: key.clone(), reason: reason.clone(), at });
         }
-        draft.change(key, |actual| *actual = counted(actual));
+        draft.change(key, |actual| *actual = with_crash(actual));
     }
     Ok(draft.into_events())
 }

@@ -97,8 +97,8 @@ pub(super) fn away(state: &State, at: Timestamp, incarnation: Incarnation) -> Lr
         sometimes!("a silent cell announces a restart", state.lrps.cell_of(incarnation).is_some());
         return Ok(vec![]);
     };
-    mutant!("kept-twice", return Ok(wait_for(cell, at.after(ANNOUNCES_WITHIN))));
-    Ok(wait_for(cell, at.after(RETURNS_WITHIN)))
+    mutant!("kept-twice", return Ok(await_return(cell, at.after(ANNOUNCES_WITHIN))));
+    Ok(await_return(cell, at.after(RETURNS_WITHIN)))
 }
 
 /// Follows the first heartbeat of a node's next incarnation. If several restarts follow one another, the node
@@ -112,7 +112,7 @@ pub(super) fn joined(state: &State, node: NodeId) -> Vec<LrpEvent> {
         return vec![LrpEvent::Restarted { node, now: Some(now) }];
     }
     match present_cell(lrps, node) {
-        Some(cell) if state.allows(versions::UPDATES) => wait_for(cell, until),
+        Some(cell) if state.allows(versions::UPDATES) => await_return(cell, until),
         _ => cell::ended(lrps, node),
     }
 }
@@ -124,7 +124,7 @@ fn present_cell(lrps: &Lrps, node: NodeId) -> Option<&Arc<Cell>> {
 }
 
 /// Ends a cell, and keeps its instances and tasks for its node's next incarnation.
-fn wait_for(cell: &Arc<Cell>, until: Timestamp) -> Vec<LrpEvent> {
+fn await_return(cell: &Arc<Cell>, until: Timestamp) -> Vec<LrpEvent> {
     let incarnation = cell.incarnation;
     let now = Some(Restart::Away { cell: cell.clone(), until });
     vec![LrpEvent::CellEnded { incarnation }, LrpEvent::Restarted { node: incarnation.node, now }]
@@ -165,13 +165,13 @@ pub(super) fn announce_kept(
     };
     sometimes!("a node restarts and keeps an instance", !instances.is_empty());
     sometimes!("a node restarts and keeps a task", !tasks.is_empty());
-    let kept = count(instances.len() + tasks.len());
+    let kept_count = saturating_u32(instances.len() + tasks.len());
     events.extend(instances.into_iter().map(|KeyedRecord { key, presence, .. }| LrpEvent::Adopted {
         key: key.clone(),
         presence,
         cell: incarnation,
     }));
-    let now = Some(Restart::Over { incarnation, at, kept, lost });
+    let now = Some(Restart::Over { incarnation, at, kept: kept_count, lost });
     events.push(LrpEvent::Restarted { node: incarnation.node, now });
     Ok(events)
 }
@@ -207,7 +207,7 @@ impl<'a> ReturnedWork<'a> {
         let kept: BTreeSet<u128> = kept.iter().copied().collect();
         let mut used = UsedResources::default();
         // Returns whether an instance or a task continues, and if so reserves its resources.
-        let mut continues = |is_kept: bool, needs: ResourceNeeds| {
+        let mut try_adopt = |is_kept: bool, needs: ResourceNeeds| {
             let mut used_after = used;
             used_after.take(needs);
             let fits = used_after.is_within(announcement.capacity);
@@ -220,15 +220,15 @@ impl<'a> ReturnedWork<'a> {
         let (instances, replaced): (Vec<_>, Vec<_>) = state.lrps.on_cell(before).partition(|record| {
             let instance = record.actual.instance().expect("a record on a cell has an instance");
             // An idle instance has no process that could be kept.
-            continues(kept.contains(&instance.instance_guid) || record.actual.is_idle(), record.actual.needs)
+            try_adopt(kept.contains(&instance.instance_guid) || record.actual.is_idle(), record.actual.needs)
         });
         let on_cell = state.tasks.on_cell(before);
         let (tasks, failed): (Vec<_>, Vec<_>) = on_cell
-            .partition(|task| continues(kept.contains(&task.instance_guid()), task.definition.needs()));
-        Some(Self { instances, tasks, lost: count(replaced.len() + failed.len()) })
+            .partition(|task| try_adopt(kept.contains(&task.instance_guid()), task.definition.needs()));
+        Some(Self { instances, tasks, lost: saturating_u32(replaced.len() + failed.len()) })
     }
 }
 
-fn count(len: usize) -> u32 {
+fn saturating_u32(len: usize) -> u32 {
     u32::try_from(len).unwrap_or(u32::MAX)
 }

@@ -1,6 +1,6 @@
 //! Instances that were healthy when their cell became unreachable, and that nothing has replaced (ADR 71).
 //!
-//! The cluster cannot tell a unreachable node from a dead one. So it gives the index a new record, as Diego does, and
+//! The cluster cannot tell an unreachable node from a dead one. So it gives the index a new record, as Diego does, and
 //! keeps the last one aside. Callers reach a *stranded* instance while no other instance of its LRP serves. If its node
 //! returns and still runs it, the record returns too.
 
@@ -59,8 +59,8 @@ impl Lrps {
     }
 }
 
-/// Keeps a record aside that is about to be removed, because its cell is silent or gone.
-pub(super) fn keep(state: &State, draft: &mut LrpDraft, key: &ActualKey, presence: Presence) {
+/// Saves a healthy instance as stranded, before its record is removed because its cell is unreachable or gone.
+pub(super) fn remember(state: &State, draft: &mut LrpDraft, key: &ActualKey, presence: Presence) {
     let lrps = &draft.lrps;
     let Some(actual) = draft.actual(key, presence).filter(|actual| actual.is_serving()) else { return };
     let Some(InstanceKey { cell, .. }) = actual.instance() else { return };
@@ -87,13 +87,13 @@ pub(super) fn forget_on(lrps: &Lrps, node: NodeId) -> impl Iterator<Item = LrpEv
 }
 
 /// If a command brings a cell back, appends the return of its stranded instances to the command's events.
-pub(super) fn after(
+pub(super) fn restore_if_cell_returns(
     state: &State,
     at: Timestamp,
     command: &LrpCommand,
     events: Vec<LrpEvent>,
 ) -> Vec<LrpEvent> {
-    let (me, kept) = match command {
+    let (returned, kept) = match command {
         _ if events.is_empty() || !state.allows(versions::V6) => return events,
         LrpCommand::CellHeard { incarnation } => (*incarnation, BTreeSet::new()),
         LrpCommand::AnnounceCell(announcement) => (announcement.incarnation, BTreeSet::new()),
@@ -106,33 +106,33 @@ pub(super) fn after(
     for event in events {
         draft.record(event);
     }
-    let Some(cell) = draft.lrps.cell_of(me).filter(|cell| !cell.silent).cloned() else {
+    let Some(cell) = draft.lrps.cell_of(returned).filter(|cell| !cell.silent).cloned() else {
         return draft.into_events();
     };
     let still_runs = |actual: &ActualRecord| {
         actual
             .instance()
-            .is_some_and(|instance| instance.cell == me || kept.contains(&instance.instance_guid))
+            .is_some_and(|instance| instance.cell == returned || kept.contains(&instance.instance_guid))
     };
-    for (key, actual) in take_all(state, &mut draft, me, still_runs) {
+    for (key, actual) in take_stranded(state, &mut draft, returned, still_runs) {
         mutant!("stranded-not-restored", continue);
         if still_runs(&actual) {
             restore(state, &mut draft, &cell, &key, &actual);
         }
     }
-    consequences::evacuate_unmatched(state, &mut draft, me.node);
+    consequences::evacuate_unmatched(state, &mut draft, returned.node);
     draft.into_events()
 }
 
 /// Removes and returns the stranded instances of a node, and those that convergence would strand next.
-fn take_all(
+fn take_stranded(
     state: &State,
     draft: &mut LrpDraft,
-    me: Incarnation,
+    returned: Incarnation,
     still_runs: impl Fn(&ActualRecord) -> bool,
 ) -> Vec<(ActualKey, Arc<ActualRecord>)> {
     let lrps = draft.lrps.clone();
-    let earlier = lrps.closed_cells().filter(|cell| cell.node == me.node && *cell != me);
+    let earlier = lrps.closed_cells().filter(|cell| cell.node == returned.node && *cell != returned);
     let lost = earlier.flat_map(|cell| lrps.on_cell(cell));
     let survivors = lost.filter(|record| record.actual.is_serving() && still_runs(record.actual));
     let mut taken = Vec::new();
@@ -142,7 +142,7 @@ fn take_all(
         convergence::replace_lost(state, draft, key, presence, draw);
         taken.push((key.clone(), actual.clone()));
     }
-    for KeyedRecord { key, actual, .. } in lrps.stranded_on(me.node) {
+    for KeyedRecord { key, actual, .. } in lrps.stranded_on(returned.node) {
         forget(draft, key);
         taken.push((key.clone(), actual.clone()));
     }
@@ -160,23 +160,23 @@ fn restore(state: &State, draft: &mut LrpDraft, cell: &Cell, key: &ActualKey, ac
         return;
     }
     system::readmit_proxy(state, draft, key, actual);
-    let is_open = |next: &Arc<ActualRecord>| {
+    let is_pending_replacement = |next: &Arc<ActualRecord>| {
         next.version == actual.version && next.stopping().is_none() && !next.is_running()
     };
-    let Some(next) = draft.actual(key, Presence::Ordinary).filter(is_open) else { return };
+    let Some(next) = draft.actual(key, Presence::Ordinary).filter(is_pending_replacement) else { return };
     // The record of the index is new, and each of its changes raises the tag. So this number is new too.
     let draw = next.tag.epoch.wrapping_add(next.tag.index.into()) ^ actual.tag.epoch;
-    let has_address = !draft.lrps.is_address_taken(actual);
+    let is_address_free = !draft.lrps.is_address_taken(actual);
     let mut actual = actual.adopted_by(cell.incarnation);
     // Its replacement usually gets the same address. Callers still reach it by the name of its LRP.
-    if !has_address {
+    if !is_address_free {
         actual.attachment = None;
     }
     if matches!(next.phase, InstancePhase::Claimed { .. }) {
         if !actual.has_data_or_pin() {
             draft.keep_evacuating(key, &actual, actual.since, draw);
         }
-    } else if has_address {
+    } else if is_address_free {
         sometimes!("a node returns, and keeps an instance that nothing has replaced");
         draft.reinstate(key, &actual, draw);
     }

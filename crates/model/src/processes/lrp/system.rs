@@ -21,7 +21,7 @@ use crate::{ids::NodeId, ingress, machine::state::State};
 pub const SYSTEM_LRPS_MAX: usize = 100;
 
 /// Creates and retires the indexes of a system LRP on these nodes, as their cells require.
-pub(super) fn follow(
+pub(super) fn reconcile_nodes(
     state: &State,
     draft: &mut LrpDraft,
     guid: &ProcessGuid,
@@ -33,7 +33,9 @@ pub(super) fn follow(
     for node in nodes {
         let Ok(index) = u32::try_from(node.0) else { continue };
         let key = ActualKey::new(guid, index);
-        match (belongs(state, draft, &before, &key), draft.lrps.is_desired(&key)) {
+        let is_needed = needs_instance(state, draft, &before, &key);
+        let is_desired = draft.lrps.is_desired(&key);
+        match (is_needed, is_desired) {
             // A retired instance has to end before its index begins again.
             (true, false) if draft.actual(&key, Presence::Ordinary).is_none() => missing.push(key),
             (false, true) => surplus.push(key),
@@ -51,29 +53,29 @@ pub(super) fn follow(
     for key in &surplus {
         retire(state, draft, key);
     }
-    recount(draft, before.clone(), before.instances() as usize + missing.len() - surplus.len());
+    set_instance_count(draft, before.clone(), before.instances() as usize + missing.len() - surplus.len());
     rollout::scaled(draft, guid);
     for key in &missing {
         draft.create(key, None, draw);
     }
 }
 
-/// Follows a new LRP or selector on all cells. A new LRP counts the records of an earlier one with its guid,
+/// Reconciles all cells for a new LRP or selector. A new LRP counts the records of an earlier one with its guid,
 /// which may still be stopping.
-pub(super) fn follow_all(state: &State, draft: &mut LrpDraft, guid: &ProcessGuid) {
+pub(super) fn reconcile_all_nodes(state: &State, draft: &mut LrpDraft, guid: &ProcessGuid) {
     let Some(desired) = draft.lrps.desired(guid.as_str()).cloned() else { return };
     let indexes: Vec<u32> = draft.lrps.desired_groups(&desired).map(|(key, _)| key.index).collect();
     if indexes.len() != desired.instances() as usize {
-        recount(draft, desired.clone(), indexes.len());
+        set_instance_count(draft, desired.clone(), indexes.len());
     }
     let mut nodes: BTreeSet<NodeId> = state.matching(desired.definition.selector()).collect();
     nodes.extend(indexes.into_iter().map(|index| NodeId(index.into())));
-    follow(state, draft, guid, nodes.into_iter());
+    reconcile_nodes(state, draft, guid, nodes.into_iter());
 }
 
 /// Whether the cell of an index needs its instance. A drained cell keeps one that it has, until convergence stops
 /// it. A silent cell keeps only a proxy.
-fn belongs(state: &State, draft: &LrpDraft, desired: &DesiredRecord, key: &ActualKey) -> bool {
+fn needs_instance(state: &State, draft: &LrpDraft, desired: &DesiredRecord, key: &ActualKey) -> bool {
     let node = NodeId(key.index.into());
     let has_proxy = || {
         let Some(actual) = draft.actual(key, Presence::Ordinary) else { return false };
@@ -98,7 +100,7 @@ pub(super) fn readmit_proxy(state: &State, draft: &mut LrpDraft, key: &ActualKey
         && is_current
         && state.matches(node, desired.definition.selector())
     {
-        recount(draft, desired.clone(), desired.instances() as usize + 1);
+        set_instance_count(draft, desired.clone(), desired.instances() as usize + 1);
         draft.create(key, None, stranded.tag.epoch);
     }
 }
@@ -107,7 +109,7 @@ fn retire(state: &State, draft: &mut LrpDraft, key: &ActualKey) {
     let presence = Presence::Ordinary;
     let cause = StopCause::Retired;
     // During an update, the old copy may be the only one that serves.
-    stranded::keep(state, draft, key, Presence::Evacuating);
+    stranded::remember(state, draft, key, Presence::Evacuating);
     match draft.actual(key, presence).filter(|actual| draft.lrps.is_hosted(actual)) {
         // Replaces the cause of the stop, because with the earlier one the index would get a new record.
         Some(actual) if actual.stopping().is_some() => {
@@ -115,14 +117,14 @@ fn retire(state: &State, draft: &mut LrpDraft, key: &ActualKey) {
         }
         Some(_) => draft.stop(key, presence, cause, 0),
         None => {
-            stranded::keep(state, draft, key, presence);
+            stranded::remember(state, draft, key, presence);
             draft.remove(key, presence);
         }
     }
     draft.stop(key, Presence::Evacuating, cause, 0);
 }
 
-fn recount(draft: &mut LrpDraft, before: Arc<DesiredRecord>, instances: usize) {
+fn set_instance_count(draft: &mut LrpDraft, before: Arc<DesiredRecord>, instances: usize) {
     let instances = Some(u32::try_from(instances).expect("each index is a different u32"));
     let after = Arc::new(before.updated(&Update { instances, ..Update::default() }));
     draft.record(LrpEvent::DesiredChanged { before, after });

@@ -51,8 +51,8 @@ pub fn steps(state: &State, at: Timestamp) -> impl Iterator<Item = TaskConvergen
     let forgotten = due(state, &tasks.indexes.done, KEPT_FOR, at).map(TaskConvergenceStep::Forget);
     let is_kept =
         move |task: &Arc<Task>| task.completed().is_some_and(|done| !state.has_waited(done.at, KEPT_FOR, at));
-    let again = due(state, &tasks.indexes.resolving, CALLED_WITHIN, at).filter(is_kept);
-    lost.chain(not_started).chain(forgotten).chain(again.map(TaskConvergenceStep::CallAgain))
+    let overdue_callbacks = due(state, &tasks.indexes.resolving, CALLED_WITHIN, at).filter(is_kept);
+    lost.chain(not_started).chain(forgotten).chain(overdue_callbacks.map(TaskConvergenceStep::CallAgain))
 }
 
 pub fn next_due(state: &State) -> Option<Timestamp> {

@@ -70,7 +70,7 @@ fn place(state: &State, at: Timestamp, place: &PlaceTasks) -> Decision {
     check_placed_count(place.placements.len() + place.failures.len())?;
     let mut draft = TaskDraft::new(state, at);
     for placement in &place.placements {
-        let Some(task) = draft.seen(&placement.guid, placement.updated_at) else { continue };
+        let Some(task) = draft.pending_if_unchanged(&placement.guid, placement.updated_at) else { continue };
         let available = state.lrps.cell_of(placement.cell).filter(|cell| cell.is_available());
         let fits = available.is_some_and(|cell| {
             let mut used = state.lrps.used(placement.cell) + draft.tasks.used(placement.cell);
@@ -85,7 +85,7 @@ fn place(state: &State, at: Timestamp, place: &PlaceTasks) -> Decision {
         }
     }
     for failure in &place.failures {
-        if let Some(task) = draft.seen(&failure.guid, failure.updated_at) {
+        if let Some(task) = draft.pending_if_unchanged(&failure.guid, failure.updated_at) {
             sometimes!("a task finds no cell");
             draft.fail(&task, &failure.error);
         }
@@ -180,7 +180,7 @@ impl TaskDraft {
     }
 
     /// A waiting task, unless it has changed since the auction.
-    fn seen(&self, guid: &Guid, updated_at: Timestamp) -> Option<Arc<Task>> {
+    fn pending_if_unchanged(&self, guid: &Guid, updated_at: Timestamp) -> Option<Arc<Task>> {
         let task = self.tasks.get(guid.as_str())?;
         let is_unchanged = task.phase == TaskPhase::Pending && task.updated_at == updated_at;
         is_unchanged.then(|| task.clone())

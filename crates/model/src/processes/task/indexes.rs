@@ -31,7 +31,7 @@ impl Indexes {
             self.by_cell.insert((cell, task.guid.clone()));
             self.used.entry(cell).or_default().take(task.definition.needs());
         }
-        for (set, at) in self.by_time(task) {
+        for (set, at) in self.time_indexes_of(task) {
             set.insert((at, task.guid.clone()));
         }
     }
@@ -45,7 +45,7 @@ impl Indexes {
                 self.used.remove(&cell);
             }
         }
-        for (set, at) in self.by_time(task) {
+        for (set, at) in self.time_indexes_of(task) {
             set.remove(&(at, task.guid.clone()));
         }
     }
@@ -56,7 +56,7 @@ impl Indexes {
     }
 
     /// The sets that hold a task, and the time under which they do.
-    fn by_time(&mut self, task: &Task) -> Vec<(&mut OrdSet<(Timestamp, Guid)>, Timestamp)> {
+    fn time_indexes_of(&mut self, task: &Task) -> Vec<(&mut OrdSet<(Timestamp, Guid)>, Timestamp)> {
         match &task.phase {
             TaskPhase::Pending => vec![(&mut self.pending, task.created_at)],
             TaskPhase::Running { .. } => vec![],

@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// The most volumes that a refusal names.
-const NAMED: usize = 5;
+const VOLUMES_IN_ERROR_MAX: usize = 5;
 
 /// A command about volumes. New variants go at the end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -110,8 +110,8 @@ fn change(state: &State, command: &VolumeCommand) -> Result<Option<VolumeEvent>,
         }
         VolumeCommand::Remove { .. } => {
             let volume = before.ok_or_else(missing)?;
-            check_idle(name, &volume)?;
-            if let Some(user) = first(&users(state, name)) {
+            check_no_transfer(name, &volume)?;
+            if let Some(user) = describe_first_user(&users(state, name)) {
                 return Err(Rejection::VolumeInUse { name: name.clone(), user });
             }
             if state.is_gone(volume.node) {
@@ -156,12 +156,12 @@ pub(super) fn create(state: &State, name: &VolumeName, node: NodeId) -> Result<V
 
 fn move_to(state: &State, name: &VolumeName, to: NodeId) -> Result<Volume, Rejection> {
     let volume = *state.volumes.usable(name)?;
-    check_idle(name, &volume)?;
+    check_no_transfer(name, &volume)?;
     if volume.node == to {
         return Ok(volume);
     }
     check_cell(state, to)?;
-    // A worker of 0.3.0 cannot run its index.
+    // An attached volume belongs to an LRP index, which a worker of 0.3.0 cannot run.
     if volume.is_attached && state.workers.get(to).is_some_and(|worker| worker.newest < versions::V5) {
         return Err(Rejection::NoSuchCell { node: to });
     }
@@ -172,7 +172,7 @@ fn move_to(state: &State, name: &VolumeName, to: NodeId) -> Result<Volume, Rejec
     Ok(Volume { node: to, revision: state.index(), was_used, is_imported: false, ..volume })
 }
 
-pub(super) fn check_idle(name: &VolumeName, volume: &Volume) -> Result<(), Rejection> {
+pub(super) fn check_no_transfer(name: &VolumeName, volume: &Volume) -> Result<(), Rejection> {
     if volume.transfer.is_some() { Err(TransferRefusal::Busy.of(name)) } else { Ok(()) }
 }
 
@@ -184,7 +184,7 @@ pub(super) fn check_unmounted(state: &State, name: &VolumeName, volume: &Volume)
     if !is_reachable && !state.is_gone(volume.node) {
         return Err(Rejection::VolumeUnreachable { name: name.clone(), node: volume.node });
     }
-    if let Some(user) = first(&placed_users(state, name)) {
+    if let Some(user) = describe_first_user(&placed_users(state, name)) {
         return Err(Rejection::VolumeMounted { name: name.clone(), user });
     }
     Ok(())
@@ -198,7 +198,7 @@ pub(super) fn check_cell(state: &State, node: NodeId) -> Result<(), Rejection> {
 }
 
 /// Names the first user of a volume, for an error message.
-fn first(users: &Users) -> Option<String> {
+fn describe_first_user(users: &Users) -> Option<String> {
     let lrp = users.lrps.first().map(|guid| format!("LRP {guid}"));
     lrp.or_else(|| users.tasks.first().map(|guid| format!("task {guid}")))
         .or_else(|| users.requests.first().map(|id| format!("request {id}")))
@@ -215,7 +215,7 @@ pub(crate) fn require(state: &State, bindings: Option<&Bindings>) -> Result<(), 
 
 /// Refuses the removal of a node with volumes.
 pub(crate) fn check_none_on(state: &State, node: NodeId) -> Result<(), Rejection> {
-    let volumes: Vec<VolumeName> = state.volumes.kept_on(node).take(NAMED).cloned().collect();
+    let volumes: Vec<VolumeName> = state.volumes.kept_on(node).take(VOLUMES_IN_ERROR_MAX).cloned().collect();
     if volumes.is_empty() {
         return Ok(());
     }

@@ -30,10 +30,10 @@ pub fn owner(name: &str) -> Option<ActualKey> {
 }
 
 pub fn attached<'a>(volumes: &'a Volumes, key: &ActualKey) -> Option<(&'a VolumeName, &'a Volume)> {
-    attached_with(volumes, format!("{}.{}.", key.guid, key.index)).next()
+    attached_with_prefix(volumes, format!("{}.{}.", key.guid, key.index)).next()
 }
 
-fn attached_with(volumes: &Volumes, prefix: String) -> impl Iterator<Item = (&VolumeName, &Volume)> {
+fn attached_with_prefix(volumes: &Volumes, prefix: String) -> impl Iterator<Item = (&VolumeName, &Volume)> {
     let from = volumes.by_name.range(VolumeName(prefix.as_str().into())..);
     from.take_while(move |(name, _)| name.0.starts_with(&prefix)).filter(|(_, volume)| volume.is_attached)
 }
@@ -50,21 +50,21 @@ pub fn home(state: &State, key: &ActualKey, definition: &Definition) -> Option<N
     let record = state.record(volume.node)?;
     let is_deselected =
         || !state.matches(node, definition.selector()) && changes_selector(state, key, definition);
-    let is_released = record.draining
+    let may_move = record.draining
         || state.is_leaving(node)
         || state.is_gone(node)
         || definition.everywhere.is_some()
         || definition.sandbox.kept_paths().is_empty()
         || is_deselected();
-    let mut is_awaited = match state.settings.instance_volume_wait() {
-        Some(wait) if is_single(state, key) => {
+    let mut waits_for_node = match state.settings.instance_volume_wait() {
+        Some(wait) if has_single_instance(state, key) => {
             !record.lost || record.lost_at.is_some_and(|at| !state.has_waited(at, wait, state.log_time()))
         }
         _ => false,
     };
-    mutant!("own-volume-not-awaited", is_awaited = false);
-    let is_open = state.lrps.cell_on(node).is_some_and(|cell| !cell.evacuating);
-    let stays = !is_released && (is_open || is_awaited);
+    mutant!("own-volume-not-awaited", waits_for_node = false);
+    let accepts_work = state.lrps.cell_on(node).is_some_and(|cell| !cell.evacuating);
+    let stays = !may_move && (accepts_work || waits_for_node);
     stays.then_some(node)
 }
 
@@ -79,7 +79,7 @@ fn changes_selector(state: &State, key: &ActualKey, definition: &Definition) -> 
     earlier.is_some_and(|program| program.definition.selector() != definition.selector())
 }
 
-fn is_single(state: &State, key: &ActualKey) -> bool {
+fn has_single_instance(state: &State, key: &ActualKey) -> bool {
     state.lrps.desired(key.guid.as_str()).is_some_and(|lrp| lrp.instances() == 1)
 }
 
@@ -135,7 +135,7 @@ pub fn mounted(definition: &Definition, volume: &VolumeName) -> Arc<Definition> 
 pub(crate) fn follow(state: &State, event: &Event) -> Vec<VolumeEvent> {
     match event {
         Event::Lrp(LrpEvent::DesiredRemoved(desired)) => {
-            attached_with(&state.volumes, format!("{}.", desired.guid)).map(detach).collect()
+            attached_with_prefix(&state.volumes, format!("{}.", desired.guid)).map(detach).collect()
         }
         Event::Lrp(LrpEvent::ActualChanged { key, before, after, .. })
             if before.instance().is_none() && after.bindings.as_ref().is_some_and(|it| it.has_own_volume) =>
@@ -163,7 +163,7 @@ fn attach(state: &State, key: &ActualKey, node: NodeId) -> Vec<VolumeEvent> {
     let now = Some(Volume { is_attached: true, ..Volume::new(node, revision) });
     let mut old = old.map(detach);
     if let Some(VolumeEvent { now: Some(old), .. }) = &mut old {
-        old.was_left = old.was_used && is_single(state, key) && state.allows(versions::V6);
+        old.was_left = old.was_used && has_single_instance(state, key) && state.allows(versions::V6);
     }
     old.into_iter().chain([VolumeEvent { name, now }]).collect()
 }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Users, Volume, VolumeEvent, VolumeName,
-    handle::{check_cell, check_idle, check_unmounted, create},
+    handle::{check_cell, check_no_transfer, check_unmounted, create},
     users,
 };
 use crate::{
@@ -189,7 +189,7 @@ pub(super) fn begin(
         }
         _ => *state.volumes.usable(name)?,
     };
-    check_idle(name, &volume)?;
+    check_no_transfer(name, &volume)?;
     match (kind, state.is_gone(volume.node)) {
         (TransferKind::Recover { .. }, true) => {}
         (TransferKind::Recover { .. }, false) => return Err(TransferRefusal::NotLost.of(name)),
@@ -207,9 +207,10 @@ pub(super) fn begin(
     let any_has_image = lrps.map(|lrp| Image::from_rootfs(&lrp.definition.rootfs).is_some()).max();
     let has_only_host_processes = any_has_image == Some(false);
     let is_for_host = is_for_host || has_only_host_processes;
-    // A directory of an unused volume has data that the cluster does not know, as after a restore.
-    let is_first = kind == TransferKind::Import && !volume.was_used;
-    let kind = if is_first { TransferKind::Recover { to: volume.node } } else { kind };
+    // An unused volume may have a directory with data that the cluster does not know, as after a restore.
+    // `Import` would delete that directory, and `Recover` does not.
+    let is_first_import = kind == TransferKind::Import && !volume.was_used;
+    let kind = if is_first_import { TransferKind::Recover { to: volume.node } } else { kind };
     let transfer = Transfer {
         revision: state.index(),
         ticket,
@@ -218,11 +219,11 @@ pub(super) fn begin(
         phase: TransferPhase::Copying,
         is_for_host,
     };
-    check_actors(state, name, &transfer, versions::V5)?;
+    check_participants(state, name, &transfer, versions::V5)?;
     Ok(Volume { transfer: Some(transfer), ..volume })
 }
 
-fn check_actors(
+fn check_participants(
     state: &State,
     name: &VolumeName,
     transfer: &Transfer,
@@ -283,7 +284,7 @@ pub(crate) fn begin_restore(
         phase: TransferPhase::Copying,
         is_for_host: false,
     };
-    check_actors(state, name, &transfer, versions::V7)?;
+    check_participants(state, name, &transfer, versions::V7)?;
     Ok(Volume { transfer: Some(transfer), ..volume })
 }
 
@@ -310,7 +311,7 @@ pub(crate) fn commit_restore(state: &State, name: &VolumeName, job: u64) -> Resu
 
 /// Ends a transfer whose data is not committed.
 pub(crate) fn abort(state: &State, name: &VolumeName) -> VolumeEvent {
-    let now = state.volumes.get(name.as_str()).and_then(|volume| end(state, name, *volume));
+    let now = state.volumes.get(name.as_str()).and_then(|volume| end_transfer(state, name, *volume));
     VolumeEvent { name: name.clone(), now }
 }
 
@@ -322,13 +323,13 @@ pub(super) fn set_aside(
     node: NodeId,
 ) -> Option<VolumeEvent> {
     let transfer = state.volumes.get(name.as_str())?.transfer?;
-    let is_meant = transfer.revision == revision
+    let matches_report = transfer.revision == revision
         && transfer.phase == TransferPhase::Installing
         && transfer.receiver() == Some(node);
     let name = set_aside_name(name, revision);
     let is_free = state.volumes.get(name.as_str()).is_none();
     mutant!("replaced-data-not-recorded", return None);
-    if !is_meant || !is_free || transfer.restore_job().is_none() {
+    if !matches_report || !is_free || transfer.restore_job().is_none() {
         return None;
     }
     let now = Some(Volume { was_used: true, ..Volume::new(node, revision) });
@@ -346,32 +347,32 @@ pub(super) fn advance(
     progress: TransferProgress,
 ) -> Option<Volume> {
     use TransferPhase::{Copying, Discarding, Installing};
-    let is_meant =
+    let matches_report =
         |transfer: &Transfer| transfer.revision == revision && transfer.actors().any(|actor| actor == node);
-    let Some(transfer) = volume.transfer.filter(is_meant) else { return Some(volume) };
-    let next = |phase| Volume { transfer: Some(Transfer { phase, ..transfer }), ..volume };
+    let Some(transfer) = volume.transfer.filter(matches_report) else { return Some(volume) };
+    let in_phase = |phase| Volume { transfer: Some(Transfer { phase, ..transfer }), ..volume };
     match (transfer.phase, progress) {
         (Copying, TransferProgress::Received) if transfer.restore_job().is_some() => {
-            Some(next(TransferPhase::Staged))
+            Some(in_phase(TransferPhase::Staged))
         }
         (Copying, TransferProgress::Received) if transfer.receiver() == Some(node) => {
-            Some(Volume { node, revision, was_used: true, is_imported: true, ..next(Installing) })
+            Some(Volume { node, revision, was_used: true, is_imported: true, ..in_phase(Installing) })
         }
         (Installing, TransferProgress::Installed)
             if transfer.sender().is_some_and(|it| !state.is_gone(it)) =>
         {
-            Some(next(Discarding))
+            Some(in_phase(Discarding))
         }
         (Copying, TransferProgress::Closed)
         | (Installing, TransferProgress::Installed | TransferProgress::SetAside)
-        | (Discarding, TransferProgress::Discarded) => end(state, name, volume),
+        | (Discarding, TransferProgress::Discarded) => end_transfer(state, name, volume),
         _ => Some(volume),
     }
 }
 
 /// Returns the volume without its transfer, or `None` if the transfer has added it and nothing uses it.
 /// Unlike `volume rm`, that asks no cell to delete a directory.
-fn end(state: &State, name: &VolumeName, volume: Volume) -> Option<Volume> {
+fn end_transfer(state: &State, name: &VolumeName, volume: Volume) -> Option<Volume> {
     let is_new = volume.transfer.is_some_and(|it| {
         matches!(it.kind, TransferKind::Create { .. } | TransferKind::Restore { is_new: true, .. })
     });
@@ -381,7 +382,7 @@ fn end(state: &State, name: &VolumeName, volume: Volume) -> Option<Volume> {
 
 /// Ends the transfers that wait for a removed node, and those whose sessions have ended with an incarnation.
 pub(crate) fn follow(state: &State, event: &Event) -> Vec<VolumeEvent> {
-    let ended = match event {
+    let restarted_or_lost = match event {
         Event::NodeJoined(joined) => Some(joined.node()),
         Event::NodeLost { incarnation } => Some(incarnation.node),
         Event::Members(_) | Event::WorkerChanged { .. } | Event::NewCluster { .. } => None,
@@ -389,16 +390,16 @@ pub(crate) fn follow(state: &State, event: &Event) -> Vec<VolumeEvent> {
     };
     let is_new_cluster = matches!(event, Event::NewCluster { .. });
     // A restored state may be older than the disks, so it must not ask a worker to delete anything.
-    let is_over = |transfer: Transfer| {
+    let must_end = |transfer: Transfer| {
         if is_new_cluster && transfer.phase != TransferPhase::Installing {
             return true;
         }
-        let lost_session = |node| transfer.phase == TransferPhase::Copying && ended == Some(node);
+        let lost_session = |node| transfer.phase == TransferPhase::Copying && restarted_or_lost == Some(node);
         transfer.actors().any(|node| state.is_gone(node) || lost_session(node))
     };
     let change = |(name, volume): (&VolumeName, &Volume)| {
         let now = match volume.transfer? {
-            transfer if is_over(transfer) => end(state, name, *volume),
+            transfer if must_end(transfer) => end_transfer(state, name, *volume),
             transfer @ Transfer { kind: TransferKind::Move { to }, .. } if is_new_cluster => {
                 let transfer = Some(Transfer { kind: TransferKind::Recover { to }, ..transfer });
                 Some(Volume { transfer, ..*volume })

@@ -55,7 +55,7 @@ struct Visit {
 struct Search<'a> {
     state: &'a State,
     rows: &'a dyn RowReader,
-    left: Vec<(RequestId, Visit)>,
+    to_visit: Vec<(RequestId, Visit)>,
     /// By root.
     children: BTreeMap<RequestId, BTreeMap<(JobId, TryNo), RequestId>>,
     found: Vec<Artifact>,
@@ -70,12 +70,12 @@ pub fn artifacts(
     if lifetime(state, rows, id)?.is_none() {
         return Ok(None);
     }
-    let left = vec![(id, Visit::default())];
-    let mut search = Search { state, rows, left, children: BTreeMap::new(), found: Vec::new() };
-    while let Some((id, visit)) = search.left.pop() {
+    let to_visit = vec![(id, Visit::default())];
+    let mut search = Search { state, rows, to_visit, children: BTreeMap::new(), found: Vec::new() };
+    while let Some((id, visit)) = search.to_visit.pop() {
         search.visit(id, &visit)?;
     }
-    // Of equal names, the oldest stays as it is.
+    // If names collide, the oldest artifact keeps its name, and later ones get their job id as a suffix.
     search.found.sort_by_key(|artifact| artifact.created_at);
     let mut by_name = BTreeMap::new();
     for mut artifact in search.found {
@@ -107,13 +107,15 @@ impl Search<'_> {
         let tries: BTreeMap<_, _> =
             results(self.rows, id)?.into_iter().map(|(job, try_no, row)| ((job, try_no), row)).collect();
         let mut kept = BTreeSet::new();
-        for (place, last) in chain.places().zip(&detail.jobs).filter(|(job, _)| visit.counts(frame, *job)) {
-            let (Some(step), job) = (frame.step(place), chain.job(place).id) else { continue };
+        for (place, last) in chain.places().zip(&detail.jobs).filter(|(job, _)| visit.includes(frame, *job)) {
+            let Some(step) = frame.step(place) else { continue };
+            let job = chain.job(place).id;
             if policy.keeps(place) {
                 kept.insert(place);
             }
             for try_no in (1..=last.try_no.0).map(TryNo) {
-                let inner = visit.inside(frame, place, (try_no < last.try_no).then_some(try_no));
+                let superseded_try = (try_no < last.try_no).then_some(try_no);
+                let inner = visit.for_try(frame, place, superseded_try);
                 if let Some(row) = tries.get(&(job, try_no))
                     && let Some(blob) = row.artifact
                 {
@@ -130,14 +132,14 @@ impl Search<'_> {
                     });
                 }
                 if let Some(child) = children.get(&(job, try_no)) {
-                    self.left.push((*child, inner));
+                    self.to_visit.push((*child, inner));
                 }
             }
         }
         if let Some(retry_of) = &policy.retry_of
             && !kept.is_empty()
         {
-            self.left
+            self.to_visit
                 .push((retry_of.request, Visit { kept_by: Some((frame.clone(), kept)), ..visit.clone() }));
         }
         Ok(())
@@ -146,19 +148,19 @@ impl Search<'_> {
 
 impl Visit {
     /// Whether the artifacts of a job count. In the original of a retry, only those of the kept jobs do.
-    fn counts(&self, frame: &Frame, job: JobPlace) -> bool {
+    fn includes(&self, frame: &Frame, job: JobPlace) -> bool {
         self.kept_by.as_ref().is_none_or(|(retry, kept)| {
             if retry.item(job) == frame.item(job) {
                 return kept.contains(&job);
             }
-            // The machines of `everywhere` have changed.
+            // The machines of `everywhere` differ in the retry, so match the job by its item instead of its position.
             kept.iter().any(|moved| retry.item(*moved) == frame.item(job))
         })
     }
 
-    /// Returns the visit for one try of a job, with the name parts that it adds. `earlier` is the number of
+    /// Returns the visit for one try of a job, with the name parts that it adds. `superseded_try` is the number of
     /// the try, unless it is the last one.
-    fn inside(&self, frame: &Frame, job: JobPlace, earlier: Option<TryNo>) -> Self {
+    fn for_try(&self, frame: &Frame, job: JobPlace, superseded_try: Option<TryNo>) -> Self {
         let mut prefix = self.prefix.clone();
         let mut suffix = self.suffix.clone();
         if let Some(step) = frame.step(job)
@@ -175,10 +177,10 @@ impl Visit {
             let label = if is_safe && item.len() <= ITEM_BYTES { item } else { job.0.to_string() };
             suffix = format!("{suffix}-{label}");
         }
-        if let Some(try_no) = earlier {
+        if let Some(try_no) = superseded_try {
             suffix = format!("{suffix}.try{}", try_no.0);
         }
-        Self { prefix, suffix, is_superseded: self.is_superseded || earlier.is_some(), kept_by: None }
+        Self { prefix, suffix, is_superseded: self.is_superseded || superseded_try.is_some(), kept_by: None }
     }
 }
 

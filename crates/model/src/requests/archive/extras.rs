@@ -58,7 +58,7 @@ fn retried_by(rows: &dyn RowReader, id: RequestId) -> Result<Vec<RequestId>, Loa
     let prefix = retries_key(id);
     let retry = |(key, _): &(Bytes, Bytes)| {
         let mut parts = KeyReader::new(key);
-        let _: [u8; 12] = parts.fixed()?;
+        let _original: [u8; 12] = parts.fixed()?;
         let retry = RequestId(parts.fixed()?);
         parts.end()?;
         Ok(retry)

@@ -38,7 +38,7 @@ const TABLES: [Table; 8] = [
 
 /// All descendants of a root, in the order in which they were created.
 pub fn descendants(rows: &dyn RowReader, root: RequestId) -> Result<Vec<ChildRow>, LoadError> {
-    Scan::new(rows, Table::Child, root).map(|(key, value)| child(&key, &value)).collect()
+    Scan::new(rows, Table::Child, root).map(|(key, value)| decode_child(&key, &value)).collect()
 }
 
 /// A request and its descendants.
@@ -51,7 +51,7 @@ pub fn holder(rows: &dyn RowReader, root: RequestId, job: JobId) -> Result<Reque
     let prefix = finished_key(Table::Child, root);
     // The key of a child ends with its first job, so this finds the last child that begins at or before `job`.
     let last = rows.scan_back(&prefix, &prefix.clone().fixed(&job.0).u8(0), 1);
-    last.first().map_or(Ok(root), |(key, value)| Ok(child(key, value)?.id))
+    last.first().map_or(Ok(root), |(key, value)| Ok(decode_child(key, value)?.id))
 }
 
 /// The children that last ran for the jobs of a request that is retried, or for those of the requests that it retried.
@@ -223,7 +223,7 @@ fn finished_with_policy(
 pub(super) fn keys(rows: &dyn RowReader, root: RequestId, limit: usize) -> Result<Vec<Bytes>, LoadError> {
     let mut keys = Vec::new();
     for (key, value) in Scan::new(rows, Table::Child, root) {
-        let id = child(&key, &value)?.id;
+        let id = decode_child(&key, &value)?.id;
         for table in TABLES {
             keys.extend(Scan::new(rows, table, id).map(|(key, _)| key).take(limit - keys.len()));
         }
@@ -240,7 +240,7 @@ pub(super) fn is_key(key: &[u8]) -> bool {
     Table::of(key).is_some_and(|table| table == Table::Child || TABLES.contains(&table))
 }
 
-fn child(key: &[u8], value: &[u8]) -> Result<ChildRow, LoadError> {
+fn decode_child(key: &[u8], value: &[u8]) -> Result<ChildRow, LoadError> {
     let (_, row) = rows::decode_archive(key, value)?;
     Ok(row)
 }

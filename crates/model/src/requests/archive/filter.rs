@@ -116,14 +116,14 @@ impl<'a> Indexes<'a> {
         let list = |term: &ArgTerm| self.list(Index::Arg(term));
         let indexed = match &term {
             ArgTerm::Text(..) => list(&term),
-            ArgTerm::Hash(_) | ArgTerm::More => list(&term).unsure(),
+            ArgTerm::Hash(_) | ArgTerm::More => list(&term).with_false_positives(),
         };
-        let lists = [indexed, list(&ArgTerm::More).unsure()];
+        let lists = [indexed, list(&ArgTerm::More).with_false_positives()];
         SortedList::Any(lists.into_iter().map(|list| SortedList::Index(Box::new(list))).collect())
     }
 
-    /// Requests that ended after a moment. None of a class was created earlier than that moment less the
-    /// longest duration of the class.
+    /// Requests that ended after a moment. Requests are indexed by duration class, so the scan of each class can stop
+    /// at those that were created its longest duration before that moment.
     fn ended_after(self, moment: Timestamp) -> SortedList<'a> {
         let of_class = |class: u8| {
             let longest = Duration::from_secs(4_u64.pow(class.into()));

@@ -72,7 +72,7 @@ pub fn find(
     // Nothing after the limit is searched.
     while rest.limit != Some(0) {
         let has_progressed = rest != page;
-        if has_progressed && rows.is_spent() {
+        if has_progressed && rows.is_exhausted() {
             return Ok(FindResult { requests, rest: Some(rest) });
         }
         let found = match merged.next().transpose()? {
@@ -143,7 +143,7 @@ impl<'a> FinishedMatches<'a> {
                     }
                 }
             }
-            if self.rows.is_spent()
+            if self.rows.is_exhausted()
                 && let Some(from) = self.from
             {
                 return Ok(Some(ListEntry::Unread(from)));
@@ -165,7 +165,7 @@ impl<'a> Iterator for FinishedMatches<'a> {
 /// Checks the parts of a filter that the indexes leave open.
 fn is_match(rows: &dyn RowReader, filter: &Filter, candidate: Candidate) -> Result<bool, LoadError> {
     let id = candidate.place.id();
-    if !candidate.is_sure && !created_head(rows, id)?.is_some_and(|head| filter.matches_args(&head.args)) {
+    if !candidate.is_certain && !created_head(rows, id)?.is_some_and(|head| filter.matches_args(&head.args)) {
         return Ok(false);
     }
     if filter.projects.is_none() {

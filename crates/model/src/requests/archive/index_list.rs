@@ -26,13 +26,13 @@ pub(super) struct IndexList<'a> {
     wanted: &'a WantedFingerprint,
     /// Only requests that ended after this, by the time in the rows.
     ended_after: Option<Timestamp>,
-    is_sure: bool,
+    is_certain: bool,
     page: Vec<Row>,
     /// The position of the last call in the page.
     at: usize,
     /// The first place after the page; `None` if the index has ended.
     read_to: Option<ArchiveCursor>,
-    pace: PageSizer,
+    page_sizer: PageSizer,
 }
 
 struct Row {
@@ -51,11 +51,11 @@ impl<'a> IndexList<'a> {
             end,
             wanted,
             ended_after: None,
-            is_sure: true,
+            is_certain: true,
             page: Vec::new(),
             at: 0,
             read_to: Some(ArchiveCursor::FIRST),
-            pace: PageSizer::default(),
+            page_sizer: PageSizer::default(),
         }
     }
 
@@ -68,8 +68,8 @@ impl<'a> IndexList<'a> {
     }
 
     /// Marks every request as a candidate only: the index may have more than the list.
-    pub(super) fn unsure(mut self) -> Self {
-        self.is_sure = false;
+    pub(super) fn with_false_positives(mut self) -> Self {
+        self.is_certain = false;
         self
     }
 
@@ -78,14 +78,14 @@ impl<'a> IndexList<'a> {
         let passed = self.page[self.at..].partition_point(|row| row.place < from);
         self.at += passed;
         if let Some(candidate) = self.next_wanted() {
-            self.pace.pass(passed);
+            self.page_sizer.record_advance(passed);
             return Ok(SeekResult::Candidate(candidate));
         }
         match self.read_to {
             None => Ok(SeekResult::Nothing),
             Some(read_to) if from < read_to => Ok(SeekResult::NotBefore(read_to)),
             Some(read_to) => {
-                self.pace.pass(passed + self.rows_between(read_to, from));
+                self.page_sizer.record_advance(passed + self.rows_between(read_to, from));
                 self.read(from)?;
                 Ok(match (self.next_wanted(), self.read_to) {
                     (Some(candidate), _) => SeekResult::Candidate(candidate),
@@ -100,7 +100,7 @@ impl<'a> IndexList<'a> {
     fn next_wanted(&mut self) -> Option<Candidate> {
         let ahead = &self.page[self.at..];
         self.at += ahead.iter().position(|row| row.is_wanted).unwrap_or(ahead.len());
-        self.page.get(self.at).map(|row| Candidate { place: row.place, is_sure: self.is_sure })
+        self.page.get(self.at).map(|row| Candidate { place: row.place, is_certain: self.is_certain })
     }
 
     /// Estimates the rows between the end of the page and a place after it, from the density of the page.
@@ -114,7 +114,7 @@ impl<'a> IndexList<'a> {
 
     /// Reads the page that begins at a place.
     fn read(&mut self, from: ArchiveCursor) -> Result<(), LoadError> {
-        let page_rows = self.pace.next_page();
+        let page_rows = self.page_sizer.next_page();
         self.at = 0;
         self.page.clear();
         self.read_to = None;
@@ -135,10 +135,10 @@ impl<'a> IndexList<'a> {
     fn wants(&self, key: &[u8], value: &[u8]) -> Result<bool, LoadError> {
         let Some(moment) = self.ended_after else {
             let fingerprint: Option<Fingerprint> = rows::decode_archive_if_any(key, value)?;
-            return Ok(fingerprint.is_none_or(|fingerprint| self.wanted.admit(fingerprint)));
+            return Ok(fingerprint.is_none_or(|fingerprint| self.wanted.may_match(fingerprint)));
         };
         let (_, (fingerprint, ended_at)): (u64, (Fingerprint, Timestamp)) = rows::decode_archive(key, value)?;
-        Ok(ended_at > moment && self.wanted.admit(fingerprint))
+        Ok(ended_at > moment && self.wanted.may_match(fingerprint))
     }
 }
 
@@ -155,15 +155,15 @@ struct PageSizer {
 
 impl PageSizer {
     /// Records a call that moved forward by this many rows. The first of them was needed.
-    fn pass(&mut self, rows: usize) {
+    fn record_advance(&mut self, rows: usize) {
         self.calls += usize::from(rows > 0);
         self.skipped += rows.saturating_sub(1);
     }
 
     /// The size of the next page.
     fn next_page(&mut self) -> usize {
-        let is_read_through = self.skipped <= ROWS_OF_A_SCAN * self.calls;
-        let rows = if is_read_through { self.page_rows * 4 } else { self.page_rows / 4 };
+        let is_sequential = self.skipped <= ROWS_OF_A_SCAN * self.calls;
+        let rows = if is_sequential { self.page_rows * 4 } else { self.page_rows / 4 };
         *self = Self { page_rows: rows.clamp(ROWS_MIN, ROWS_MAX), ..Self::default() };
         self.page_rows
     }
@@ -174,24 +174,28 @@ mod tests {
     use super::*;
 
     /// The rows of the next page after calls that moved forward by these steps.
-    fn after(pace: &mut PageSizer, steps: &[usize]) -> usize {
+    fn after(page_sizer: &mut PageSizer, steps: &[usize]) -> usize {
         for rows in steps {
-            pace.pass(*rows);
+            page_sizer.record_advance(*rows);
         }
-        pace.next_page()
+        page_sizer.next_page()
     }
 
     #[test]
     fn pages_grow_where_an_index_is_read_through_and_shrink_where_it_is_leapt_over() {
-        let mut pace = PageSizer::default();
-        assert_eq!(after(&mut pace, &[0]), ROWS_MIN);
-        assert_eq!(after(&mut pace, &[1; 16]), 64, "each row was needed");
-        assert_eq!(after(&mut pace, &[30; 3]), 256, "few rows were skipped at a time");
-        assert_eq!(after(&mut pace, &[]), ROWS_MAX, "no row of it was wanted, and no other list jumped");
-        assert_eq!(after(&mut pace, &[1; 1_024]), ROWS_MAX);
-        assert_eq!(after(&mut pace, &[200; 5]), 256);
-        assert_eq!(after(&mut pace, &[1_000]), 64);
-        assert_eq!(after(&mut pace, &[1_000]), ROWS_MIN);
-        assert_eq!(after(&mut pace, &[1_000]), ROWS_MIN);
+        let mut page_sizer = PageSizer::default();
+        assert_eq!(after(&mut page_sizer, &[0]), ROWS_MIN);
+        assert_eq!(after(&mut page_sizer, &[1; 16]), 64, "each row was needed");
+        assert_eq!(after(&mut page_sizer, &[30; 3]), 256, "few rows were skipped at a time");
+        assert_eq!(
+            after(&mut page_sizer, &[]),
+            ROWS_MAX,
+            "no row of it was wanted, and no other list jumped"
+        );
+        assert_eq!(after(&mut page_sizer, &[1; 1_024]), ROWS_MAX);
+        assert_eq!(after(&mut page_sizer, &[200; 5]), 256);
+        assert_eq!(after(&mut page_sizer, &[1_000]), 64);
+        assert_eq!(after(&mut page_sizer, &[1_000]), ROWS_MIN);
+        assert_eq!(after(&mut page_sizer, &[1_000]), ROWS_MIN);
     }
 }

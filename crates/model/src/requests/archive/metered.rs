@@ -23,7 +23,7 @@ impl<'a> MeteredRows<'a> {
     }
 
     /// Whether the limit is reached.
-    pub(super) fn is_spent(&self) -> bool {
+    pub(super) fn is_exhausted(&self) -> bool {
         self.left.get() == 0
     }
 

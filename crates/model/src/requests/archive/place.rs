@@ -60,13 +60,14 @@ impl ArchiveCursor {
                 return Some(Self { id, ..self });
             }
         }
-        let later = self.created_at.0.0.checked_add(1)?;
+        let Timestamp(nanos) = self.created_at();
+        let later = nanos.checked_add(1)?;
         Some(Self::of(Timestamp(later), RequestId([0xff; 12])))
     }
 
     /// The nanoseconds by which a request at this place is younger than one at `other`; 0 if it is not.
     pub(super) fn nanos_after(self, other: Self) -> u64 {
-        self.created_at.0.0.saturating_sub(other.created_at.0.0)
+        self.created_at().0.saturating_sub(other.created_at().0)
     }
 
     pub fn id(self) -> RequestId {

@@ -72,7 +72,7 @@ impl Archive {
         }
         for (number, whole) in (self.first..).zip(&trimmed.whole) {
             whole.remove(sink);
-            remove_number(number, sink);
+            remove_end_row(number, sink);
         }
         if !trimmed.whole.is_empty() {
             self.first += trimmed.whole.len() as u64;
@@ -94,12 +94,12 @@ impl Archive {
     }
 }
 
-fn remove_number(number: u64, sink: &mut RowSink) {
+fn remove_end_row(number: u64, sink: &mut RowSink) {
     mutant!("trimmed-number-left", return);
     sink.remove_archived(&end_key(number));
 }
 
-/// The key of a number in the order of ends.
+/// The key of the row that maps the sequence number of a finished request to its id.
 pub(super) fn end_key(number: u64) -> Key {
     Key::new(Table::ByEnd).u64(number)
 }

@@ -22,7 +22,7 @@ pub(super) enum SeekResult {
 pub(super) struct Candidate {
     pub(super) place: ArchiveCursor,
     /// Whether it does for sure. Otherwise its own row decides.
-    pub(super) is_sure: bool,
+    pub(super) is_certain: bool,
 }
 
 /// A list of finished requests in the order of lists.
@@ -59,7 +59,7 @@ fn seek_any(lists: &mut [SortedList<'_>], from: ArchiveCursor) -> Result<SeekRes
             }
             SeekResult::Candidate(candidate) => match &mut first {
                 Some(first) if first.place < candidate.place => {}
-                Some(first) if first.place == candidate.place => first.is_sure |= candidate.is_sure,
+                Some(first) if first.place == candidate.place => first.is_certain |= candidate.is_certain,
                 _ => first = Some(candidate),
             },
         }
@@ -74,14 +74,14 @@ fn seek_any(lists: &mut [SortedList<'_>], from: ArchiveCursor) -> Result<SeekRes
 
 /// Searches each list once, from the place that the lists before it have reached.
 fn seek_all(lists: &mut [SortedList<'_>], from: ArchiveCursor) -> Result<SeekResult, LoadError> {
-    let mut common = Candidate { place: from, is_sure: true };
+    let mut common = Candidate { place: from, is_certain: true };
     // The number of consecutive lists that contain `common`.
     let mut agreed = 0;
     for list in &mut *lists {
         match list.seek(common.place)? {
             SeekResult::Nothing => return Ok(SeekResult::Nothing),
             SeekResult::NotBefore(place) => {
-                common = Candidate { place, is_sure: true };
+                common = Candidate { place, is_certain: true };
                 agreed = 0;
             }
             SeekResult::Candidate(next) if next.place > common.place => {
@@ -89,7 +89,7 @@ fn seek_all(lists: &mut [SortedList<'_>], from: ArchiveCursor) -> Result<SeekRes
                 agreed = 1;
             }
             SeekResult::Candidate(same) => {
-                common.is_sure &= same.is_sure;
+                common.is_certain &= same.is_certain;
                 agreed += 1;
             }
         }

@@ -14,14 +14,16 @@ use crate::{
     },
 };
 
-/// The bounds of each search, because a page asks about hundreds of failures. Beyond them a failure stays.
-const CANDIDATES: usize = 20;
-const ROWS: usize = 1_000;
+/// Limits for each search, because one page checks hundreds of failures. If the later run is beyond these limits, the
+/// failure does not count as superseded.
+const CANDIDATES_MAX: usize = 20;
+const ROWS_MAX: usize = 1_000;
 /// The endings of the names of args that say what a request ships, and not where to.
 const REVISIONS: [&str; 6] = ["commit", "sha", "revision", "version", "tag", "image"];
 
-/// For a stopped request, the one that its limit has preferred. For a failed one, a later complete run for the same
-/// target. For one that waits for an approval, also a later run that has got more approvals.
+/// Returns the request that supersedes this one. For a stopped request, that is the one that displaced it at its
+/// concurrency limit. For a failed one, it is a later complete run for the same target. For one that waits for an
+/// approval, it may also be a later run with more approvals.
 ///
 /// Any arg may name the target, as `host=db7` or `stage=production` do. So all must be equal, except [`REVISIONS`].
 /// A limit with `supersede` names the target itself.
@@ -47,14 +49,14 @@ pub fn superseded_by(
     };
     let request_policy = policy(state, rows, request.id)?;
     let Some(own_args) = args(request.id)? else { return Ok(None) };
-    let group = |policy: &RequestPolicy| {
+    let supersede_group = |policy: &RequestPolicy| {
         policy.limit.clone().filter(|limit| limit.supersede.is_some()).map(|limit| limit.name)
     };
-    let has_group = group(&request_policy).is_some();
-    // A retry still ships what its original would have.
+    let has_supersede_group = supersede_group(&request_policy).is_some();
+    // A retry deploys the same revision as its original, so compare with the time of the original.
     let is_retry = is_awaiting && request_policy.retry_of.is_some();
     let since = if is_retry { request_policy.scheduled_at(request.created_at) } else { request.created_at };
-    let given = own_args.iter().filter(|arg| arg.given && !is_revision(&arg.name) && !has_group);
+    let given = own_args.iter().filter(|arg| arg.given && !is_revision(&arg.name) && !has_supersede_group);
     let filter = Filter {
         request_type: Some(request.request_type.to_string()),
         states: if is_awaiting { Vec::new() } else { vec![RequestState::Complete] },
@@ -62,11 +64,12 @@ pub fn superseded_by(
         args: given.filter_map(|arg| Some((arg.name.to_string(), arg.value.to_text()?))).collect(),
         ..Filter::default()
     };
-    let candidates = find(state, rows, &filter, Page { limit: Some(CANDIDATES), ..Page::default() }, ROWS)?;
-    // A file that was not pushed may have any type.
+    let candidates =
+        find(state, rows, &filter, Page { limit: Some(CANDIDATES_MAX), ..Page::default() }, ROWS_MAX)?;
+    // An ad hoc file may use any request type, so an equal type does not prove that it is the same pipeline.
     let source = |policy: &RequestPolicy| {
         let is_ad_hoc = policy.frame.as_ref().is_some_and(|frame| frame.is_ad_hoc);
-        (policy.project.clone(), is_ad_hoc, group(policy))
+        (policy.project.clone(), is_ad_hoc, supersede_group(policy))
     };
     for later in candidates.requests.iter().filter(|later| later.created_at > since) {
         let other = policy(state, rows, later.id)?;
@@ -77,7 +80,7 @@ pub fn superseded_by(
             continue;
         }
         let has_same_target =
-            has_group || args(later.id)?.is_some_and(|args| target(&args) == target(&own_args));
+            has_supersede_group || args(later.id)?.is_some_and(|args| target(&args) == target(&own_args));
         if !has_same_target {
             continue;
         }

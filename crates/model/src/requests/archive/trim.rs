@@ -110,7 +110,7 @@ pub struct TrimmedLogs {
 }
 
 impl TrimmedRequest {
-    /// Removes all its rows, except the one in the order of ends.
+    /// Removes all its rows, except the one in `Table::ByEnd`. The caller removes that, since it knows the key.
     pub(super) fn remove(&self, sink: &mut RowSink) {
         let id = self.indexed.id;
         remove_logs(id, &self.logs, sink);
@@ -173,7 +173,7 @@ pub fn trim_requests_to(
     let mut logs_removed = archive.logs_removed();
     let mut trim = TrimRequests { first, logs_removed, whole: vec![], part: None, children: vec![] };
     let too_many = archive.count().saturating_sub(count_max);
-    let mut room = TRIMMED_ROWS_MAX;
+    let mut rows_left = TRIMMED_ROWS_MAX;
     for number in first..archive.next() {
         let oldest = FinishedEntry::read(rows, number)?;
         let is_old = at.since(oldest.ended_at) >= state.settings.archive_age_max();
@@ -181,30 +181,30 @@ pub fn trim_requests_to(
         if !is_old && !is_surplus {
             break;
         }
-        let mut trimmed = oldest.all(rows)?;
+        let mut trimmed = oldest.rows_to_remove(rows)?;
         if trimmed.has_policy {
-            let children = family::keys(rows, oldest.id, room)?;
+            let children = family::keys(rows, oldest.id, rows_left)?;
             // A family waits for a command of its own if it does not fit here. A retry must not find half of it.
-            if children.len() + trimmed.rows() > room && !children.is_empty() && !trim.whole.is_empty() {
+            if children.len() + trimmed.rows() > rows_left && !children.is_empty() && !trim.whole.is_empty() {
                 break;
             }
-            room -= children.len();
+            rows_left -= children.len();
             trim.children.extend(children);
-            if room == 0 {
+            if rows_left == 0 {
                 break;
             }
         }
         let already_removed = usize::try_from(logs_removed).unwrap_or(usize::MAX).min(trimmed.logs.len());
         trimmed.logs.drain(..already_removed);
-        if trimmed.rows() > room {
+        if trimmed.rows() > rows_left {
             // Only a request that is too large for a command of its own is split.
-            if trimmed.rows() > TRIMMED_ROWS_MAX && room > 0 {
-                trimmed.logs.truncate(room);
+            if trimmed.rows() > TRIMMED_ROWS_MAX && rows_left > 0 {
+                trimmed.logs.truncate(rows_left);
                 trim.part = Some(TrimmedLogs { request: trimmed.indexed.id, logs: trimmed.logs });
             }
             break;
         }
-        room -= trimmed.rows();
+        rows_left -= trimmed.rows();
         trim.whole.push(trimmed);
         logs_removed = 0;
     }
@@ -227,8 +227,8 @@ impl FinishedEntry {
         Ok(Self { id, ended_at: row.finished_at })
     }
 
-    /// All its rows. The workflow guarantees a log for every try, so none is read.
-    fn all(&self, rows: &dyn RowReader) -> Result<TrimmedRequest, LoadError> {
+    /// Lists all its rows. Every try has a log, so the logs are derived from the try counts instead of being read.
+    fn rows_to_remove(&self, rows: &dyn RowReader) -> Result<TrimmedRequest, LoadError> {
         let row = finished_row(rows, self.id)?.ok_or_else(|| super::missing(self.id, "row"))?;
         let created = created(rows, self.id)?;
         let jobs = finished_jobs(rows, self.id)?;

@@ -4,16 +4,16 @@ use super::chain::{InvalidChain, JobPlace, JobSpec, SequencePlace, SequenceSpec}
 
 pub(super) fn check_sequences(jobs: &[JobSpec], sequences: &[SequenceSpec]) -> Result<(), InvalidChain> {
     let known = |place: SequencePlace| place.at() < sequences.len();
-    let begins_itself = |(at, sequence): (usize, &SequenceSpec)| {
+    let contains_its_first_job = |(at, sequence): (usize, &SequenceSpec)| {
         jobs.get(sequence.begin.at()).is_some_and(|begin| begin.sequence.at() == at)
     };
-    let enclosed = |(at, sequence): (usize, &SequenceSpec)| match sequence.parent {
+    let follows_its_parent = |(at, sequence): (usize, &SequenceSpec)| match sequence.parent {
         None => at == 0,
         Some(parent) => parent.at() < at,
     };
     let valid = jobs.iter().all(|job| known(job.sequence))
-        && sequences.iter().enumerate().all(begins_itself)
-        && sequences.iter().enumerate().all(enclosed);
+        && sequences.iter().enumerate().all(contains_its_first_job)
+        && sequences.iter().enumerate().all(follows_its_parent);
     if valid { Ok(()) } else { Err(InvalidChain::Sequences) }
 }
 
@@ -29,18 +29,19 @@ pub(super) fn check_ways_in_and_out(
         let sequence = jobs[place.at()].sequence;
         if sequences[sequence.at()].begin == place { parent(sequence) } else { Some(sequence) }
     };
-    let mut ends = vec![0_u32; sequences.len()];
+    let mut exit_counts = vec![0_u32; sequences.len()];
     for job in jobs {
-        let leaves = job.successors.first().is_none_or(|next| entered_from(*next) != Some(job.sequence));
-        let goes_to = if leaves { parent(job.sequence) } else { Some(job.sequence) };
-        ends[job.sequence.at()] += u32::from(leaves);
-        let strays = job.successors.iter().any(|next| entered_from(*next) != goes_to);
-        let is_stuck = job.successors.is_empty() && goes_to.is_some();
-        if strays || is_stuck {
+        let leaves_sequence =
+            job.successors.first().is_none_or(|next| entered_from(*next) != Some(job.sequence));
+        let goes_to = if leaves_sequence { parent(job.sequence) } else { Some(job.sequence) };
+        exit_counts[job.sequence.at()] += u32::from(leaves_sequence);
+        let has_successor_elsewhere = job.successors.iter().any(|next| entered_from(*next) != goes_to);
+        let is_dead_end = job.successors.is_empty() && goes_to.is_some();
+        if has_successor_elsewhere || is_dead_end {
             return Err(InvalidChain::Sequences);
         }
     }
-    if ends.iter().all(|count| *count == 1) { Ok(()) } else { Err(InvalidChain::Sequences) }
+    if exit_counts.iter().all(|count| *count == 1) { Ok(()) } else { Err(InvalidChain::Sequences) }
 }
 
 pub(super) fn count_parents(jobs: &[JobSpec]) -> Result<Vec<u32>, InvalidChain> {

@@ -60,7 +60,7 @@ fn add_children(
             }
             _ => child.policy.frame.as_deref(),
         };
-        let Some(kept) = child.kept_in(frame) else { continue };
+        let Some(kept) = child.kept_jobs(frame) else { continue };
         let args = if job.kind == steps::REQUEST { &child.detail.created.args } else { args };
         let mut inner = self::jobs(&child.detail.created.chain, &child.policy, args, &kept);
         add_children(rows, specs, &child, args, &mut inner)?;
@@ -98,11 +98,11 @@ fn jobs(chain: &ValidChain, policy: &RequestPolicy, args: &[RequestArg], kept: &
             after: parents.remove(&place).unwrap_or_default(),
             kept: kept.contains(&place),
             added: !written.contains(&place),
-            ..tries(spec.retry, spec.retry_wait.as_ref(), backoff, policy.try_timeout(place))
+            ..retry_settings(spec.retry, spec.retry_wait.as_ref(), backoff, policy.try_timeout(place))
         };
         if let Some(step) = frame.and_then(|frame| frame.step(place)) {
             job.skipped = step.is_skipped_with(&args);
-            job.steps = inside(step, &suffix, &args, &job);
+            job.steps = group_steps(step, &suffix, &args, &job);
             // The job of a step with a condition may be a group around it.
             if job.kind == steps::GROUP {
                 job.kind = job_type(step).to_owned();
@@ -114,7 +114,7 @@ fn jobs(chain: &ValidChain, policy: &RequestPolicy, args: &[RequestArg], kept: &
 }
 
 /// The steps of a group. They have no jobs before it starts. `suffix` names its item.
-fn inside(group: &Step, suffix: &str, args: &JsonMap, outer: &PlannedJob) -> Vec<PlannedJob> {
+fn group_steps(group: &Step, suffix: &str, args: &JsonMap, outer: &PlannedJob) -> Vec<PlannedJob> {
     if group.each.is_some() {
         return Vec::new();
     }
@@ -127,14 +127,14 @@ fn inside(group: &Step, suffix: &str, args: &JsonMap, outer: &PlannedJob) -> Vec
             after: step.needs.iter().map(u32::to_string).collect(),
             kept: outer.kept,
             skipped: outer.skipped || step.is_skipped_with(args),
-            ..tries(
+            ..retry_settings(
                 step.retry.times,
                 step.retry.wait.as_ref(),
                 step.retry.backoff.as_ref(),
                 step.timeout.as_ref(),
             )
         };
-        PlannedJob { steps: inside(step, suffix, args, &job), ..job }
+        PlannedJob { steps: group_steps(step, suffix, args, &job), ..job }
     };
     steps.map(job).collect()
 }
@@ -152,7 +152,12 @@ fn job_type(step: &Step) -> &str {
 }
 
 /// A job with only the fields about its tries.
-fn tries(retry: u32, wait: Option<&Wait>, backoff: Option<&Backoff>, timeout: Option<&Wait>) -> PlannedJob {
+fn retry_settings(
+    retry: u32,
+    wait: Option<&Wait>,
+    backoff: Option<&Backoff>,
+    timeout: Option<&Wait>,
+) -> PlannedJob {
     PlannedJob {
         retry,
         retry_wait: if retry > 0 { wait.map(ToString::to_string) } else { None },

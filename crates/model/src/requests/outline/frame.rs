@@ -63,7 +63,7 @@ impl<'a> OutlineFrame<'a> {
         }
         let parts = vec![Part::Written; chain.len()];
         let lists = vec![None; chain.len()];
-        let mut frame = Self { chain, parts, before, lasts: lasts(chain), groups: Vec::new(), lists };
+        let mut frame = Self { chain, parts, before, lasts: last_jobs(chain), groups: Vec::new(), lists };
         for sequence in chain.sequences() {
             frame.find_sequence(sequence);
         }
@@ -87,7 +87,7 @@ impl<'a> OutlineFrame<'a> {
     }
 
     /// The first job of the group around the step that begins with a job.
-    pub(super) fn around(&self, first: JobPlace) -> Option<JobPlace> {
+    pub(super) fn enclosing_group(&self, first: JobPlace) -> Option<JobPlace> {
         let innermost = self.chain.job(first).sequence;
         let sequence = self.chain.sequence(innermost);
         let outer = if sequence.begin == first { sequence.parent } else { Some(innermost) };
@@ -103,7 +103,7 @@ impl<'a> OutlineFrame<'a> {
         if Label::of(self.chain.job(first)) == Some(Label::Frame) {
             self.parts[first.at()] = Part::Added;
             self.parts[last.at()] = Part::Added;
-        } else if let Some((node, called, inner)) = self.inside(first, last) {
+        } else if let Some((node, called, inner)) = self.wrapper_noops(first, last) {
             for place in inner.into_iter().chain([first, last]) {
                 self.parts[place.at()] = Part::Added;
             }
@@ -121,15 +121,15 @@ impl<'a> OutlineFrame<'a> {
 
     /// Returns the name stem of the outer pair of `noop`s around a sequence, that of the inner pair, and the
     /// two inner jobs. `None` if the sequence has no such pairs.
-    fn inside(&self, first: JobPlace, last: JobPlace) -> Option<(&'a str, &'a str, [JobPlace; 2])> {
+    fn wrapper_noops(&self, first: JobPlace, last: JobPlace) -> Option<(&'a str, &'a str, [JobPlace; 2])> {
         let [second] = self.chain.job(first).successors[..] else { return None };
         let third = self.before[last.at()]?;
-        Some((self.stem(first, last)?, self.stem(second, third)?, [second, third]))
+        Some((self.name_stem(first, last)?, self.name_stem(second, third)?, [second, third]))
     }
 
     /// Finds the four jobs around the elements of a list, if this is the second of them.
     fn find_list(&mut self, second: JobPlace) {
-        let Some((places, group)) = self.list(second) else { return };
+        let Some((places, group)) = self.list_wrappers(second) else { return };
         let [first, ..] = places;
         for element in &self.chain.job(second).successors {
             self.lists[element.at()] = Some(first);
@@ -142,7 +142,7 @@ impl<'a> OutlineFrame<'a> {
 
     /// Returns the four jobs around the elements of a list, and its step. `None` unless `second` is the
     /// second of such jobs.
-    fn list(&self, second: JobPlace) -> Option<([JobPlace; 4], Step)> {
+    fn list_wrappers(&self, second: JobPlace) -> Option<([JobPlace; 4], Step)> {
         let spec = self.chain.job(second);
         let [element, _, ..] = spec.successors[..] else { return None };
         let is_written = |place: &JobPlace| matches!(self.parts[place.at()], Part::Written);
@@ -150,8 +150,8 @@ impl<'a> OutlineFrame<'a> {
         let third = *self.chain.job(self.last_of(element)).successors.first()?;
         let last = *self.chain.job(third).successors.first()?;
         let places = [first, second, third, last];
-        let name = self.stem(second, third)?.strip_prefix("repeat_")?;
-        if !places.iter().all(is_written) || self.stem(first, last).is_none() {
+        let name = self.name_stem(second, third)?.strip_prefix("repeat_")?;
+        if !places.iter().all(is_written) || self.name_stem(first, last).is_none() {
             return None;
         }
         let parallel = self.chain.parallels().behind(second);
@@ -166,7 +166,9 @@ impl<'a> OutlineFrame<'a> {
         let spec = self.chain.job(first);
         let Some(Label::Empty(called)) = Label::of(spec) else { return };
         let Some(last) = spec.successors.first().copied() else { return };
-        let Some(name) = self.stem(first, last).and_then(|stem| stem.strip_prefix("noop_")) else { return };
+        let Some(name) = self.name_stem(first, last).and_then(|stem| stem.strip_prefix("noop_")) else {
+            return;
+        };
         let group = Step::new(StepKind::Repeat, name.into(), called, first, last);
         self.parts[first.at()] = Part::Begin(group);
         self.parts[last.at()] = Part::Added;
@@ -180,7 +182,7 @@ impl<'a> OutlineFrame<'a> {
 
     /// The common part of the names of two jobs that the builder adds before and behind others; `None` for
     /// other jobs.
-    fn stem(&self, before: JobPlace, behind: JobPlace) -> Option<&'a str> {
+    fn name_stem(&self, before: JobPlace, behind: JobPlace) -> Option<&'a str> {
         let before = self.chain.job(before);
         let behind = self.chain.job(behind);
         let stem = before.name.strip_suffix("_begin")?;
@@ -190,18 +192,18 @@ impl<'a> OutlineFrame<'a> {
 }
 
 /// The last job of each sequence: the one that leads out of it.
-fn lasts(chain: &ValidChain) -> Vec<JobPlace> {
+fn last_jobs(chain: &ValidChain) -> Vec<JobPlace> {
     let mut lasts: Vec<JobPlace> = chain.sequences().map(|place| chain.sequence(place).begin).collect();
     for place in chain.places() {
         let spec = chain.job(place);
-        let stays = spec.successors.first().is_some_and(|next| {
+        let stays_in_sequence = spec.successors.first().is_some_and(|next| {
             let innermost = chain.job(*next).sequence;
             let sequence = chain.sequence(innermost);
             // Only the first job of a sequence is reached from the one around it.
             let from = if sequence.begin == *next { sequence.parent } else { Some(innermost) };
             from == Some(spec.sequence)
         });
-        if !stays {
+        if !stays_in_sequence {
             lasts[spec.sequence.at()] = place;
         }
     }

@@ -67,7 +67,7 @@ impl Outline {
         let mut begun: Vec<Option<usize>> = vec![None; chain.len()];
         for first in in_spec_order(chain) {
             let Some(step) = frame.step(first) else { continue };
-            let group = frame.around(first).and_then(|around| begun[around.at()]);
+            let group = frame.enclosing_group(first).and_then(|around| begun[around.at()]);
             begun[first.at()] = Some(steps.len());
             steps.push(Step { group, ..step });
         }

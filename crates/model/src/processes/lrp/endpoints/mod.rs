@@ -118,8 +118,8 @@ pub fn is_label(name: &str) -> bool {
     (1..=LABEL_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_legal)
 }
 
-/// The place of an instance in [`EndpointTable::instances`].
-fn place(list: &List, key: &ActualKey) -> (Arc<str>, ActualKey) {
+/// The key of an instance in [`EndpointTable::instances`].
+fn entry_key(list: &List, key: &ActualKey) -> (Arc<str>, ActualKey) {
     (list.name.clone(), key.clone())
 }
 
@@ -147,7 +147,7 @@ fn reachable(actual: &ActualRecord) -> Option<Instance> {
     let InstancePhase::Running { instance, net, stopping: None } = &actual.phase else { return None };
     let mut net = net.clone();
     for fixed in actual.bindings.iter().flat_map(|bindings| &bindings.ports) {
-        // A proxy would give an instance with two ways to one port twice its share.
+        // Skip a port that is mapped already: listed twice, the instance would get twice its share of the traffic.
         if fixed.is_endpoint() && net.ports.iter().all(|port| port.container_port != fixed.port) {
             let port = PortMapping { container_port: fixed.port, host_port: fixed.host_port };
             Arc::make_mut(&mut net).ports.push(port);
@@ -184,17 +184,17 @@ impl Endpoints {
         }
         let mut changes = Changes { table: &mut self.table, lrps: &state.lrps, index: state.index() };
         for (guid, then, now) in diff(&seen.desired, &state.lrps.desired) {
-            changes.lrp(guid, then, now);
+            changes.update_lrp(guid, then, now);
         }
         let changed_records = diff(&seen.actual, &state.lrps.actual).map(|(key, ..)| key);
         let changed_stranded = diff(&seen.stranded, &state.lrps.stranded).map(|(key, ..)| key);
         let mut guids = BTreeSet::from_iter(diff(&seen.desired, &state.lrps.desired).map(|(guid, ..)| guid));
         for key in changed_records.chain(changed_stranded) {
-            changes.instance(key);
+            changes.update_instance(key);
             guids.insert(&key.guid);
         }
         for guid in guids {
-            changes.stranded(guid);
+            changes.update_stranded(guid);
         }
         self.table.index != before
     }
@@ -203,7 +203,7 @@ impl Endpoints {
 impl Changes<'_> {
     /// Follows a change of an LRP: its names, and the number of its instances. Changes of the instances
     /// themselves come afterwards.
-    fn lrp(
+    fn update_lrp(
         &mut self,
         guid: &ProcessGuid,
         before: Option<&Arc<DesiredRecord>>,
@@ -215,28 +215,28 @@ impl Changes<'_> {
         let old_names = names(before);
         let new_names = names(now);
         for name in old_names.difference(&new_names) {
-            self.leave(name, guid);
+            self.remove_from_list(name, guid);
         }
         for name in new_names.difference(&old_names) {
-            self.join(name, guid);
+            self.add_to_list(name, guid);
         }
         let count = |desired: Option<&Arc<DesiredRecord>>| desired.map_or(0, |desired| desired.instances());
         let old_count = count(before);
         let new_count = count(now);
-        // The records of a system LRP change whenever its number does.
+        // Skip system LRPs: their records change along with their count, so `follow` updates them anyway.
         if old_count != new_count && !self.lrps.is_system(guid) {
             let lrps = self.lrps;
             let from = ActualKey::new(guid, old_count.min(new_count));
             for (key, _) in lrps.groups_from(from) {
-                self.instance(key);
+                self.update_instance(key);
             }
         }
     }
 
-    fn join(&mut self, name: &Arc<str>, guid: &ProcessGuid) {
+    fn add_to_list(&mut self, name: &Arc<str>, guid: &ProcessGuid) {
         let empty = || List { name: name.clone(), index: 0, lrps: 0 };
         self.table.lists.entry(name.clone()).or_insert_with(empty).lrps += 1;
-        self.note(name);
+        self.mark_changed(name);
         let lrps = self.lrps;
         for (key, _) in lrps.groups_of(guid) {
             self.set(name, key, listed(lrps, key).as_ref());
@@ -244,41 +244,41 @@ impl Changes<'_> {
     }
 
     /// Removes an LRP and its instances from the list of a name, and removes the list with its last LRP.
-    fn leave(&mut self, name: &str, guid: &ProcessGuid) {
+    fn remove_from_list(&mut self, name: &str, guid: &ProcessGuid) {
         let Some(list) = self.table.lists.get_mut(name) else { return };
         list.lrps -= 1;
-        let is_over = list.lrps == 0;
-        let first = place(list, &ActualKey::new(guid, 0));
+        let was_last_lrp = list.lrps == 0;
+        let first = entry_key(list, &ActualKey::new(guid, 0));
         let from = self.table.instances.range(first..).map(|(place, _)| place);
         let of_lrp = from.take_while(|(list_name, key)| **list_name == *name && key.guid == *guid);
         for place in of_lrp.cloned().collect::<Vec<_>>() {
             self.table.instances.remove(&place);
         }
-        self.note(name);
-        if is_over {
+        self.mark_changed(name);
+        if was_last_lrp {
             self.table.lists.remove(name);
         }
     }
 
     /// Puts an instance on the lists of its LRP, or takes it off.
-    fn instance(&mut self, key: &ActualKey) {
+    fn update_instance(&mut self, key: &ActualKey) {
         if self.lrps.stranded(key).is_none() {
-            self.list(key, listed(self.lrps, key).as_ref());
+            self.set_under_all_names(key, listed(self.lrps, key).as_ref());
         }
     }
 
     /// Updates the lists for the indexes with a stranded instance, which depend on all other instances of
     /// their LRP.
-    fn stranded(&mut self, guid: &ProcessGuid) {
+    fn update_stranded(&mut self, guid: &ProcessGuid) {
         let lrps = self.lrps;
         let mut resorts: BTreeMap<_, _> = last_resorts(lrps, guid).collect();
         for (key, _) in lrps.stranded_of(guid) {
             let instance = resorts.remove(key).or_else(|| listed(lrps, key));
-            self.list(key, instance.as_ref());
+            self.set_under_all_names(key, instance.as_ref());
         }
     }
 
-    fn list(&mut self, key: &ActualKey, now: Option<&Instance>) {
+    fn set_under_all_names(&mut self, key: &ActualKey, now: Option<&Instance>) {
         // An LRP that is gone has left its lists.
         let Some(desired) = self.lrps.desired(key.guid.as_str()) else { return };
 
@@ -288,16 +288,16 @@ impl Changes<'_> {
     }
 
     fn set(&mut self, name: &str, key: &ActualKey, now: Option<&Instance>) {
-        let Some(place) = self.table.lists.get(name).map(|list| place(list, key)) else { return };
+        let Some(place) = self.table.lists.get(name).map(|list| entry_key(list, key)) else { return };
         if self.table.instances.get(&place) == now {
             return;
         }
         set_or_remove(&mut self.table.instances, place, now.cloned());
-        self.note(name);
+        self.mark_changed(name);
     }
 
     /// Records that a list has changed.
-    fn note(&mut self, name: &str) {
+    fn mark_changed(&mut self, name: &str) {
         self.table.index = self.index;
         if let Some(list) = self.table.lists.get_mut(name) {
             list.index = self.index;
@@ -323,21 +323,23 @@ impl EndpointTable {
     }
 
     /// A table for a worker, with only one name and at most `count_max` of its instances. Equal `seed`s get the
-    /// same ones, and all seeds together spread over all. The cost does not follow the length of the list.
+    /// same ones, and all seeds together spread over all. The cost does not depend on the length of the list.
     pub fn window(&self, name: &str, seed: u64, count_max: usize) -> Self {
         let mut window = Self { index: self.index, ..Self::default() };
         let Some(list) = self.list(name) else { return window };
         window.lists.insert(list.name.clone(), list.clone());
         let is_in_list = |((name, _), _): &(&(Arc<str>, ActualKey), &Instance)| *name == list.name;
-        let from = |key: &ActualKey| self.instances.range(place(list, key)..).take_while(is_in_list);
+        let from = |key: &ActualKey| self.instances.range(entry_key(list, key)..).take_while(is_in_list);
         let lowest = ActualKey::new(&ProcessGuid::lowest(), 0);
         // For each LRP with this name: its first listed index, and the length of the range up to its last one.
         let mut spans = Vec::new();
         let mut next = from(&lowest).next();
         while let Some(((_, first), _)) = next {
             let end = ActualKey::new(&first.guid, u32::MAX);
-            let last =
-                self.instances.get_prev(&place(list, &end)).map_or(first.index, |((_, key), _)| key.index);
+            let last = self
+                .instances
+                .get_prev(&entry_key(list, &end))
+                .map_or(first.index, |((_, key), _)| key.index);
             spans.push((first, u64::from(last - first.index) + 1));
             next = from(&end).find(|((_, key), _)| key.guid != first.guid);
         }
@@ -368,7 +370,7 @@ impl EndpointTable {
 
     /// The endpoints of a list, ordered by guid, index, and place in the definition.
     pub fn endpoints<'a>(&'a self, list: &'a List) -> impl Iterator<Item = Endpoint<'a>> {
-        let first = place(list, &ActualKey::new(&ProcessGuid::lowest(), 0));
+        let first = entry_key(list, &ActualKey::new(&ProcessGuid::lowest(), 0));
         let instances = self.instances.range(first..).take_while(move |((name, _), _)| *name == list.name);
         instances.flat_map(move |((_, key), Instance { net, node })| {
             let zone = self.zones.get(node).map_or("", |zone| &**zone);

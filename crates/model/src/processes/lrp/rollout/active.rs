@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::{
     Rollout, RolloutStage, Rules, duration,
     obstacle::{self, Severity},
-    progress::{Motion, RolloutCounts, Service},
+    progress::{Availability, ReplacementState, RolloutCounts},
     records,
     steps::{RolloutStep, RolloutTransition},
     upcoming,
@@ -56,7 +56,7 @@ impl<'a> ActiveRollout<'a> {
         if self.state.allows(versions::V7) { compose::service_of(self.desired) } else { None }
     }
 
-    /// The steps that are due now. A change of the whole update comes alone.
+    /// The steps that are due now. If a transition of the whole update is due, it is the only step.
     pub(super) fn steps(&self) -> Vec<RolloutStep> {
         let mut steps = self.steps_if_prepared();
         steps.retain(|step| !matches!(step, RolloutStep::Renew { key, .. } if self.is_preparing(key)));
@@ -65,24 +65,28 @@ impl<'a> ActiveRollout<'a> {
 
     /// The steps that would be due now if all cells had the next image.
     pub(super) fn steps_if_prepared(&self) -> Vec<RolloutStep> {
-        if let Some(turn) = self.turn() {
+        if let Some(turn) = self.due_transition() {
             return vec![RolloutStep::Turn { guid: self.desired.guid.clone(), turn }];
         }
         let mut steps: Vec<RolloutStep> = self
-            .doubled()
-            .filter_map(|(motion, index)| self.step_of(motion, index))
+            .with_two_versions()
+            .filter_map(|(replacement, index)| self.step_for_two_copies(replacement, index))
             .take(STEPS_MAX)
             .collect();
         let at_once = if self.awaits_good_copy() { 0 } else { self.rollout.rules.at_once as usize };
-        let in_progress = self.moving().take(at_once).count() + self.recent().take(at_once).count();
-        let free = at_once.saturating_sub(in_progress);
-        self.renew(free.min(STEPS_MAX).max(self.hopeless()), &mut steps);
+        let in_progress = self.moving().take(at_once).count() + self.unsettled_since().take(at_once).count();
+        let free_slots = at_once.saturating_sub(in_progress);
+        self.add_renewals(free_slots.min(STEPS_MAX).max(self.unavailable_outdated_count()), &mut steps);
         if steps.is_empty() && self.abandoned().next().is_some() {
             // With `stop-first`, an index that has got the good version is down until that has started.
-            let outdated = self.progress.outdated.iter().take_while(|(service, _)| *service != Service::Up);
-            let down = outdated.filter(|(service, _)| *service == Service::Down).count();
-            let abandoned = self.abandoned().take(free.saturating_sub(down).min(STEPS_MAX));
-            steps.extend(abandoned.map(|key| RolloutStep::Renew { key, version: self.others() }));
+            let outdated = self
+                .progress
+                .outdated
+                .iter()
+                .take_while(|(availability, _)| *availability != Availability::Up);
+            let down = outdated.filter(|(availability, _)| *availability == Availability::Down).count();
+            let abandoned = self.abandoned().take(free_slots.saturating_sub(down).min(STEPS_MAX));
+            steps.extend(abandoned.map(|key| RolloutStep::Renew { key, version: self.non_canary_version() }));
         }
         steps
     }
@@ -102,10 +106,10 @@ impl<'a> ActiveRollout<'a> {
     }
 
     /// The longest time without progress. `update.within` is for new instances, not for pulls or the stops of old ones.
-    fn patience(&self) -> Duration {
+    fn progress_timeout(&self) -> Duration {
         let rules = &self.rollout.rules;
         match self.moving().next() {
-            Some((Motion::Renewing, _)) if self.state.allows(versions::V6) => {
+            Some((ReplacementState::Renewing, _)) if self.state.allows(versions::V6) => {
                 rules.within() + Duration::from_millis(rules.stop_after_ms + rules.stop_within_ms)
             }
             None if self.state.allows(versions::V6)
@@ -121,10 +125,11 @@ impl<'a> ActiveRollout<'a> {
 
     /// Whether the good version starts again after a loss. See [`records::restore_lost_copy`].
     fn awaits_good_copy(&self) -> bool {
-        let mut unhealthy = self.outdated().take_while(|(service, _)| *service != Service::Up);
+        let mut unhealthy = self.outdated().take_while(|(availability, _)| *availability != Availability::Up);
         self.rollout.has_lost_copy
-            && unhealthy
-                .any(|(service, key)| service == Service::Down && self.version_of(&key) == self.rollout.good)
+            && unhealthy.any(|(availability, key)| {
+                availability == Availability::Down && self.version_of(&key) == self.rollout.good
+            })
     }
 
     /// Whether the indexes beside the canaries have to return to the good version.
@@ -141,27 +146,32 @@ impl<'a> ActiveRollout<'a> {
     /// The number of outdated indexes that have nothing to lose, so that `at_once` does not limit them; at
     /// most [`STEPS_MAX`]. An index that has only lost its cell waits for its turn: its version is good, and
     /// the wanted one may be worse.
-    fn hopeless(&self) -> usize {
+    fn unavailable_outdated_count(&self) -> usize {
         let Rollout { wanted, good, .. } = self.rollout;
-        let is_better = good.is_none_or(|good| good == *wanted);
-        let is_hopeless =
-            |service: Service| service == Service::Stuck || (is_better && service == Service::Down);
+        let is_target_safe = good.is_none_or(|good| good == *wanted);
+        let has_nothing_to_lose = |availability: Availability| {
+            availability == Availability::Stuck || (is_target_safe && availability == Availability::Down)
+        };
         let outdated = self.progress.outdated.iter().take(STEPS_MAX);
-        outdated.take_while(|(service, _)| is_hopeless(*service)).count()
+        outdated.take_while(|(availability, _)| has_nothing_to_lose(*availability)).count()
     }
 
     /// The next time at which a step is due, if nothing else happens.
     pub(super) fn next_due(&self) -> Option<Timestamp> {
         let Rollout { rules, stage, waits_since, progress_at, .. } = self.rollout;
-        let since = self.doubled().filter_map(|(motion, _)| match motion {
-            Motion::Paired { since } | Motion::Torn { since } => Some(since),
-            Motion::Crashed | Motion::Starting | Motion::Renewing | Motion::Stopping => None,
+        let since = self.with_two_versions().filter_map(|(replacement, _)| match replacement {
+            ReplacementState::Paired { since } | ReplacementState::Retargeted { since } => Some(since),
+            ReplacementState::Crashed
+            | ReplacementState::Starting
+            | ReplacementState::Renewing
+            | ReplacementState::Stopping => None,
         });
-        let settle_times = since.chain(self.recent().next()).map(|since| since.after(rules.healthy_for()));
+        let settle_times =
+            since.chain(self.unsettled_since().next()).map(|since| since.after(rules.healthy_for()));
         // The start and the length of the wait for a promotion, or for progress.
         let timer = match (stage, waits_since) {
             (RolloutStage::Canaries, Some(since)) => rules.promote_after().map(|wait| (*since, wait)),
-            _ if self.rollout.good.is_some() => Some((*progress_at, self.patience())),
+            _ if self.rollout.good.is_some() => Some((*progress_at, self.progress_timeout())),
             _ => None,
         };
         // As in `State::has_waited`.
@@ -178,13 +188,13 @@ impl<'a> ActiveRollout<'a> {
     }
 
     /// The desired indexes that are neither done nor outdated, the crashed ones first.
-    pub(super) fn moving(&self) -> impl Iterator<Item = (Motion, u32)> {
+    pub(super) fn moving(&self) -> impl Iterator<Item = (ReplacementState, u32)> {
         self.progress.moving.iter().copied().filter(move |(_, index)| self.is_desired(*index))
     }
 
     /// The desired indexes with copies of two versions.
-    fn doubled(&self) -> impl Iterator<Item = (Motion, u32)> {
-        self.progress.doubled().filter(move |(_, index)| self.is_desired(*index))
+    fn with_two_versions(&self) -> impl Iterator<Item = (ReplacementState, u32)> {
+        self.progress.with_two_versions().filter(move |(_, index)| self.is_desired(*index))
     }
 
     fn is_desired(&self, index: u32) -> bool {
@@ -197,7 +207,7 @@ impl<'a> ActiveRollout<'a> {
 
     /// For indexes that have not been healthy for long enough: the times at which they became healthy, oldest
     /// first.
-    fn recent(&self) -> impl Iterator<Item = Timestamp> {
+    fn unsettled_since(&self) -> impl Iterator<Item = Timestamp> {
         let from = self.at.before(self.rollout.rules.healthy_for());
         let since = self.progress.healthy.range((from, 0)..).map(|(since, _)| *since);
         since.skip_while(move |since| self.is_settled(*since))
@@ -208,12 +218,14 @@ impl<'a> ActiveRollout<'a> {
     }
 
     /// Returns the transition of the whole update that is due now, if any.
-    fn turn(&self) -> Option<RolloutTransition> {
+    fn due_transition(&self) -> Option<RolloutTransition> {
         let Rollout { rules, stage, waits_since, term, .. } = self.rollout;
         // Without a good version to return to, the update keeps trying.
         let may_fail = self.rollout.good.is_some();
-        if may_fail && self.moving().next().is_some_and(|(motion, _)| motion == Motion::Crashed) {
-            return Some(self.failed());
+        if may_fail
+            && self.moving().next().is_some_and(|(replacement, _)| replacement == ReplacementState::Crashed)
+        {
+            return Some(self.failure_transition());
         }
         if *stage == RolloutStage::Canaries && rules.canaries == 0 {
             return Some(RolloutTransition::Promoted);
@@ -222,7 +234,7 @@ impl<'a> ActiveRollout<'a> {
         if let Some(since) = waits_since {
             let wait = rules.promote_after();
             let is_due = wait.is_some_and(|wait| self.state.has_waited(*since, wait, self.at));
-            if self.canaries() < self.canaries_max() {
+            if self.canary_count() < self.canaries_max() {
                 return Some(RolloutTransition::Canaries);
             }
             return if is_due && is_done { Some(RolloutTransition::Promoted) } else { None };
@@ -237,16 +249,16 @@ impl<'a> ActiveRollout<'a> {
         if *term != self.state.term() {
             return Some(RolloutTransition::Granted);
         }
-        if may_fail && self.is_late() { Some(self.failed()) } else { None }
+        if may_fail && self.is_past_deadline() { Some(self.failure_transition()) } else { None }
     }
 
     /// Whether no further index became healthy within the limit.
-    pub(super) fn is_late(&self) -> bool {
-        self.state.has_waited(self.rollout.progress_at, self.patience(), self.at)
+    pub(super) fn is_past_deadline(&self) -> bool {
+        self.state.has_waited(self.rollout.progress_at, self.progress_timeout(), self.at)
     }
 
     /// Builds the failure of the update, with its worst obstacle as the reason.
-    fn failed(&self) -> RolloutTransition {
+    fn failure_transition(&self) -> RolloutTransition {
         let with_deadline = |(severity, mut reason, cause): (Severity, String, _)| {
             if severity == Severity::Slow && self.state.allows(versions::V6) {
                 let within = duration(self.rollout.rules.within_ms);
@@ -268,18 +280,18 @@ impl<'a> ActiveRollout<'a> {
 
     /// Whether all indexes, or all canaries, have the wanted version and have been healthy for long enough.
     fn is_done(&self) -> bool {
-        let is_settled = self.recent().next().is_none();
+        let is_settled = self.unsettled_since().next().is_none();
         match self.rollout.stage {
             RolloutStage::Canaries => {
-                let is_moving = self.moving().any(|(motion, _)| motion.is_wanted());
-                let are_healthy = is_settled && !is_moving && self.canaries() >= self.canaries_max();
+                let is_moving = self.moving().any(|(replacement, _)| replacement.is_wanted());
+                let are_healthy = is_settled && !is_moving && self.canary_count() >= self.canaries_max();
                 // Healthy canaries do not fail because the good version is slow to return.
-                are_healthy && (!self.is_restoring() || self.is_late())
+                are_healthy && (!self.is_restoring() || self.is_past_deadline())
             }
             _ => {
-                // The good version has nothing to prove.
-                let is_good = self.rollout.good == Some(self.rollout.wanted);
-                let is_proven = is_settled || (is_good && self.state.allows(versions::V4));
+                // A rollback to the good version does not wait for `healthy_for`.
+                let is_rollback = self.rollout.good == Some(self.rollout.wanted);
+                let is_proven = is_settled || (is_rollback && self.state.allows(versions::V4));
                 is_proven && self.moving().next().is_none() && self.progress.outdated.is_empty()
             }
         }
@@ -287,9 +299,12 @@ impl<'a> ActiveRollout<'a> {
 
     /// Whether a copy of an abandoned version is left beside the canaries.
     fn is_restoring(&self) -> bool {
-        let is_leaving = |motion| matches!(motion, Motion::Torn { .. } | Motion::Renewing);
+        let is_leaving = |replacement| {
+            matches!(replacement, ReplacementState::Retargeted { .. } | ReplacementState::Renewing)
+        };
         self.restores_others()
-            && (self.moving().any(|(motion, _)| is_leaving(motion)) || self.abandoned().next().is_some())
+            && (self.moving().any(|(replacement, _)| is_leaving(replacement))
+                || self.abandoned().next().is_some())
     }
 
     fn canaries_max(&self) -> usize {
@@ -297,77 +312,84 @@ impl<'a> ActiveRollout<'a> {
     }
 
     /// The indexes that have the wanted version.
-    fn canaries(&self) -> usize {
-        self.progress.healthy.len() + self.moving().filter(|(motion, _)| motion.is_wanted()).count()
+    fn canary_count(&self) -> usize {
+        self.progress.healthy.len() + self.moving().filter(|(replacement, _)| replacement.is_wanted()).count()
     }
 
     /// Whether an index may keep this version for now. Before a promotion, all indexes except the canaries
     /// have the good one.
-    fn suits(&self, version: u32) -> bool {
+    fn may_keep_version(&self, version: u32) -> bool {
         let Rollout { stage, wanted, good, .. } = self.rollout;
         let suits_non_canary = *stage == RolloutStage::Canaries && good.is_none_or(|good| good == version);
         version == *wanted || suits_non_canary
     }
 
     /// The version of an index that is not a canary.
-    fn others(&self) -> u32 {
+    fn non_canary_version(&self) -> u32 {
         let Rollout { stage, wanted, good, .. } = self.rollout;
         if *stage == RolloutStage::Canaries { good.unwrap_or(*wanted) } else { *wanted }
     }
 
-    fn step_of(&self, motion: Motion, index: u32) -> Option<RolloutStep> {
-        match motion {
-            Motion::Paired { since } => self.retire(self.key(index), since),
-            Motion::Torn { since } => self.mend(self.key(index), since),
-            Motion::Crashed | Motion::Starting | Motion::Renewing | Motion::Stopping => None,
+    fn step_for_two_copies(&self, replacement: ReplacementState, index: u32) -> Option<RolloutStep> {
+        match replacement {
+            ReplacementState::Paired { since } => self.retire_step(self.key(index), since),
+            ReplacementState::Retargeted { since } => self.step_after_target_change(self.key(index), since),
+            ReplacementState::Crashed
+            | ReplacementState::Starting
+            | ReplacementState::Renewing
+            | ReplacementState::Stopping => None,
         }
     }
 
     /// The step that ends the old copy of an index, if the new one has been healthy for long enough.
-    fn retire(&self, key: ActualKey, since: Timestamp) -> Option<RolloutStep> {
-        let is_over = self.is_settled(since) && records::is_replaced(self.lrps(), &key);
-        is_over.then_some(RolloutStep::Retire { key })
+    fn retire_step(&self, key: ActualKey, since: Timestamp) -> Option<RolloutStep> {
+        let can_retire = self.is_settled(since) && records::is_replaced(self.lrps(), &key);
+        can_retire.then_some(RolloutStep::Retire { key })
     }
 
     /// The step for an index with copies of two versions, of which the newer one is not the wanted one.
-    fn mend(&self, key: ActualKey, since: Timestamp) -> Option<RolloutStep> {
+    fn step_after_target_change(&self, key: ActualKey, since: Timestamp) -> Option<RolloutStep> {
         let group = self.lrps().group(&key)?;
         let actual = group.instance.as_ref()?;
         let copy = group.evacuating.as_ref()?;
-        if self.suits(copy.version) && !self.suits(actual.version) {
+        if self.may_keep_version(copy.version) && !self.may_keep_version(actual.version) {
             Some(RolloutStep::TakeBack { key })
         } else if actual.is_running() {
-            self.retire(key, since)
-        } else if self.suits(actual.version) {
+            self.retire_step(key, since)
+        } else if self.may_keep_version(actual.version) {
             None
         } else {
-            Some(RolloutStep::Renew { key, version: self.others() })
+            Some(RolloutStep::Renew { key, version: self.non_canary_version() })
         }
     }
 
-    /// Adds the renewals of at most `free` indexes that the update has not reached yet.
-    fn renew(&self, free: usize, steps: &mut Vec<RolloutStep>) {
+    /// Adds the renewals of at most `free_slots` indexes that the update has not reached yet.
+    fn add_renewals(&self, free_slots: usize, steps: &mut Vec<RolloutStep>) {
         if self.rollout.stage != RolloutStage::Canaries {
             let version = self.rollout.wanted;
-            steps.extend(self.outdated().take(free).map(|(_, key)| RolloutStep::Renew { key, version }));
+            steps
+                .extend(self.outdated().take(free_slots).map(|(_, key)| RolloutStep::Renew { key, version }));
             return;
         }
-        let renewing = self.moving().filter(|(motion, _)| *motion == Motion::Renewing).count();
-        let missing_canaries = self.canaries_max().saturating_sub(self.canaries() + renewing);
-        let canaries = free.min(missing_canaries);
+        let renewing =
+            self.moving().filter(|(replacement, _)| *replacement == ReplacementState::Renewing).count();
+        let missing_canaries = self.canaries_max().saturating_sub(self.canary_count() + renewing);
+        let canaries = free_slots.min(missing_canaries);
         let version = self.rollout.wanted;
         steps.extend(self.outdated().take(canaries).map(|(_, key)| RolloutStep::Renew { key, version }));
         // The other indexes keep their versions, unless they do not run and their version was given up.
-        let down = self.outdated().skip(canaries).take_while(|(service, _)| *service != Service::Up);
+        let down =
+            self.outdated().skip(canaries).take_while(|(availability, _)| *availability != Availability::Up);
         let down = down.map(|(_, key)| key);
-        let given_up = down.filter(|key| self.version_of(key).is_some_and(|version| !self.suits(version)));
-        let version = self.others();
-        steps.extend(given_up.take(free - canaries).map(|key| RolloutStep::Renew { key, version }));
+        let given_up =
+            down.filter(|key| self.version_of(key).is_some_and(|version| !self.may_keep_version(version)));
+        let version = self.non_canary_version();
+        steps.extend(given_up.take(free_slots - canaries).map(|key| RolloutStep::Renew { key, version }));
     }
 
     /// The indexes of other versions in the order of the update.
-    fn outdated(&self) -> impl Iterator<Item = (Service, ActualKey)> {
-        self.progress.outdated.iter().map(move |(service, index)| (*service, self.key(index.0)))
+    fn outdated(&self) -> impl Iterator<Item = (Availability, ActualKey)> {
+        self.progress.outdated.iter().map(move |(availability, index)| (*availability, self.key(index.0)))
     }
 
     fn version_of(&self, key: &ActualKey) -> Option<u32> {

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use capstan_types::cluster::UpdateFailure;
 
 use super::{
-    OnFailure, Rollout, RolloutFailure, RolloutStage, UpdateNews, UpdateStep, progress::Motion, records,
-    steps::take_back,
+    OnFailure, Rollout, RolloutFailure, RolloutStage, UpdateNews, UpdateStep, progress::ReplacementState,
+    records, steps::take_back,
 };
 use crate::{
     ingress::declared::{self, HOSTS},
@@ -52,26 +52,26 @@ impl Change<'_> {
         }
     }
 
-    /// Begins an update to a stored version. `update` changes the rest of the LRP. `because` is the failure
-    /// from which the LRP returns. An owner begins without one, even if the same version has failed before.
-    pub(super) fn begin(&mut self, to: u32, update: &Update, because: Option<RolloutFailure>) {
-        let has_canaries = self.rollout.rules.canaries > 0 && self.is_untried(to);
+    /// Begins an update to a stored version. `update` changes the rest of the LRP. `failure` is set only
+    /// for an automatic rollback. A user's update has none, even if the same version has failed before.
+    pub(super) fn begin(&mut self, to: u32, update: &Update, failure: Option<RolloutFailure>) {
+        let has_canaries = self.rollout.rules.canaries > 0 && self.needs_canaries(to);
         match self.take_good_hosts(to) {
             Some(restored) if *update == Update::default() => self.redefine(to, &restored),
             _ => self.redefine(to, update),
         }
-        self.rollout.failed = because;
+        self.rollout.failed = failure;
         self.rollout.wanted = to;
         self.rollout.stage = if has_canaries { RolloutStage::Canaries } else { RolloutStage::Rolling };
         self.rollout.waits_since = None;
         self.rollout.healthy_max = 0;
         self.rollout.has_lost_copy = false;
-        self.grant();
+        self.reset_deadline();
         // Crashed instances of this version start again, and their earlier crashes no longer count.
-        for key in self.moving(|motion| motion == Motion::Crashed) {
+        for key in self.moving(|replacement| replacement == ReplacementState::Crashed) {
             self.draft.replace(&key, Presence::Ordinary, self.draw);
         }
-        records::drop_old(self.draft, self.guid);
+        records::prune_versions(self.draft, self.guid);
     }
 
     /// The change that brings back the hosts of the good version, if that is `to`.
@@ -83,7 +83,7 @@ impl Change<'_> {
         let hosts = self.rollout.good_hosts.take()?;
         let mut routes = self.draft.lrps.desired(self.guid.as_str())?.changeable.routes.clone();
         routes.insert(HOSTS.into(), hosts);
-        // Their return would put options into effect for hosts that nobody has checked the right to.
+        // Do not restore hosts whose options were never in effect: that would enable them without a permission check.
         let is_unchecked = declared::has_options(&routes) && !self.rollout.good_hosts_have_options;
         if is_unchecked && self.draft.allows(versions::V6) {
             return None;
@@ -105,10 +105,10 @@ impl Change<'_> {
 
     /// Whether canaries have to test a version: it was never complete, and differs from the present one. So a
     /// restart needs no promotion.
-    fn is_untried(&self, version: u32) -> bool {
+    fn needs_canaries(&self, version: u32) -> bool {
         let present = self.rollout.good.unwrap_or(self.rollout.wanted);
-        let is_other = self.program(present) != self.program(version);
-        is_other && self.stored(version).is_some_and(|stored| !stored.was_complete)
+        let differs = self.program(present) != self.program(version);
+        differs && self.stored(version).is_some_and(|stored| !stored.was_complete)
     }
 
     /// Gives the LRP the definition of a stored version, and changes the rest of it. Readers learn of it only
@@ -123,13 +123,13 @@ impl Change<'_> {
     }
 
     /// Resets the progress deadline.
-    pub(super) fn grant(&mut self) {
+    pub(super) fn reset_deadline(&mut self) {
         self.rollout.progress_at = self.draft.at;
         self.rollout.term = self.term;
         self.save();
     }
 
-    pub(super) fn wait(&mut self) {
+    pub(super) fn wait_for_promotion(&mut self) {
         self.rollout.waits_since = Some(self.draft.at);
         self.save();
         self.report(self.rollout.wanted, UpdateStep::Waiting);
@@ -137,14 +137,14 @@ impl Change<'_> {
 
     pub(super) fn return_to_canaries(&mut self) {
         self.rollout.waits_since = None;
-        self.grant();
+        self.reset_deadline();
     }
 
     /// Continues after the canaries. `by` is empty if the update does that by itself.
     pub(super) fn promote(&mut self, by: &Arc<str>) {
         self.rollout.stage = RolloutStage::Rolling;
         self.rollout.waits_since = None;
-        self.grant();
+        self.reset_deadline();
         self.report(self.rollout.wanted, UpdateStep::Promoted { by: by.clone() });
     }
 
@@ -152,7 +152,7 @@ impl Change<'_> {
         let wanted = self.rollout.wanted;
         self.rollout.stage = RolloutStage::Complete;
         let untried = self.stored(wanted).filter(|stored| !stored.was_complete).cloned();
-        // An update of no instances proves nothing. See `records::scaled`.
+        // With zero instances the version has not run, so it does not become the good one. See `records::scaled`.
         let has_run = self.draft.lrps.instances(self.guid) > 0 || !self.draft.allows(versions::V4);
         if has_run || untried.is_none() {
             self.rollout.good = Some(wanted);
@@ -162,7 +162,7 @@ impl Change<'_> {
         if has_run && let Some(stored) = untried {
             self.store(wanted, LrpVersion { was_complete: true, ..(*stored).clone() });
         }
-        records::drop_old(self.draft, self.guid);
+        records::prune_versions(self.draft, self.guid);
         self.report(wanted, UpdateStep::Complete);
     }
 
@@ -181,7 +181,7 @@ impl Change<'_> {
         self.report(wanted, UpdateStep::Failed { reason: reason.clone(), back_to });
     }
 
-    fn halt(&mut self, because: RolloutFailure) {
+    fn halt(&mut self, failure: RolloutFailure) {
         // Each index keeps its healthy copy. Of two healthy copies, the newer one continues, as in a drain.
         for key in self.moving(|_| true) {
             let copy = self.draft.actual(&key, Presence::Evacuating);
@@ -195,16 +195,16 @@ impl Change<'_> {
                 take_back(self.draft, &key, self.draw);
             }
         }
-        self.rollout.failed = Some(because);
+        self.rollout.failed = Some(failure);
         self.rollout.stage = RolloutStage::Halted;
         self.rollout.waits_since = None;
         self.save();
     }
 
-    /// The moving indexes whose motion `accepts` returns true for.
-    fn moving(&self, accepts: impl Fn(Motion) -> bool) -> Vec<ActualKey> {
+    /// The moving indexes whose state `accepts` returns true for.
+    fn moving(&self, accepts: impl Fn(ReplacementState) -> bool) -> Vec<ActualKey> {
         let Some(progress) = self.draft.lrps.indexes.updates.get(self.guid) else { return Vec::new() };
-        let accepted = progress.moving.iter().filter(|(motion, _)| accepts(*motion));
+        let accepted = progress.moving.iter().filter(|(replacement, _)| accepts(*replacement));
         accepted.map(|(_, index)| ActualKey::new(self.guid, *index)).collect()
     }
 

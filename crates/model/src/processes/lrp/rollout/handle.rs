@@ -32,29 +32,30 @@ pub(in crate::processes::lrp) fn apply(state: &State, at: Timestamp, apply: &App
     if mutant!("older-apply-wins") && state.lrps.indexes.updates.contains_key(guid) {
         return Ok(vec![]);
     }
-    let had = desired.instances();
-    let has = changeable.instances.unwrap_or(had);
+    let old_count = desired.instances();
+    let new_count = changeable.instances.unwrap_or(old_count);
     if desired.is_system() != definition.everywhere.is_some() {
         return Err(Rejection::LrpKindChanged { guid: guid.clone() });
     }
-    handle::check_instances(state, guid, definition, had, has)?;
-    handle::check_definition(state, guid, definition, has)?;
+    handle::check_instances(state, guid, definition, old_count, new_count)?;
+    handle::check_definition(state, guid, definition, new_count)?;
     let mut draft = LrpDraft::new(state, at);
-    let mut change = changed(state, &mut draft, desired, *draw);
+    let mut change = open_change(state, &mut draft, desired, *draw);
     change.rollout.rules = *rules;
     change.rollout.request = *request;
     let program = Program { definition: definition.clone(), health: health.clone() };
-    let mut known = [Some(change.rollout.wanted), change.rollout.good].into_iter().flatten();
+    let mut reusable = [Some(change.rollout.wanted), change.rollout.good].into_iter().flatten();
     let comparable =
         |program: Program| if state.allows(versions::V5) { program.with_sorted_env() } else { program };
     let given = Some(comparable(program.clone()));
-    let equal = known.find(|version| change.program(*version).map(comparable) == given);
+    let equal = reusable.find(|version| change.program(*version).map(comparable) == given);
     let to = equal.unwrap_or_else(|| change.add_version(program, by, label.clone()));
     change.relabel(to, label);
     let is_halted = change.rollout.stage == RolloutStage::Halted;
-    let begins = is_halted || to != change.rollout.wanted || state.lrps.rollout(guid.as_str()).is_none();
-    sometimes!("a newer manifest replaces an unfinished update", begins && change.rollout.is_active());
-    if begins {
+    let begins_update =
+        is_halted || to != change.rollout.wanted || state.lrps.rollout(guid.as_str()).is_none();
+    sometimes!("a newer manifest replaces an unfinished update", begins_update && change.rollout.is_active());
+    if begins_update {
         if state.certificates.config().is_some() && change.rollout.good == Some(change.rollout.wanted) {
             change.rollout.good_hosts = desired.changeable.routes.get(HOSTS).cloned();
             change.rollout.good_hosts_have_options = desired.changeable.has_route_options;
@@ -67,8 +68,8 @@ pub(in crate::processes::lrp) fn apply(state: &State, at: Timestamp, apply: &App
             change.retry_crashed();
         }
     }
-    handle::scale(change.draft, guid, had, has, *draw);
-    if begins {
+    handle::scale(change.draft, guid, old_count, new_count, *draw);
+    if begins_update {
         change.report(to, UpdateStep::Begun { by: by.clone() });
     }
     Ok(draft.into_events())
@@ -97,7 +98,7 @@ fn create(state: &State, at: Timestamp, apply: &Apply) -> LrpDecision {
 pub(in crate::processes::lrp) fn restart_all(state: &State, at: Timestamp, of: &OfVersion) -> LrpDecision {
     let desired = find(state, of)?;
     let mut draft = LrpDraft::new(state, at);
-    let mut change = changed(state, &mut draft, desired, of.draw);
+    let mut change = open_change(state, &mut draft, desired, of.draw);
     let program = change.program(change.rollout.wanted);
     let program = program.unwrap_or_else(|| Program { definition: desired.definition.clone(), health: None });
     let to = change.add_version(program, &of.by, state.lrps.label(&of.guid, change.rollout.wanted));
@@ -113,7 +114,7 @@ pub(in crate::processes::lrp) fn promote(state: &State, at: Timestamp, of: &OfVe
         return Err(Rejection::NothingToPromote { guid: of.guid.clone() });
     }
     let mut draft = LrpDraft::new(state, at);
-    changed(state, &mut draft, desired, of.draw).promote(&of.by);
+    open_change(state, &mut draft, desired, of.draw).promote(&of.by);
     Ok(draft.into_events())
 }
 
@@ -125,7 +126,7 @@ pub(in crate::processes::lrp) fn revert(
 ) -> LrpDecision {
     let desired = find(state, of)?;
     let mut draft = LrpDraft::new(state, at);
-    let mut change = changed(state, &mut draft, desired, of.draw);
+    let mut change = open_change(state, &mut draft, desired, of.draw);
     let to = match to {
         Some(version) if change.program(version).is_some() => version,
         Some(version) => return Err(Rejection::NoSuchLrpVersion { guid: of.guid.clone(), version }),
@@ -147,8 +148,8 @@ pub(in crate::processes::lrp) fn revert(
 /// good version, even if it is the wanted one already, so an owner need not know whether the LRP has returned
 /// by itself. Otherwise it is the last complete version before the present one that differs from it.
 pub(crate) fn earlier(lrps: &Lrps, guid: &ProcessGuid, rollout: &Rollout) -> Option<u32> {
-    let is_open = rollout.is_active() || rollout.failed.is_some();
-    if let Some(good) = rollout.good.filter(|good| *good != rollout.wanted || is_open) {
+    let is_active_or_failed = rollout.is_active() || rollout.failed.is_some();
+    if let Some(good) = rollout.good.filter(|good| *good != rollout.wanted || is_active_or_failed) {
         return Some(good);
     }
     let present = lrps.program(guid, rollout.wanted);
@@ -199,7 +200,12 @@ fn check_version(state: &State, guid: &ProcessGuid, if_version: Option<u32>) -> 
 
 /// Opens a [`Change`] of an LRP's last update. If the LRP has no versions, stores its definition as the first
 /// one, which is good if any instance is healthy.
-fn changed<'a>(state: &State, draft: &'a mut LrpDraft, desired: &'a DesiredRecord, draw: u128) -> Change<'a> {
+fn open_change<'a>(
+    state: &State,
+    draft: &'a mut LrpDraft,
+    desired: &'a DesiredRecord,
+    draw: u128,
+) -> Change<'a> {
     let guid = &desired.guid;
     let term = state.term();
     if let Some(known) = state.lrps.rollout(guid.as_str()) {

@@ -23,7 +23,7 @@ pub fn manifest(state: &State, guid: &ProcessGuid, version: u32) -> Option<Exten
     let rollout = state.lrps.rollout(guid.as_str());
     let program = state.lrps.program(guid, version)?;
     let rules = rollout.map_or_else(Rules::default, |rollout| rollout.rules);
-    Some(shown(desired, &program, &rules, &state.lrps.label(guid, version)))
+    Some(build_manifest(desired, &program, &rules, &state.lrps.label(guid, version)))
 }
 
 /// The manifest that an LRP would have after a command.
@@ -32,7 +32,7 @@ pub fn manifest_after(state: &State, apply: &Apply) -> Extended<LrpManifest> {
     let before = state.lrps.desired(guid.as_str()).map(|desired| desired.changeable.clone());
     let before = before.unwrap_or_else(|| MutableFields::of_new(definition));
     let program = Program { definition: definition.clone(), health: health.clone() };
-    shown(&untagged(guid, &program, before.updated(changeable)), &program, rules, label)
+    build_manifest(&untagged(guid, &program, before.updated(changeable)), &program, rules, label)
 }
 
 /// The manifest that would create an LRP from these parts.
@@ -44,7 +44,7 @@ pub(crate) fn manifest_of_new(
     label: &str,
 ) -> Extended<LrpManifest> {
     let changeable = MutableFields::of_new(&program.definition).updated(changeable);
-    shown(&untagged(guid, program, changeable), program, rules, label)
+    build_manifest(&untagged(guid, program, changeable), program, rules, label)
 }
 
 fn untagged(guid: &ProcessGuid, program: &Program, changeable: MutableFields) -> DesiredRecord {
@@ -52,14 +52,19 @@ fn untagged(guid: &ProcessGuid, program: &Program, changeable: MutableFields) ->
     DesiredRecord { guid: guid.clone(), definition: program.definition.clone(), changeable, tag }
 }
 
-fn shown(desired: &DesiredRecord, program: &Program, rules: &Rules, label: &str) -> Extended<LrpManifest> {
+fn build_manifest(
+    desired: &DesiredRecord,
+    program: &Program,
+    rules: &Rules,
+    label: &str,
+) -> Extended<LrpManifest> {
     let lrp = DesiredRecord { definition: program.definition.clone(), ..desired.clone() }.manifest();
     let own = OwnMembers {
         instances: (!desired.is_system()).then(|| desired.instances().into()),
         health: program.health.as_ref().map(health),
         stop: stop(rules),
         update: update(rules),
-        label: unless("", label).map(str::to_owned),
+        label: unless_default("", label).map(str::to_owned),
     };
     Extended::new(LrpManifest { lrp, own }, program.definition.sandbox.to_extras())
 }
@@ -72,25 +77,25 @@ fn health(health: &Health) -> wire::Health {
         Health::Tcp { port } => wire::Health { tcp: Some(*port), ..wire::Health::default() },
         Health::Command { command, every_ms, timeout_ms, retries } => wire::Health {
             command: Some(command.convert()),
-            every: unless(Health::EVERY_MS, *every_ms).map(duration),
-            timeout: unless(Health::TIMEOUT_MS, *timeout_ms).map(duration),
-            retries: unless(Health::RETRIES, *retries),
+            every: unless_default(Health::EVERY_MS, *every_ms).map(duration),
+            timeout: unless_default(Health::TIMEOUT_MS, *timeout_ms).map(duration),
+            retries: unless_default(Health::RETRIES, *retries),
             ..wire::Health::default()
         },
     }
 }
 
 fn stop(rules: &Rules) -> Option<StopRules> {
-    let usual = Rules::default();
+    let defaults = Rules::default();
     let stop = StopRules {
-        after: unless(usual.stop_after_ms, rules.stop_after_ms).map(duration),
-        within: unless(usual.stop_within_ms, rules.stop_within_ms).map(duration),
+        after: unless_default(defaults.stop_after_ms, rules.stop_after_ms).map(duration),
+        within: unless_default(defaults.stop_within_ms, rules.stop_within_ms).map(duration),
     };
-    unless(StopRules::default(), stop)
+    unless_default(StopRules::default(), stop)
 }
 
 fn update(rules: &Rules) -> Option<UpdateRules> {
-    let usual = Rules::default();
+    let defaults = Rules::default();
     let order = |order| match order {
         ReplacementOrder::StartFirst => "start-first".to_owned(),
         ReplacementOrder::StopFirst => "stop-first".to_owned(),
@@ -100,20 +105,20 @@ fn update(rules: &Rules) -> Option<UpdateRules> {
         OnFailure::Stop => "stop".to_owned(),
     };
     let update = UpdateRules {
-        order: unless(usual.order, rules.order).map(order),
-        at_once: unless(usual.at_once, rules.at_once),
-        healthy_for: unless(usual.healthy_for_ms, rules.healthy_for_ms).map(duration),
-        canaries: unless(usual.canaries, rules.canaries),
+        order: unless_default(defaults.order, rules.order).map(order),
+        at_once: unless_default(defaults.at_once, rules.at_once),
+        healthy_for: unless_default(defaults.healthy_for_ms, rules.healthy_for_ms).map(duration),
+        canaries: unless_default(defaults.canaries, rules.canaries),
         promote_after: rules.promote_after_ms.map(duration),
-        within: unless(usual.within_ms, rules.within_ms).map(duration),
-        on_failure: unless(usual.on_failure, rules.on_failure).map(on_failure),
+        within: unless_default(defaults.within_ms, rules.within_ms).map(duration),
+        on_failure: unless_default(defaults.on_failure, rules.on_failure).map(on_failure),
     };
-    unless(UpdateRules::default(), update)
+    unless_default(UpdateRules::default(), update)
 }
 
-/// The value, unless it is the usual one.
-fn unless<T: PartialEq>(usual: T, value: T) -> Option<T> {
-    (value != usual).then_some(value)
+/// The value, unless it is the default.
+fn unless_default<T: PartialEq>(default: T, value: T) -> Option<T> {
+    (value != default).then_some(value)
 }
 
 /// A duration as manifests have it, such as `1h30m`, `10s` or `500ms`.

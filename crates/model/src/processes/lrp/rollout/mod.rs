@@ -43,8 +43,8 @@ pub(super) use self::{
     preparation::prepared,
     progress::RolloutCounts,
     records::{
-        forget, has_safe_old_copy, is_replaced, keeps_old_copy, next_version, note_health, note_stop,
-        restore_lost_copy, scaled, wants_old_copy,
+        forget, has_safe_old_copy, is_replaced, keeps_old_copy, next_version, record_progress,
+        reset_deadline_after_stop, restore_lost_copy, scaled, wants_old_copy,
     },
 };
 pub use self::{

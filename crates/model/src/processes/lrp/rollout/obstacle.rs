@@ -26,13 +26,13 @@ pub(super) enum Severity {
 /// replacing; `None` if there is none. Of equal ones, those of the wanted version come first.
 pub(super) fn worst(active: &ActiveRollout<'_>) -> Option<(Severity, String, UpdateFailure)> {
     let guid = &active.desired.guid;
-    let obstacles = active.moving().filter_map(|(motion, index)| {
+    let obstacles = active.moving().filter_map(|(replacement, index)| {
         let key = ActualKey::new(guid, index);
         let actual = active.lrps().group(&key)?.instance.as_ref()?;
         if actual.stopping().is_some() && active.state.allows(versions::V4) {
             return None;
         }
-        let has_other_version = !motion.is_wanted();
+        let has_other_version = !replacement.is_wanted();
         Some((severity(actual)?, has_other_version, key))
     });
     let (severity, _, key) = obstacles.min()?;

@@ -64,7 +64,7 @@ pub fn plan(state: &State, at: Timestamp, apply: &Apply) -> Result<RolloutPlan, 
     let present = state.lrps.rollout(guid.as_str()).map_or(version::FIRST, |rollout| rollout.wanted);
     let mut trial = Trial::new(state, at, guid);
     let events = handle(state, at, &LrpCommand::Apply(Arc::new(apply.clone())))?;
-    trial.take(events);
+    trial.apply_events(events);
     trial.run();
     let rollout = trial.state.lrps.rollout(guid.as_str());
     Ok(RolloutPlan {
@@ -169,7 +169,7 @@ impl<'a> Trial<'a> {
             } else if has_failed {
                 return;
             } else if !self.postponed.is_empty() && active.is_some() {
-                self.try_again();
+                self.requeue_postponed();
             } else if let Some(next) = active.and_then(|active| active.next_due()) {
                 self.at = next;
             } else {
@@ -184,11 +184,11 @@ impl<'a> Trial<'a> {
         for step in due.iter().take(STEPS_MAX) {
             steps::execute(&self.state, &mut draft, step, draw);
         }
-        self.take(draft.into_events());
+        self.apply_events(draft.into_events());
     }
 
     /// Gives the postponed indexes of the wanted version to the next auction. The update needs no others.
-    fn try_again(&mut self) {
+    fn requeue_postponed(&mut self) {
         let lrps = &self.state.lrps;
         let wanted = lrps.rollout(self.guid.as_str()).map(|rollout| rollout.wanted);
         let version_of = |key: &ActualKey| Some(lrps.group(key)?.instance.as_ref()?.version);
@@ -201,7 +201,7 @@ impl<'a> Trial<'a> {
             let actual = self.state.lrps.group(&key).and_then(|group| group.get(presence));
             let Some(instance) = actual.and_then(|actual| actual.instance()) else { continue };
             let end = report::EndedInstance { key: &key, instance, draw: self.draw() };
-            self.take(report::stopped(&self.state, self.at, end).unwrap_or_default());
+            self.apply_events(report::stopped(&self.state, self.at, end).unwrap_or_default());
         }
     }
 
@@ -222,7 +222,7 @@ impl<'a> Trial<'a> {
         let outcomes = auction::plan(&mut self.auction, work);
         for command in auction::commands(outcomes, || self.draw()) {
             if let Command::Lrp(command) = command {
-                self.take(handle(&self.state, self.at, &command).unwrap_or_default());
+                self.apply_events(handle(&self.state, self.at, &command).unwrap_or_default());
             }
         }
     }
@@ -231,7 +231,7 @@ impl<'a> Trial<'a> {
         let net = Arc::new(NetInfo::default());
         for (key, instance) in std::mem::take(&mut self.starting) {
             let events = report::running(&self.state, self.at, &key, instance, &net);
-            self.take(events.unwrap_or_default());
+            self.apply_events(events.unwrap_or_default());
         }
     }
 
@@ -241,7 +241,7 @@ impl<'a> Trial<'a> {
     }
 
     /// Applies the events of a command, and notes their consequences.
-    fn take(&mut self, events: Vec<LrpEvent>) {
+    fn apply_events(&mut self, events: Vec<LrpEvent>) {
         if !events.is_empty() {
             self.changed_at = self.at;
         }
@@ -252,12 +252,12 @@ impl<'a> Trial<'a> {
                     self.memory_mb += memory(&actual);
                     if presence == Presence::Ordinary {
                         let is_new = true;
-                        self.note(key, &actual, is_new);
+                        self.enqueue(key, &actual, is_new);
                     }
                 }
                 LrpEvent::ActualChanged { key, before, after, .. } => {
                     self.memory_mb += memory(&after) - memory(&before);
-                    self.note(key, &after, before.version != after.version);
+                    self.enqueue(key, &after, before.version != after.version);
                 }
                 LrpEvent::ActualRemoved { actual, .. } => self.memory_mb -= memory(&actual),
                 LrpEvent::StopAsked { key, presence, .. } => self.stopping.push((key, presence)),
@@ -269,7 +269,7 @@ impl<'a> Trial<'a> {
 
     /// Queues an ordinary record for what it needs next: a cell or a start. `is_new` tells whether the update
     /// gives the index another instance.
-    fn note(&mut self, key: ActualKey, actual: &ActualRecord, is_new: bool) {
+    fn enqueue(&mut self, key: ActualKey, actual: &ActualRecord, is_new: bool) {
         match &actual.phase {
             InstancePhase::Unclaimed { placement_error } if placement_error.is_empty() => {
                 if is_new {

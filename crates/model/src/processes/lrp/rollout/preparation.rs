@@ -71,7 +71,7 @@ pub(in crate::processes::lrp) fn prepared(
     } else {
         sometimes!("a cell prepares an update before it stops the old instance");
         change.draft.record(LrpEvent::Prepared { key: key.clone(), version });
-        change.grant();
+        change.reset_deadline();
     }
     Ok(draft.into_events())
 }

@@ -18,25 +18,25 @@ use crate::{
 /// The indexes of an LRP in a rolling update, grouped by what they need next.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(in crate::processes::lrp) struct RolloutCounts {
-    /// The version that the update leads to.
+    /// The target version.
     wanted: u32,
     /// Indexes between two versions, and those of the wanted version that are not healthy.
-    pub(super) moving: OrdSet<(Motion, u32)>,
+    pub(super) moving: OrdSet<(ReplacementState, u32)>,
     /// Healthy indexes of the wanted version without an old copy, by the time since which they are healthy.
     pub(super) healthy: OrdSet<(Timestamp, u32)>,
     /// Indexes of other versions, in the order in which the update replaces them: first those without a
     /// healthy copy, then the highest.
-    pub(super) outdated: OrdSet<(Service, Reverse<u32>)>,
+    pub(super) outdated: OrdSet<(Availability, Reverse<u32>)>,
     /// The same indexes by their version.
     by_version: OrdSet<(u32, u32)>,
 }
 
 /// The availability of an LRP index that a rolling update has yet to replace. The worst comes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Service {
-    /// Nothing: it has crashed three times in a row, or found no cell.
+pub(super) enum Availability {
+    /// It has crashed three times in a row, or found no cell.
     Stuck,
-    /// Nothing at the moment: it waits for a cell, or starts.
+    /// It waits for a cell, or starts.
     Down,
     /// It has a healthy copy.
     Up,
@@ -44,7 +44,7 @@ pub(super) enum Service {
 
 /// The state of an LRP index in a rolling update that is neither outdated nor done.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Motion {
+pub(super) enum ReplacementState {
     /// The wanted version has crashed so often that its restart waits.
     Crashed,
     /// The wanted version is not healthy yet, or stops.
@@ -53,7 +53,7 @@ pub(super) enum Motion {
     Paired { since: Timestamp },
     /// The ordinary copy has neither the wanted version nor that of the old copy: the wanted version changed
     /// during the update. `since` is that of the ordinary copy.
-    Torn { since: Timestamp },
+    Retargeted { since: Timestamp },
     /// Another version stops, so that the new one can start.
     Renewing,
     /// Another version stops for another reason.
@@ -61,12 +61,12 @@ pub(super) enum Motion {
 }
 
 enum IndexStatus {
-    Moving(Motion),
+    Moving(ReplacementState),
     Healthy { since: Timestamp },
-    Outdated { service: Service, version: u32 },
+    Outdated { availability: Availability, version: u32 },
 }
 
-impl Motion {
+impl ReplacementState {
     /// Whether the index has the wanted version.
     pub(super) fn is_wanted(self) -> bool {
         matches!(self, Self::Crashed | Self::Starting | Self::Paired { .. })
@@ -91,10 +91,10 @@ impl RolloutCounts {
 
     pub(in crate::processes::lrp) fn add(&mut self, index: u32, group: &Group) {
         match index_status(self.wanted, group) {
-            Some(IndexStatus::Moving(motion)) => _ = self.moving.insert((motion, index)),
+            Some(IndexStatus::Moving(replacement)) => _ = self.moving.insert((replacement, index)),
             Some(IndexStatus::Healthy { since }) => _ = self.healthy.insert((since, index)),
-            Some(IndexStatus::Outdated { service, version }) => {
-                self.outdated.insert((service, Reverse(index)));
+            Some(IndexStatus::Outdated { availability, version }) => {
+                self.outdated.insert((availability, Reverse(index)));
                 self.by_version.insert((version, index));
             }
             None => {}
@@ -104,10 +104,10 @@ impl RolloutCounts {
     /// `group` is that of the last call of [`RolloutCounts::add`] for the index.
     pub(in crate::processes::lrp) fn remove(&mut self, index: u32, group: &Group) {
         match index_status(self.wanted, group) {
-            Some(IndexStatus::Moving(motion)) => _ = self.moving.remove(&(motion, index)),
+            Some(IndexStatus::Moving(replacement)) => _ = self.moving.remove(&(replacement, index)),
             Some(IndexStatus::Healthy { since }) => _ = self.healthy.remove(&(since, index)),
-            Some(IndexStatus::Outdated { service, version }) => {
-                self.outdated.remove(&(service, Reverse(index)));
+            Some(IndexStatus::Outdated { availability, version }) => {
+                self.outdated.remove(&(availability, Reverse(index)));
                 self.by_version.remove(&(version, index));
             }
             None => {}
@@ -123,12 +123,15 @@ impl RolloutCounts {
 
     /// The number of indexes with a healthy copy of the wanted version.
     pub(super) fn updated(&self) -> usize {
-        self.healthy.len() + self.doubled().take_while(|(motion, _)| motion.is_wanted()).count()
+        self.healthy.len()
+            + self.with_two_versions().take_while(|(replacement, _)| replacement.is_wanted()).count()
     }
 
-    /// The indexes with copies of two versions: the paired ones, then the torn ones.
-    pub(super) fn doubled(&self) -> impl Iterator<Item = (Motion, u32)> {
-        self.moving.range((Motion::Paired { since: Timestamp::ZERO }, 0)..(Motion::Renewing, 0)).copied()
+    /// The indexes with copies of two versions: first the `Paired` ones, then the `Retargeted` ones.
+    pub(super) fn with_two_versions(&self) -> impl Iterator<Item = (ReplacementState, u32)> {
+        self.moving
+            .range((ReplacementState::Paired { since: Timestamp::ZERO }, 0)..(ReplacementState::Renewing, 0))
+            .copied()
     }
 }
 
@@ -138,44 +141,46 @@ fn index_status(wanted: u32, group: &Group) -> Option<IndexStatus> {
     let actual = group.instance.as_ref()?;
     let copy = group.evacuating.as_ref().filter(|copy| copy.stopping().is_none());
     let is_wanted = actual.version == wanted;
-    let outdated = |service| IndexStatus::Outdated { service, version: actual.version };
-    let motion = match (actual.stopping(), &actual.phase, copy) {
-        (Some(_), ..) if is_wanted => Motion::Starting,
-        (Some(StopCause::Renewed), ..) => Motion::Renewing,
-        (Some(_), ..) => Motion::Stopping,
+    let outdated = |availability| IndexStatus::Outdated { availability, version: actual.version };
+    let replacement = match (actual.stopping(), &actual.phase, copy) {
+        (Some(_), ..) if is_wanted => ReplacementState::Starting,
+        (Some(StopCause::Renewed), ..) => ReplacementState::Renewing,
+        (Some(_), ..) => ReplacementState::Stopping,
         (None, _, Some(copy)) if !is_wanted && copy.version != actual.version => {
-            Motion::Torn { since: actual.since }
+            ReplacementState::Retargeted { since: actual.since }
         }
-        (None, _, Some(_)) if !is_wanted => return Some(outdated(Service::Up)),
-        (None, _, None) if !is_wanted => return Some(outdated(service(actual))),
+        (None, _, Some(_)) if !is_wanted => return Some(outdated(Availability::Up)),
+        (None, _, None) if !is_wanted => return Some(outdated(availability(actual))),
         (None, InstancePhase::Running { .. }, None) => {
             return Some(IndexStatus::Healthy { since: actual.since });
         }
-        (None, InstancePhase::Running { .. }, Some(_)) => Motion::Paired { since: actual.since },
-        // A drain moves an index that is done.
+        (None, InstancePhase::Running { .. }, Some(_)) => ReplacementState::Paired { since: actual.since },
+        // The index is updated already, and a drain is moving it. Its evacuating copy still serves.
         (None, _, Some(copy)) if copy.version == wanted => {
             return Some(IndexStatus::Healthy { since: copy.since });
         }
-        (None, InstancePhase::Crashed, _) if crash::Restarts::of(actual).fail_update(actual.crash_count) => {
-            Motion::Crashed
+        (None, InstancePhase::Crashed, _)
+            if crash::Restarts::of(actual).should_fail_update(actual.crash_count) =>
+        {
+            ReplacementState::Crashed
         }
-        (None, ..) => Motion::Starting,
+        (None, ..) => ReplacementState::Starting,
     };
-    Some(IndexStatus::Moving(motion))
+    Some(IndexStatus::Moving(replacement))
 }
 
 /// Returns the availability of an index whose only record is `actual`.
-fn service(actual: &ActualRecord) -> Service {
+fn availability(actual: &ActualRecord) -> Availability {
     let found_no_cell =
         matches!(&actual.phase, InstancePhase::Unclaimed { placement_error } if !placement_error.is_empty());
     if actual.is_running() {
-        Service::Up
+        Availability::Up
     } else if found_no_cell
         || actual.phase == InstancePhase::Crashed
         || actual.crash_count >= crash::WAITS_FROM
     {
-        Service::Stuck
+        Availability::Stuck
     } else {
-        Service::Down
+        Availability::Down
     }
 }

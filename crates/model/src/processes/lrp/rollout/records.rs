@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use super::{ReplacementOrder, Rollout, RolloutStage, progress::Motion};
+use super::{ReplacementOrder, Rollout, RolloutStage, progress::ReplacementState};
 use crate::{
     machine::versions,
     processes::lrp::{
@@ -40,8 +40,9 @@ fn version_of_new(lrps: &Lrps, desired: &DesiredRecord, rollout: &Rollout) -> u3
     let has_all_canaries = || {
         let progress = lrps.indexes.updates.get(&desired.guid);
         let canaries = progress.map_or(0, |progress| {
-            let moving = progress.moving.iter().map(|(motion, _)| *motion);
-            let coming = moving.filter(|motion| motion.is_wanted() || *motion == Motion::Renewing);
+            let moving = progress.moving.iter().map(|(replacement, _)| *replacement);
+            let coming = moving
+                .filter(|replacement| replacement.is_wanted() || *replacement == ReplacementState::Renewing);
             progress.healthy.len() + coming.count()
         });
         canaries >= rules.canaries.min(desired.instances()) as usize
@@ -56,7 +57,7 @@ fn version_of_new(lrps: &Lrps, desired: &DesiredRecord, rollout: &Rollout) -> u3
 
 /// Removes the oldest versions beyond [`version::KEPT`]. The wanted one, the good one, and those that still
 /// run stay. So do the newest that were complete, to which a release may have to return after many failures.
-pub(super) fn drop_old(draft: &mut LrpDraft, guid: &ProcessGuid) {
+pub(super) fn prune_versions(draft: &mut LrpDraft, guid: &ProcessGuid) {
     let lrps = &draft.lrps;
     let surplus = lrps.versions_of(guid).count().saturating_sub(version::KEPT);
     if surplus == 0 {
@@ -116,17 +117,17 @@ pub(in crate::processes::lrp) fn wants_old_copy(lrps: &Lrps, key: &ActualKey) ->
 
 /// Whether an index has a healthy ordinary copy on a cell that keeps it, so that it needs no old copy.
 pub(in crate::processes::lrp) fn is_replaced(lrps: &Lrps, key: &ActualKey) -> bool {
-    has_safe(lrps, key, Presence::Ordinary)
+    has_healthy_copy(lrps, key, Presence::Ordinary)
 }
 
 /// Whether the old copy of an index serves it while the new one moves to another cell.
 pub(in crate::processes::lrp) fn has_safe_old_copy(lrps: &Lrps, key: &ActualKey) -> bool {
-    has_safe(lrps, key, Presence::Evacuating)
+    has_healthy_copy(lrps, key, Presence::Evacuating)
 }
 
 /// Whether an index has a healthy copy of this kind on a cell that keeps it. While the node of that cell
 /// restarts, the copy does not count, because no node checks its health.
-fn has_safe(lrps: &Lrps, key: &ActualKey, presence: Presence) -> bool {
+fn has_healthy_copy(lrps: &Lrps, key: &ActualKey, presence: Presence) -> bool {
     let actual = lrps.group(key).and_then(|group| group.get(presence));
     let healthy = actual.filter(|actual| actual.is_running() && actual.stopping().is_none());
     let cell = healthy.and_then(|actual| actual.instance()).and_then(|instance| lrps.cell_of(instance.cell));
@@ -134,12 +135,12 @@ fn has_safe(lrps: &Lrps, key: &ActualKey, presence: Presence) -> bool {
 }
 
 /// Notes that an instance is healthy. If more indexes have the wanted version and are healthy than ever
-/// before in this update, the limit without progress begins again.
-pub(in crate::processes::lrp) fn note_health(draft: &mut LrpDraft, guid: &ProcessGuid) {
+/// before in this update, it resets the progress deadline.
+pub(in crate::processes::lrp) fn record_progress(draft: &mut LrpDraft, guid: &ProcessGuid) {
     let Some(progress) = draft.lrps.indexes.updates.get(guid) else { return };
     let healthy = u32::try_from(progress.updated()).unwrap_or(u32::MAX);
     let at = draft.at;
-    measure_again(draft, guid, |rollout| {
+    update_rollout(draft, guid, |rollout| {
         if healthy <= rollout.healthy_max {
             return None;
         }
@@ -147,11 +148,11 @@ pub(in crate::processes::lrp) fn note_health(draft: &mut LrpDraft, guid: &Proces
     });
 }
 
-/// Notes that an old instance has made way. The new one gets the whole time to become healthy.
-pub(in crate::processes::lrp) fn note_stop(draft: &mut LrpDraft, guid: &ProcessGuid) {
+/// Resets the progress deadline after an old instance has stopped, so the new one gets the full time to start.
+pub(in crate::processes::lrp) fn reset_deadline_after_stop(draft: &mut LrpDraft, guid: &ProcessGuid) {
     let at = draft.at;
     if draft.allows(versions::V6) {
-        measure_again(draft, guid, |rollout| {
+        update_rollout(draft, guid, |rollout| {
             rollout.is_active().then(|| Rollout { progress_at: at, ..rollout.clone() })
         });
     }
@@ -161,7 +162,7 @@ pub(in crate::processes::lrp) fn note_stop(draft: &mut LrpDraft, guid: &ProcessG
 /// that was complete without instances continues, so that its version becomes the good one or fails.
 pub(in crate::processes::lrp) fn scaled(draft: &mut LrpDraft, guid: &ProcessGuid) {
     let at = draft.at;
-    measure_again(draft, guid, |rollout| {
+    update_rollout(draft, guid, |rollout| {
         let is_untried = rollout.stage == RolloutStage::Complete && rollout.good != Some(rollout.wanted);
         let stage = if is_untried { RolloutStage::Rolling } else { rollout.stage };
         Some(Rollout { stage, healthy_max: 0, progress_at: at, ..rollout.clone() }).filter(Rollout::is_active)
@@ -180,16 +181,16 @@ pub(in crate::processes::lrp) fn restore_lost_copy(
     let was_good = lrps.rollout(key.guid.as_str()).is_some_and(|rollout| {
         rollout.is_active() && rollout.good == Some(copy.version) && rollout.wanted != copy.version
     });
-    let gives_way = draft.actual(key, Presence::Ordinary).is_some_and(|new| {
+    let can_replace_new_copy = draft.actual(key, Presence::Ordinary).is_some_and(|new| {
         let serves = new.is_running() && lrps.is_hosted(&new);
         let has_exclusive_bindings = new.bindings.as_ref().is_some_and(|bindings| bindings.is_exclusive());
         let is_exclusive = has_exclusive_bindings && (!new.overlaps() || lrps.is_hosted(&new));
         new.version != copy.version && new.stopping().is_none() && !serves && !is_exclusive
     });
-    if draft.allows(versions::V5) && was_good && copy.stopping().is_none() && gives_way {
+    if draft.allows(versions::V5) && was_good && copy.stopping().is_none() && can_replace_new_copy {
         sometimes!("an index returns to the good version after the loss of its old copy");
-        draft.renew(key, copy.version);
-        measure_again(draft, &key.guid, |rollout| {
+        draft.requeue_with_version(key, copy.version);
+        update_rollout(draft, &key.guid, |rollout| {
             if rollout.has_lost_copy {
                 return None;
             }
@@ -200,7 +201,7 @@ pub(in crate::processes::lrp) fn restore_lost_copy(
 
 /// Replaces the rollout of an LRP by the result of `next`, unless that is `None`. Callers use it to reset the
 /// progress deadline.
-fn measure_again(draft: &mut LrpDraft, guid: &ProcessGuid, next: impl FnOnce(&Rollout) -> Option<Rollout>) {
+fn update_rollout(draft: &mut LrpDraft, guid: &ProcessGuid, next: impl FnOnce(&Rollout) -> Option<Rollout>) {
     let now = draft.lrps.rollout(guid.as_str()).and_then(|rollout| next(rollout)).map(Arc::new);
     if now.is_some() {
         draft.record(LrpEvent::RolloutChanged { guid: guid.clone(), now });

@@ -42,8 +42,8 @@ pub fn status(state: &State, desired: &DesiredRecord, at: Timestamp) -> Option<S
     };
     let waits_for_promotion = rollout.waits_since.is_some();
     // A start is not an obstacle before the limit has passed.
-    let worst =
-        obstacle::worst(&active).filter(|(severity, ..)| *severity < Severity::Slow || active.is_late());
+    let worst = obstacle::worst(&active)
+        .filter(|(severity, ..)| *severity < Severity::Slow || active.is_past_deadline());
     let (text, obstacle) = worst.map(|(_, text, cause)| (text, cause)).unzip();
     let waits_for = match text {
         _ if state.is_held() => "the restored cluster is not released yet".to_owned(),

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use capstan_types::cluster::UpdateFailure;
 
-use super::{ReplacementOrder, active::ActiveRollout, change::Change, note_stop, records::is_replaced};
+use super::{
+    ReplacementOrder, active::ActiveRollout, change::Change, records::is_replaced, reset_deadline_after_stop,
+};
 use crate::{
     machine::{state::State, versions},
     processes::lrp::{
@@ -32,7 +34,7 @@ pub enum RolloutStep {
 /// A change of a rolling update as a whole, such as the wait for the promotion of its canaries.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RolloutTransition {
-    /// A new leader grants the whole limit without progress again.
+    /// A new leader resets the progress deadline.
     Granted,
     /// The canaries are healthy, and the update waits for a promotion.
     Waiting,
@@ -78,8 +80,8 @@ pub(in crate::processes::lrp) fn execute(
             };
             let mut change = Change { draft, guid, rollout, term: state.term(), draw };
             match turn {
-                RolloutTransition::Granted => change.grant(),
-                RolloutTransition::Waiting => change.wait(),
+                RolloutTransition::Granted => change.reset_deadline(),
+                RolloutTransition::Waiting => change.wait_for_promotion(),
                 RolloutTransition::Canaries => change.return_to_canaries(),
                 RolloutTransition::Promoted => change.promote(&"".into()),
                 RolloutTransition::Complete => change.complete(),
@@ -108,23 +110,23 @@ fn renew(draft: &mut LrpDraft, key: &ActualKey, version: u32, draw: u128) {
         return draft.stop(key, Presence::Ordinary, StopCause::Renewed, draw);
     }
     if is_exclusive {
-        note_stop(draft, &key.guid);
+        reset_deadline_after_stop(draft, &key.guid);
     }
-    mutant!("old-copy-ended-early", return draft.renew(key, version));
+    mutant!("old-copy-ended-early", return draft.requeue_with_version(key, version));
     if actual.is_running() {
         draft.remove(key, Presence::Evacuating);
         // A copy that a revert takes back does not have to prove its health again.
         let since = if draft.allows(versions::V4) { actual.since } else { draft.at };
         draft.keep_evacuating(key, &actual, since, draw);
     }
-    draft.renew(key, version);
+    draft.requeue_with_version(key, version);
 }
 
 /// Makes the old copy the ordinary record again. The new one leaves State, so its cell ends it.
 pub(super) fn take_back(draft: &mut LrpDraft, key: &ActualKey, draw: u128) {
     let Some(copy) = draft.actual(key, Presence::Evacuating) else { return };
     sometimes!("an old copy continues because its version is wanted again");
-    mutant!("revert-restarts-good", return draft.renew(key, copy.version));
+    mutant!("revert-restarts-good", return draft.requeue_with_version(key, copy.version));
     draft.reinstate(key, &copy, draw);
     // This event comes last, so that readers of events always know a copy of the index.
     draft.remove(key, Presence::Evacuating);

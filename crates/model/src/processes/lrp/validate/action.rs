@@ -37,7 +37,7 @@ pub(super) fn faults(field: &str, action: &Action) -> Vec<Fault> {
     if is_deeper(action, DEPTH_MAX) {
         return vec![Fault { place: field.to_owned(), what: ActionProblem::TooDeep }];
     }
-    found(field, action)
+    collect_faults(field, action)
 }
 
 fn is_deeper(action: &Action, levels: usize) -> bool {
@@ -58,80 +58,82 @@ fn is_deeper(action: &Action, levels: usize) -> bool {
 
 /// The faults of the action at this place, inner ones first. If an action has several kinds, only the first
 /// is checked.
-fn found(place: &str, action: &Action) -> Vec<Fault> {
+fn collect_faults(place: &str, action: &Action) -> Vec<Fault> {
     let Some(kind) = action.kind() else {
         return vec![Fault { place: place.to_owned(), what: ActionProblem::NoKind }];
     };
-    let mut search = Search { place: format!("{place}.{}", kind.name()), faults: vec![] };
+    let mut collector = FaultCollector { place: format!("{place}.{}", kind.name()), faults: vec![] };
     match kind {
         ActionKind::Download(download) => {
-            search.text("from", &download.from);
-            search.text("to", &download.to);
-            search.text("user", &download.user);
+            collector.require_non_empty("from", &download.from);
+            collector.require_non_empty("to", &download.to);
+            collector.require_non_empty("user", &download.user);
         }
         ActionKind::Upload(upload) => {
-            search.text("to", &upload.to);
-            search.text("from", &upload.from);
-            search.text("user", &upload.user);
+            collector.require_non_empty("to", &upload.to);
+            collector.require_non_empty("from", &upload.from);
+            collector.require_non_empty("user", &upload.user);
         }
         ActionKind::Run(run) => {
-            search.text("path", &run.path);
-            search.text("user", &run.user);
-            search.env(&run.env);
+            collector.require_non_empty("path", &run.path);
+            collector.require_non_empty("user", &run.user);
+            collector.check_env(&run.env);
         }
         ActionKind::Timeout(timeout) => {
-            search.inner(timeout.action.as_deref());
-            search.member("timeout", timeout.timeout_ns > 0);
+            collector.check_inner(timeout.action.as_deref());
+            collector.require("timeout", timeout.timeout_ns > 0);
         }
-        ActionKind::EmitProgress(progress) => search.inner(progress.action.as_deref()),
-        ActionKind::Try(r#try) => search.inner(r#try.action.as_deref()),
+        ActionKind::EmitProgress(progress) => collector.check_inner(progress.action.as_deref()),
+        ActionKind::Try(r#try) => collector.check_inner(r#try.action.as_deref()),
         ActionKind::Parallel(list) | ActionKind::Serial(list) | ActionKind::Codependent(list) => {
-            search.each(list);
+            collector.check_list(list);
         }
     }
-    search.faults
+    collector.faults
 }
 
-struct Search {
+struct FaultCollector {
     place: String,
     faults: Vec<Fault>,
 }
 
-impl Search {
+impl FaultCollector {
     fn add(&mut self, what: ActionProblem) {
         self.faults.push(Fault { place: self.place.clone(), what });
     }
 
-    fn member(&mut self, name: &'static str, holds: bool) {
+    fn require(&mut self, name: &'static str, holds: bool) {
         if !holds {
             self.add(ActionProblem::Member(name));
         }
     }
 
-    fn text(&mut self, name: &'static str, text: &str) {
-        self.member(name, !text.is_empty());
+    fn require_non_empty(&mut self, name: &'static str, text: &str) {
+        self.require(name, !text.is_empty());
     }
 
-    fn env(&mut self, env: &[EnvVar]) {
+    fn check_env(&mut self, env: &[EnvVar]) {
         for fault in env.iter().filter_map(variable::fault) {
             self.add(ActionProblem::Variable(fault));
         }
     }
 
-    fn inner(&mut self, action: Option<&Action>) {
+    fn check_inner(&mut self, action: Option<&Action>) {
         match action {
-            Some(action) => self.faults.append(&mut found(&format!("{}.action", self.place), action)),
+            Some(action) => {
+                self.faults.append(&mut collect_faults(&format!("{}.action", self.place), action));
+            }
             None => self.add(ActionProblem::Member("action")),
         }
     }
 
-    fn each(&mut self, list: &List) {
-        self.member("actions", !list.actions.is_empty());
+    fn check_list(&mut self, list: &List) {
+        self.require("actions", !list.actions.is_empty());
         for (index, action) in list.actions.iter().enumerate() {
             match action {
                 Some(action) => {
                     let place = format!("{}.actions[{index}]", self.place);
-                    self.faults.append(&mut found(&place, action));
+                    self.faults.append(&mut collect_faults(&place, action));
                 }
                 None => self.add(ActionProblem::Null(index)),
             }

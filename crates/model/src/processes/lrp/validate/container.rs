@@ -37,7 +37,7 @@ impl Faults {
         self.must(is_hostname, "container.hostname", "a host name of at most 64 characters", quote(hostname));
         for (place, entry) in self.entries("container.tmpfs", tmpfs, MOUNTS_MAX) {
             let (path, options) = entry.split_once(':').unwrap_or((entry, ""));
-            self.path(&place, path, true);
+            self.absolute_path(&place, path);
             let are_options = options.bytes().all(|b| b.is_ascii_alphanumeric() || b"=,%_".contains(&b));
             self.must(are_options, &place, "PATH or PATH:OPTIONS such as /tmp:size=64m", quote(entry));
         }
@@ -49,11 +49,11 @@ impl Faults {
             [("container.cap_add", &container.cap_add), ("container.cap_drop", &container.cap_drop)]
         {
             for (place, name) in self.entries(field, names, MOUNTS_MAX) {
-                let is_known = is_among(CAPABILITIES, &bare(name, "CAP_"));
+                let is_known = is_among(CAPABILITIES, &normalize_name(name, "CAP_"));
                 self.must(is_known, &place, "a capability such as NET_ADMIN", quote(name));
             }
         }
-        let is_signal = stop_signal.is_empty() || is_signal(&bare(stop_signal, "SIG"));
+        let is_signal = stop_signal.is_empty() || is_signal(&normalize_name(stop_signal, "SIG"));
         self.must(is_signal, "container.stop_signal", "a signal such as SIGINT", quote(stop_signal));
     }
 
@@ -82,7 +82,7 @@ impl Faults {
 
 /// Returns a name in upper case and without `prefix`. Docker accepts it in any case, with or without the
 /// prefix.
-fn bare(name: &str, prefix: &str) -> String {
+fn normalize_name(name: &str, prefix: &str) -> String {
     let name = name.to_ascii_uppercase();
     name.strip_prefix(prefix).unwrap_or(&name).to_owned()
 }

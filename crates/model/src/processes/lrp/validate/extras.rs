@@ -28,9 +28,9 @@ impl Faults {
     pub(super) fn extras(&mut self, extras: &Extras, sent: &SandboxFields<'_>) {
         if !extras.is_empty() && !is_image(sent.rootfs) {
             for (field, _) in serde_json::json!(extras).as_object().into_iter().flatten() {
-                let suits_host =
+                let is_allowed_without_image =
                     matches!(&**field, "overlap" | "sockets" | "health_host" | "check_definition");
-                self.must(suits_host, field, "left out without an image", "set");
+                self.must(is_allowed_without_image, field, "left out without an image", "set");
             }
             return;
         }

@@ -59,13 +59,13 @@ impl Faults {
         if self.messages.is_empty() { Ok(()) } else { Err(self) }
     }
 
-    pub(super) fn field(&mut self, name: &str) {
+    pub(super) fn invalid_field(&mut self, name: &str) {
         self.messages.push(format!("Invalid field: {name}"));
     }
 
     pub(crate) fn field_unless(&mut self, name: &str, holds: bool) {
         if !holds {
-            self.field(name);
+            self.invalid_field(name);
         }
     }
 
@@ -79,7 +79,7 @@ impl Faults {
     /// Adds a fault. For a manifest it reads "`field` must be `form` but is `found`".
     pub(super) fn reject(&mut self, field: &str, form: &str, found: impl Display) {
         match self.wording {
-            MessageStyle::Diego => self.field(field),
+            MessageStyle::Diego => self.invalid_field(field),
             MessageStyle::Manifest => self.messages.push(format!("{field} must be {form} but is {found}")),
         }
     }
@@ -175,7 +175,7 @@ impl Faults {
     pub(super) fn routes(&mut self, routes: &Routes) {
         let mut found = Self::new(MessageStyle::Manifest);
         for (name, value) in routes {
-            let field = format!("routes.{}", cut(name));
+            let field = format!("routes.{}", truncate_escaped(name));
             let value = value.get();
             found.must(value != "null", &field, "any value except null", value);
         }
@@ -224,9 +224,9 @@ impl Faults {
 }
 
 pub(super) fn quote(text: &str) -> String {
-    if text.is_empty() { "missing".to_owned() } else { format!("\"{}\"", cut(text)) }
+    if text.is_empty() { "missing".to_owned() } else { format!("\"{}\"", truncate_escaped(text)) }
 }
 
-fn cut(text: &str) -> String {
+fn truncate_escaped(text: &str) -> String {
     text.chars().take(SHOWN_CHARS_MAX).flat_map(char::escape_debug).collect()
 }

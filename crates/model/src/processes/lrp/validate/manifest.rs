@@ -5,7 +5,7 @@ use std::{ops::RangeInclusive, sync::Arc};
 use capstan_types::{self as wire, DesiredLrpCreate, Extras, LrpManifest, Routes, StopRules, UpdateRules};
 
 use super::{
-    Faults, ValidDesired, checked,
+    Faults, ValidDesired, check_lrp,
     faults::{MessageStyle, SHOWN_CHARS_MAX, quote},
     routes::compact,
     sandbox::is_host_name,
@@ -60,7 +60,7 @@ pub fn extended_manifest(manifest: &LrpManifest, extras: &Extras) -> Result<Vali
         lrp.rootfs = ROOTFS.to_owned();
     }
     let mut faults = Faults::new(MessageStyle::Manifest);
-    let desired = checked(&lrp, extras, &mut faults);
+    let desired = check_lrp(&lrp, extras, &mut faults);
     faults.names(&lrp.routes);
     let health = own.health.as_ref().and_then(|health| faults.health(health, &lrp));
     faults.must(
@@ -88,7 +88,7 @@ pub fn extended_manifest(manifest: &LrpManifest, extras: &Extras) -> Result<Vali
             "\"stop-first\"",
         );
     } else if let Some(bindings) = bindings.filter(|bindings| bindings.is_exclusive()) {
-        // The author of a manifest may not know that its image has a `VOLUME`.
+        // Local data may come from a `VOLUME` of the image that the author does not know, so it causes no error.
         let starts_first = update.order.as_deref() == Some("start-first") && !bindings.has_local_data();
         faults.must(!starts_first, "update.order", "stop-first with volumes or publish", "\"start-first\"");
         rules.order = ReplacementOrder::StopFirst;
@@ -137,7 +137,7 @@ impl Faults {
         let listed = ports.iter().map(u16::to_string).collect::<Vec<_>>().join(" ");
         let listed = if listed.is_empty() { "none" } else { listed.as_str() };
         let form = format!("one of the ports of the LRP ({listed})");
-        let given = |port: u16| {
+        let describe_port = |port: u16| {
             let mut published = lrp.publish.iter().filter_map(|fixed| fixed.parse::<Publish>().ok());
             if published.any(|fixed| fixed.port == port) {
                 format!("{port}, which is only in publish; add it to ports too")
@@ -156,12 +156,12 @@ impl Faults {
                     path.starts_with('/') && !path.contains(|c: char| c.is_whitespace() || c.is_control());
                 self.must(is_path, "health.http", "a path such as /ready", quote(path));
                 let port = health.port.or(ports.first().copied());
-                let found = port.map_or_else(|| "missing".to_owned(), given);
+                let found = port.map_or_else(|| "missing".to_owned(), describe_port);
                 self.must(port.is_some_and(|port| ports.contains(&port)), "health.port", &form, found);
                 Some(Health::Http { port: port?, path: path.as_str().into() })
             }
             (None, Some(port), None) => {
-                self.must(ports.contains(&port), "health.tcp", &form, given(port));
+                self.must(ports.contains(&port), "health.tcp", &form, describe_port(port));
                 self.must(health.port.is_none(), "health.port", "left out with tcp", "set");
                 Some(Health::Tcp { port })
             }

@@ -70,7 +70,7 @@ pub fn desired(lrp: &DesiredLrpCreate) -> Result<ValidDesired, Faults> {
 /// The same with further fields.
 pub fn extended_desired(lrp: &DesiredLrpCreate, extras: &Extras) -> Result<ValidDesired, Faults> {
     let mut faults = Faults::new(MessageStyle::Diego);
-    let desired = checked(lrp, extras, &mut faults);
+    let desired = check_lrp(lrp, extras, &mut faults);
     let has_http_check = false;
     faults.health_host(extras, has_http_check);
     faults.none()?;
@@ -78,7 +78,7 @@ pub fn extended_desired(lrp: &DesiredLrpCreate, extras: &Extras) -> Result<Valid
 }
 
 /// The rules for an LRP, in Diego's order. The result is valid only if they add no fault.
-fn checked(lrp: &DesiredLrpCreate, extras: &Extras, faults: &mut Faults) -> Option<ValidDesired> {
+fn check_lrp(lrp: &DesiredLrpCreate, extras: &Extras, faults: &mut Faults) -> Option<ValidDesired> {
     let mut definition: Definition = lrp.convert();
     definition.sandbox.set_extras(extras);
     faults.must(!lrp.domain.is_empty(), "domain", "the name of a group of LRPs", "missing");

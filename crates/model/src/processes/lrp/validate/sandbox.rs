@@ -112,7 +112,7 @@ impl Faults {
         let mut found = self.sandbox(&sent!(task), extras, definition);
         found.needs_action("result_file", !task.result_file.is_empty(), &sent!(task));
         let has_names = task.network.as_ref().is_some_and(|network| !network.names.is_empty());
-        let of_lrps = [
+        let lrp_only_fields = [
             ("network.names", has_names),
             ("names in networks", extras.networks.iter().any(|network| !network.names.is_empty())),
             ("endpoint_mode", !extras.endpoint_mode.is_empty()),
@@ -123,7 +123,7 @@ impl Faults {
             ("health_host", !extras.health_host.is_empty()),
             ("check_definition", extras.check_definition.is_some()),
         ];
-        for (field, is_set) in of_lrps {
+        for (field, is_set) in lrp_only_fields {
             found.must(!is_set, field, "left out in a task", "set");
         }
         found.selector("where", &task.selector);
@@ -134,13 +134,13 @@ impl Faults {
     fn sandbox(&self, sent: &SandboxFields<'_>, extras: &Extras, definition: &impl Serialize) -> Self {
         let SandboxFields { rootfs, has_action, container, network, volumes, files, cell, .. } = *sent;
         let mut found = Self::new(MessageStyle::Manifest);
-        let is_used = container.is_some()
+        let uses_sandbox = container.is_some()
             || network.is_some()
             || !volumes.is_empty()
             || !files.is_empty()
             || !extras.is_empty();
-        // Diego's clients may send any URL.
-        let is_strict = is_used || !has_action || self.wording == MessageStyle::Manifest;
+        // Diego's clients may send any URL as `rootfs`, so it must be a valid image only if they use our extensions.
+        let is_strict = uses_sandbox || !has_action || self.wording == MessageStyle::Manifest;
         if is_strict && let Some(Err(fault)) = Image::from_rootfs(rootfs) {
             found.messages.push(format!("rootfs {} is not a valid image: {fault}", quote(rootfs)));
         }
@@ -158,12 +158,12 @@ impl Faults {
         found.files(files, has_image);
         found.extras(extras, sent);
         // A subpath may be a file, with its first content in `files`.
-        let is_whole =
+        let has_no_subpath =
             |path: &&String| extras.paths.get(*path).is_none_or(|options| options.subpath.is_empty());
         let paths = volumes
             .iter()
             .map(|mount| &mount.path)
-            .chain(files.iter().map(|file| &file.path).filter(is_whole));
+            .chain(files.iter().map(|file| &file.path).filter(has_no_subpath));
         let mut seen = BTreeSet::new();
         let mut paths = paths.map(|path| path.trim_end_matches('/')).filter(|path| !path.is_empty());
         if let Some(twice) = paths.find(|path| !seen.insert(*path)) {
@@ -175,7 +175,7 @@ impl Faults {
             "a machine of the cluster",
             quote(cell),
         );
-        let bytes = if is_used { encoding::encode(definition).len() } else { 0 };
+        let bytes = if uses_sandbox { encoding::encode(definition).len() } else { 0 };
         let form = format!("at most {MANIFEST_BYTES_MAX} bytes");
         let size = format!("{bytes} bytes: put large files into the image or a volume");
         found.must(bytes <= MANIFEST_BYTES_MAX, "the manifest with its files", &form, size);
@@ -216,9 +216,9 @@ impl Faults {
     }
 
     pub(super) fn network(&mut self, field: &str, network: &wire::Network) {
-        // Cells name a file after it.
+        // Cells use the network's name as a file name.
         self.directory_name(&format!("{field}.name"), &network.name);
-        // The guid is a name too.
+        // One less than the limit, because the guid counts as a name too.
         for (place, name) in self.entries(&format!("{field}.names"), &network.names, NAMES_MAX - 1) {
             self.must(is_host_name(name), &place, "a host name such as db", quote(name));
         }

@@ -41,7 +41,7 @@ pub(super) fn record_args(sequence: &Sequence, given: &JsonMap) -> Result<Vec<Re
 }
 
 /// Adds the defaults of optional args that were not passed, and the values of static ones, which always win.
-pub(super) fn fill_in(sequence: &Sequence, args: &mut JsonMap) {
+pub(super) fn apply_defaults(sequence: &Sequence, args: &mut JsonMap) {
     for arg in &sequence.args {
         let default = arg.default.as_deref().map(JsonText::string);
         match (arg.kind, default) {

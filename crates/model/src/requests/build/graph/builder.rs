@@ -7,9 +7,9 @@ use std::{
 
 use super::{
     BuildError, BuildProgress, BuiltRequest, CreateCall, CreateResponse,
-    args::{fill_in, record_args},
+    args::{apply_defaults, record_args},
     calls::{BoundaryJobs, Calls, ExpansionAt, NodeAt, NodeProgress, SequenceCall, work_name},
-    plan::{ChainPlan, Span, unordered},
+    plan::{ChainPlan, Span, to_place},
     spread::{self, EqualJobs, Machine},
 };
 use crate::{
@@ -191,12 +191,12 @@ impl<D: FnMut() -> JobId> Builder<D> {
             return Err(refused.clone());
         }
         for created in &created {
-            self.equal_jobs.note(created);
+            self.equal_jobs.record_output(created);
         }
         let mut calls = Vec::new();
         loop {
             for response in created {
-                self.take(response)?;
+                self.accept_created(response)?;
             }
             while let Some(at) = self.ready.pop_front() {
                 self.build_node(at, &mut calls)?;
@@ -212,7 +212,7 @@ impl<D: FnMut() -> JobId> Builder<D> {
         self.plan.as_mut().expect("a finished builder is not used again")
     }
 
-    fn take(&mut self, CreateResponse { job, result }: CreateResponse) -> Result<(), BuildError> {
+    fn accept_created(&mut self, CreateResponse { job, result }: CreateResponse) -> Result<(), BuildError> {
         let Some(PendingJob { at, job, mut args }) = self.creating.remove(&job) else { return Ok(()) };
         match result {
             Ok(output) => {
@@ -242,7 +242,7 @@ impl<D: FnMut() -> JobId> Builder<D> {
     ) -> Result<(), BuildError> {
         let specs = self.calls.specs.clone();
         let spec = specs.callee(name).expect("loaded specs call only sequences that exist");
-        fill_in(spec, &mut args);
+        apply_defaults(spec, &mut args);
         let path = || self.calls.path(caller.map(|at| at.node));
         let spec_selector =
             spec.selector.as_ref().map(|data| spread::selector(data, &args, path)).transpose()?;
@@ -257,7 +257,7 @@ impl<D: FnMut() -> JobId> Builder<D> {
         self.plan().link(outer.first, inner.first);
         self.plan().link(inner.last, outer.last);
         let parent = caller.map(|at| self.calls.list[at.node.call].sequence);
-        let begin = unordered(outer.first);
+        let begin = to_place(outer.first);
         self.plan().add_sequence(SequenceSpec { begin, parent, retry, retry_wait: wait }, backoff)?;
         let call = self.calls.list.len();
         let nodes: Vec<NodeProgress> = spec
@@ -307,7 +307,7 @@ impl<D: FnMut() -> JobId> Builder<D> {
         let machines = self.machines_of(at, node, &args)?;
         let count = machines.as_ref().map_or(elements.len(), Vec::len);
         self.plan().reserve(count.saturating_mul(if is_job { 1 } else { JOBS_PER_CALL }))?;
-        let around = if count > 1 { Some(self.add_around(node, sequence)?) } else { None };
+        let around = if count > 1 { Some(self.add_boundary_jobs(node, sequence)?) } else { None };
         let progress = &mut self.calls.list[at.call].nodes[at.node];
         progress.around = around;
         progress.expansions = vec![None; count];
@@ -373,7 +373,11 @@ impl<D: FnMut() -> JobId> Builder<D> {
         self.plan().label(first, &Label::Element(element));
     }
 
-    fn add_around(&mut self, node: &Node, sequence: SequencePlace) -> Result<BoundaryJobs, BuildError> {
+    fn add_boundary_jobs(
+        &mut self,
+        node: &Node,
+        sequence: SequencePlace,
+    ) -> Result<BoundaryJobs, BuildError> {
         let name = format!("repeat_{}", node.name);
         let outer = self.plan().add_wrappers(&name, sequence)?;
         let inner = self.plan().add_wrappers(&name, sequence)?;
@@ -397,8 +401,9 @@ impl<D: FnMut() -> JobId> Builder<D> {
             }
             NodeWork::Conditional(condition) => {
                 let value = self.calls.arg_of(at.node, node, &condition.arg);
-                let value =
-                    value.cloned().ok_or_else(|| self.calls.not_set(at.node, node, &condition.arg))?;
+                let value = value
+                    .cloned()
+                    .ok_or_else(|| self.calls.arg_not_set_error(at.node, node, &condition.arg))?;
                 let called = self.calls.choose(at.node, condition, &value)?;
                 // The chosen sequence gets the value too, as in Spin Cycle.
                 args.insert(condition.arg.clone(), value);
@@ -432,9 +437,9 @@ impl<D: FnMut() -> JobId> Builder<D> {
         args: JsonMap,
         selector: Option<Selector>,
     ) -> Result<Option<CreateCall>, BuildError> {
-        let SequenceCall { sequence, part: around, .. } = self.calls.list[at.node.call];
+        let SequenceCall { sequence, part: sequence_part, .. } = self.calls.list[at.node.call];
         let own_part = selector.map(|selector| self.plan().add_part(selector, Some(job_type))).transpose()?;
-        let shared_part = if own_part.is_none() && takes_slot(job_type) { around } else { None };
+        let shared_part = if own_part.is_none() && takes_slot(job_type) { sequence_part } else { None };
         if let Some(part) = shared_part {
             self.plan().parts.require(part, job_type);
         }
@@ -478,13 +483,13 @@ impl<D: FnMut() -> JobId> Builder<D> {
             progress.expansions[at.number] = Some(span);
             progress.expansions_left -= 1;
             if at.number + 1 == progress.expansions.len() {
-                // The last expansion of the list returns the args.
+                // Only the last expansion's exports become those of the node.
                 progress.exports = exports;
             }
             if progress.expansions_left > 0 {
                 return Ok(());
             }
-            let whole = self.enclose(at.node, node);
+            let whole = self.link_expansions(at.node, node);
             ended = self.link_node(at.node, whole, &specs);
         }
         Ok(())
@@ -500,7 +505,7 @@ impl<D: FnMut() -> JobId> Builder<D> {
     }
 
     /// Links the expansions of a node with the jobs around them. Returns the jobs at both ends.
-    fn enclose(&mut self, at: NodeAt, node: &Node) -> Span {
+    fn link_expansions(&mut self, at: NodeAt, node: &Node) -> Span {
         let progress = &self.calls.list[at.call].nodes[at.node];
         let spans: Vec<Span> =
             progress.expansions.iter().map(|span| span.expect("all expansions are built")).collect();

@@ -76,8 +76,9 @@ pub(super) struct ExpansionAt {
 impl Calls {
     /// The lists of a node. Lists that are too long are refused first.
     pub(super) fn elements(&self, at: NodeAt, node: &Node) -> Result<Elements, BuildError> {
-        let list =
-            |arg: &Arc<str>| self.arg_of(at, node, arg).cloned().ok_or_else(|| self.not_set(at, node, arg));
+        let list = |arg: &Arc<str>| {
+            self.arg_of(at, node, arg).cloned().ok_or_else(|| self.arg_not_set_error(at, node, arg))
+        };
         let elements = Elements::read(&node.each, list, || self.path(Some(at)))?;
         if elements.len() > JOBS_MAX { Err(BuildError::TooManyJobs) } else { Ok(elements) }
     }
@@ -102,7 +103,7 @@ impl Calls {
     pub(super) fn args_of(&self, at: NodeAt, node: &Node) -> Result<JsonMap, BuildError> {
         let give = |Rename { from, to }: &Rename| match self.arg_of(at, node, from) {
             Some(value) => Ok((to.clone(), value.clone())),
-            None => Err(self.not_set(at, node, from)),
+            None => Err(self.arg_not_set_error(at, node, from)),
         };
         node.args.iter().map(give).collect()
     }
@@ -117,7 +118,7 @@ impl Calls {
         set_before.or_else(|| call.args.get(arg))
     }
 
-    pub(super) fn not_set(&self, at: NodeAt, node: &Node, arg: &Arc<str>) -> BuildError {
+    pub(super) fn arg_not_set_error(&self, at: NodeAt, node: &Node, arg: &Arc<str>) -> BuildError {
         BuildError::ArgNotSet { path: self.path(Some(at)), job_type: work_name(node), arg: arg.clone() }
     }
 

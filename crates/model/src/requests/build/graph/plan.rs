@@ -190,9 +190,9 @@ impl<D: FnMut() -> JobId> ChainPlan<D> {
     pub(super) fn add_parallel(&mut self, begin: usize, running_max: u32, expansions: &[Span]) {
         let expansions = expansions
             .iter()
-            .map(|span| Expansion { first: unordered(span.first), last: unordered(span.last) })
+            .map(|span| Expansion { first: to_place(span.first), last: to_place(span.last) })
             .collect();
-        self.parallels.push(ParallelSpec { begin: unordered(begin), running_max, expansions });
+        self.parallels.push(ParallelSpec { begin: to_place(begin), running_max, expansions });
     }
 
     /// Adds a label to a `noop` that encloses other jobs. [`Self::keep_outline`] stores it.
@@ -212,7 +212,7 @@ impl<D: FnMut() -> JobId> ChainPlan<D> {
                 self.jobs[job].spec.bytes = label;
             }
         }
-        // One byte: every job has room for more in a command.
+        // This label takes only one byte, so it fits even if the others do not.
         self.jobs[order[0]].spec.bytes = Label::Request.to_bytes();
     }
 
@@ -223,7 +223,7 @@ impl<D: FnMut() -> JobId> ChainPlan<D> {
         order.sort_by_key(|at| jobs[*at].spec.id);
         let mut places = vec![JobPlace(0); jobs.len()];
         for (place, at) in order.iter().enumerate() {
-            places[*at] = unordered(place);
+            places[*at] = to_place(place);
         }
         let ordered = |place: JobPlace| places[place.0 as usize];
         for sequence in &mut sequences {
@@ -267,7 +267,7 @@ fn backoff_size(backoff: &Backoff) -> usize {
     WAIT_BYTES + backoff.wait_max.as_ref().map_or(0, wait_size)
 }
 
-/// A job's position as a place; the order of ids comes later.
-pub(super) fn unordered(job: usize) -> JobPlace {
+/// Converts a job's position to a place. It is provisional until `into_chain` has sorted the jobs by id.
+pub(super) fn to_place(job: usize) -> JobPlace {
     JobPlace(u32::try_from(job).expect("jobs are bounded"))
 }

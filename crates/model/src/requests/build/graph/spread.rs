@@ -70,7 +70,7 @@ impl EqualJobs {
         Some(call)
     }
 
-    pub(super) fn note(&mut self, created: &CreateResponse) {
+    pub(super) fn record_output(&mut self, created: &CreateResponse) {
         if let Some(output) = self.outputs.get_mut(&created.job) {
             *output = created.result.clone().ok();
         }

@@ -12,13 +12,17 @@ use crate::requests::{
 };
 
 impl ArchivedRequest {
-    /// The jobs that the next child of its step keeps; `None` if that one runs from its beginning. `now` is the frame
-    /// that it has, or that of its spec.
-    pub fn kept_in(&self, now: Option<&Frame>) -> Option<BTreeSet<JobPlace>> {
+    /// The jobs that the next child of its step keeps; `None` if that one runs from its beginning. `new_frame` is
+    /// the frame of that child, or that of its spec.
+    pub fn kept_jobs(&self, new_frame: Option<&Frame>) -> Option<BTreeSet<JobPlace>> {
         self.kept_data().ok()?;
-        let frame = match (self.policy.frame.as_deref(), now) {
-            (Some(frame), Some(now)) if frame.has_steps_of(now) && frame.item == now.item => frame,
-            (None, None) => return self.complete().ok(),
+        let frame = match (self.policy.frame.as_deref(), new_frame) {
+            (Some(frame), Some(new_frame))
+                if frame.has_steps_of(new_frame) && frame.item == new_frame.item =>
+            {
+                frame
+            }
+            (None, None) => return self.complete_jobs().ok(),
             _ => return None,
         };
         match frame.shape {
@@ -27,28 +31,32 @@ impl ArchivedRequest {
             // With `continue_on_error`, its only step has failed and yet counts as complete.
             FrameShape::Single if self.detail.jobs.iter().any(|job| job.mark == Some(Mark::Failed)) => None,
             FrameShape::Each { .. } => self.complete_items(frame),
-            FrameShape::Steps | FrameShape::Single | FrameShape::Guarded => self.complete().ok(),
+            FrameShape::Steps | FrameShape::Single | FrameShape::Guarded => self.complete_jobs().ok(),
         }
     }
 
     /// Plans the retry of this child as `built`, which its step has built again. `None` if it has to run from
     /// its beginning.
     pub(crate) fn retry_as(&self, built: &BuiltRequest) -> Option<RequestRetry> {
-        let now = built.policy.frame.as_deref();
-        let kept = self.kept_in(now)?;
+        let new_frame = built.policy.frame.as_deref();
+        let kept = self.kept_jobs(new_frame)?;
         if self.detail.created.args != built.args {
             return None;
         }
-        let Some((frame, now)) = self.policy.frame.as_deref().zip(now) else { return self.retry().ok() };
-        let places: BTreeMap<_, _> = if frame.shape == now.shape {
+        let Some((frame, new_frame)) = self.policy.frame.as_deref().zip(new_frame) else {
+            return self.retry().ok();
+        };
+        let places: BTreeMap<_, _> = if frame.shape == new_frame.shape {
             kept.into_iter().map(|job| (job, job)).collect()
         } else {
-            // The machines of `everywhere` have changed. The first job has no item of its own.
-            let new: BTreeMap<_, _> = built.chain.places().rev().map(|job| (now.item(job), job)).collect();
+            // The machines of `everywhere` have changed, so match jobs by their items. The first job has no item of its
+            // own, and the reverse order lets it win over later jobs without one.
+            let new: BTreeMap<_, _> =
+                built.chain.places().rev().map(|job| (new_frame.item(job), job)).collect();
             kept.into_iter().filter_map(|job| Some((job, *new.get(&frame.item(job))?))).collect()
         };
         let retry_of = self.retry_of(&places);
-        // Kept items leave their places to the others, wherever they are in the list.
+        // Kept items must not count against the limit of parallel items, wherever they are in the list.
         let chain = built.chain.without_expansions(&retry_of.kept);
         let policy = RequestPolicy { retry_of: Some(retry_of), ..built.policy.clone() };
         policy.check(&chain).ok()?;

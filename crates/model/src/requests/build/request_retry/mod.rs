@@ -140,13 +140,14 @@ impl ArchivedRequest {
     /// A retry with the old chain; approvals stay valid. Fails if nothing is left to run, or the job data was
     /// not kept.
     pub fn retry(&self) -> Result<RequestRetry, RetryRefusal> {
-        let kept = self.complete()?;
+        let kept = self.complete_jobs()?;
         let data = self.kept_data()?;
         let CreateRequest { request_type, args, chain, .. } = &*self.detail.created;
         let request_type = request_type.clone();
         let args = args.clone();
         let chain = chain.clone();
-        let retry_of = Some(self.retry_of(&kept.into_iter().map(|job| (job, job)).collect()));
+        let same_places: BTreeMap<JobPlace, JobPlace> = kept.into_iter().map(|job| (job, job)).collect();
+        let retry_of = Some(self.retry_of(&same_places));
         let policy = RequestPolicy {
             retry_of,
             parent: None,
@@ -168,7 +169,7 @@ impl ArchivedRequest {
     /// A retry with a graph that was built again with [`Self::args_with`]; approvals need new decisions.
     /// Fails if a complete job is missing in it or follows an approval, or if the args change nothing.
     pub fn retry_with(&self, built: BuiltRequest, given: &JsonMap) -> Result<RequestRetry, RetryRefusal> {
-        let complete = self.complete()?;
+        let complete = self.complete_jobs()?;
         let data = self.kept_data()?;
         if self.policy.frame.is_some() || built.policy.frame.is_some() {
             return Err(RetryRefusal::ArgsOfSteps(self.detail.summary.id));
@@ -196,7 +197,7 @@ impl ArchivedRequest {
             return Err(RetryRefusal::Other { job: matching::path(old, *job), mismatch: Mismatch::Machine });
         }
         let has_no_effect = !changed.is_empty()
-            && matching.leaves_the_same(&new_places)
+            && matching.are_other_jobs_equal(&new_places)
             && self.policy.parts == built.policy.parts;
         if has_no_effect {
             return Err(RetryRefusal::NoUse { args: changed });
@@ -230,7 +231,7 @@ impl ArchivedRequest {
     }
 
     /// Returns the complete jobs that a retry keeps. Fails if the whole request is complete.
-    fn complete(&self) -> Result<BTreeSet<JobPlace>, RetryRefusal> {
+    fn complete_jobs(&self) -> Result<BTreeSet<JobPlace>, RetryRefusal> {
         if self.detail.summary.state == RequestState::Complete {
             return Err(RetryRefusal::Complete(self.detail.summary.id));
         }

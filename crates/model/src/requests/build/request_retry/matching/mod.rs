@@ -103,7 +103,7 @@ impl<'a> ChainMatch<'a> {
     }
 
     /// Whether the other jobs are the same in both chains too, so that no job would run differently.
-    pub(super) fn leaves_the_same(&self, found: &BTreeMap<JobPlace, JobPlace>) -> bool {
+    pub(super) fn are_other_jobs_equal(&self, found: &BTreeMap<JobPlace, JobPlace>) -> bool {
         let taken: BTreeSet<JobPlace> = found.values().copied().collect();
         let left =
             |chain: &'a ValidChain, sequences: &[SequenceNumber], is_found: &dyn Fn(&JobPlace) -> bool| {
