@@ -81,27 +81,27 @@ impl SpecReader {
         first.into_iter().map(|(key, value)| (key, value)).collect()
     }
 
-    /// Reads a mapping with fixed `keys`, and reports all others. `habits` has keys of other systems, each with
-    /// the remedy.
+    /// Reads a mapping with fixed `keys`, and reports all others. `hints` has keys of other systems, each with
+    /// the advice to print for it.
     pub(super) fn fields<'t>(
         &mut self,
         tree: &'t Tree,
         field: &str,
         keys: &[&str],
-        habits: &[(&[&str], &str)],
+        hints: &[(&[&str], &str)],
     ) -> Fields<'t> {
         let entries = self.entries(tree, field, &format!("{{{}: …}}", keys[0]));
         let (known, unknown): (Vec<_>, Vec<_>) =
             entries.into_iter().partition(|(key, _)| keys.contains(&&*key.value));
-        // A finding names its step already.
+        // Every finding names the current step, so the message need not repeat it.
         let place = if self.node.as_deref() == Some(field) {
             String::new()
         } else {
             format!(" in {}", quoted(field))
         };
         for (key, _) in &unknown {
-            let habit = habits.iter().find(|(habits, _)| habits.contains(&&*key.value));
-            let help = habit.map_or_else(
+            let hint = hints.iter().find(|(foreign_keys, _)| foreign_keys.contains(&&*key.value));
+            let help = hint.map_or_else(
                 || did_you_mean(&key.value, keys.iter().copied()),
                 |(_, remedy)| format!("; {remedy}"),
             );
@@ -180,14 +180,14 @@ impl SpecReader {
     pub(super) fn identifier(&mut self, name: &Text, what: &str) -> Arc<str> {
         let is_legal = |c: char| c.is_ascii_alphanumeric() || c == '_';
         let text = &name.value;
-        let begins_well = text.starts_with(|c: char| !c.is_ascii_digit());
-        if !begins_well || !text.chars().all(is_legal) || text.len() > NAME_BYTES_MAX {
+        let has_valid_start = text.starts_with(|c: char| !c.is_ascii_digit());
+        if !has_valid_start || !text.chars().all(is_legal) || text.len() > NAME_BYTES_MAX {
             let legal: String =
                 text.chars().take(NAME_BYTES_MAX - 1).map(|c| if is_legal(c) { c } else { '_' }).collect();
             let message = format!(
                 "'{}' cannot name {what}: use up to {NAME_BYTES_MAX} letters, digits and _, as in {}{legal}",
                 quote(text),
-                if begins_well { "" } else { "_" },
+                if has_valid_start { "" } else { "_" },
             );
             self.fail(Rule::P2, name.at, message);
         }

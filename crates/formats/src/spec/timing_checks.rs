@@ -15,7 +15,7 @@ const TIMEOUT: &str = "a duration above zero, such as 30s, 5m or 1h30m";
 
 /// Only requests have a timeout.
 pub(super) fn check_sequence(body: &Sequence, findings: &mut SequenceFindings<'_>) {
-    let Some(timeout) = given(body.timeout.as_ref()) else { return };
+    let Some(timeout) = non_empty(body.timeout.as_ref()) else { return };
     if body.request != Some(true) {
         let message = "field 'timeout' is for sequences with 'request: true' only: it bounds a whole request; \
                        give the jobs of the sequence one each";
@@ -26,7 +26,7 @@ pub(super) fn check_sequence(body: &Sequence, findings: &mut SequenceFindings<'_
 
 /// Only a single job has a timeout, and a wait grows only if there is one.
 pub(super) fn check_node(node: &Node, findings: &mut SequenceFindings<'_>) {
-    if let Some(timeout) = given(node.timeout.as_ref()) {
+    if let Some(timeout) = non_empty(node.timeout.as_ref()) {
         let other = match node.category() {
             Some(Category::Sequence) => Some("sequence"),
             Some(Category::Conditional) => Some("conditional"),
@@ -58,9 +58,9 @@ fn check_timeout(timeout: &Text, findings: &mut SequenceFindings<'_>) {
 
 /// Checks `retryBackoff` and `retryWaitMax` (C5 to C8).
 fn check_backoff(node: &Node, findings: &mut SequenceFindings<'_>) {
-    let retry_wait = given(node.retry_wait.as_ref());
-    let backoff = given(node.retry_backoff.as_ref());
-    let wait_max = given(node.retry_wait_max.as_ref());
+    let retry_wait = non_empty(node.retry_wait.as_ref());
+    let backoff = non_empty(node.retry_backoff.as_ref());
+    let wait_max = non_empty(node.retry_wait_max.as_ref());
     let retries = node.retry.as_ref().is_some_and(|retry| retry.value > 0);
     for (field, text) in [("retryBackoff", backoff), ("retryWaitMax", wait_max)] {
         let Some(text) = text else { continue };
@@ -95,7 +95,7 @@ fn check_backoff(node: &Node, findings: &mut SequenceFindings<'_>) {
 }
 
 /// The text, unless it is empty.
-fn given(text: Option<&Text>) -> Option<&Text> {
+fn non_empty(text: Option<&Text>) -> Option<&Text> {
     text.filter(|text| !text.value.is_empty())
 }
 

@@ -17,7 +17,7 @@ const KINDS: [(&str, &[&str]); 3] =
     [("cron", &["zone", "overlap", "late"]), ("webhook", &["if", "paths"]), ("after", &["state"])];
 const KEYS: [&str; 10] =
     ["cron", "webhook", "after", "args", "if", "paths", "zone", "overlap", "late", "state"];
-const HABITS: [(&[&str], &str); 7] = [
+const UNKNOWN_KEY_HINTS: [(&[&str], &str); 7] = [
     (&["paths-ignore", "changes"], "write paths: [src, '!**/*.md']"),
     (&["events", "types", "on"], "write if: event.name == 'push'"),
     (&["branches", "tags", "filter", "when"], "write if: body.ref == 'refs/heads/main'"),
@@ -47,14 +47,18 @@ pub(super) fn read(
     let entries = triggers.map(|tree| reader.entries(tree, "triggers", example)).unwrap_or_default();
     let shorthand = schedule.map(|tree| (Text { value: "schedule".to_owned(), at: tree.at }, tree));
     if shorthand.is_some()
-        && let Some((twice, _)) = entries.iter().find(|(name, _)| name.value == "schedule")
+        && let Some((duplicate, _)) = entries.iter().find(|(name, _)| name.value == "schedule")
     {
-        reader.fail(Rule::P2, twice.at, "the key 'schedule' makes a trigger of this name; rename this one");
+        reader.fail(
+            Rule::P2,
+            duplicate.at,
+            "the key 'schedule' makes a trigger of this name; rename this one",
+        );
     }
     let named = entries.into_iter().map(|(name, tree)| (name.clone(), tree));
     let mut specs = Vec::new();
     for (name, tree) in shorthand.into_iter().chain(named) {
-        let before = reader.failures;
+        let failures_before = reader.failures;
         let label = reader.label(&name.value, name.at, "a trigger");
         let Some((when, args)) = trigger(reader, &name, tree, args) else { continue };
         let is_webhook = matches!(when, TriggerSource::Webhook { .. });
@@ -63,7 +67,7 @@ pub(super) fn read(
             _ => None,
         };
         let paths = tree.get("paths").map(|tree| paths(reader, tree)).unwrap_or_default();
-        if reader.failures == before {
+        if reader.failures == failures_before {
             let name = format!("{request_type}/{label}").into();
             specs.push(TriggerSpec { name, when, args, condition, paths });
         }
@@ -91,7 +95,7 @@ fn trigger(
         let args = args(reader, None, name.at, &[], declared);
         return Some((when?, args));
     }
-    let fields = reader.fields(tree, &name.value, &KEYS, &HABITS);
+    let fields = reader.fields(tree, &name.value, &KEYS, &UNKNOWN_KEY_HINTS);
     let Some((kind, others, main)) =
         KINDS.iter().find_map(|(kind, others)| Some((*kind, *others, fields.get(kind)?)))
     else {
@@ -121,7 +125,7 @@ fn trigger(
 fn condition(reader: &mut SpecReader, tree: &Tree) -> Option<Expression> {
     let parsed = Expression::parse_condition(&reader.text(tree, "if")?);
     let condition = parsed.inspect_err(|reason| reader.fail(Rule::P3, tree.at, reason)).ok()?;
-    for problem in unreadable(&condition, &WEBHOOK_ROOTS) {
+    for problem in reference_errors(&condition, &WEBHOOK_ROOTS) {
         reader.fail(Rule::P4, tree.at, problem);
     }
     Some(condition)
@@ -228,7 +232,7 @@ fn args(
     roots: &[&str],
     declared: &[Arg],
 ) -> Data {
-    let mut check = |expression: &Expression| unreadable(expression, roots);
+    let mut check = |expression: &Expression| reference_errors(expression, roots);
     let mut given = Vec::new();
     let settable = || declared.iter().filter(|arg| arg.kind != ArgKind::Static);
     for (name, tree) in tree.map(|tree| reader.entries(tree, "args", "{NAME: VALUE}")).unwrap_or_default() {
@@ -260,7 +264,7 @@ fn args(
 }
 
 /// A message for each name outside of `roots` that an expression reads.
-fn unreadable(expression: &Expression, roots: &[&str]) -> Vec<String> {
+fn reference_errors(expression: &Expression, roots: &[&str]) -> Vec<String> {
     let problem = |path: &Vec<&str>| match path[..] {
         ["args"] => Some("name one arg, as in args.NAME".to_owned()),
         ["event", field, ..] if roots == WEBHOOK_ROOTS && field != "name" => {

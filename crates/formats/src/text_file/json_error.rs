@@ -34,7 +34,7 @@ pub fn describe(text: &[u8], error: &Error) -> String {
     } else {
         read
     };
-    let member = match member_after(read) {
+    let member = match last_field_path(read) {
         path if path.is_empty() => String::new(),
         path => format!(", member {}", quote(&path)),
     };
@@ -48,8 +48,8 @@ enum PathSegment<'a> {
 }
 
 /// The path of the last field in `read`, such as `env[0].name`.
-fn member_after(read: &[u8]) -> String {
-    let mut places = Vec::new();
+fn last_field_path(read: &[u8]) -> String {
+    let mut segments = Vec::new();
     let mut string = &read[..0];
     let mut at = 0;
     while let Some(byte) = read.get(at) {
@@ -59,17 +59,17 @@ fn member_after(read: &[u8]) -> String {
                 string = until_quote(&read[at..]);
                 at += string.len() + 1;
             }
-            b'{' => places.push(PathSegment::Member(&read[..0])),
-            b'[' => places.push(PathSegment::Element(0)),
+            b'{' => segments.push(PathSegment::Member(&read[..0])),
+            b'[' => segments.push(PathSegment::Element(0)),
             b'}' | b']' => {
-                places.pop();
+                segments.pop();
             }
             b':' => {
-                if let Some(PathSegment::Member(name)) = places.last_mut() {
+                if let Some(PathSegment::Member(name)) = segments.last_mut() {
                     *name = string;
                 }
             }
-            b',' => match places.last_mut() {
+            b',' => match segments.last_mut() {
                 Some(PathSegment::Member(name)) => *name = &read[..0],
                 Some(PathSegment::Element(index)) => *index += 1,
                 None => {}
@@ -78,8 +78,8 @@ fn member_after(read: &[u8]) -> String {
         }
     }
     let mut path = String::new();
-    for place in places {
-        match place {
+    for segment in segments {
+        match segment {
             PathSegment::Member([]) => {}
             PathSegment::Member(name) => {
                 let dot = if path.is_empty() { "" } else { "." };

@@ -59,7 +59,7 @@ fn decode_utf8(bytes: &[u8]) -> Result<String, ParseError> {
     };
     let (valid, rest) = bytes.split_at(valid_bytes);
     let byte = rest.first().copied().unwrap_or_default();
-    // Below this, Latin-1 and the Windows code pages differ.
+    // Below 0xa0, Latin-1 and the Windows code pages differ, so no character is shown.
     let letter = if byte >= 0xa0 { format!(" ({} in Latin-1)", char::from(byte)) } else { String::new() };
     Err(ParseError::new(
         Position::after(&String::from_utf8_lossy(valid)),

@@ -17,12 +17,16 @@ pub fn reworded(message: &str, format: Format) -> Option<String> {
         return Some(format!("unknown value {}: expected {expected}", quote(found)));
     }
     let found = problem.strip_prefix("invalid type: ").or_else(|| problem.strip_prefix("invalid value: "))?;
-    let remedy = if is_quoted(found, expected) { ": remove the quotes" } else { "" };
-    Some(format!("found {}, expected {}{remedy}", value(found, format), kind(expected, format)))
+    let remedy = if fits_without_quotes(found, expected) { ": remove the quotes" } else { "" };
+    Some(format!(
+        "found {}, expected {}{remedy}",
+        describe_found(found, format),
+        describe_expected(expected, format)
+    ))
 }
 
 /// Rewords a value that serde describes, such as "integer `5`".
-fn value(found: &str, format: Format) -> String {
+fn describe_found(found: &str, format: Format) -> String {
     const KINDS: [(&str, &str); 4] = [
         ("integer ", "the number "),
         ("floating point ", "the number "),
@@ -31,7 +35,7 @@ fn value(found: &str, format: Format) -> String {
     ];
     match found {
         "sequence" => "a list".to_owned(),
-        "map" => object(format).to_owned(),
+        "map" => mapping_noun(format).to_owned(),
         _ => {
             let named = KINDS.iter().find_map(|(kind, words)| {
                 let value = found.strip_prefix(kind)?;
@@ -43,23 +47,23 @@ fn value(found: &str, format: Format) -> String {
 }
 
 /// Rewords serde's name for an expected type.
-fn kind(expected: &str, format: Format) -> &str {
+fn describe_expected(expected: &str, format: Format) -> &str {
     match expected {
         "a string" | "path string" if format == Format::Toml => "a text in quotes",
         "a string" | "path string" => "a text",
         "a boolean" => "true or false",
         "a sequence" => "a list",
-        "a map" => object(format),
+        "a map" => mapping_noun(format),
         "i32" | "i64" => "a whole number",
         "u16" => "a whole number from 0 to 65535",
         "u32" => "a whole number from 0 to 4294967295",
         "u64" | "usize" => "a whole number, 0 or more",
-        of_a_type if of_a_type.starts_with("struct ") => object(format),
+        of_a_type if of_a_type.starts_with("struct ") => mapping_noun(format),
         other => other,
     }
 }
 
-fn object(format: Format) -> &'static str {
+fn mapping_noun(format: Format) -> &'static str {
     match format {
         Format::Json => "an object",
         Format::Toml => "a table",
@@ -67,7 +71,7 @@ fn object(format: Format) -> &'static str {
 }
 
 /// Whether the value would fit without its quotes.
-fn is_quoted(found: &str, expected: &str) -> bool {
+fn fits_without_quotes(found: &str, expected: &str) -> bool {
     let text = found.strip_prefix("string \"").and_then(|text| text.strip_suffix('"'));
     text.is_some_and(|text| match expected {
         "a boolean" => matches!(text, "true" | "false"),

@@ -18,7 +18,7 @@ pub(super) fn only_document(text: &str) -> Result<Cow<'_, str>, ParseError> {
     let mut has_content = false;
     let mut end = None;
     let mut last_marker = Position::default();
-    let mut offset = mark_bytes(text);
+    let mut offset = bom_length(text);
     for (line, number) in text[offset..].split_inclusive('\n').zip(1..) {
         let after_marker = after_marker(line);
         if after_marker.is_some() {
@@ -60,7 +60,7 @@ const START: &str = "---";
 const END: &str = "...";
 
 /// The length of the byte-order mark in a text that was not [decoded](crate::text_file::decode) here.
-fn mark_bytes(text: &str) -> usize {
+fn bom_length(text: &str) -> usize {
     text.len() - text.trim_start_matches('\u{feff}').len()
 }
 
@@ -74,8 +74,9 @@ fn after_marker(line: &str) -> Option<&str> {
 /// If an invisible character stands before an error, it is the likely cause, and is reported instead.
 pub(super) fn explain(document: &str, error: ParseError) -> ParseError {
     let last_line = error.at.map_or(u64::MAX, |at| at.line);
-    let indent = false_indent(document).filter(|indent| indent.at.is_some_and(|at| at.line <= last_line));
-    indent.or_else(|| false_separator(document, last_line)).unwrap_or(error)
+    let indent =
+        lookalike_space_in_indent(document).filter(|indent| indent.at.is_some_and(|at| at.line <= last_line));
+    indent.or_else(|| lookalike_space_after_separator(document, last_line)).unwrap_or(error)
 }
 
 /// An error of the parser, in words for authors.
@@ -103,7 +104,7 @@ fn first_tab(document: &str, named: Position) -> Position {
 
 /// A character after a colon or dash that only looks like a space, on this line or the one before. YAML
 /// treats the whole as one text.
-fn false_separator(document: &str, last_line: u64) -> Option<ParseError> {
+fn lookalike_space_after_separator(document: &str, last_line: u64) -> Option<ParseError> {
     let lines = document.split_inclusive('\n').zip(1_u64..);
     let mut near = lines.filter(|(_, number)| (last_line.saturating_sub(1)..=last_line).contains(number));
     near.find_map(|(line, number)| {
@@ -111,12 +112,16 @@ fn false_separator(document: &str, last_line: u64) -> Option<ParseError> {
         let separates = line[..at].ends_with([':', '-']);
         let column = line[..at].chars().count() as u64 + 1;
         let place = Position { line: number, column };
-        separates
-            .then(|| ParseError::new(place, format!("{} stands in the place of a space", name(character))))
+        separates.then(|| {
+            ParseError::new(
+                place,
+                format!("{} stands in the place of a space", describe_character(character)),
+            )
+        })
     })
 }
 
-fn name(character: char) -> String {
+fn describe_character(character: char) -> String {
     let name = match character {
         '\u{a0}' => "a no-break space",
         _ => "a character that is not a space",
@@ -127,8 +132,8 @@ fn name(character: char) -> String {
 /// The first line whose indentation has a character that only looks like a space, such as the no-break spaces
 /// of web pages. YAML treats it as text, so the field after it gets another name. Strings in quotes and blocks
 /// may have such lines.
-pub(super) fn false_indent(document: &str) -> Option<ParseError> {
-    let mut suspects = indents(document);
+pub(super) fn lookalike_space_in_indent(document: &str) -> Option<ParseError> {
+    let mut suspects = suspect_indents(document);
     if suspects.is_empty() {
         return None;
     }
@@ -147,7 +152,7 @@ pub(super) fn false_indent(document: &str) -> Option<ParseError> {
     let first = suspects.first()?;
     Some(ParseError::new(
         Position::after(&document[..first.offset]),
-        format!("{} stands in the indentation; indent with spaces", name(first.character)),
+        format!("{} stands in the indentation; indent with spaces", describe_character(first.character)),
     ))
 }
 
@@ -173,12 +178,13 @@ impl Indent {
 }
 
 /// The first look-alike of a space in the indentation of each line.
-fn indents(document: &str) -> Vec<Indent> {
+fn suspect_indents(document: &str) -> Vec<Indent> {
     let mut found = Vec::new();
-    let mut offset = mark_bytes(document);
+    let mut offset = bom_length(document);
     for (line, number) in document[offset..].split_inclusive('\n').zip(1..) {
         let content = line.trim_start_matches(|character| character == ' ' || looks_like_space(character));
-        let spaces = &line[..line.len() - content.len()];
+        let indent_bytes = line.len() - content.len();
+        let spaces = &line[..indent_bytes];
         if let Some((at, character)) = spaces.char_indices().find(|(_, character)| *character != ' ') {
             let has_entry = content.starts_with("- ");
             found.push(Indent { offset: offset + at, line: number, character, has_entry });

@@ -100,7 +100,7 @@ pub(crate) fn read_leniently(text: &str) -> Result<Document, ParseError> {
     };
     let mut document =
         parse::document(&text, second.clone()).map_err(|error| layout::explain(&text, error))?;
-    document.misread.extend(second.into_iter().chain(layout::false_indent(&text)));
+    document.misread.extend(second.into_iter().chain(layout::lookalike_space_in_indent(&text)));
     Ok(document)
 }
 

@@ -53,7 +53,9 @@ pub(super) fn document(text: &str, second: Option<ParseError>) -> Result<Documen
     let (tokens, anchors, at, values, text_bytes, tags, repeated) = Default::default();
     let parser = Parser::new_from_str(source);
     let mut builder = TreeBuilder { source, parser, tokens, anchors, at, values, text_bytes, tags, repeated };
-    let tree = builder.tree(&mut 0, 0, None)?.unwrap_or(Tree::new(Value::Null, builder.at));
+    let mut next_token = 0;
+    let root = builder.tree(&mut next_token, 0, None)?;
+    let tree = root.unwrap_or(Tree::new(Value::Null, builder.at));
     let mut has_ended = false;
     for parsed in builder.parser {
         match parsed {
@@ -73,6 +75,7 @@ pub(super) fn document(text: &str, second: Option<ParseError>) -> Result<Documen
 
 impl TreeBuilder<'_> {
     /// Reads the value at the token `next`, and advances it. `None` at the end of a list or a mapping.
+    /// `alias` is the position of the alias that is being expanded, if any.
     fn tree(
         &mut self,
         next: &mut usize,
@@ -153,11 +156,11 @@ impl TreeBuilder<'_> {
         let tag = event.tag().map(ToString::to_string);
         let tag =
             tag.as_deref().map(|tag| tag.trim_start_matches("tag:yaml.org,2002:").trim_start_matches('!'));
-        let unfit = || ParseError::new(at, "the value does not fit its tag; remove the tag");
+        let tag_mismatch = || ParseError::new(at, "the value does not fit its tag; remove the tag");
         let token = match event {
             Event::Scalar(text, style, ..) => {
                 let is_plain = *style == ScalarStyle::Plain;
-                let mut tree = Tree::new(scalar::resolve(text, is_plain, tag).ok_or_else(unfit)?, at);
+                let mut tree = Tree::new(scalar::resolve(text, is_plain, tag).ok_or_else(tag_mismatch)?, at);
                 if !matches!(tree.value, Value::Text(_) | Value::Null) {
                     tree.written = Box::from(&**text);
                 }
@@ -167,7 +170,7 @@ impl TreeBuilder<'_> {
                 tree.style.is_merge_key = text == "<<" && tag.map_or(is_plain, |tag| tag == "merge");
                 Token::Value(tree)
             }
-            _ if tag.is_some_and(|tag| scalar::TAGS.contains(&tag)) => return Err(unfit()),
+            _ if tag.is_some_and(|tag| scalar::TAGS.contains(&tag)) => return Err(tag_mismatch()),
             Event::SequenceStart(..) => Token::Value(Tree::new(Value::List(Vec::new()), at)),
             Event::MappingStart(..) => Token::Value(Tree::new(Value::Mapping(Vec::new()), at)),
             Event::SequenceEnd | Event::MappingEnd | Event::StreamEnd => Token::End,
@@ -211,15 +214,15 @@ fn merge(value: Tree, merged: &mut Vec<(Text, Tree)>) -> Result<(), ParseError> 
 
 /// The bytes that the aliases of a file expand to, up to its first syntax error. Does not expand them.
 pub(crate) fn alias_bytes(text: &str) -> usize {
-    let mut anchored = BTreeMap::new();
+    let mut size_by_anchor = BTreeMap::new();
     // The anchor of each open list or mapping, and the size of the text before it.
     let mut open = Vec::new();
     let mut size = 0_usize;
-    let mut of_aliases = 0_usize;
+    let mut alias_total = 0_usize;
     for (event, _) in Parser::new_from_str(text.trim_start_matches('\u{feff}')).map_while(Result::ok) {
         let bytes = match event {
             Event::Scalar(value, _, anchor, _) => {
-                anchored.insert(anchor, VALUE_BYTES + value.len());
+                size_by_anchor.insert(anchor, VALUE_BYTES + value.len());
                 VALUE_BYTES + value.len()
             }
             Event::SequenceStart(_, anchor, _) | Event::MappingStart(_, anchor, _) => {
@@ -228,18 +231,18 @@ pub(crate) fn alias_bytes(text: &str) -> usize {
             }
             Event::SequenceEnd | Event::MappingEnd => {
                 if let Some((anchor, size_before)) = open.pop() {
-                    anchored.insert(anchor, size - size_before);
+                    size_by_anchor.insert(anchor, size - size_before);
                 }
                 0
             }
             Event::Alias(anchor) => {
-                let bytes = anchored.get(&anchor).copied().unwrap_or_default();
-                of_aliases = of_aliases.saturating_add(bytes);
+                let bytes = size_by_anchor.get(&anchor).copied().unwrap_or_default();
+                alias_total = alias_total.saturating_add(bytes);
                 bytes
             }
             _ => 0,
         };
         size = size.saturating_add(bytes);
     }
-    of_aliases
+    alias_total
 }

@@ -38,7 +38,7 @@ const COMMANDS: [(&str, &[&str]); 3] = [
     ("rollback", &["hide_data", "replace_data"]),
     ("down", &["volumes", "services", "profiles"]),
 ];
-const HABITS: [(&[&str], &str); 3] = [
+const UNKNOWN_KEY_HINTS: [(&[&str], &str); 3] = [
     (&["name", "project_name"], "write 'project'"),
     (&["env", "secrets", "dir", "timeout"], "put it beside 'compose'"),
     (&["build", "image"], "add a 'build' step, and write images: {SERVICE: \"${{ steps.STEP.image }}\"}"),
@@ -46,14 +46,14 @@ const HABITS: [(&[&str], &str); 3] = [
 
 impl StepsReader<'_> {
     pub(super) fn compose(&mut self, tree: &Tree, visible: &NamesInScope) -> Action {
-        let fields = self.reader.fields(tree, "compose", &COMPOSE_KEYS, &HABITS);
+        let fields = self.reader.fields(tree, "compose", &COMPOSE_KEYS, &UNKNOWN_KEY_HINTS);
         match fields.get("project") {
-            // The name of a directory in a workspace would start a second project, with empty volumes.
+            // No default: the name of a workspace's directory would start a second project, with empty volumes.
             None if !fields.has_unknown => {
                 let message = "'compose' needs a 'project': the name that capstan compose config prints";
                 self.reader.fail(Rule::P1, tree.at, message);
             }
-            Some(name) if constant(name).is_some_and(|name| !is_project_name(name)) => {
+            Some(name) if constant_text(name).is_some_and(|name| !is_project_name(name)) => {
                 self.reader.unexpected(name, "project", "a name of a-z, 0-9, - and _, such as shop");
             }
             _ => {}
@@ -65,14 +65,14 @@ impl StepsReader<'_> {
                 Some((command, _)) if name != command && COMMANDS.iter().any(|(other, _)| *other == name) => {
                     format!("'{name}' and '{command}' exclude each other; give each a step of its own")
                 }
-                Some(("down", further))
-                    if further.contains(&name) && fields.get(name).is_some_and(is_empty_list) =>
+                Some(("down", allowed_keys))
+                    if allowed_keys.contains(&name) && fields.get(name).is_some_and(is_empty_list) =>
                 {
                     format!(
                         "'{name}' is empty; name what 'down' removes, or leave the key out to remove everything"
                     )
                 }
-                Some((command, further)) if name != command && !further.contains(&name) => {
+                Some((command, allowed_keys)) if name != command && !allowed_keys.contains(&name) => {
                     format!("'{name}' has no effect beside '{command}', which deploys nothing; remove it")
                 }
                 None if name == "volumes" => "'volumes' deletes volumes, and needs 'down: true'".to_owned(),
@@ -105,7 +105,7 @@ impl StepsReader<'_> {
     /// Checks the value of `run`, `rollback` or `down`. It rejects `false`, because the step would deploy instead.
     fn check_command(&mut self, key: &str, tree: &Tree) {
         let is_number = |text: &str| text.parse::<u32>().is_ok_and(|number| number > 0);
-        let expected = match (key, constant(tree)) {
+        let expected = match (key, constant_text(tree)) {
             ("run", _) if !matches!(&tree.value, Value::List(words) if !words.is_empty()) => {
                 "a list: [SERVICE, PROGRAM, ARG, …]"
             }
@@ -121,7 +121,7 @@ impl StepsReader<'_> {
     fn service_images(&mut self, tree: &Tree, visible: &NamesInScope) -> Data {
         let mut images = Vec::new();
         for (service, image) in self.reader.entries(tree, "images", "{web: \"${{ steps.STEP.image }}\"}") {
-            if let Some(Err(problem)) = constant(image).map(|image| JobImage::new(image, None)) {
+            if let Some(Err(problem)) = constant_text(image).map(|image| JobImage::new(image, None)) {
                 self.reader.fail(Rule::P1, image.at, problem);
             }
             let image = Data::Text(self.template(image, &service.value, visible));
@@ -136,6 +136,6 @@ fn is_empty_list(tree: &Tree) -> bool {
 }
 
 /// The text of a scalar; `None` if it has an expression.
-fn constant(tree: &Tree) -> Option<&str> {
+fn constant_text(tree: &Tree) -> Option<&str> {
     tree.literal().filter(|text| !text.contains("${{"))
 }

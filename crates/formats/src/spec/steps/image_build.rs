@@ -12,7 +12,7 @@ use crate::{
 
 /// The keys of `build`.
 pub const BUILD_KEYS: [&str; 5] = ["context", "name", "dockerfile", "target", "args"];
-const HABITS: [(&[&str], &str); 6] = [
+const UNKNOWN_KEY_HINTS: [(&[&str], &str); 6] = [
     (&["file"], "write 'dockerfile'"),
     (&["build-args", "build_args"], "write args: {NAME: value}"),
     (&["tag", "tags", "image", "push"], "the cluster stores the image under 'name' and its digest"),
@@ -25,18 +25,18 @@ impl StepsReader<'_> {
     pub(super) fn image_build(&mut self, step: &str, tree: &Tree, visible: &NamesInScope) -> Action {
         let (context, fields) = match tree.value {
             Value::Mapping(_) => {
-                let fields = self.reader.fields(tree, "build", &BUILD_KEYS, &HABITS);
-                (self.checked_name(&fields, "context", visible, ImageBuild::check_path), fields)
+                let fields = self.reader.fields(tree, "build", &BUILD_KEYS, &UNKNOWN_KEY_HINTS);
+                (self.validated_field(&fields, "context", visible, ImageBuild::check_path), fields)
             }
             _ => (Some(self.checked(tree, "build", visible, ImageBuild::check_path)), Fields::default()),
         };
-        let name = self.checked_name(&fields, "name", visible, ImageBuild::check_name);
+        let name = self.validated_field(&fields, "name", visible, ImageBuild::check_name);
         let name =
             name.unwrap_or_else(|| Template::literal(&ImageBuild::default_name(&self.request_type, step)));
         let texts = [
             ("context", context),
             ("name", Some(name)),
-            ("dockerfile", self.checked_name(&fields, "dockerfile", visible, ImageBuild::check_path)),
+            ("dockerfile", self.validated_field(&fields, "dockerfile", visible, ImageBuild::check_path)),
             ("target", fields.get("target").map(|tree| self.template(tree, "target", visible))),
         ];
         let mut args: Vec<(Arc<str>, Data)> =

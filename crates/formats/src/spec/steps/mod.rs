@@ -69,7 +69,7 @@ pub const FILE_KEYS: [&str; 24] = [
     "schedule",
     "finally",
 ];
-const HABITS: [(&[&str], &str); 12] = [
+const UNKNOWN_KEY_HINTS: [(&[&str], &str); 12] = [
     (&["services"], "put it on each step that needs them; a compose file is for capstan compose up"),
     (&["everywhere"], "put it on a step, or on a group with all steps"),
     (
@@ -119,12 +119,12 @@ pub(super) fn read(
     path: &str,
     texts: &Texts<'_>,
 ) -> Sequence {
-    let fields = reader.fields(file, "the file", &FILE_KEYS, &HABITS);
+    let fields = reader.fields(file, "the file", &FILE_KEYS, &UNKNOWN_KEY_HINTS);
     let name = match fields.get("name") {
         Some(tree) => reader.literal(tree, "name").map(|name| reader.label(&name, tree.at, "a request type")),
         None => None,
     };
-    let name = name.unwrap_or_else(|| name_of(path));
+    let name = name.unwrap_or_else(|| file_stem(path));
     reader.sequence = Some(name.clone());
     for tag in tags {
         let message =
@@ -170,7 +170,7 @@ pub(super) fn read(
     frame.steps = main;
     if let Some(tree) = fields.get("finally") {
         let (finally_steps, _) = steps.group(tree, "finally", &visible.in_finally(ended));
-        guard(&mut frame, finally_steps);
+        append_finally(&mut frame, finally_steps);
     }
     // Each step gets the names of the outputs that expressions read.
     for step in &mut frame.steps {
@@ -193,7 +193,7 @@ impl StepsReader<'_> {
 }
 
 /// Replaces the steps of a frame with two groups: one with those steps, and after it one with the steps of `finally`.
-fn guard(frame: &mut Frame, mut finally_steps: Vec<Step>) {
+fn append_finally(frame: &mut Frame, mut finally_steps: Vec<Step>) {
     for step in &mut finally_steps {
         step.change_all(&mut |step| {
             if step.inner().is_empty() && step.timeout.is_none() {
@@ -209,7 +209,7 @@ fn guard(frame: &mut Frame, mut finally_steps: Vec<Step>) {
 }
 
 /// The file's name without its directory and its extension.
-fn name_of(path: &str) -> Arc<str> {
+fn file_stem(path: &str) -> Arc<str> {
     let file = path.rsplit('/').next().unwrap_or(path);
     file.rsplit_once('.').map(|(stem, _)| stem).filter(|stem| !stem.is_empty()).unwrap_or(file).into()
 }

@@ -1,32 +1,33 @@
 //! Finds the pipelines in a script whose failure a shell without `pipefail` would hide. It only guesses at the syntax.
 
-/// These hardly fail.
+/// Commands that hardly ever fail.
 const HARMLESS_WRITERS: [&str; 3] = ["echo", "printf", "yes"];
-/// These fail without input, or end early, which `pipefail` would turn into a failure.
-const JUDGING_READERS: [&str; 2] = ["grep", "head"];
+/// A pipeline that ends with one of these is not reported.
+/// They fail without input, or end early, which `pipefail` would turn into a failure.
+const EXEMPT_READERS: [&str; 2] = ["grep", "head"];
 
 pub(super) fn hides_failure(script: &str) -> bool {
     let is_one_of =
         |names: &[&str], command: &str| command.split_whitespace().take(2).any(|word| names.contains(&word));
     let hides = |pipeline: &str| {
         let Some((writers, reader)) = pipeline.rsplit_once('|') else { return false };
-        let is_judged = is_one_of(&JUDGING_READERS, reader) && !reader.contains(" -v");
+        let is_exempt = is_one_of(&EXEMPT_READERS, reader) && !reader.contains(" -v");
         let may_fail = writers.split('|').any(|writer| !is_one_of(&HARMLESS_WRITERS, writer));
-        may_fail && !is_judged
+        may_fail && !is_exempt
     };
-    let code = code(script).replace("||", ";").replace("&&", ";").replace("|\n", "|");
+    let code = strip_non_code(script).replace("||", ";").replace("&&", ";").replace("|\n", "|");
     !script.contains("pipefail") && code.split(['\n', ';', '(', '`']).any(hides)
 }
 
 /// Returns the script without strings, comments, here-documents and the patterns of `case`.
-fn code(script: &str) -> String {
+fn strip_non_code(script: &str) -> String {
     let mut code = String::new();
     let mut quote = None;
-    let mut end_of_document = None;
+    let mut heredoc_delimiter = None;
     for line in script.lines() {
-        if let Some(end) = end_of_document {
+        if let Some(end) = heredoc_delimiter {
             if line.trim() == end {
-                end_of_document = None;
+                heredoc_delimiter = None;
             }
             continue;
         }
@@ -46,7 +47,7 @@ fn code(script: &str) -> String {
             && let Some((_, rest)) = line.split_once("<<")
         {
             let marker = rest.split_whitespace().next();
-            end_of_document = marker.map(|marker| marker.trim_matches(['-', '"', '\'']));
+            heredoc_delimiter = marker.map(|marker| marker.trim_matches(['-', '"', '\'']));
         }
         for part in unquoted.split(';') {
             code += match part.split_once(')') {

@@ -44,23 +44,23 @@ fn volumes(reader: &mut SpecReader, tree: &Tree, has_image: bool) -> Option<Vec<
         reader.unexpected(tree, "volumes", "a list such as [{name: uploads, path: /data}]");
         return None;
     };
-    let before = reader.failures;
+    let failures_before = reader.failures;
     let written: Vec<_> = entries.iter().map(|entry| mount(reader, entry)).collect();
-    if reader.failures > before {
+    if reader.failures > failures_before {
         return None;
     }
     let mounts = validate::mounts(&written, has_image)
         .inspect_err(|faults| reader.fail(Rule::P1, tree.at, faults))
         .ok()?;
-    let mut taken = RESERVED.to_vec();
+    let mut used_paths = RESERVED.to_vec();
     for (Mount { path, .. }, entry) in mounts.iter().zip(entries) {
         let overlaps =
             |other: &&str| Path::new(other).starts_with(&**path) || Path::new(&**path).starts_with(other);
-        if let Some(other) = taken.iter().copied().find(overlaps) {
+        if let Some(other) = used_paths.iter().copied().find(overlaps) {
             let message = format!("the path '{}' overlaps '{}'; choose another", quote(path), quote(other));
             reader.fail(Rule::P1, entry.at, message);
         }
-        taken.push(path);
+        used_paths.push(path);
     }
     Some(mounts)
 }

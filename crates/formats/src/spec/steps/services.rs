@@ -17,7 +17,7 @@ const NAME_BYTES: usize = 63;
 
 /// The keys of a service.
 pub const SERVICE_KEYS: [&str; 6] = ["image", "command", "env", "ports", "health", "start_timeout"];
-const HABITS: [(&[&str], &str); 5] = [
+const UNKNOWN_KEY_HINTS: [(&[&str], &str); 5] = [
     (&["environment", "variables"], "write 'env'"),
     (&["healthcheck", "options"], "write health: {command: [PROGRAM, ARGUMENT]}"),
     (&["args", "cmd", "run"], "write command: [PROGRAM, ARGUMENT]"),
@@ -28,8 +28,12 @@ const HABITS: [(&[&str], &str); 5] = [
 impl StepsReader<'_> {
     pub(super) fn services(&mut self, tree: &Tree, visible: &NamesInScope) -> Box<[Service]> {
         let entries = self.reader.entries(tree, "services", "{db: {image: \"postgres:16\", ports: [5432]}}");
-        if let Some((beyond, _)) = entries.get(SERVICES_MAX) {
-            self.reader.fail(Rule::P1, beyond.at, format!("a step has at most {SERVICES_MAX} services"));
+        if let Some((first_excess, _)) = entries.get(SERVICES_MAX) {
+            self.reader.fail(
+                Rule::P1,
+                first_excess.at,
+                format!("a step has at most {SERVICES_MAX} services"),
+            );
         }
         let entries = entries.into_iter().take(SERVICES_MAX);
         let mut taken = BTreeSet::new();
@@ -44,17 +48,17 @@ impl StepsReader<'_> {
         visible: &NamesInScope,
         taken: &mut BTreeSet<u16>,
     ) -> Service {
-        let called = format!("the service '{}'", quote(&name.value));
+        let description = format!("the service '{}'", quote(&name.value));
         if !is_host_name(&name.value) {
             let rule =
                 format!("use up to {NAME_BYTES} of a-z 0-9 and -, begin with a letter, and avoid localhost");
-            self.reader.fail(Rule::P2, name.at, format!("{called} needs a host name: {rule}"));
+            self.reader.fail(Rule::P2, name.at, format!("{description} needs a host name: {rule}"));
         }
-        let before = self.reader.failures;
-        let fields = self.reader.fields(tree, &called, &SERVICE_KEYS, &HABITS);
+        let failures_before = self.reader.failures;
+        let fields = self.reader.fields(tree, &description, &SERVICE_KEYS, &UNKNOWN_KEY_HINTS);
         let image =
-            self.checked_name(&fields, "image", visible, |image| JobImage::new(image, None).map(drop));
-        let ports = self.reader.filled_list(fields.get("ports"), "ports", "[5432]");
+            self.validated_field(&fields, "image", visible, |image| JobImage::new(image, None).map(drop));
+        let ports = self.reader.non_empty_list(fields.get("ports"), "ports", "[5432]");
         let mappings =
             Vec::from_iter(ports.into_iter().filter_map(|port| self.reader.service_port(port, taken)));
         let localhost_ports = mappings.iter().filter_map(|(local, port)| Some(((*local)?, *port))).collect();
@@ -63,15 +67,16 @@ impl StepsReader<'_> {
         let mut checks: Vec<_> = ports.into_iter().map(ServiceCheck::Tcp).chain(health).collect();
         checks.dedup();
         let is_incomplete = image.is_none() || checks.is_empty();
-        if is_incomplete && self.reader.failures == before {
+        if is_incomplete && self.reader.failures == failures_before {
             let missing = if image.is_none() {
                 "an 'image'"
             } else {
                 "'ports' or 'health', so that its step can wait for it"
             };
-            self.reader.fail(Rule::P1, name.at, format!("{called} needs {missing}"));
+            self.reader.fail(Rule::P1, name.at, format!("{description} needs {missing}"));
         }
-        let command = self.reader.filled_list(fields.get("command"), "command", "[postgres, -c, fsync=off]");
+        let command =
+            self.reader.non_empty_list(fields.get("command"), "command", "[postgres, -c, fsync=off]");
         // Images read names that no shell could, such as `discovery.type`.
         let env = fields.get("env").map(|env| self.reader.entries(env, "env", "{NAME: value}"));
         Service {
@@ -99,7 +104,7 @@ impl StepsReader<'_> {
 
 impl SpecReader {
     fn service_health(&mut self, tree: &Tree, ports: &[u16]) -> Option<ServiceCheck> {
-        let habits: [(&[&str], &str); 2] = [
+        let hints: [(&[&str], &str); 2] = [
             (
                 &["every", "interval", "retries", "timeout"],
                 "the check repeats until the service's 'start_timeout'",
@@ -107,7 +112,7 @@ impl SpecReader {
             (&["test"], "write command: [PROGRAM, ARGUMENT]"),
         ];
         let keys = ["tcp", "http", "port", "command"];
-        let fields = self.fields(tree, "health", &keys, &habits);
+        let fields = self.fields(tree, "health", &keys, &hints);
         match keys.map(|key| fields.get(key)) {
             [Some(port), None, None, None] => self.port(port, "tcp").map(ServiceCheck::Tcp),
             [None, Some(page), port, None] if port.is_some() || !ports.is_empty() => {
@@ -119,7 +124,7 @@ impl SpecReader {
                 Some(ServiceCheck::Http { port, path })
             }
             [None, None, None, command @ Some(_)] => {
-                let words = self.filled_list(command, "command", "[redis-cli, ping]");
+                let words = self.non_empty_list(command, "command", "[redis-cli, ping]");
                 let words = words.into_iter().filter_map(|word| self.literal(word, "command"));
                 Some(ServiceCheck::Command(words.map(|word| word.to_string()).collect()))
             }
@@ -134,7 +139,7 @@ impl SpecReader {
     }
 
     /// The elements of an optional list. Reports a list that is present but empty.
-    fn filled_list<'t>(&mut self, tree: Option<&'t Tree>, field: &str, example: &str) -> Vec<&'t Tree> {
+    fn non_empty_list<'t>(&mut self, tree: Option<&'t Tree>, field: &str, example: &str) -> Vec<&'t Tree> {
         let Some(tree) = tree else { return Vec::new() };
         match &tree.value {
             Value::List(list) if !list.is_empty() => list.iter().collect(),

@@ -66,7 +66,7 @@ pub const OPTION_KEYS: [&str; 31] = [
     "everywhere",
     "skip_down",
 ];
-const HABITS: [(&[&str], &str); 18] = [
+const UNKNOWN_KEY_HINTS: [(&[&str], &str); 19] = [
     (&["umask"], "put it at the top of the file, or begin the script with umask 022"),
     (&["depends_on", "dependsOn", "depends", "dependencies", "deps", "after"], "write needs: [STEP]"),
     (&["script", "command", "cmd", "commands"], "write 'run'"),
@@ -115,7 +115,7 @@ impl StepsReader<'_> {
         }
         let mut steps: Vec<Step> = Vec::new();
         // For each step: its own number, and those of the steps that it needs, directly or not.
-        let mut ended_with = Vec::<BTreeSet<u32>>::new();
+        let mut transitive_needs = Vec::<BTreeSet<u32>>::new();
         // For each step: what later steps can read of it.
         let mut readable = Vec::<EndedSteps>::new();
         // The steps that no other needs yet. A step without `needs` waits for them.
@@ -130,16 +130,16 @@ impl StepsReader<'_> {
             }
             let outer_node = self.reader.node.replace(name.value.as_str().into());
             let needs = tree.get("needs").map_or_else(|| leaves.clone(), |needs| self.needs(needs, &steps));
-            let mut before: BTreeSet<u32> =
-                needs.iter().flat_map(|at| &ended_with[*at as usize]).copied().collect();
+            let mut predecessors: BTreeSet<u32> =
+                needs.iter().flat_map(|at| &transitive_needs[*at as usize]).copied().collect();
             let mut visible = outer.clone();
-            visible.steps.extend(before.iter().flat_map(|at| readable[*at as usize].clone()));
+            visible.steps.extend(predecessors.iter().flat_map(|at| readable[*at as usize].clone()));
             let (step, ended) = self.step(name, tree, visible);
-            leaves.retain(|at| !before.contains(at));
+            leaves.retain(|at| !predecessors.contains(at));
             leaves.insert(number);
-            before.insert(number);
+            predecessors.insert(number);
             steps.push(Step { needs: needs.into_iter().collect(), ..step });
-            ended_with.push(before);
+            transitive_needs.push(predecessors);
             readable.push(ended);
             self.reader.node = outer_node;
         }
@@ -173,7 +173,7 @@ impl StepsReader<'_> {
         }
         let keys: Vec<&str> = ACTIONS.into_iter().chain(OPTION_KEYS).collect();
         let fields = match tree.value {
-            Value::Mapping(_) => self.reader.fields(tree, &step_name, &keys, &HABITS),
+            Value::Mapping(_) => self.reader.fields(tree, &step_name, &keys, &UNKNOWN_KEY_HINTS),
             _ => Fields::default(),
         };
         let machines = fields.get("everywhere").map(|tree| self.selector(tree, "everywhere", &visible));
@@ -222,14 +222,14 @@ impl StepsReader<'_> {
             environment,
             ..Step::new(step_name, action)
         };
-        self.refuse_idle_options(&step, &fields);
+        self.reject_inapplicable_options(&step, &fields);
         let runs_program = matches!(step.action, Action::Script(_) | Action::Program(_));
         if visible.has_egress && !visible.has_image && runs_program {
             let problem = "'egress' cannot limit a step on the machine itself; add 'image', or move 'egress' to other steps";
             self.reader.fail(Rule::P1, tree.at, problem);
         }
         self.check_machines(&step, &fields, &visible);
-        let ended = ended(&step, inner);
+        let ended = readable_steps(&step, inner);
         (step.expand_compose(), ended)
     }
 
@@ -245,16 +245,16 @@ impl StepsReader<'_> {
     }
 
     /// Reports each option that has no effect on this kind of step.
-    fn refuse_idle_options(&mut self, step: &Step, fields: &Fields<'_>) {
+    fn reject_inapplicable_options(&mut self, step: &Step, fields: &Fields<'_>) {
         let is_script = matches!(step.action, Action::Script(_));
         let is_program = matches!(step.action, Action::Program(_));
         let is_group = matches!(step.action, Action::Group { .. });
         let job_type = if let Action::Job { job_type, .. } = &step.action { &**job_type } else { "noop" };
         let is_process = is_script || is_program || runs_process(job_type);
         let is_lrp_job = job_type.starts_with("lrp/");
-        let has_secrets = is_group || (is_process && !is_lrp_job);
+        let accepts_secrets = is_group || (is_process && !is_lrp_job);
         for key in fields.keys() {
-            let is_for = match &*key.value {
+            let applies_to = match &*key.value {
                 "env" | "secrets" | "dir" | "inputs" | "where" | "lock" | "idempotent"
                     if fields.get("compose").is_some_and(|keys| keys.get("run").is_some()) =>
                 {
@@ -272,9 +272,9 @@ impl StepsReader<'_> {
                 "fail_fast" if step.continue_on_error => "a step without 'continue_on_error'",
                 "parallel" | "fail_fast" if step.each.is_none() => "a step with 'each' or 'everywhere'",
                 "skip_down" if fields.get("everywhere").is_none() => "a step with 'everywhere'",
-                "where" | "everywhere" if !has_secrets => "'run', 'http', plugins and groups",
+                "where" | "everywhere" if !accepts_secrets => "'run', 'http', plugins and groups",
                 "with" if fields.get("uses").or(fields.get("request")).is_none() => "'uses' and 'request'",
-                "inputs" | "artifacts" if is_group || !has_secrets || job_type == "http-request" => {
+                "inputs" | "artifacts" if is_group || !accepts_secrets || job_type == "http-request" => {
                     "'run' and plugins"
                 }
                 "workspace" if !is_group => "a group, or the whole file",
@@ -286,15 +286,15 @@ impl StepsReader<'_> {
                 }
                 "volumes" | "memory_mb" | "cpu_millis" if !is_script && !is_program => "a step with 'run'",
                 "lock" | "idempotent" if !is_process => "a step that runs a process",
-                "grace" if !has_secrets || is_group => "'run', 'http' and plugins",
-                "secrets" if !has_secrets => "'run', 'http' and plugins",
-                "env" | "dir" | "secret_files" if !has_secrets || job_type == "http-request" => {
+                "grace" if !accepts_secrets || is_group => "'run', 'http' and plugins",
+                "secrets" if !accepts_secrets => "'run', 'http' and plugins",
+                "env" | "dir" | "secret_files" if !accepts_secrets || job_type == "http-request" => {
                     "'run' and plugins"
                 }
                 _ => continue,
             };
             if !fields.has_unknown {
-                let message = format!("'{}' has no effect here; it is for {is_for}", key.value);
+                let message = format!("'{}' has no effect here; it is for {applies_to}", key.value);
                 self.reader.fail(Rule::P1, key.at, message);
             }
         }
@@ -363,8 +363,9 @@ impl StepsReader<'_> {
         });
         visible.shell = shell.clone().or(visible.shell.take());
         visible.has_image |= fields.get("image").is_some();
-        let image = self.checked_name(fields, "image", visible, |image| JobImage::new(image, None).map(drop));
-        let network = self.checked_name(fields, "network", visible, check_network);
+        let image =
+            self.validated_field(fields, "image", visible, |image| JobImage::new(image, None).map(drop));
+        let network = self.validated_field(fields, "network", visible, check_network);
         if !visible.has_image
             && let Some(tree) = fields.get("network")
         {
@@ -387,7 +388,7 @@ impl StepsReader<'_> {
 
     fn egress(&mut self, tree: &Tree) -> Vec<String> {
         let mut rules = Vec::new();
-        // A list becomes null when it loses its last entry.
+        // A YAML list whose last entry was deleted parses as null, so null counts as an empty list.
         if matches!(tree.value, Value::Null) {
             return rules;
         }
@@ -404,7 +405,7 @@ impl StepsReader<'_> {
     }
 
     /// As [`Self::checked`], for an optional field.
-    pub(super) fn checked_name(
+    pub(super) fn validated_field(
         &mut self,
         fields: &Fields<'_>,
         field: &str,
@@ -422,9 +423,9 @@ impl StepsReader<'_> {
         visible: &NamesInScope,
         check: fn(&str) -> Result<(), StepError>,
     ) -> Template {
-        let before = self.reader.failures;
+        let failures_before = self.reader.failures;
         let name = self.template(tree, field, visible);
-        if self.reader.failures == before
+        if self.reader.failures == failures_before
             && name.expressions().next().is_none()
             && let Err(problem) = name.render(&Scope::default()).and_then(|name| check(&name))
         {
@@ -444,11 +445,11 @@ impl StepsReader<'_> {
     }
 
     fn items(&mut self, tree: &Tree, visible: &NamesInScope) -> Data {
-        let before = self.reader.failures;
+        let failures_before = self.reader.failures;
         let items = self.data(tree, "each", visible);
         let is_list = matches!(&items, Data::List(_))
             || matches!(&items, Data::Text(text) if text.only_expression().is_some());
-        if !is_list && self.reader.failures == before {
+        if !is_list && self.reader.failures == failures_before {
             self.reader.unexpected(tree, "each", "a list, or one expression such as ${{ steps.NAME.lines }}");
         }
         items
@@ -478,9 +479,9 @@ impl StepsReader<'_> {
                 ..Retry::default()
             };
         }
-        let habits: [(&[&str], &str); 2] =
+        let hints: [(&[&str], &str); 2] =
             [(&["limit", "max", "attempts"], "write 'times'"), (&["delay", "interval"], "write 'wait'")];
-        let fields = reader.fields(tree, "retry", &["times", "wait", "backoff", "wait_max"], &habits);
+        let fields = reader.fields(tree, "retry", &["times", "wait", "backoff", "wait_max"], &hints);
         for (key, needed) in [("wait", "times"), ("backoff", "wait"), ("wait_max", "backoff")] {
             if fields.get(key).is_some() && fields.get(needed).is_none() && !fields.has_unknown {
                 reader.fail(Rule::P1, tree.at, format!("'{key}' has no effect without '{needed}'"));
@@ -511,7 +512,7 @@ fn is_idempotent(action: &Action) -> bool {
 }
 
 /// What later steps can read of a step, and of the steps inside it.
-fn ended(step: &Step, mut ended: EndedSteps) -> EndedSteps {
+fn readable_steps(step: &Step, mut ended: EndedSteps) -> EndedSteps {
     let has_outputs = matches!(step.action, Action::Script(_) | Action::Program(_) | Action::Job { .. });
     let with_artifacts =
         step.with_inner().filter(|step| !step.artifacts().is_empty()).map(|step| step.name.clone()).collect();
@@ -526,7 +527,7 @@ fn ended(step: &Step, mut ended: EndedSteps) -> EndedSteps {
         },
     );
     for inside in ended.values_mut() {
-        // The outputs of an `each` are lists, with null for those that are missing.
+        // With `each`, an output always exists: it is a list, with null for each item that lacks it.
         let was_certain = !inside.is_uncertain || step.each.is_some();
         if step.continue_on_error {
             inside.condition = None;

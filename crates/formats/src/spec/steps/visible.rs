@@ -83,20 +83,24 @@ impl NamesInScope {
                 read.entry(step.into()).or_default().insert(output.into());
             }
         }
-        let mismatches =
-            expression.comparisons().into_iter().filter_map(|(name, other)| self.mismatch(name, other));
-        let bad_references = references.iter().filter_map(|path| self.problem(expression, path, names));
+        let mismatches = expression
+            .comparisons()
+            .into_iter()
+            .filter_map(|(name, other)| self.comparison_error(name, other));
+        let bad_references =
+            references.iter().filter_map(|path| self.reference_error(expression, path, names));
         bad_references.chain(mismatches).collect()
     }
 
     /// Finds a comparison with a state that does not exist, or of a number with a value that is always a string.
-    fn mismatch(&self, name: &str, other: &str) -> Option<String> {
+    fn comparison_error(&self, name: &str, other: &str) -> Option<String> {
         let is_number = other.parse::<f64>().is_ok();
         let path: Reference<'_> = name.split('.').collect();
         let word = other.strip_prefix(['\'', '"']).and_then(|rest| rest.strip_suffix(['\'', '"']));
-        let is_no_state = word.is_some_and(|word| !STATES.contains(&word) && !word.contains(['\'', '"']));
+        let is_unknown_state =
+            word.is_some_and(|word| !STATES.contains(&word) && !word.contains(['\'', '"']));
         let remedy = match path[..] {
-            ["steps", _, STATE] | ["request", STATE] if is_no_state => {
+            ["steps", _, STATE] | ["request", STATE] if is_unknown_state => {
                 return Some(format!("{name} is never {other}; the states are {}", STATES.join(", ")));
             }
             ["args", arg] if is_number && self.strings.contains(arg) => {
@@ -112,7 +116,7 @@ impl NamesInScope {
     }
 
     /// Why an expression cannot read this reference here; `None` if it can.
-    fn problem(
+    fn reference_error(
         &self,
         expression: &Expression,
         path: &Reference<'_>,
@@ -166,7 +170,7 @@ impl NamesInScope {
         names: &BTreeSet<Arc<str>>,
     ) -> Option<String> {
         let Some(ended) = self.steps.get(step) else { return Some(why_not_ended(step, names)) };
-        let is_checked = |condition: &Expression| {
+        let guards_output = |condition: &Expression| {
             ended.condition.as_ref() == Some(condition)
                 || condition.references().iter().any(|path| path[..] == ["steps", step, STATE])
         };
@@ -178,7 +182,7 @@ impl NamesInScope {
             Some(format!("step '{step}' has only 'image' and 'state'"))
         } else if ended.is_uncertain
             && !expression.has_default()
-            && !self.conditions.iter().chain([expression]).any(is_checked)
+            && !self.conditions.iter().chain([expression]).any(guards_output)
         {
             Some(format!("step '{step}' may not complete; write steps.{step}.{output} | default('')"))
         } else {
