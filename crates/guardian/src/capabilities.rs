@@ -23,16 +23,16 @@ const NEEDED: CapabilitySet = CapabilitySet::SETUID
 const ALL: CapabilitySet = NEEDED.union(CapabilitySet::SYS_PTRACE);
 
 /// Whether this thread can run work as another user.
-pub(crate) fn are_held() -> bool {
+pub(crate) fn can_switch_user() -> bool {
     capabilities(None).is_ok_and(|sets| sets.effective.contains(NEEDED))
 }
 
 /// Whether a program that this thread executes could inherit any of them.
-pub(crate) fn are_inherited() -> bool {
+pub(crate) fn are_inheritable() -> bool {
     capabilities(None).is_ok_and(|sets| sets.inheritable.intersects(ALL))
 }
 
-pub(crate) fn give_up() -> Result<(), Errno> {
+pub(crate) fn drop_user_switching() -> Result<(), Errno> {
     remove(ALL)
 }
 
@@ -52,7 +52,7 @@ pub(crate) fn remove(unwanted: CapabilitySet) -> Result<(), Errno> {
     let errno = |error: rustix::io::Errno| Errno::from_raw(error.raw_os_error());
     let mut sets = capabilities(None).map_err(errno)?;
     if !sets.permitted.union(sets.inheritable).intersects(unwanted) {
-        // The seccomp filter of an older unit forbids the call below.
+        // Skip the needless `capset`, which the seccomp filter of an older systemd unit forbids.
         return Ok(());
     }
     for set in [&mut sets.effective, &mut sets.permitted, &mut sets.inheritable] {

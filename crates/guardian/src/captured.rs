@@ -26,7 +26,7 @@ impl Sink for Tail {
     fn push(&mut self, read: &[u8]) {
         self.kept.extend_from_slice(read);
         if self.kept.len() > 2 * STREAM_BYTES_MAX {
-            self.cut();
+            self.trim_to_limit();
         }
     }
 }
@@ -43,11 +43,11 @@ impl Tail {
     }
 
     pub(crate) fn finish(mut self) -> CapturedOutput {
-        self.cut();
+        self.trim_to_limit();
         CapturedOutput { bytes: self.kept, dropped: self.dropped }
     }
 
-    fn cut(&mut self) {
+    fn trim_to_limit(&mut self) {
         let excess = self.kept.len().saturating_sub(STREAM_BYTES_MAX);
         self.kept.drain(..excess);
         self.dropped += excess as u64;

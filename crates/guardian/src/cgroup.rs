@@ -28,6 +28,8 @@ use crate::{processes::descends_from, protocol::instance::Resources};
 const MOUNT: &str = "/sys/fs/cgroup";
 /// The place of version 2 on a machine that has its controllers in version 1.
 const HYBRID_MOUNT: &str = "/sys/fs/cgroup/unified";
+/// In `/proc/self/cgroup`, the line of version 2 has an empty list of controllers.
+const V2_HIERARCHY: &str = "";
 /// The usual `cpu.shares` of version 1, for a weight of 100.
 const SHARES_USUAL: u64 = 1024;
 /// The microseconds that a thousandth of a core gets of the kernel's default period, 100 ms.
@@ -37,7 +39,7 @@ const QUOTA_PER_MILLI: u64 = 100;
 #[derive(Debug)]
 pub(crate) struct Cgroups {
     name: String,
-    place: OnceCell<CgroupParents>,
+    parents: OnceCell<CgroupParents>,
     /// The parent of the groups that exist only for freezing.
     freezers: OnceCell<Option<PathBuf>>,
 }
@@ -73,13 +75,13 @@ impl Cgroups {
 
     /// Continues with the parent that another binary has made. A new search would remove groups that have no
     /// process at the moment.
-    pub(crate) fn resume(name: String, place: Option<CgroupParents>) -> Self {
-        Self { name, place: place.map_or_else(OnceCell::new, OnceCell::from), freezers: OnceCell::new() }
+    pub(crate) fn resume(name: String, parents: Option<CgroupParents>) -> Self {
+        Self { name, parents: parents.map_or_else(OnceCell::new, OnceCell::from), freezers: OnceCell::new() }
     }
 
     /// `None` before the first group.
-    pub(crate) fn known_place(&self) -> Option<&CgroupParents> {
-        self.place.get()
+    pub(crate) fn known_parents(&self) -> Option<&CgroupParents> {
+        self.parents.get()
     }
 
     /// Makes the group of an instance; `None` if this machine does not allow groups.
@@ -87,12 +89,12 @@ impl Cgroups {
     /// # Errors
     /// A limit cannot be set. The instance must not run without it.
     pub(crate) fn make(&self, instance: &str, resources: &Resources) -> io::Result<Option<Cgroup>> {
-        let place = self.place();
-        let directories: Vec<PathBuf> = place.bases().iter().map(|base| base.join(instance)).collect();
+        let parents = self.parents();
+        let directories: Vec<PathBuf> = parents.bases().iter().map(|base| base.join(instance)).collect();
         for directory in &directories {
             make_group(directory)?;
         }
-        let events = match place {
+        let events = match parents {
             CgroupParents::None(_) => return Ok(None),
             CgroupParents::V2(base) => limit_v2(&base.join(instance), resources)?,
             CgroupParents::V1 { memory, cpu } => {
@@ -118,21 +120,22 @@ impl Cgroups {
 
     /// The parent of the groups for freezing; `None` if the usual groups are of version 2, or it cannot be made.
     fn freezers(&self) -> Option<&PathBuf> {
-        let is_needed = !matches!(self.place(), CgroupParents::V2(_));
+        let is_needed = !matches!(self.parents(), CgroupParents::V2(_));
         self.freezers.get_or_init(|| if is_needed { freezer_base(&self.name) } else { None }).as_ref()
     }
 
     /// As [`Self::make`], but fails if this machine does not support one of the limits.
-    pub(crate) fn enforce(&self, job: &str, resources: &Resources) -> io::Result<Cgroup> {
-        let lacks_cpu = resources.cpu_millis > 0 && self.unlimited().iter().any(|it| it.limit == Limit::Cpu);
+    pub(crate) fn make_enforcing(&self, job: &str, resources: &Resources) -> io::Result<Cgroup> {
+        let lacks_cpu = resources.cpu_millis > 0
+            && self.unsupported_limits().iter().any(|entry| entry.limit == Limit::Cpu);
         let group = if lacks_cpu { None } else { self.make(job, resources)? };
         group.ok_or_else(|| Errno::EOPNOTSUPP.into())
     }
 
     /// The limits that this machine does not support.
-    pub(crate) fn unlimited(&self) -> Vec<Unlimited> {
+    pub(crate) fn unsupported_limits(&self) -> Vec<Unlimited> {
         let of = |limit, reason: &String| Unlimited { limit, reason: reason.as_str().into() };
-        match self.place() {
+        match self.parents() {
             CgroupParents::V2(_) | CgroupParents::V1 { cpu: Ok(_), .. } => Vec::new(),
             CgroupParents::V1 { cpu: Err(reason), .. } => vec![of(Limit::Cpu, reason)],
             CgroupParents::None(reason) => {
@@ -141,14 +144,14 @@ impl Cgroups {
         }
     }
 
-    fn place(&self) -> &CgroupParents {
-        self.place.get_or_init(|| CgroupParents::find(&self.name))
+    fn parents(&self) -> &CgroupParents {
+        self.parents.get_or_init(|| CgroupParents::find(&self.name))
     }
 }
 
 impl Drop for Cgroups {
     fn drop(&mut self) {
-        let bases = self.place.get().map(CgroupParents::bases).unwrap_or_default();
+        let bases = self.parents.get().map(CgroupParents::bases).unwrap_or_default();
         for base in bases.into_iter().chain(self.freezers.get().and_then(Option::as_deref)) {
             // If it is not empty yet, the next incarnation removes it.
             let _ = fs::remove_dir(base);
@@ -162,7 +165,7 @@ impl CgroupParents {
         let memberships = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
         let is_unified = Path::new(MOUNT).join("cgroup.controllers").exists();
         let parents = if is_unified {
-            own_group(&memberships, "").and_then(|group| v2_base(&group, name)).map(Self::V2)
+            own_group(&memberships, V2_HIERARCHY).and_then(|group| v2_base(&group, name)).map(Self::V2)
         } else {
             let memory = v1_base(&memberships, "memory", name);
             let cpu = || v1_base(&memberships, "cpu", name).map_err(|error| error.to_string());
@@ -190,7 +193,7 @@ pub(crate) fn name_of(directory_mark: &OsStr) -> String {
 }
 
 /// The processes in groups that an earlier incarnation left.
-pub(crate) fn left_members(name: &str) -> Vec<Pid> {
+pub(crate) fn leftover_processes(name: &str) -> Vec<Pid> {
     existing_bases(name)
         .iter()
         .flat_map(|base| directories_in(base))
@@ -199,7 +202,7 @@ pub(crate) fn left_members(name: &str) -> Vec<Pid> {
 }
 
 /// Removes empty groups that an earlier incarnation left.
-pub(crate) fn remove_left_groups(name: &str) {
+pub(crate) fn remove_leftover_groups(name: &str) {
     for base in existing_bases(name) {
         remove_empty(&base);
         // If it is not empty yet, the next incarnation removes it.
@@ -319,7 +322,7 @@ fn own_group(memberships: &str, controller: &str) -> io::Result<PathBuf> {
             has_controller.then(|| path.trim_start_matches('/').into())
         })
         .ok_or_else(|| match controller {
-            "" => io::Error::other("this node has no cgroup v2"),
+            V2_HIERARCHY => io::Error::other("this node has no cgroup v2"),
             controller => io::Error::other(format!("this node has no cgroup for {controller}")),
         })
 }
@@ -327,7 +330,7 @@ fn own_group(memberships: &str, controller: &str) -> io::Result<PathBuf> {
 /// Makes the parent group of version 1 for one controller, below the group of this process.
 fn v1_base(memberships: &str, controller: &str, name: &str) -> io::Result<PathBuf> {
     let base = Path::new(MOUNT).join(controller).join(own_group(memberships, controller)?).join(name);
-    make_group(&base).map_err(about("making", &base))?;
+    make_group(&base).map_err(with_context("making", &base))?;
     Ok(base)
 }
 
@@ -337,8 +340,8 @@ fn make_group(directory: &Path) -> io::Result<()> {
     fs::set_permissions(directory, Permissions::from_mode(0o755))
 }
 
-/// Adds the attempt to an error.
-fn about(attempt: &str, path: &Path) -> impl Fn(io::Error) -> io::Error {
+/// Prefixes an error with the attempted operation and its path.
+fn with_context(attempt: &str, path: &Path) -> impl Fn(io::Error) -> io::Error {
     move |error| io::Error::new(error.kind(), format!("{attempt} {}: {error}", path.display()))
 }
 
@@ -349,9 +352,10 @@ fn about(attempt: &str, path: &Path) -> impl Fn(io::Error) -> io::Error {
 fn v2_base(own: &Path, name: &str) -> io::Result<PathBuf> {
     let own = v2_group(own, name);
     let group = Path::new(MOUNT).join(own);
-    if !own.as_os_str().is_empty() {
-        let members = group.join("cgroup.procs");
-        let members = fs::read_to_string(&members).map_err(about("reading", &members))?;
+    let is_root_group = own.as_os_str().is_empty();
+    if !is_root_group {
+        let members_file = group.join("cgroup.procs");
+        let members = fs::read_to_string(&members_file).map_err(with_context("reading", &members_file))?;
         // Idle keepers are below this process.
         let is_ours = |pid| [Pid::this(), Pid::parent()].contains(&pid) || descends_from(pid, Pid::this());
         if !members.lines().all(|pid| pid.parse().map(Pid::from_raw).is_ok_and(is_ours)) {
@@ -360,13 +364,14 @@ fn v2_base(own: &Path, name: &str) -> io::Result<PathBuf> {
             ));
         }
         let node_group = group.join(node_group(name));
-        fs::create_dir_all(&node_group).map_err(about("making", &node_group))?;
+        fs::create_dir_all(&node_group).map_err(with_context("making", &node_group))?;
         for pid in members.lines() {
-            fs::write(node_group.join("cgroup.procs"), pid).map_err(about("moving to", &node_group))?;
+            fs::write(node_group.join("cgroup.procs"), pid)
+                .map_err(with_context("moving to", &node_group))?;
         }
     }
     let base = group.join(name);
-    make_group(&base).map_err(about("making", &base))?;
+    make_group(&base).map_err(with_context("making", &base))?;
     for directory in [&group, &base] {
         let controllers = directory.join("cgroup.subtree_control");
         fs::write(&controllers, "+memory +cpu").map_err(|error| match error.kind() {
@@ -374,7 +379,7 @@ fn v2_base(own: &Path, name: &str) -> io::Result<PathBuf> {
                 "the cgroup {} lacks the controller memory or cpu",
                 directory.display()
             )),
-            _ => about("writing", &controllers)(error),
+            _ => with_context("writing", &controllers)(error),
         })?;
     }
     Ok(base)
@@ -387,7 +392,8 @@ fn v2_mount() -> &'static Path {
 
 /// Makes the parent of the groups for freezing. `None` if this process may not move others to a group below its own.
 fn freezer_base(name: &str) -> Option<PathBuf> {
-    let own = own_group(&fs::read_to_string("/proc/self/cgroup").ok()?, "").ok()?;
+    let memberships = fs::read_to_string("/proc/self/cgroup").ok()?;
+    let own = own_group(&memberships, V2_HIERARCHY).ok()?;
     let group = v2_mount().join(v2_group(&own, name));
     access(&group.join("cgroup.procs"), AccessFlags::W_OK).ok()?;
     let base = group.join(name);
@@ -410,7 +416,9 @@ fn existing_bases(name: &str) -> Vec<PathBuf> {
     let v1 = ["memory", "cpu"].map(|controller| {
         Some(Path::new(MOUNT).join(controller).join(own_group(&memberships, controller).ok()?).join(name))
     });
-    let v2 = own_group(&memberships, "").ok().map(|group| v2_mount().join(v2_group(&group, name)).join(name));
+    let v2 = own_group(&memberships, V2_HIERARCHY)
+        .ok()
+        .map(|group| v2_mount().join(v2_group(&group, name)).join(name));
     v1.into_iter().chain([v2]).flatten().filter(|base| base.is_dir()).collect()
 }
 
@@ -439,19 +447,19 @@ mod tests {
     #[test]
     fn missing_limits_are_listed_with_the_reason() {
         let cgroups = |place| Cgroups::resume(String::new(), Some(place));
-        let unlimited = |place| {
-            let listed = cgroups(place).unlimited();
+        let unsupported_limits = |place| {
+            let listed = cgroups(place).unsupported_limits();
             listed.into_iter().map(|it| format!("{}: {}", it.limit, it.reason)).collect::<Vec<_>>()
         };
         let memory = PathBuf::from("/nowhere/memory");
         let missing = || "no group".to_owned();
-        assert_eq!(unlimited(CgroupParents::V2("/nowhere".into())), [""; 0]);
+        assert_eq!(unsupported_limits(CgroupParents::V2("/nowhere".into())), [""; 0]);
         assert_eq!(
-            unlimited(CgroupParents::V1 { memory: memory.clone(), cpu: Ok("/nowhere".into()) }),
+            unsupported_limits(CgroupParents::V1 { memory: memory.clone(), cpu: Ok("/nowhere".into()) }),
             [""; 0]
         );
-        assert_eq!(unlimited(CgroupParents::V1 { memory, cpu: Err(missing()) }), ["cpu: no group"]);
-        assert_eq!(unlimited(CgroupParents::None(missing())), ["memory: no group", "cpu: no group"]);
+        assert_eq!(unsupported_limits(CgroupParents::V1 { memory, cpu: Err(missing()) }), ["cpu: no group"]);
+        assert_eq!(unsupported_limits(CgroupParents::None(missing())), ["memory: no group", "cpu: no group"]);
     }
 
     #[test]
@@ -460,7 +468,7 @@ mod tests {
         let only_memory = CgroupParents::V1 { memory: memory.path().into(), cpu: Err(String::new()) };
         let starts = |place, cpu_millis| {
             let resources = Resources { memory_bytes: 1 << 30, cpu_weight: 0, cpu_millis };
-            Cgroups::resume(String::new(), Some(place)).enforce("job", &resources).is_ok()
+            Cgroups::resume(String::new(), Some(place)).make_enforcing("job", &resources).is_ok()
         };
         assert!(starts(only_memory.clone(), 0));
         assert!(!starts(only_memory, 500));

@@ -19,7 +19,7 @@ use crate::{
     cgroup::Cgroup,
     clock::{self, BootTime},
     defaults::ProcessDefaults,
-    drain::{Drain, Sink, unblocked},
+    drain::{Drain, Sink, into_nonblocking},
     keeper::{
         self, Files, Isolation, Keeper, KeeperPool, KeeperReport, ProgramEnd, ProgramPlan, Survivors, Task,
     },
@@ -39,9 +39,9 @@ use crate::{
 const DRAIN_MAX: Duration = Duration::from_secs(1);
 /// The longest wait for the death of everything that a process left. The guardian may lack the right to kill
 /// it.
-const DEATH_MAX: Duration = Duration::from_secs(5);
+const DESCENDANTS_WAIT_MAX: Duration = Duration::from_secs(5);
 /// The time for a keeper to react to the order to kill. It cannot while the start of its process hangs.
-const OBEY_MAX: Duration = Duration::from_secs(2);
+const KEEPER_KILL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A started process, until its end is reported.
 #[derive(Debug)]
@@ -53,14 +53,15 @@ pub(crate) struct Child {
     stderr: Drain<TimedTail>,
     report: Drain<Tail>,
     started_at: Timestamp,
-    cut: Option<KillReason>,
+    /// Why the guardian ends the process; `None` until it begins to.
+    kill_reason: Option<KillReason>,
     kill_at: Option<(BootTime, KillReason)>,
     /// When a keeper that has reported nothing is killed itself.
     kill_keeper_at: Option<BootTime>,
     exit: Option<Exit>,
     keeper_end: Option<KeeperEnd>,
     /// Whether a purge kills it, keeper included.
-    pub(crate) is_condemned: bool,
+    pub(crate) is_being_purged: bool,
     /// Whether its keeper runs an earlier binary, and so cannot read another task.
     is_restored: bool,
     cgroup: Option<Cgroup>,
@@ -127,17 +128,17 @@ impl Child {
         let (keeper, report) = keepers.start(defaults, &task)?;
         Ok(Self {
             keeper: Some(keeper),
-            stdin: stdin.map(|pipe| Input { pipe: unblocked(pipe), bytes: spec.stdin, written: 0 }),
+            stdin: stdin.map(|pipe| Input { pipe: into_nonblocking(pipe), bytes: spec.stdin, written: 0 }),
             stdout: tail_of(stdout),
             stderr: tail_of(stderr),
             report: tail_of(report),
             started_at: clock::wall(),
-            cut: None,
+            kill_reason: None,
             kill_at: spec.deadline.map(|wait| (BootTime::now().after(wait), KillReason::DeadlineOver)),
             kill_keeper_at: None,
             exit: None,
             keeper_end: None,
-            is_condemned: false,
+            is_being_purged: false,
             is_restored: false,
             cgroup: cgroup.cloned(),
         })
@@ -148,7 +149,7 @@ impl Child {
         self.keeper.as_ref().map(|keeper| keeper.pid)
     }
 
-    fn order(&self, order: KeeperOrder) {
+    fn signal_keeper(&self, order: KeeperOrder) {
         if let Some(keeper) = self.pid() {
             order.send(keeper);
         }
@@ -209,7 +210,7 @@ impl Child {
 
     /// Queues the new output for the log, if it has one.
     pub(crate) fn write_log(&mut self, key: ProcessKey, spool: &Spool) {
-        if self.has_log() || spool.wants_all_of(key) {
+        if self.has_log() || spool.forwards_output_of(key) {
             let mut pieces = self.stdout.sink_mut().take_unlogged(Stream::Stdout);
             pieces.extend(self.stderr.sink_mut().take_unlogged(Stream::Stderr));
             spool.append(key, pieces, self.stdout.sink().end() + self.stderr.sink().end());
@@ -218,7 +219,7 @@ impl Child {
 
     /// Whether a pipe must stay unread for now. The rest of an ended process is read at once, so that a slow disk
     /// does not delay its report.
-    pub(crate) fn waits_for(&self, spool: &Spool, pipe: Pipe) -> bool {
+    pub(crate) fn is_backpressured(&self, spool: &Spool, pipe: Pipe) -> bool {
         spool.is_full()
             && matches!(pipe, Pipe::Stdout | Pipe::Stderr)
             && self.has_log()
@@ -230,9 +231,9 @@ impl Child {
         if self.exit.is_some() {
             return;
         }
-        if self.cut.is_none() {
-            self.cut = Some(KillReason::Stopped);
-            self.order(KeeperOrder::Stop);
+        if self.kill_reason.is_none() {
+            self.kill_reason = Some(KillReason::Stopped);
+            self.signal_keeper(KeeperOrder::Stop);
         }
         let wanted = (now.after(grace), KillReason::Killed);
         self.kill_at = Some(self.kill_at.map_or(wanted, |known| known.min(wanted)));
@@ -241,39 +242,40 @@ impl Child {
     /// When [`Child::tick`] has something to do.
     pub(crate) fn due_at(&self) -> Option<BootTime> {
         match &self.exit {
-            Some(exit) => Some(self.report_at(exit)),
+            Some(exit) => Some(self.report_deadline(exit)),
             None => self.kill_at.map(|(at, _)| at).into_iter().chain(self.kill_keeper_at).min(),
         }
     }
 
     /// Kills the process if its grace or its deadline is over.
     pub(crate) fn tick(&mut self, now: BootTime) {
-        if let Some((at, cut)) = self.kill_at
+        if let Some((at, reason)) = self.kill_at
             && at <= now
             && self.exit.is_none()
         {
-            self.kill(cut);
+            self.kill(reason);
         }
         let is_keeper_overdue = self.kill_keeper_at.take_if(|at| *at <= now).is_some();
-        if is_keeper_overdue && self.report.sink().bytes().is_empty() {
+        let has_keeper_reported = !self.report.sink().bytes().is_empty();
+        if is_keeper_overdue && !has_keeper_reported {
             processes::kill_all(self.pid().as_slice());
         }
     }
 
     /// Kills the process and everything that it started.
-    pub(crate) fn kill(&mut self, cut: KillReason) {
+    pub(crate) fn kill(&mut self, reason: KillReason) {
         if self.exit.is_none() {
-            self.cut = self.cut.max(Some(cut));
+            self.kill_reason = self.kill_reason.max(Some(reason));
             self.kill_at = None;
-            self.kill_keeper_at.get_or_insert(BootTime::now().after(OBEY_MAX));
-            self.order(KeeperOrder::EndAll);
+            self.kill_keeper_at.get_or_insert(BootTime::now().after(KEEPER_KILL_TIMEOUT));
+            self.signal_keeper(KeeperOrder::EndAll);
         }
     }
 
     /// Kills the process, and leaves the rest to a purge.
-    pub(crate) fn condemn(&mut self) {
-        if !self.is_condemned {
-            self.is_condemned = true;
+    pub(crate) fn kill_for_purge(&mut self) {
+        if !self.is_being_purged {
+            self.is_being_purged = true;
             self.kill(KillReason::LeaseOver);
         }
     }
@@ -302,26 +304,27 @@ impl Child {
 
     /// Its keeper, if that can serve another job. An order may still be on its way to any other one.
     pub(crate) fn take_idle_keeper(&mut self) -> Option<Keeper> {
-        let is_reusable = self.keeper_end == Some(KeeperEnd::Done) && self.cut.is_none() && !self.is_restored;
+        let is_reusable =
+            self.keeper_end == Some(KeeperEnd::Done) && self.kill_reason.is_none() && !self.is_restored;
         if is_reusable { self.keeper.take() } else { None }
     }
 
     /// Whether its end can be reported: nothing below its keeper is alive and its output is read, or that
     /// takes too long. `has_orphans`: whether a process is left that was below any killed keeper.
-    pub(crate) fn is_settled(&self, now: BootTime, has_orphans: bool) -> bool {
-        let is_alone = match self.keeper_end {
+    pub(crate) fn is_ready_to_report(&self, now: BootTime, has_orphans: bool) -> bool {
+        let are_descendants_gone = match self.keeper_end {
             None => false,
             Some(KeeperEnd::Done) => true,
             Some(KeeperEnd::Killed) => !has_orphans,
         };
         let is_drained = !self.stdout.is_open() && !self.stderr.is_open();
-        let is_overdue = self.exit.as_ref().is_some_and(|exit| self.report_at(exit) <= now);
-        (is_alone && is_drained) || is_overdue
+        let is_overdue = self.exit.as_ref().is_some_and(|exit| self.report_deadline(exit) <= now);
+        (are_descendants_gone && is_drained) || is_overdue
     }
 
     /// The latest moment to report its end.
-    fn report_at(&self, exit: &Exit) -> BootTime {
-        let wait = if self.keeper_end == Some(KeeperEnd::Done) { DRAIN_MAX } else { DEATH_MAX };
+    fn report_deadline(&self, exit: &Exit) -> BootTime {
+        let wait = if self.keeper_end == Some(KeeperEnd::Done) { DRAIN_MAX } else { DESCENDANTS_WAIT_MAX };
         exit.seen_after_boot.after(wait)
     }
 
@@ -329,9 +332,8 @@ impl Child {
     pub(crate) fn into_report(self) -> Option<EndReport> {
         let Exit { ending, seen_at, .. } = self.exit?;
         let ran_out_of_memory = self.cgroup.as_ref().is_some_and(Cgroup::ran_out_of_memory);
-        // A process that ended before it got SIGTERM was not stopped.
-        let ended_before_stop = self.cut == Some(KillReason::Stopped) && !ending.got_sigterm;
-        let cut = match self.cut {
+        let ended_before_stop = self.kill_reason == Some(KillReason::Stopped) && !ending.got_sigterm;
+        let kill_reason = match self.kill_reason {
             Some(reason) if !ended_before_stop => Some(reason),
             _ if ran_out_of_memory => Some(KillReason::OutOfMemory),
             _ => None,
@@ -341,7 +343,7 @@ impl Child {
         }
         Some(EndReport {
             end: ending.end,
-            cut,
+            cut: kill_reason,
             started_at: self.started_at,
             finished_at: seen_at,
             is_scratch_removed: KeeperReport::read(self.report.sink().bytes()).is_scratch_removed,
@@ -360,7 +362,7 @@ impl Child {
 }
 
 /// The report for a process that could not be made.
-pub(crate) fn not_made(step: StartStep, error: &io::Error) -> EndReport {
+pub(crate) fn start_failure_report(step: StartStep, error: &io::Error) -> EndReport {
     let now = clock::wall();
     EndReport {
         end: End::NotStarted(StartFailure { step, errno: errno_of(error) }),

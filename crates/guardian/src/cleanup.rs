@@ -52,9 +52,9 @@ pub fn clean_up(data: &Path) -> io::Result<Cleanup> {
     let mut lock = Lock::open(data)?;
     let waited = !lock.try_take()?;
     if waited {
-        until(GUARDIAN_WAIT, || lock.try_take())?;
+        poll_until(GUARDIAN_WAIT, || lock.try_take())?;
     }
-    let killed = end_left(data, &mut lock)?;
+    let killed = clean_up_leftovers(data, &mut lock)?;
     lock.release()?;
     Ok(Cleanup { killed, waited })
 }
@@ -68,7 +68,7 @@ pub(crate) fn claim(data: &Path) -> io::Result<Lock> {
     let mut lock = Lock::open(data)?;
     let in_use =
         |by: String| io::Error::new(io::ErrorKind::ResourceBusy, format!("{}: {by}", data.display()));
-    until(GUARDIAN_WAIT, || {
+    poll_until(GUARDIAN_WAIT, || {
         if socket::connect(data).is_ok() {
             return Err(in_use("another guardian serves this directory".to_owned()));
         }
@@ -79,15 +79,15 @@ pub(crate) fn claim(data: &Path) -> io::Result<Lock> {
         }
         lock.try_take()
     })?;
-    end_left(data, &mut lock)?;
+    clean_up_leftovers(data, &mut lock)?;
     Ok(lock)
 }
 
 /// Kills everything that earlier guardians left, takes their lock, and removes the scratch directories and the
 /// socket of a service that has crashed. Returns the number of killed processes.
-fn end_left(data: &Path, lock: &mut Lock) -> io::Result<usize> {
+fn clean_up_leftovers(data: &Path, lock: &mut Lock) -> io::Result<usize> {
     let killed = kill_marked(data)?;
-    if !until(DEATH_WAIT, || lock.try_take())? {
+    if !poll_until(DEATH_WAIT, || lock.try_take())? {
         return Err(io::Error::new(io::ErrorKind::TimedOut, "an earlier guardian still holds guardian.lock"));
     }
     scratch::remove_all(data)?;
@@ -108,28 +108,29 @@ pub fn kill_marked(data: &Path) -> io::Result<usize> {
     let mark = environment::directory_mark(data)?;
     let group = cgroup::name_of(&mark);
     let mut killed = BTreeSet::new();
-    let mut left = Vec::new();
+    let mut leftovers = Vec::new();
     let began = Instant::now();
-    let gone = until(DEATH_WAIT, || {
+    let gone = poll_until(DEATH_WAIT, || {
         let all = processes::all()?;
-        left = marked(&mark, &all);
-        left.extend(cgroup::left_members(&group));
-        let mut condemned = left.clone();
+        leftovers = marked(&mark, &all);
+        leftovers.extend(cgroup::leftover_processes(&group));
+        let mut to_kill = leftovers.clone();
         if began.elapsed() < KEEPERS_WAIT {
             // Keepers are spared at first, so that they can kill everything below them.
-            condemned.retain(|pid| processes::variable(*pid, environment::KEEPER).is_none());
+            to_kill.retain(|pid| processes::variable(*pid, environment::KEEPER).is_none());
         } else {
-            condemned.extend(processes::descendants(left.iter().copied(), &all));
+            to_kill.extend(processes::descendants(leftovers.iter().copied(), &all));
         }
-        processes::kill_all(&condemned);
-        killed.extend(condemned);
-        Ok(left.is_empty())
+        processes::kill_all(&to_kill);
+        killed.extend(to_kill);
+        Ok(leftovers.is_empty())
     })?;
     if gone {
-        cgroup::remove_left_groups(&group);
+        cgroup::remove_leftover_groups(&group);
         return Ok(killed.len());
     }
-    let names: Vec<String> = left.iter().map(|pid| format!("{pid} ({})", processes::name(*pid))).collect();
+    let names: Vec<String> =
+        leftovers.iter().map(|pid| format!("{pid} ({})", processes::name(*pid))).collect();
     let message = format!("these processes of an earlier incarnation did not end: {}", names.join(", "));
     Err(io::Error::new(io::ErrorKind::TimedOut, message))
 }
@@ -163,7 +164,7 @@ fn node_with_guardian(mark: &OsStr, all: &[Process]) -> Option<Pid> {
 }
 
 /// Repeats `done` until it returns true or `wait` is over. Returns its last result.
-fn until(wait: Duration, mut done: impl FnMut() -> io::Result<bool>) -> io::Result<bool> {
+fn poll_until(wait: Duration, mut done: impl FnMut() -> io::Result<bool>) -> io::Result<bool> {
     let started = Instant::now();
     loop {
         if done()? {

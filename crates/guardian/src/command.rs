@@ -56,7 +56,7 @@ pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
         [word] if word == CAN_READ => upgrade::check_state(),
         [word] if word == DROPS_CAPABILITIES => Ok(()),
         [word] if word == RESUME => resume(),
-        [data] => guard(Path::new(data)),
+        [data] => run_as_child_of_node(Path::new(data)),
         [word, data, wait] if word == "--serve" => match wait.to_str().and_then(|wait| wait.parse().ok()) {
             Some(wait) => serve_with(Path::new(data), Duration::from_millis(wait)),
             None => return usage(),
@@ -89,7 +89,7 @@ fn exit_code(result: io::Result<()>) -> ExitCode {
     }
 }
 
-fn guard(data: &Path) -> io::Result<()> {
+fn run_as_child_of_node(data: &Path) -> io::Result<()> {
     close_inherited()?;
     prepare_process()?;
     let defaults = defaults_of(data)?;

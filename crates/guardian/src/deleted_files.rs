@@ -17,7 +17,7 @@ use crate::{
     protocol::{DeletedFiles, Holder},
 };
 
-/// The guardian does nothing else meanwhile.
+/// The time limit of a search, during which the guardian does nothing else.
 const SEARCH_MAX: Duration = Duration::from_millis(300);
 
 /// Counts the deleted files that the processes below the keepers of each holder have open, on a disk of `disk_bytes`.
@@ -41,7 +41,7 @@ fn descriptors(pid: Pid) -> impl Iterator<Item = PathBuf> {
 /// The inode and the size of the file behind a descriptor, if it is deleted and on a disk of `disk_bytes`. The size
 /// identifies the disk, because an overlay has a device number of its own.
 fn deleted_file(descriptor: &Path, disk_bytes: u64) -> Option<(u64, u64)> {
-    // The link comes first, because reading it never waits for a file system.
+    // Check the link before the metadata, because reading a link in `/proc` never waits for a file system.
     let target = fs::read_link(descriptor).ok()?;
     if !target.as_os_str().as_bytes().ends_with(b" (deleted)") {
         return None;

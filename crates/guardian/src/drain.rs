@@ -30,7 +30,7 @@ impl<S: Sink> Drain<S> {
 
     /// Continues to read a pipe; `None` if its end is read.
     pub(crate) fn resume(pipe: Option<OwnedFd>, sink: S) -> Self {
-        Self { pipe: pipe.map(unblocked), sink }
+        Self { pipe: pipe.map(into_nonblocking), sink }
     }
 
     /// The pipe, until its end is read.
@@ -46,8 +46,8 @@ impl<S: Sink> Drain<S> {
     /// Reads without waiting, at most [`READ_TURN_BYTES`]. Closes the pipe at its end.
     pub(crate) fn read(&mut self, buffer: &mut [u8]) {
         let Some(pipe) = &mut self.pipe else { return };
-        let mut turn = 0;
-        while turn < READ_TURN_BYTES {
+        let mut bytes_read = 0;
+        while bytes_read < READ_TURN_BYTES {
             match pipe.read(buffer) {
                 Ok(0) => {
                     self.pipe = None;
@@ -55,7 +55,7 @@ impl<S: Sink> Drain<S> {
                 }
                 Ok(count) => {
                     self.sink.push(&buffer[..count]);
-                    turn += count;
+                    bytes_read += count;
                 }
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
@@ -81,7 +81,7 @@ impl<S: Sink> Drain<S> {
 }
 
 /// Makes a pipe non-blocking.
-pub(crate) fn unblocked(pipe: OwnedFd) -> File {
+pub(crate) fn into_nonblocking(pipe: OwnedFd) -> File {
     fcntl(&pipe, FcntlArg::F_SETFL(OFlag::O_NONBLOCK)).expect("an open pipe can be made non-blocking");
     File::from(pipe)
 }

@@ -72,7 +72,7 @@ impl ForwardingDirectory {
         }
         let mut written = File::create(file)?;
         written.write_all(now.0.to_string().as_bytes())?;
-        // With a later time, the node would skip lines.
+        // If a power cut lost the file, the next call would store a later time, and the node would skip lines.
         written.sync_all()?;
         Ok(now)
     }

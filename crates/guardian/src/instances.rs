@@ -41,7 +41,7 @@ pub(crate) struct Instances {
     recorder: Recorder,
     cgroups: Cgroups,
     /// For instances that have no cgroup.
-    seen: ProcessTable,
+    process_table: ProcessTable,
     pause: Option<Pause>,
 }
 
@@ -60,7 +60,7 @@ impl Instances {
             all: BTreeMap::new(),
             recorder: Recorder::start(ForwardingDirectory::of(&defaults.data))?,
             cgroups: Cgroups::new(cgroup::name_of(&defaults.directory_mark)),
-            seen: ProcessTable::default(),
+            process_table: ProcessTable::default(),
             pause: None,
         })
     }
@@ -70,13 +70,13 @@ impl Instances {
     /// # Errors
     /// The disk is too slow.
     pub(crate) fn save<'a>(&'a self, files: &mut OutgoingFiles<'a>) -> io::Result<SavedInstances> {
-        // The next binary would not know the deadline.
+        // Thaw the instances now, because the next binary would not know when to end the pause.
         if let Some(pause) = &self.pause {
             pause.thaw();
         }
         let written = self.recorder.flush()?;
         let all = self.all.iter().map(|(id, instance)| (*id, instance.save(&written, files)));
-        Ok(SavedInstances { all: all.collect(), groups: self.cgroups.known_place().cloned() })
+        Ok(SavedInstances { all: all.collect(), groups: self.cgroups.known_parents().cloned() })
     }
 
     /// # Errors
@@ -92,7 +92,7 @@ impl Instances {
             all.insert(id, Instance::restore(instance, &mut recorder, files)?);
         }
         let cgroups = Cgroups::resume(cgroup::name_of(&defaults.directory_mark), saved.groups);
-        Ok(Self { all, recorder, cgroups, seen: ProcessTable::default(), pause: None })
+        Ok(Self { all, recorder, cgroups, process_table: ProcessTable::default(), pause: None })
     }
 
     /// Registers an instance, or replaces its note.
@@ -116,16 +116,16 @@ impl Instances {
     ) -> (StartResponse, Vec<ToNode>) {
         let process = spec.process;
         let instance = self.all.entry(process.instance).or_default();
-        if !instance.is_vacant(process.number) {
+        if !instance.may_start(process.number) {
             let runs = instance.is_running(process.number);
             let response =
                 if runs { StartResponse::Registered(ProcessStage::Running) } else { StartResponse::Settled };
             return (response, Vec::new());
         }
-        let known = spec.step.and_then(|step| instance.replay(step, process.number));
-        let events = known.unwrap_or_else(|| match self.try_start(keepers, defaults, incarnation, spec) {
+        let replayed = spec.step.and_then(|step| instance.replay(step, process.number));
+        let events = replayed.unwrap_or_else(|| match self.try_start(keepers, defaults, incarnation, spec) {
             Ok(()) => Vec::new(),
-            Err((step, error)) => vec![Event::Ended(self.note_not_made(spec, step, &error))],
+            Err((step, error)) => vec![Event::Ended(self.record_start_failure(spec, step, &error))],
         });
         (StartResponse::Started, events.into_iter().map(|event| to_node(process, event)).collect())
     }
@@ -139,19 +139,26 @@ impl Instances {
     ) -> Result<(), (StartStep, io::Error)> {
         let id = spec.process.instance;
         let instance = self.all.entry(id).or_default();
-        instance.limit(id, &self.cgroups, &spec.resources).map_err(|error| (StartStep::Limits, error))?;
+        instance
+            .create_cgroup_once(id, &self.cgroups, &spec.resources)
+            .map_err(|error| (StartStep::Limits, error))?;
         if let Some(pause) = &mut self.pause
             && !instance.has_started()
         {
             pause.add(id, instance.cgroup());
         }
-        let network = instance.network_at(&spec.place).map_err(|error| (StartStep::Network, error))?;
-        let made = instance.make(keepers, defaults, incarnation, spec, network, &mut self.recorder);
+        let network = instance.open_network(&spec.place).map_err(|error| (StartStep::Network, error))?;
+        let made = instance.spawn(keepers, defaults, incarnation, spec, network, &mut self.recorder);
         made.map_err(|error| (StartStep::Spawn, error))
     }
 
     /// Notes and returns the end of a process that could not be made.
-    fn note_not_made(&mut self, spec: &InstanceSpec, step: StartStep, error: &io::Error) -> InstanceEnd {
+    fn record_start_failure(
+        &mut self,
+        spec: &InstanceSpec,
+        step: StartStep,
+        error: &io::Error,
+    ) -> InstanceEnd {
         let id = spec.process.instance;
         log_line(format_args!("cannot start a process of instance {id}: {error}"));
         let failure = StartFailure { step, errno: child::errno_of(error) };
@@ -171,13 +178,14 @@ impl Instances {
     }
 
     /// The limits that this machine does not support.
-    pub(crate) fn unlimited(&self) -> Vec<Unlimited> {
-        self.cgroups.unlimited()
+    pub(crate) fn unsupported_limits(&self) -> Vec<Unlimited> {
+        self.cgroups.unsupported_limits()
     }
 
     /// The resources that instances use. Leaves out those that do not run.
     pub(crate) fn measure(&mut self, ids: &[InstanceId]) -> Vec<(InstanceId, Usage)> {
-        let usages = ids.iter().filter_map(|id| Some((*id, self.all.get(id)?.usage(&mut self.seen)?)));
+        let usages =
+            ids.iter().filter_map(|id| Some((*id, self.all.get(id)?.usage(&mut self.process_table)?)));
         usages.collect()
     }
 
@@ -193,16 +201,16 @@ impl Instances {
     }
 
     /// Adds lines to an output, unless they were added before.
-    pub(crate) fn say(&mut self, lines: OwnLines) {
+    pub(crate) fn append_lines(&mut self, lines: OwnLines) {
         if let Some((id, step)) = lines.once
             && let Some(instance) = self.all.get_mut(&id)
         {
-            let is_new = instance.steps_mut().say(step);
+            let is_new = instance.steps_mut().mark_logged(step);
             if !is_new {
                 return;
             }
         }
-        self.recorder.say(lines);
+        self.recorder.append_lines(lines);
     }
 
     /// The time since the first call for this step; zero for an unknown instance.
@@ -269,7 +277,7 @@ impl Instances {
 
     /// Ends the pause. Returns whether it has lasted until now.
     pub(crate) fn thaw(&mut self) -> bool {
-        self.pause.take().is_some_and(|pause| pause.has_held())
+        self.pause.take().is_some_and(|pause| pause.stayed_frozen())
     }
 
     /// Ends the pause at its deadline. Returns the response to the order that has begun it, when that is due.
@@ -280,11 +288,11 @@ impl Instances {
     }
 
     /// Forgets the questions of a node that is gone.
-    pub(crate) fn forget_questions(&mut self) {
+    pub(crate) fn cancel_pending_responses(&mut self) {
         if let Some(pause) = &mut self.pause {
-            pause.forget_question();
+            pause.cancel_pending_response();
         }
-        self.all.values_mut().for_each(Instance::forget_questions);
+        self.all.values_mut().for_each(Instance::cancel_pending_responses);
     }
 
     pub(crate) fn pipes(&self) -> impl Iterator<Item = (InstanceId, Slot, BorrowedFd<'_>)> {
@@ -336,8 +344,8 @@ impl Instances {
     }
 
     /// The keepers of processes that another incarnation of the node may continue.
-    pub(crate) fn kept_keepers(&self) -> BTreeSet<Pid> {
-        self.all.values().flat_map(Instance::kept_keepers).collect()
+    pub(crate) fn resumable_keepers(&self) -> BTreeSet<Pid> {
+        self.all.values().flat_map(Instance::resumable_keepers).collect()
     }
 
     /// Removes all instances, when nothing of them runs any more, and returns the responses for the node.

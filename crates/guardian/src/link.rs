@@ -79,12 +79,12 @@ impl Link {
     /// The node sent bytes that are not a message. The link is closed then.
     pub(crate) fn receive(&mut self, buffer: &mut [u8]) -> Result<Vec<ToGuardian>, FrameError> {
         let mut messages = Vec::new();
-        let mut turn = 0;
-        while !self.closed && turn < RECEIVE_TURN_BYTES {
+        let mut bytes_read = 0;
+        while !self.closed && bytes_read < RECEIVE_TURN_BYTES {
             match self.socket.read(buffer) {
                 Ok(0) => self.closed = true,
                 Ok(count) => {
-                    turn += count;
+                    bytes_read += count;
                     self.inbox.extend(&buffer[..count]);
                     while let Some(message) = self.inbox.take().inspect_err(|_| self.closed = true)? {
                         messages.push(message);

@@ -48,7 +48,8 @@ impl Pause {
     }
 
     pub(crate) fn due_at(&self) -> BootTime {
-        if self.question.is_some() { BootTime::now().after(POLL_INTERVAL) } else { self.ends_at }
+        let is_still_freezing = self.question.is_some();
+        if is_still_freezing { BootTime::now().after(POLL_INTERVAL) } else { self.ends_at }
     }
 
     pub(crate) fn is_over(&self, now: BootTime) -> bool {
@@ -71,12 +72,12 @@ impl Pause {
     }
 
     /// Forgets the question of a node that is gone.
-    pub(crate) fn forget_question(&mut self) {
+    pub(crate) fn cancel_pending_response(&mut self) {
         self.question = None;
     }
 
     /// Whether no process of the instances has run since they were frozen.
-    pub(crate) fn has_held(&self) -> bool {
+    pub(crate) fn stayed_frozen(&self) -> bool {
         !self.has_failed && self.question.is_none() && self.groups.iter().all(Cgroup::is_frozen)
     }
 

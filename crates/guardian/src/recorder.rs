@@ -88,7 +88,7 @@ impl RecordedStream {
             SavedKind::Versioned(stream, version) => (stream, Some(version)),
         };
         let to = Destination { directory: self.directory, source: self.source, version };
-        RecordingStream { to, kind, cut: output::Lines::after(self.line) }
+        RecordingStream { to, kind, splitter: output::Lines::after(self.line) }
     }
 }
 
@@ -164,7 +164,7 @@ impl Recorder {
     }
 
     /// Adds lines to an output, unless the queue is full.
-    pub(crate) fn say(&self, lines: OwnLines) {
+    pub(crate) fn append_lines(&self, lines: OwnLines) {
         self.queue.try_push(lines.text.len(), Item::Say(lines));
     }
 
@@ -272,7 +272,7 @@ struct Files {
 struct RecordingStream {
     to: Destination,
     kind: Stream,
-    cut: output::Lines,
+    splitter: output::Lines,
 }
 
 impl Files {
@@ -284,18 +284,18 @@ impl Files {
                 }
                 Item::Bytes { stream, lost_before, bytes } => {
                     self.note_loss(stream, lost_before);
-                    self.take_lines(stream, |cut, take| cut.push(&bytes, take));
+                    self.take_lines(stream, |splitter, take| splitter.push(&bytes, take));
                 }
                 Item::End { stream, lost_before } => {
                     self.note_loss(stream, lost_before);
-                    self.take_lines(stream, |cut, take| cut.finish(take));
+                    self.take_lines(stream, |splitter, take| splitter.finish(take));
                     self.streams.remove(&stream);
                 }
                 Item::Say(OwnLines { to, stream, text, event, once: _ }) => {
-                    let mut cut = output::Lines::default();
+                    let mut splitter = output::Lines::default();
                     let mut records = Vec::new();
-                    cut.push(text.as_bytes(), |line| records.push(record(&to, stream, line)));
-                    cut.finish(|line| records.push(record(&to, stream, line)));
+                    splitter.push(text.as_bytes(), |line| records.push(record(&to, stream, line)));
+                    splitter.finish(|line| records.push(record(&to, stream, line)));
                     if let Some(first) = records.first_mut() {
                         first.event = event;
                     }
@@ -306,7 +306,7 @@ impl Files {
                 }
                 Item::Flush(done) => {
                     let written = |open: &RecordingStream| {
-                        RecordedStream::new(open.to.clone(), open.kind, open.cut.partial().to_vec())
+                        RecordedStream::new(open.to.clone(), open.kind, open.splitter.partial().to_vec())
                     };
                     // The guardian no longer waits after `FLUSH_WAIT`.
                     let _ = done
@@ -316,12 +316,12 @@ impl Files {
         }
     }
 
-    fn take_lines(&mut self, stream: u64, cut: impl FnOnce(&mut output::Lines, &mut dyn FnMut(&str))) {
+    fn take_lines(&mut self, stream: u64, split: impl FnOnce(&mut output::Lines, &mut dyn FnMut(&str))) {
         let Some(open) = self.streams.get_mut(&stream) else { return };
         let mut records = Vec::new();
         let to = &open.to;
         let kind = open.kind;
-        cut(&mut open.cut, &mut |line| records.push(record(to, kind, line)));
+        split(&mut open.splitter, &mut |line| records.push(record(to, kind, line)));
         let directory = to.directory.clone();
         self.write(&directory, &records);
     }
@@ -330,8 +330,8 @@ impl Files {
         if bytes == 0 {
             return;
         }
-        self.take_lines(stream, |cut, take| {
-            cut.finish(&mut *take);
+        self.take_lines(stream, |splitter, take| {
+            splitter.finish(&mut *take);
             take(&format!("[{bytes} bytes of output are missing: the disk of the node was too slow]"));
         });
     }
@@ -389,7 +389,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let output = directory.path().join("app/0");
         let mut recorder = Recorder::start(ForwardingDirectory::of(directory.path())).unwrap();
-        recorder.say(OwnLines {
+        recorder.append_lines(OwnLines {
             to: to(&output),
             stream: Stream::Stdout,
             text: "begins\n".into(),

@@ -20,7 +20,7 @@ pub struct Register<P> {
     entries: BTreeMap<ProcessKey, Entry<P>>,
     tombstones: BTreeSet<ProcessKey>,
     /// The same tombstones, oldest first.
-    buried: VecDeque<ProcessKey>,
+    tombstone_order: VecDeque<ProcessKey>,
 }
 
 #[derive(Debug)]
@@ -31,7 +31,7 @@ enum Entry<P> {
 
 impl<P> Default for Register<P> {
     fn default() -> Self {
-        Self { entries: BTreeMap::new(), tombstones: BTreeSet::new(), buried: VecDeque::new() }
+        Self { entries: BTreeMap::new(), tombstones: BTreeSet::new(), tombstone_order: VecDeque::new() }
     }
 }
 
@@ -95,10 +95,10 @@ impl<P> Register<P> {
         }
         self.entries.remove(key);
         if self.tombstones.insert(*key) {
-            self.buried.push_back(*key);
+            self.tombstone_order.push_back(*key);
         }
-        if self.buried.len() > TOMBSTONES_MAX
-            && let Some(oldest) = self.buried.pop_front()
+        if self.tombstone_order.len() > TOMBSTONES_MAX
+            && let Some(oldest) = self.tombstone_order.pop_front()
         {
             self.tombstones.remove(&oldest);
         }
@@ -113,7 +113,7 @@ impl<P> Register<P> {
     pub fn keep_only(&mut self, is_kept: impl Fn(&ProcessKey) -> bool) {
         self.entries.retain(|key, _| is_kept(key));
         self.tombstones.clear();
-        self.buried.clear();
+        self.tombstone_order.clear();
     }
 
     /// Every key with its stage, in order.

@@ -87,7 +87,7 @@ pub fn remove_tree(path: &Path) -> io::Result<()> {
         } else {
             let Some(above) = levels_above.pop() else { return Ok(()) };
             let parent = File::open(path_of(&here).join(".."))?;
-            // See `hold`.
+            // Keep the emptied directory open during its removal, for the reason given at `hold`.
             let _emptied = std::mem::replace(&mut here, parent);
             if id_of(&here)? != above.id {
                 return Err(io::Error::other("a directory was moved during its removal"));

@@ -46,7 +46,7 @@ impl TimedTail {
             self.begin_log();
         }
         self.tail.push(read);
-        // The wall clock may be set back.
+        // Keep the times monotonic, even if the wall clock is set back.
         let at = self.reads.back().map_or(at, |last| at.max(last.at));
         self.reads.push_back(Read { at, end: self.tail.end() });
         if let Some(unlogged) = &mut self.unlogged {
@@ -63,10 +63,11 @@ impl TimedTail {
         let kept = self.tail.bytes();
         let end = self.tail.end();
         let mut start = after.max(end - kept.len().min(STREAM_BYTES_MAX) as u64);
-        let place = |at: u64| kept.len() - usize::try_from(end - at).expect("less is kept than fits memory");
+        let index_in_tail =
+            |at: u64| kept.len() - usize::try_from(end - at).expect("less is kept than fits memory");
         let first = self.reads.partition_point(|read| read.end <= start);
         let pieces = self.reads.range(first..).map(|read| {
-            let bytes = kept[place(start)..place(read.end)].to_vec();
+            let bytes = kept[index_in_tail(start)..index_in_tail(read.end)].to_vec();
             let piece = OutputPiece { at: read.at, stream, start, bytes };
             start = read.end;
             piece

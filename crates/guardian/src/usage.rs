@@ -79,15 +79,15 @@ impl ProcessTable {
 
 /// Converts clock ticks to milliseconds.
 pub(crate) fn ticks_ms(ticks: u64) -> u64 {
-    ticks * 1_000 / number(SysconfVar::CLK_TCK, 100)
+    ticks * 1_000 / sysconf_or(SysconfVar::CLK_TCK, 100)
 }
 
 fn page_bytes() -> u64 {
-    number(SysconfVar::PAGE_SIZE, 4_096)
+    sysconf_or(SysconfVar::PAGE_SIZE, 4_096)
 }
 
 /// A number of this system, at least 1. `usual` replaces a number that cannot be read.
-fn number(variable: SysconfVar, usual: u64) -> u64 {
+fn sysconf_or(variable: SysconfVar, usual: u64) -> u64 {
     let found = sysconf(variable).ok().flatten().and_then(|number| u64::try_from(number).ok());
     found.unwrap_or(usual).max(1)
 }

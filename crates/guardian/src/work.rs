@@ -27,7 +27,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::{capabilities, keeper::find_user, log::log_line, protocol::NotIsolated, scratch};
 
 /// Holds the work directories that cannot be beside their data directories.
-const ELSEWHERE: &str = "/var/lib/capstan-work";
+const FALLBACK_ROOT: &str = "/var/lib/capstan-work";
 /// Other programs need these, so none of them can become a private data directory.
 const PUBLIC: [&str; 4] = ["/", "/tmp", "/var/tmp", "/dev/shm"];
 
@@ -42,7 +42,7 @@ pub(crate) struct WorkIdentity {
 impl WorkIdentity {
     /// Creates the work directory, and closes the canonical directory `data` to all other users.
     pub(crate) fn prepare(data: &Path, user: &str, directory: Option<&Path>) -> Result<Self, NotIsolated> {
-        if !capabilities::are_held() {
+        if !capabilities::can_switch_user() {
             return Err(NotIsolated::NoCapabilities);
         }
         let failed = |reason: String| NotIsolated::Failed(reason);
@@ -55,7 +55,7 @@ impl WorkIdentity {
             Some(directory) => make(directory, data, &user).map_err(failed)?,
             None => make_default(data, &user).map_err(failed)?,
         };
-        close(data).map_err(|error| failed(format!("{}: {error}", data.display())))?;
+        make_private(data).map_err(|error| failed(format!("{}: {error}", data.display())))?;
         Ok(Self { user: user.name, directory })
     }
 
@@ -79,15 +79,16 @@ impl WorkIdentity {
     }
 }
 
-/// Makes `DATA-work`, or else a directory in [`ELSEWHERE`].
+/// Makes `DATA-work`, or else a directory in [`FALLBACK_ROOT`].
 fn make_default(data: &Path, user: &User) -> Result<PathBuf, String> {
     let mut beside = data.as_os_str().to_owned();
     beside.push("-work");
     make(Path::new(&beside), data, user).or_else(|first| {
         let name = format!("node-{:016x}", xxh3_64(data.as_os_str().as_bytes()));
-        let above = make_passable(Path::new(ELSEWHERE)).map_err(|error| format!("{ELSEWHERE}: {error}"));
+        let above =
+            create_traversable(Path::new(FALLBACK_ROOT)).map_err(|error| format!("{FALLBACK_ROOT}: {error}"));
         above
-            .and_then(|()| make(&Path::new(ELSEWHERE).join(name), data, user))
+            .and_then(|()| make(&Path::new(FALLBACK_ROOT).join(name), data, user))
             .map_err(|second| format!("{first}; {second}"))
     })
 }
@@ -103,9 +104,9 @@ fn make(directory: &Path, data: &Path, user: &User) -> Result<PathBuf, String> {
         if directory.starts_with(data) || data.starts_with(&directory) {
             return Err(io::Error::other("it overlaps the data directory"));
         }
-        above.ancestors().try_for_each(|directory| check_way(directory, user))?;
-        make_passable(&directory)?;
-        make_passable(&scratch::root(&directory))?;
+        above.ancestors().try_for_each(|directory| check_ancestor(directory, user))?;
+        create_traversable(&directory)?;
+        create_traversable(&scratch::root(&directory))?;
         for of_work in [directory.join("files"), scratch::caches(&directory)] {
             create(&of_work)?;
             lchown(&of_work, Some(user.uid.as_raw()), Some(user.gid.as_raw()))?;
@@ -116,7 +117,7 @@ fn make(directory: &Path, data: &Path, user: &User) -> Result<PathBuf, String> {
 }
 
 /// Checks that the user can pass through a directory, and cannot rename its entries.
-fn check_way(directory: &Path, user: &User) -> io::Result<()> {
+fn check_ancestor(directory: &Path, user: &User) -> io::Result<()> {
     let metadata = fs::metadata(directory)?;
     let mode = metadata.mode();
     let is_member = metadata.gid() == user.gid.as_raw();
@@ -134,7 +135,7 @@ fn check_way(directory: &Path, user: &User) -> io::Result<()> {
 }
 
 /// Makes a directory of this user that others can pass through. Refuses one that another user has put there.
-fn make_passable(directory: &Path) -> io::Result<()> {
+fn create_traversable(directory: &Path) -> io::Result<()> {
     create(directory)?;
     let metadata = fs::symlink_metadata(directory)?;
     if !metadata.is_dir() || metadata.uid() != geteuid().as_raw() || metadata.mode() & 0o022 != 0 {
@@ -151,7 +152,7 @@ fn create(directory: &Path) -> io::Result<()> {
 }
 
 /// Lets only this user into the data directory. Its owner matters too: a manifest may name that user.
-fn close(data: &Path) -> io::Result<()> {
+fn make_private(data: &Path) -> io::Result<()> {
     if PUBLIC.iter().any(|public| data == Path::new(public)) {
         return Err(io::Error::other("the node needs a data directory of its own"));
     }

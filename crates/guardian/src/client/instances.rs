@@ -53,7 +53,7 @@ impl InstanceClient {
     /// Registers an instance before its first process. `note` is the node's own data, which [`Self::kept`]
     /// returns to its next incarnation. Another call replaces the note.
     pub fn open(&self, instance: InstanceId, note: Vec<u8>) {
-        self.0.order(&ToGuardian::OpenInstance { instance, note });
+        self.0.send_one_way(&ToGuardian::OpenInstance { instance, note });
     }
 
     /// The instances that the guardian has, in order of their ids. Between [`Client::begin`] and the first
@@ -85,8 +85,8 @@ impl InstanceClient {
     /// Nothing was started.
     pub async fn start(&self, spec: InstanceSpec) -> Result<InstanceStarted, InstanceRefused> {
         let process = spec.process;
-        let id = self.0.next_question();
-        let response = self.0.start_by(id, &ToGuardian::StartInInstance { id, spec })?;
+        let id = self.0.next_request_id();
+        let response = self.0.send_start_request(id, &ToGuardian::StartInInstance { id, spec })?;
         let (watcher, started) = Watcher::new();
         // Register the watcher now, because the end of the process may arrive before the response.
         self.0.waiting().in_instances.insert(process, watcher);
@@ -101,7 +101,7 @@ impl InstanceClient {
 
     /// Signals a process and its group. Has no effect after its end.
     pub fn signal(&self, process: InstanceProcess, signal: InstanceSignal) {
-        self.0.order(&ToGuardian::SignalInInstance { process, signal });
+        self.0.send_one_way(&ToGuardian::SignalInInstance { process, signal });
     }
 
     /// Ends an instance. Returns when none of its processes is left.
@@ -192,7 +192,7 @@ impl InstanceClient {
 
     /// Adds lines to an output, unless they were added before ([`OwnLines::once`]).
     pub fn say(&self, lines: OwnLines) {
-        self.0.order(&ToGuardian::Say(lines));
+        self.0.send_one_way(&ToGuardian::Say(lines));
     }
 
     /// As [`Client::remove`].

@@ -53,7 +53,7 @@ pub struct Client(Arc<ClientState>);
 
 #[derive(Debug)]
 struct ClientState {
-    last_question: AtomicU64,
+    last_request_id: AtomicU64,
     /// `None` after [`Client::hang_up`].
     writer: Mutex<Option<FrameWriter>>,
     waiting: Mutex<PendingCalls>,
@@ -96,7 +96,7 @@ impl Client {
         socket.set_nonblocking(true)?;
         let (reader, writer) = UnixStream::from_std(socket)?.into_split();
         let client = Self(Arc::new(ClientState {
-            last_question: AtomicU64::new(0),
+            last_request_id: AtomicU64::new(0),
             writer: Mutex::new(Some(FrameWriter::start(writer))),
             waiting: Mutex::default(),
         }));
@@ -131,7 +131,7 @@ impl Client {
     /// A file cannot be removed.
     pub fn remove(&self, directory: &Path) -> io::Result<()> {
         if let Some(aside) = self.remove_or_rename(directory)? {
-            self.order(&ToGuardian::Remove { directory: aside });
+            self.send_one_way(&ToGuardian::Remove { directory: aside });
         }
         Ok(())
     }
@@ -143,8 +143,11 @@ impl Client {
     pub fn remove_or_rename(&self, directory: &Path) -> io::Result<Option<PathBuf>> {
         match scratch::remove_tree(directory) {
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
-                let aside =
-                    directory.with_file_name(format!("ended-{}-{}", BootTime::now().0, self.next_question()));
+                let aside = directory.with_file_name(format!(
+                    "ended-{}-{}",
+                    BootTime::now().0,
+                    self.next_request_id()
+                ));
                 fs::rename(directory, &aside)?;
                 Ok(Some(aside))
             }
@@ -172,28 +175,28 @@ impl Client {
         &self,
         spec: StartSpec,
     ) -> Result<impl Future<Output = Result<StartResponse, GuardianGone>> + use<>, StartRefused> {
-        let id = self.next_question();
-        self.start_by(id, &ToGuardian::Start { id, spec })
+        let id = self.next_request_id();
+        self.send_start_request(id, &ToGuardian::Start { id, spec })
     }
 
     /// Asks a process to stop: SIGTERM now, SIGKILL after `grace`.
     pub fn stop(&self, key: ProcessKey, grace: Duration) {
-        self.order(&ToGuardian::Stop { key, grace });
+        self.send_one_way(&ToGuardian::Stop { key, grace });
     }
 
     /// Acknowledges the end of a process.
     pub fn forget(&self, key: ProcessKey) {
-        self.order(&ToGuardian::Forget { key });
+        self.send_one_way(&ToGuardian::Forget { key });
     }
 
     /// See [`ToGuardian::Adopt`].
     pub fn adopt(&self, keys: Vec<ProcessKey>) {
-        self.order(&ToGuardian::Adopt { keys });
+        self.send_one_way(&ToGuardian::Adopt { keys });
     }
 
     /// Lets jobs run until this moment.
     pub fn renew_lease(&self, until: BootTime) {
-        self.order(&ToGuardian::ValidUntil(until));
+        self.send_one_way(&ToGuardian::ValidUntil(until));
     }
 
     /// Every registered process, in order of the keys.
@@ -228,23 +231,24 @@ impl Client {
     /// # Errors
     /// The guardian is gone.
     pub async fn await_successor(&self) -> Result<(), GuardianGone> {
-        self.order(&ToGuardian::AwaitSuccessor);
+        self.send_one_way(&ToGuardian::AwaitSuccessor);
+        // The guardian handles messages in order, so any response shows that it has handled the one above.
         self.register().await.map(drop)
     }
 
     /// See [`ToGuardian::ExtendWait`].
     pub fn extend_wait(&self) {
-        self.order(&ToGuardian::ExtendWait);
+        self.send_one_way(&ToGuardian::ExtendWait);
     }
 
     /// Sets the budget for the logs of all tries.
     pub fn limit_logs(&self, bytes_max: u64) {
-        self.order(&ToGuardian::LimitLogs { bytes_max });
+        self.send_one_way(&ToGuardian::LimitLogs { bytes_max });
     }
 
     /// Writes the whole output of an ended try that has no log yet.
     pub fn write_log(&self, key: ProcessKey, pieces: Vec<OutputPiece>) {
-        self.order(&ToGuardian::WriteLog { key, pieces });
+        self.send_one_way(&ToGuardian::WriteLog { key, pieces });
     }
 
     /// Waits until the logs have the output that was read so far.
@@ -278,7 +282,7 @@ impl Client {
     }
 
     /// Starts a process with this order, which has the question `id`.
-    fn start_by(
+    fn send_start_request(
         &self,
         id: QuestionId,
         order: &ToGuardian,
@@ -286,7 +290,7 @@ impl Client {
         let frame = encode(order)?;
         let client = self.clone();
         Ok(async move {
-            match client.answer_to(id, frame).await? {
+            match client.send_and_wait(id, frame).await? {
                 GuardianReply::Start(response) => Ok(response),
                 other => unreachable!("asked to start, answered {other:?}"),
             }
@@ -297,15 +301,15 @@ impl Client {
         &self,
         question: impl FnOnce(QuestionId) -> ToGuardian,
     ) -> Result<GuardianReply, GuardianGone> {
-        let id = self.next_question();
+        let id = self.next_request_id();
         let frame = encode(&question(id)).expect("only the description of a process can be too large");
-        self.answer_to(id, frame).await
+        self.send_and_wait(id, frame).await
     }
 
     /// Sends a question and waits for its response.
-    async fn answer_to(&self, id: QuestionId, frame: Vec<u8>) -> Result<GuardianReply, GuardianGone> {
+    async fn send_and_wait(&self, id: QuestionId, frame: Vec<u8>) -> Result<GuardianReply, GuardianGone> {
         let (sender, receiver) = oneshot::channel();
-        let is_only_question = {
+        let is_only_pending_request = {
             let mut waiting = self.waiting();
             if waiting.gone {
                 return Err(GuardianGone);
@@ -314,7 +318,7 @@ impl Client {
             waiting.answers.len() == 1
         };
         match &*self.writer() {
-            Some(writer) if is_only_question => writer.write(&frame),
+            Some(writer) if is_only_pending_request => writer.write(&frame),
             Some(writer) => writer.queue(&frame),
             None => {}
         }
@@ -322,7 +326,7 @@ impl Client {
     }
 
     /// Sends a message that has no response. Without a guardian it has no effect.
-    fn order(&self, message: &ToGuardian) {
+    fn send_one_way(&self, message: &ToGuardian) {
         let frame = encode(message).expect("only the description of a process can be too large");
         if let Some(writer) = &*self.writer() {
             writer.queue(&frame);
@@ -333,8 +337,8 @@ impl Client {
         self.0.writer.lock().expect("no holder panics")
     }
 
-    fn next_question(&self) -> QuestionId {
-        self.0.last_question.fetch_add(1, Ordering::Relaxed) + 1
+    fn next_request_id(&self) -> QuestionId {
+        self.0.last_request_id.fetch_add(1, Ordering::Relaxed) + 1
     }
 
     fn waiting(&self) -> MutexGuard<'_, PendingCalls> {

@@ -25,7 +25,7 @@ use crate::{
 const RESPONSE_MAX: Duration = Duration::from_secs(30);
 /// The time for a guardian to return after a crash, which leaves its socket behind. A supervisor may start
 /// the node first. With a guardian of its own, the node would then keep the service from starting.
-const RETURN_MAX: Duration = Duration::from_secs(5);
+const RESTART_WAIT_MAX: Duration = Duration::from_secs(5);
 /// The time between two attempts to connect while the guardian starts again.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -68,26 +68,32 @@ impl Guardian {
     /// # Errors
     /// As [`Guardian::reach`].
     pub fn reach_as(program: &Path, data: &Path) -> Result<Option<Self>, ServiceError> {
-        Self::reach_within(RETURN_MAX, program, data)
+        Self::reach_within(RESTART_WAIT_MAX, program, data)
     }
 
-    /// `return_max`: the longest wait for a service that has left only its socket.
-    fn reach_within(return_max: Duration, program: &Path, data: &Path) -> Result<Option<Self>, ServiceError> {
+    /// `restart_wait_max`: the longest wait for a service that has left only its socket.
+    fn reach_within(
+        restart_wait_max: Duration,
+        program: &Path,
+        data: &Path,
+    ) -> Result<Option<Self>, ServiceError> {
         let path = data.join(socket::SOCKET_FILE);
         let failed = |source| ServiceError::Socket { path: path.clone(), source };
         let data = data.canonicalize().map_err(failed)?;
         let program = ProgramId::at(program).map_err(failed)?;
         let began = Instant::now();
         let deadline = began + RESPONSE_MAX;
-        // A service that has accepted a connection returns, even if it does not listen for a moment.
-        let mut is_known = false;
+        // Once a service has accepted a connection, keep retrying even if it does not listen for a moment.
+        let mut has_connected = false;
         while Instant::now() < deadline {
-            match greet(&data, program, deadline, &mut is_known) {
+            match greet(&data, program, deadline, &mut has_connected) {
                 Ok((socket, HelloReply::Ready)) => return Ok(Some(Self { socket, process: None, data })),
                 Ok((_, HelloReply::Refused(reason))) => return Err(ServiceError::Refused { path, reason }),
                 Err(error) => match error.kind() {
-                    io::ErrorKind::NotFound if !is_known => return Ok(None),
-                    io::ErrorKind::ConnectionRefused if !is_known && began.elapsed() >= return_max => {
+                    io::ErrorKind::NotFound if !has_connected => return Ok(None),
+                    io::ErrorKind::ConnectionRefused
+                        if !has_connected && began.elapsed() >= restart_wait_max =>
+                    {
                         return Ok(None);
                     }
                     // The guardian has ended, or starts again with the binary of this node.
@@ -114,7 +120,7 @@ fn greet(
 ) -> io::Result<(UnixStream, HelloReply)> {
     let mut socket = socket::connect(data)?;
     *is_connected = true;
-    // Zero would be no limit.
+    // At least 1 ms, because zero is not a valid read timeout.
     let wait = deadline.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));
     socket.set_read_timeout(Some(wait))?;
     socket.write_all(&program.to_hello())?;
@@ -131,16 +137,16 @@ mod tests {
     #[test]
     fn the_node_waits_a_while_for_a_service_that_has_crashed() {
         let data = tempfile::tempdir().unwrap();
-        let reach = |return_max| {
+        let reach = |restart_wait_max| {
             let began = Instant::now();
-            let reached = Guardian::reach_within(return_max, Path::new("/proc/self/exe"), data.path());
+            let reached = Guardian::reach_within(restart_wait_max, Path::new("/proc/self/exe"), data.path());
             assert!(reached.unwrap().is_none());
             began.elapsed()
         };
         assert!(reach(RESPONSE_MAX) < RESPONSE_MAX, "without a socket, the node does not wait");
         drop(socket::listen(data.path()).unwrap());
-        let return_max = Duration::from_millis(50);
-        assert!(reach(return_max) >= return_max);
+        let restart_wait_max = Duration::from_millis(50);
+        assert!(reach(restart_wait_max) >= restart_wait_max);
         clean_up(data.path()).unwrap();
         assert!(
             reach(RESPONSE_MAX) < RESPONSE_MAX,

@@ -22,7 +22,7 @@ pub struct Reports {
     reader: OwnedReadHalf,
     inbox: Inbox<ToNode>,
     buffer: Vec<u8>,
-    /// The question that [`JobReport::Begun`] is the reply. It is answered after the caller has handled that report.
+    /// The request behind the last [`JobReport::Begun`]. It gets its response after the caller has handled that report.
     begun: Option<QuestionId>,
 }
 

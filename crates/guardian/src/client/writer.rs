@@ -47,7 +47,7 @@ impl FrameWriter {
     }
 
     fn wake_task(&self) {
-        // It fails if the task will wake anyway.
+        // It fails only if a wake-up is pending already.
         let _ = self.wake_task.try_send(());
     }
 }

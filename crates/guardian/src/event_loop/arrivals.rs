@@ -75,14 +75,14 @@ impl EventLoop {
     }
 
     /// Accepts the next node, or reads more of its greeting.
-    pub(super) fn receive_caller(&mut self) {
+    pub(super) fn accept_node(&mut self) {
         // An earlier event of this turn may have begun a purge.
         if !self.can_serve_next() {
             return;
         }
         match self.service.as_mut().and_then(|service| service.receive(BootTime::now())) {
             Some(NodeConnection::Node(node)) => self.serve(node),
-            // This is not its node, which is gone for good.
+            // The awaited successor runs this binary. A node with another one means that it will not come.
             Some(NodeConnection::Newer { .. }) if self.awaits_successor => self.exit(),
             Some(NodeConnection::Newer { node, program }) => self.upgrade(&node, program),
             None => {}
@@ -94,7 +94,7 @@ impl EventLoop {
         if mem::take(&mut self.awaits_successor) {
             self.service = None;
         }
-        // If the node is gone by now, the link shows it.
+        // If this fails because the node is gone, the next read from the link notices that.
         let _ = HelloReply::Ready.write(&node);
         match Link::new(node) {
             Ok(link) => self.link = Some(link),

@@ -35,16 +35,16 @@ impl EventLoop {
     }
 
     /// Reports the processes that have ended, each when nothing below its keeper is alive.
-    pub(super) fn settle_ended(&mut self, now: BootTime) -> io::Result<()> {
+    pub(super) fn report_ended_jobs(&mut self, now: BootTime) -> io::Result<()> {
         let has_orphans =
             self.register.running().any(|(_, child)| child.has_lost_keeper()) && self.has_orphans()?;
-        let settled: Vec<ProcessKey> = self
+        let ended_keys: Vec<ProcessKey> = self
             .register
             .running()
-            .filter(|(_, child)| child.is_settled(now, has_orphans))
+            .filter(|(_, child)| child.is_ready_to_report(now, has_orphans))
             .map(|(key, _)| key)
             .collect();
-        for key in settled {
+        for key in ended_keys {
             let Some(mut child) = self.register.end(&key) else { continue };
             child.write_log(key, &self.spool);
             if child.has_log() {
@@ -69,7 +69,7 @@ impl EventLoop {
     }
 
     /// Reports the instances that have ended.
-    pub(super) fn settle_instances(&mut self) -> io::Result<()> {
+    pub(super) fn report_ended_instances(&mut self) -> io::Result<()> {
         let has_orphans = self.instances.have_lost_keeper() && self.has_orphans()?;
         for response in self.instances.take_ended(has_orphans) {
             self.send(&response);

@@ -159,7 +159,7 @@ impl EventLoop {
         // The first turn finds the processes that ended while this process had another binary.
         let mut events = vec![Source::Signals];
         loop {
-            self.take_turn(events, &mut buffer)?;
+            self.handle_events(events, &mut buffer)?;
             if self.purge.is_none()
                 && let Some(ending) = self.ending.take()
             {
@@ -170,17 +170,17 @@ impl EventLoop {
         }
     }
 
-    fn take_turn(&mut self, events: Vec<Source>, buffer: &mut [u8]) -> io::Result<()> {
-        let mut has_news = false;
+    fn handle_events(&mut self, events: Vec<Source>, buffer: &mut [u8]) -> io::Result<()> {
+        let mut may_have_process_events = false;
         for source in events {
             match source {
                 Source::Signals => {
                     self.read_signals()?;
-                    has_news = true;
+                    may_have_process_events = true;
                 }
                 Source::Clock => {}
                 Source::Node => self.read_node(buffer),
-                Source::Caller => self.receive_caller(),
+                Source::Caller => self.accept_node(),
                 Source::Pipe(key, pipe) => {
                     if let Some(child) = self.register.running_mut(&key) {
                         child.transfer(pipe, buffer);
@@ -188,7 +188,7 @@ impl EventLoop {
                     }
                 }
                 Source::InstancePipe(instance, slot) => {
-                    has_news |= self.instances.read(instance, slot, buffer);
+                    may_have_process_events |= self.instances.read(instance, slot, buffer);
                 }
             }
         }
@@ -196,9 +196,9 @@ impl EventLoop {
         for (_, child) in self.register.all_running_mut() {
             child.tick(now);
         }
-        self.decide_purge(now)?;
+        self.start_purge_if_needed(now)?;
         self.sweep(now)?;
-        if has_news || self.purge.is_some() {
+        if may_have_process_events || self.purge.is_some() {
             self.reap(buffer)?;
         }
         self.instances.tick(now);
@@ -206,12 +206,13 @@ impl EventLoop {
             self.send(&response);
         }
         self.keepers.tick(now);
-        self.settle_ended(now)?;
+        self.report_ended_jobs(now)?;
         for id in self.spool.poll() {
             self.send(&ToNode::LogsFlushed { id });
         }
-        self.settle_instances()?;
-        self.settle_purge()
+        self.report_ended_instances()?;
+        self.release_lock_if_idle()?;
+        self.finish_purge_if_done()
     }
 
     /// Waits for events, the timer included.
@@ -234,7 +235,7 @@ impl EventLoop {
         }
         for (key, child) in self.register.running() {
             for (pipe, descriptor, flags) in
-                child.pipes().filter(|(pipe, ..)| !child.waits_for(&self.spool, *pipe))
+                child.pipes().filter(|(pipe, ..)| !child.is_backpressured(&self.spool, *pipe))
             {
                 sources.push(Source::Pipe(key, pipe));
                 descriptors.push(PollFd::new(descriptor, flags));
@@ -245,8 +246,8 @@ impl EventLoop {
             descriptors.push(PollFd::new(pipe, PollFlags::POLLIN));
         }
         // The node may have hung up during the turn. No descriptor shows that any more.
-        let missed_end = self.node_is_gone() && self.purge.is_none();
-        let timeout = if missed_end { PollTimeout::ZERO } else { PollTimeout::NONE };
+        let has_unhandled_hangup = self.node_is_gone() && self.purge.is_none();
+        let timeout = if has_unhandled_hangup { PollTimeout::ZERO } else { PollTimeout::NONE };
         match poll(&mut descriptors, timeout) {
             Ok(_) => {}
             Err(Errno::EINTR) => return Ok(Vec::new()),
@@ -256,7 +257,7 @@ impl EventLoop {
         Ok(sources
             .into_iter()
             .zip(&descriptors)
-            .filter(|(_, d)| ready(d))
+            .filter(|(_, descriptor)| ready(descriptor))
             .map(|(source, _)| source)
             .collect())
     }

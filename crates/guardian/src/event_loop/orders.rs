@@ -88,9 +88,9 @@ impl EventLoop {
                     self.send(&answer);
                 }
             }
-            ToGuardian::Say(lines) => self.instances.say(lines),
+            ToGuardian::Say(lines) => self.instances.append_lines(lines),
             ToGuardian::Limits { id } => {
-                let unlimited = self.instances.unlimited();
+                let unlimited = self.instances.unsupported_limits();
                 self.send(&ToNode::Unlimited { id, unlimited });
             }
             ToGuardian::ReadOutput { id, key, after } => {
@@ -173,7 +173,7 @@ impl EventLoop {
         if self.purge.is_some() || !self.lease.permits(BootTime::now()) {
             return StartResponse::LeaseOver;
         }
-        if !self.has_lock() {
+        if !self.try_take_lock() {
             return StartResponse::EarlierProcessesAlive;
         }
         self.kept.enter(&spec);
@@ -183,14 +183,14 @@ impl EventLoop {
             }
             Err((step, error)) => {
                 self.register.enter_ended(key);
-                self.report_end(key, child::not_made(step, &error));
+                self.report_end(key, child::start_failure_report(step, &error));
             }
         }
         StartResponse::Started
     }
 
     fn spawn(&mut self, incarnation: &Incarnation, spec: StartSpec) -> Result<Child, (StartStep, io::Error)> {
-        let limit = |resources| self.instances.cgroups().enforce(&spec.key.to_string(), &resources);
+        let limit = |resources| self.instances.cgroups().make_enforcing(&spec.key.to_string(), &resources);
         let cgroup =
             spec.limits.resources.map(limit).transpose().map_err(|error| (StartStep::Limits, error))?;
         Child::start(&mut self.keepers, &self.defaults, incarnation, spec, cgroup.as_ref()).map_err(|error| {
@@ -203,14 +203,15 @@ impl EventLoop {
 
     /// Starts a process of an instance. Reports its events so far before the response.
     fn start_in_instance(&mut self, spec: &InstanceSpec) -> StartResponse {
-        // A node has to make room on a full disk before it can store the number of its incarnation.
-        let is_chore = spec.step.is_none() && spec.place == ProcessPlacement::Beside && self.purge.is_none();
+        // A helper process may start before an incarnation has begun: on a full disk, the node has to free space
+        // before it can store the number of its incarnation.
+        let is_helper = spec.step.is_none() && spec.place == ProcessPlacement::Beside && self.purge.is_none();
         let incarnation = match self.incarnation {
             Some(incarnation) => incarnation,
-            None if is_chore => Incarnation { node: NodeId(0), boot: 0, nonce: 0 },
+            None if is_helper => Incarnation { node: NodeId(0), boot: 0, nonce: 0 },
             None => return StartResponse::NotBegun,
         };
-        if !self.has_lock() {
+        if !self.try_take_lock() {
             return StartResponse::EarlierProcessesAlive;
         }
         if let Some(service) = &mut self.service {
@@ -224,7 +225,7 @@ impl EventLoop {
     }
 
     /// Takes the lock, unless another guardian has it.
-    fn has_lock(&mut self) -> bool {
+    fn try_take_lock(&mut self) -> bool {
         self.lock.try_take().unwrap_or_else(|error| {
             log_line(format_args!("cannot lock guardian.lock: {error}"));
             false

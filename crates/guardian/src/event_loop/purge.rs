@@ -55,11 +55,11 @@ pub(super) enum AfterPurge {
 
 impl EventLoop {
     /// Begins a purge if something has to end now.
-    pub(super) fn decide_purge(&mut self, now: BootTime) -> io::Result<()> {
+    pub(super) fn start_purge_if_needed(&mut self, now: BootTime) -> io::Result<()> {
         if self.node_is_gone() {
-            // All other entries answer questions of this node, which is gone.
+            // Discard the pending entries: they are responses for the node that is gone.
             self.after_purge = vec![AfterPurge::DropNode];
-            self.instances.forget_questions();
+            self.instances.cancel_pending_responses();
             match &mut self.service {
                 Some(service) => {
                     service.note_node_gone(now);
@@ -73,7 +73,7 @@ impl EventLoop {
         if self.next_deadline(now).is_some_and(|at| at <= now) {
             for (key, child) in self.register.all_running_mut() {
                 if self.kept.deadline(&key, &self.lease).is_some_and(|at| at <= now) {
-                    child.condemn();
+                    child.kill_for_purge();
                 }
             }
             self.start_purge(PurgeExemption::Instances);
@@ -101,7 +101,7 @@ impl EventLoop {
         if self.lease.permits(now) && !self.kept.has_unattached() {
             return None;
         }
-        let spared = self.register.running().filter(|(_, child)| !child.is_condemned);
+        let spared = self.register.running().filter(|(_, child)| !child.is_being_purged);
         spared.filter_map(|(key, _)| self.kept.deadline(&key, &self.lease)).min()
     }
 
@@ -111,16 +111,18 @@ impl EventLoop {
         if spared == PurgeExemption::Nothing {
             self.kept = KeptTries::default();
         }
-        if spared > PurgeExemption::Instances {
+        let ends_incarnation = spared > PurgeExemption::Instances;
+        if ends_incarnation {
             self.incarnation = None;
             self.keepers = KeeperPool::default();
             self.kept.detach(&self.lease, BootTime::now());
             let ended = self.register.all_running_mut().filter(|(key, _)| !self.kept.contains(key));
             for (_, child) in ended {
-                child.condemn();
+                child.kill_for_purge();
             }
         }
-        if self.purge.is_none_or(|purge| purge.spared < spared) {
+        let is_wider_than_current = self.purge.is_none_or(|purge| purge.spared < spared);
+        if is_wider_than_current {
             self.purge = Some(Purge { spared, next_sweep: BootTime(0) });
         }
     }
@@ -134,22 +136,22 @@ impl EventLoop {
         purge.next_sweep = now.after(SWEEP_EVERY);
         let mut spared = match purge.spared {
             PurgeExemption::Instances => self.instances.keepers(),
-            PurgeExemption::Steps => self.instances.kept_keepers(),
+            PurgeExemption::Steps => self.instances.resumable_keepers(),
             PurgeExemption::Tries | PurgeExemption::Nothing => BTreeSet::new(),
         };
-        let uncondemned = self.register.running().filter(|(_, child)| !child.is_condemned);
-        spared.extend(uncondemned.filter_map(|(_, child)| child.pid()));
+        let spared_jobs = self.register.running().filter(|(_, child)| !child.is_being_purged);
+        spared.extend(spared_jobs.filter_map(|(_, child)| child.pid()));
         spared.extend(self.keepers.pids());
         let all = processes::all()?;
-        let mut condemned = processes::descendants([Pid::this()], &all);
+        let mut to_kill = processes::descendants([Pid::this()], &all);
         spared.extend(processes::descendants(spared.clone(), &all));
-        condemned.retain(|pid| !spared.contains(pid));
-        processes::kill_all(&condemned);
+        to_kill.retain(|pid| !spared.contains(pid));
+        processes::kill_all(&to_kill);
         Ok(())
     }
 
-    /// Releases the lock when nothing is left, and ends a purge when everything that had to end is gone.
-    pub(super) fn settle_purge(&mut self) -> io::Result<()> {
+    /// Releases the lock when no process is left. A service keeps it.
+    pub(super) fn release_lock_if_idle(&mut self) -> io::Result<()> {
         let may_release = self.lock.is_held() && self.service.is_none();
         if may_release
             && !self.instances.have_keepers()
@@ -158,6 +160,11 @@ impl EventLoop {
         {
             self.lock.release()?;
         }
+        Ok(())
+    }
+
+    /// Ends the purge when everything that had to end is gone.
+    pub(super) fn finish_purge_if_done(&mut self) -> io::Result<()> {
         if let Some(Purge { spared, .. }) = self.purge
             && (processes::has_no_children() || self.is_purged(spared)?)
         {
@@ -171,8 +178,8 @@ impl EventLoop {
         match spared {
             PurgeExemption::Instances => self.jobs_are_gone(),
             PurgeExemption::Steps => {
-                let are_kept = self.instances.keepers() == self.instances.kept_keepers();
-                Ok(are_kept && self.jobs_are_gone()?)
+                let are_all_resumable = self.instances.keepers() == self.instances.resumable_keepers();
+                Ok(are_all_resumable && self.jobs_are_gone()?)
             }
             PurgeExemption::Tries => Ok(!self.instances.have_keepers() && self.jobs_are_gone()?),
             PurgeExemption::Nothing => Ok(processes::has_no_children()),
@@ -181,12 +188,13 @@ impl EventLoop {
 
     /// Whether no process is left that belongs to a condemned job, or may belong to one.
     fn jobs_are_gone(&self) -> io::Result<bool> {
-        Ok(self.register.running().all(|(_, child)| !child.is_condemned) && !self.has_orphans()?)
+        Ok(self.register.running().all(|(_, child)| !child.is_being_purged) && !self.has_orphans()?)
     }
 
     fn finish_purge(&mut self, spared: PurgeExemption) {
         self.purge = None;
-        if spared >= PurgeExemption::Tries {
+        let has_killed_all_instances = spared >= PurgeExemption::Tries;
+        if has_killed_all_instances {
             for response in self.instances.clear() {
                 self.send(&response);
             }

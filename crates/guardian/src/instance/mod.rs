@@ -69,7 +69,7 @@ pub(crate) struct Instance {
     /// guardian now.
     lost_keeper: bool,
     /// The queries to respond to when nothing is left; `None` until the node asks to end the instance.
-    ended_for: Option<Vec<QuestionId>>,
+    end_requests: Option<Vec<QuestionId>>,
     /// When its processes get SIGKILL, while they have time to end after SIGTERM.
     kill_at: Option<BootTime>,
 }
@@ -120,15 +120,15 @@ impl Instance {
 
     /// For the next incarnation of the node; `None` if the instance is being ended.
     pub(crate) fn kept(&self, id: InstanceId) -> Option<KeptInstance> {
-        if self.ended_for.is_some() {
+        if self.end_requests.is_some() {
             return None;
         }
         Some(KeptInstance { id, note: self.note.clone(), last_number: self.last_number })
     }
 
     /// Whether a process with this number may start.
-    pub(crate) fn is_vacant(&self, number: u32) -> bool {
-        number > self.last_number && self.ended_for.is_none()
+    pub(crate) fn may_start(&self, number: u32) -> bool {
+        number > self.last_number && self.end_requests.is_none()
     }
 
     pub(crate) fn is_running(&self, number: u32) -> bool {
@@ -168,7 +168,12 @@ impl Instance {
     ///
     /// # Errors
     /// A limit cannot be set.
-    pub(crate) fn limit(&mut self, id: InstanceId, groups: &Cgroups, limits: &Resources) -> io::Result<()> {
+    pub(crate) fn create_cgroup_once(
+        &mut self,
+        id: InstanceId,
+        groups: &Cgroups,
+        limits: &Resources,
+    ) -> io::Result<()> {
         if !self.has_started() {
             self.cgroup = groups.make_freezable(&id.to_string(), limits)?;
         }
@@ -187,7 +192,7 @@ impl Instance {
     ///
     /// # Errors
     /// There is no network at the first path that the instance names. The guardian opens no later path.
-    pub(crate) fn network_at(&mut self, place: &ProcessPlacement) -> io::Result<Option<File>> {
+    pub(crate) fn open_network(&mut self, place: &ProcessPlacement) -> io::Result<Option<File>> {
         let ProcessPlacement::Inside { network: Some(path) } = place else { return Ok(None) };
         if self.network.is_none() {
             self.network = Some(File::open(path)?);
@@ -199,7 +204,7 @@ impl Instance {
     ///
     /// # Errors
     /// No process can be made.
-    pub(crate) fn make(
+    pub(crate) fn spawn(
         &mut self,
         keepers: &mut KeeperPool,
         defaults: &ProcessDefaults,
@@ -232,14 +237,14 @@ impl Instance {
         let kinds = [(Some(stdout), Stream::Stdout), (stderr, Stream::Stderr)];
         for (pipe, kind) in kinds {
             let Some(pipe) = pipe else { continue };
-            let kept = match &spec.output {
+            let sink = match &spec.output {
                 Output::Held => PipeSink::Tail(Tail::default()),
                 Output::Files(to) => {
                     self.outputs.insert(to.directory.clone());
                     PipeSink::Files(recorder.feed(to.clone(), kind))
                 }
             };
-            slots.push(self.streams.add(pipe.into(), kept));
+            slots.push(self.streams.add(pipe.into(), sink));
         }
         let main = Main {
             keeper: keeper.pid.as_raw(),
@@ -305,7 +310,7 @@ impl Instance {
                 && main.runs
             {
                 main.runs = false;
-                let end = self.end_of(&main, end, buffer);
+                let end = self.collect_end(&main, end, buffer);
                 if let Some(step) = main.step {
                     self.steps.note_end(step, StepEnd { was_executed: main.was_executed, end: end.clone() });
                 }
@@ -324,22 +329,22 @@ impl Instance {
     }
 
     /// The keepers of processes that another incarnation of the node may continue.
-    pub(crate) fn kept_keepers(&self) -> impl Iterator<Item = Pid> {
-        let is_ending = self.ended_for.is_some();
+    pub(crate) fn resumable_keepers(&self) -> impl Iterator<Item = Pid> {
+        let is_ending = self.end_requests.is_some();
         self.processes.values().filter(move |main| main.step.is_some() && !is_ending).map(Main::keeper)
     }
 
-    /// The resources that the instance uses. `seen` is for numbers that its cgroup does not have.
+    /// The resources that the instance uses. `process_table` is for numbers that its cgroup does not have.
     /// `None` if they are not known yet.
-    pub(crate) fn usage(&self, seen: &mut ProcessTable) -> Option<Usage> {
+    pub(crate) fn usage(&self, process_table: &mut ProcessTable) -> Option<Usage> {
         let memory_bytes = self.cgroup.as_ref().and_then(Cgroup::memory_bytes);
         let cpu_ms = self.cgroup.as_ref().and_then(Cgroup::cpu_ms);
         if let (Some(memory_bytes), Some(cpu_ms)) = (memory_bytes, cpu_ms) {
             return Some(Usage { memory_bytes, cpu_ms });
         }
         let inside = self.processes.values().filter(|main| main.is_inside).map(Main::keeper);
-        seen.refresh().ok()?;
-        let summed = seen.below(Pid::this(), &inside.collect())?;
+        process_table.refresh().ok()?;
+        let summed = process_table.below(Pid::this(), &inside.collect())?;
         Some(Usage {
             memory_bytes: memory_bytes.unwrap_or(summed.memory_bytes),
             cpu_ms: cpu_ms.unwrap_or(self.ended_cpu_ms + summed.cpu_ms),
@@ -348,20 +353,20 @@ impl Instance {
 
     /// Begins to kill everything. `question` is answered when nothing is left.
     pub(crate) fn end(&mut self, question: QuestionId) {
-        self.ended_for.get_or_insert_default().push(question);
+        self.end_requests.get_or_insert_default().push(question);
         self.kill();
     }
 
     /// The same, but its own processes get SIGTERM first, and time until `kill_at`. Those that serve it, such
     /// as its relay, do not: the last callers still need them.
     pub(crate) fn stop(&mut self, question: QuestionId, kill_at: BootTime) {
-        if self.ended_for.is_none() {
+        if self.end_requests.is_none() {
             self.kill_at = Some(kill_at);
             for keeper in self.running_inside() {
                 KeeperOrder::Stop.send(keeper);
             }
         }
-        self.ended_for.get_or_insert_default().push(question);
+        self.end_requests.get_or_insert_default().push(question);
     }
 
     pub(crate) fn kill_at(&self) -> Option<BootTime> {
@@ -389,8 +394,8 @@ impl Instance {
     }
 
     /// Forgets the questions of a node that is gone. The instance still ends.
-    pub(crate) fn forget_questions(&mut self) {
-        if let Some(questions) = &mut self.ended_for {
+    pub(crate) fn cancel_pending_responses(&mut self) {
+        if let Some(questions) = &mut self.end_requests {
             questions.clear();
         }
     }
@@ -407,7 +412,7 @@ impl Instance {
 
     /// Whether [`Instance::end`] was called and nothing is left.
     pub(crate) fn has_ended(&self) -> bool {
-        self.ended_for.is_some() && self.processes.is_empty() && !self.lost_keeper
+        self.end_requests.is_some() && self.processes.is_empty() && !self.lost_keeper
     }
 
     /// Closes the files and removes the cgroup of an instance that has ended. Returns the questions to
@@ -420,10 +425,10 @@ impl Instance {
         if let Some(cgroup) = self.cgroup {
             cgroup.remove();
         }
-        self.ended_for.unwrap_or_default()
+        self.end_requests.unwrap_or_default()
     }
 
-    fn end_of(&mut self, main: &Main, end: End, buffer: &mut [u8]) -> InstanceEnd {
+    fn collect_end(&mut self, main: &Main, end: End, buffer: &mut [u8]) -> InstanceEnd {
         // By now the pipes have all its output. A launcher or a daemon may keep them open.
         for slot in &main.slots {
             self.read(*slot, buffer);
@@ -486,14 +491,14 @@ mod tests {
         instance.steps.note_end(ended, StepEnd { was_executed: true, end: end(3) });
         instance.steps.note_end(failed, StepEnd { was_executed: false, end: end(4) });
         assert_eq!(instance.replay(new, 10), None);
-        assert!(instance.is_vacant(10), "the number was not used");
+        assert!(instance.may_start(10), "the number was not used");
 
         assert_eq!(instance.replay(runs, 10), Some(vec![Event::Executed]));
         assert_eq!(instance.replay(starts, 11), Some(vec![]));
         assert_eq!(instance.replay(ended, 12), Some(vec![Event::Executed, Event::Ended(end(3))]));
         assert_eq!(instance.replay(failed, 13), Some(vec![Event::Ended(end(4))]));
         assert_eq!(instance.processes.keys().copied().collect::<Vec<_>>(), [3, 10, 11]);
-        assert!(!instance.is_vacant(13) && instance.is_vacant(14));
+        assert!(!instance.may_start(13) && instance.may_start(14));
     }
 
     #[test]
@@ -501,12 +506,12 @@ mod tests {
         let mut instance = Instance::default();
         instance.processes.insert(1, running(Some(StepId::ROOT), true));
         instance.processes.insert(2, Main { keeper: 8, ..running(None, true) });
-        assert_eq!(instance.kept_keepers().collect::<Vec<_>>(), [Pid::from_raw(7)]);
+        assert_eq!(instance.resumable_keepers().collect::<Vec<_>>(), [Pid::from_raw(7)]);
         assert!(instance.kept(InstanceId(1)).is_some());
-        instance.ended_for = Some(vec![4]);
-        assert_eq!(instance.kept_keepers().count(), 0);
+        instance.end_requests = Some(vec![4]);
+        assert_eq!(instance.resumable_keepers().count(), 0);
         assert_eq!(instance.kept(InstanceId(1)), None);
-        instance.forget_questions();
-        assert_eq!(instance.ended_for, Some(vec![]), "it still ends");
+        instance.cancel_pending_responses();
+        assert_eq!(instance.end_requests, Some(vec![]), "it still ends");
     }
 }

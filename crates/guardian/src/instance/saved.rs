@@ -48,7 +48,7 @@ impl Instance {
             network: self.network.as_ref().map(|network| files.add(network.as_fd())),
             ended_cpu_ms: self.ended_cpu_ms,
             lost_keeper: self.lost_keeper,
-            is_ending: self.ended_for.is_some(),
+            is_ending: self.end_requests.is_some(),
         }
     }
 
@@ -71,8 +71,8 @@ impl Instance {
             network: network.map(File::from),
             ended_cpu_ms: saved.ended_cpu_ms,
             lost_keeper: saved.lost_keeper,
-            // The node that asked for it is gone.
-            ended_for: saved.is_ending.then(Vec::new),
+            // No request is pending: the node that asked to end the instance is gone.
+            end_requests: saved.is_ending.then(Vec::new),
             kill_at: None,
         })
     }

@@ -39,7 +39,7 @@ impl Steps {
     }
 
     /// Notes that the output has the lines of a step. Returns false if it had them before.
-    pub(crate) fn say(&mut self, step: StepId) -> bool {
+    pub(crate) fn mark_logged(&mut self, step: StepId) -> bool {
         self.said.insert(step)
     }
 
@@ -66,6 +66,9 @@ mod tests {
     #[test]
     fn the_lines_of_a_step_are_added_once() {
         let mut steps = Steps::default();
-        assert_eq!([1, 1, 2].map(|number| steps.say(StepId::ROOT.child(number))), [true, false, true]);
+        assert_eq!(
+            [1, 1, 2].map(|number| steps.mark_logged(StepId::ROOT.child(number))),
+            [true, false, true]
+        );
     }
 }

@@ -66,9 +66,9 @@ impl Sink for PipeSink {
 }
 
 impl InstanceStreams {
-    pub(super) fn add(&mut self, pipe: OwnedFd, kept: PipeSink) -> Slot {
+    pub(super) fn add(&mut self, pipe: OwnedFd, sink: PipeSink) -> Slot {
         self.last += 1;
-        self.all.insert(self.last, Drain::new(pipe, kept));
+        self.all.insert(self.last, Drain::new(pipe, sink));
         self.last
     }
 
@@ -141,11 +141,11 @@ impl InstanceStreams {
         let mut all = BTreeMap::new();
         for SavedStream { slot, pipe, kept } in saved.all {
             let pipe = pipe.map(|pipe| files.take(pipe)).transpose()?;
-            let kept = match kept {
+            let sink = match kept {
                 SavedKept::Files(written) => PipeSink::Files(recorder.resume(written)),
                 SavedKept::Tail(tail) => PipeSink::Tail(tail),
             };
-            all.insert(slot, Drain::resume(pipe, kept));
+            all.insert(slot, Drain::resume(pipe, sink));
         }
         Ok(Self { all, last: saved.last })
     }

@@ -79,6 +79,7 @@ impl CommandLine {
             if !may_be_elsewhere {
                 return self.why_not_executed(errno);
             }
+            // As in execvp(3), a denied permission is reported in preference to later errors.
             if reported != Errno::EACCES {
                 reported = errno;
             }

@@ -101,7 +101,7 @@ pub(super) fn fork_keeper() -> Result<ForkResult, Errno> {
 }
 
 /// Starts the program of an instance. Its keeper is new, and so has one thread.
-pub(super) fn start_in_copy(
+pub(super) fn start_with_fork(
     plan: &ProgramPlan,
     files: &Files,
     failures: &PipeWriter,
@@ -118,7 +118,7 @@ pub(super) fn start_in_copy(
 }
 
 /// Starts the program of a job. Returns when it is executed, or its process has ended.
-pub(super) fn start_in_place(
+pub(super) fn start_with_vfork(
     plan: &ProgramPlan,
     files: &Files,
     failures: &PipeWriter,
@@ -232,7 +232,7 @@ impl<'a> PreparedProgram<'a> {
             enter()?;
         }
         if let Some(user) = &self.user {
-            rights::give_pipes(streams, user.uid)?;
+            rights::chown_pipes(streams, user.uid)?;
         }
         rights::restrict(plan, self.user.as_ref())?;
         if !enters_early {

@@ -113,7 +113,9 @@ fn serve() -> io::Result<Option<UnixStream>> {
     dup2_stdin(File::open("/dev/null")?)?;
     while let Some(mut files) = socket_files::receive(&guardian)? {
         let socket = files.pop().ok_or(io::ErrorKind::InvalidData)?;
-        match fork_sibling().unwrap_or_else(|errno| -(errno as i32)) {
+        let pid_or_negative_errno = fork_sibling().unwrap_or_else(|errno| -(errno as i32));
+        match pid_or_negative_errno {
+            // This is the new keeper.
             0 => return Ok(Some(socket.into())),
             reply => guardian.write_all(&reply.to_ne_bytes())?,
         }

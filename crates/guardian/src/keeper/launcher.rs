@@ -85,7 +85,7 @@ pub(crate) fn request_of(spec: &StartSpec) -> Option<RequestId> {
 
 impl Scope {
     fn of(plan: &ProgramPlan) -> Option<Self> {
-        // A launcher could not leave a cgroup.
+        // A try with its own cgroup gets no forked launcher, which could not leave that cgroup afterwards.
         if !plan.cgroup_procs.is_empty() || !plan.directory.is_empty() {
             return None;
         }
@@ -100,7 +100,7 @@ impl Launcher {
     pub(super) fn fork(plan: &ProgramPlan) -> Option<ForkSide> {
         let scope = Scope::of(plan)?;
         let user = Credentials::find(&plan.user).ok()?;
-        // A module of NSS may have started a thread.
+        // A process with several threads must not fork, and the lookup in NSS may have started one.
         if fs::read_dir("/proc/self/task").ok()?.count() != 1 {
             return None;
         }
@@ -129,7 +129,7 @@ impl Launcher {
     pub(super) fn start(&self, plan: &ProgramPlan, files: &Files) -> Result<(), StartFailure> {
         plan.make_scratch(self.user.as_ref()).map_err(failed_io(StartStep::Scratch))?;
         if let Some(user) = &self.user {
-            rights::give_pipes(&files.streams, user.uid)?;
+            rights::chown_pipes(&files.streams, user.uid)?;
         }
         // Work may have sent it SIGSTOP.
         kill(self.pid, Signal::SIGCONT).map_err(failed(StartStep::Spawn))?;

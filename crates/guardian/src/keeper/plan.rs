@@ -77,8 +77,8 @@ impl ProgramPlan {
     pub(super) fn release_scratch(&self) -> bool {
         let directory = Path::new(&self.scratch);
         if let Isolation::Job { status } = &self.isolation {
-            // The node reports a result that it cannot read.
-            let _ = hand_back(directory);
+            // If this fails, the node cannot read the result, and reports that.
+            let _ = chown_to_node(directory);
             let _ = fs::remove_file(status);
         }
         self.removes_scratch && fs::remove_dir(directory).is_ok()
@@ -86,7 +86,7 @@ impl ProgramPlan {
 }
 
 /// Gives the scratch directory and the result of an isolated job to the node, whatever modes the job has set.
-fn hand_back(directory: &Path) -> io::Result<()> {
+fn chown_to_node(directory: &Path) -> io::Result<()> {
     let job = fs::metadata(directory)?.uid();
     let node = Some(geteuid().as_raw());
     chown(directory, node, None)?;

@@ -44,7 +44,7 @@ impl KeeperPool {
         task: &Task,
     ) -> io::Result<(Keeper, PipeReader)> {
         let (report, report_end) = pipe()?;
-        let give = |keeper: Keeper| match task.send(report_end.as_fd(), &keeper.socket) {
+        let send_task = |keeper: Keeper| match task.send(report_end.as_fd(), &keeper.socket) {
             Ok(()) => Ok(keeper),
             Err(error) => {
                 processes::kill_all(&[keeper.pid]);
@@ -52,20 +52,22 @@ impl KeeperPool {
             }
         };
         // The CPU time of an instance includes everything that its keepers have reaped, so they must be new.
-        let idle = if task.survivors == Survivors::Kill { self.idle.pop_back() } else { None };
+        let is_job = task.survivors == Survivors::Kill;
+        let idle = if is_job { self.idle.pop_back() } else { None };
         if let Some((keeper, _)) = idle
-            && let Ok(keeper) = give(keeper)
+            && let Ok(keeper) = send_task(keeper)
         {
             // Work of the same user may have sent it SIGSTOP.
             let _ = kill(keeper.pid, Signal::SIGCONT);
             return Ok((keeper, report));
         }
         let keeper = match self.fork(defaults) {
-            // The fork server may just have been killed. After a timeout, the guardian must not wait again.
+            // Retry once, because the fork server may just have been killed. A timeout (`WouldBlock`) is not retried,
+            // because it would block the guardian again.
             Err(error) if error.kind() != io::ErrorKind::WouldBlock => self.fork(defaults),
             forked => forked,
         };
-        Ok((give(keeper?)?, report))
+        Ok((send_task(keeper?)?, report))
     }
 
     fn fork(&mut self, defaults: &ProcessDefaults) -> io::Result<Keeper> {

@@ -88,7 +88,7 @@ pub(crate) fn find_user(name: &OsStr) -> Result<Option<User>, StartFailure> {
 
 /// Makes the user the owner of the streams that are pipes. Otherwise a script cannot open them as /dev/stdout or
 /// /dev/stderr. It does not allocate.
-pub(super) fn give_pipes(streams: &[OwnedFd], user: Uid) -> Result<(), StartFailure> {
+pub(super) fn chown_pipes(streams: &[OwnedFd], user: Uid) -> Result<(), StartFailure> {
     let give = |stream: &OwnedFd| {
         let is_pipe = SFlag::from_bits_truncate(fstat(stream)?.st_mode) & SFlag::S_IFMT == SFlag::S_IFIFO;
         if is_pipe { fchown(stream, Some(user), None) } else { Ok(()) }
@@ -107,7 +107,7 @@ pub(super) fn restrict(plan: &ProgramPlan, user: Option<&Credentials>) -> Result
         assumed.map_err(failed_io(StartStep::User))?;
     }
     if !geteuid().is_root() {
-        capabilities::give_up().map_err(failed(StartStep::User))?;
+        capabilities::drop_user_switching().map_err(failed(StartStep::User))?;
     }
     plan.withheld.apply().map_err(failed(StartStep::User))
 }

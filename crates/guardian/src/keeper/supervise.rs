@@ -47,8 +47,8 @@ pub(super) fn run(socket: UnixStream) -> io::Result<Option<UnixStream>> {
         SignalFd::with_flags(&signals::of_keeper(), SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)?;
     let mut launcher: Option<Launcher> = None;
     while let Some((Task { survivors, mut plan, files }, pipe)) = Task::receive(&socket)? {
-        if let Some(unfit) = launcher.take_if(|launcher| !launcher.can_serve(&plan)) {
-            unfit.end();
+        if let Some(unusable) = launcher.take_if(|launcher| !launcher.can_serve(&plan)) {
+            unusable.end();
         }
         launcher = match launcher.map(ForkSide::InKeeper).or_else(|| Launcher::fork(&plan)) {
             Some(ForkSide::InLauncher(socket)) => return Ok(Some(socket)),
@@ -57,8 +57,8 @@ pub(super) fn run(socket: UnixStream) -> io::Result<Option<UnixStream>> {
         };
         let mut report = ReportPipe { pipe, unsent: Vec::new() };
         let main = Main::start(&mut plan, files, survivors, &mut launcher, &mut report);
-        keep(main, survivors, &mut launcher, &mut report, &signals)?;
-        // The end must not wait for the disk.
+        supervise_program(main, survivors, &mut launcher, &mut report, &signals)?;
+        // Report the end now, before the release of the scratch directory waits for the disk.
         report.flush();
         if survivors == Survivors::Keep {
             break;
@@ -73,7 +73,7 @@ pub(super) fn run(socket: UnixStream) -> io::Result<Option<UnixStream>> {
 }
 
 /// Supervises one program. Returns when nothing is left below this process, except an idle launcher.
-fn keep(
+fn supervise_program(
     main: Result<Main, StartFailure>,
     survivors: Survivors,
     launcher: &mut Option<Launcher>,
@@ -87,7 +87,7 @@ fn keep(
             return Ok(());
         }
     };
-    let mut tree = Tree { main, report, survivors, ends_all: false };
+    let mut tree = Tree { main, report, survivors, is_killing_all: false };
     loop {
         *launcher = tree.wait(signals)?;
         if launcher.is_some() {
@@ -97,7 +97,7 @@ fn keep(
         }
         while let Some(signal) = signals.read_signal()? {
             if let Ok(signal) = Signal::try_from(signal.ssi_signo.cast_signed()) {
-                tree.obey(signal);
+                tree.handle_signal(signal);
             }
         }
         let has_children = tree.reap()?;
@@ -120,7 +120,7 @@ impl ReportPipe {
     }
 
     fn flush(&mut self) {
-        // It fails if the guardian is dead. Then SIGPWR follows.
+        // It fails if the guardian is dead. Then the kernel sends this keeper the signal of `KeeperOrder::EndAll`.
         let _ = self.pipe.write_all(&self.unsent);
         self.unsent.clear();
     }
@@ -132,7 +132,7 @@ struct Tree<'a> {
     main: Option<Main>,
     report: &'a mut ReportPipe,
     survivors: Survivors,
-    ends_all: bool,
+    is_killing_all: bool,
 }
 
 /// The process that becomes the program.
@@ -143,10 +143,10 @@ struct Main {
     /// The bytes read from `failures`.
     written: Vec<u8>,
     got_sigterm: bool,
-    /// Whether a stop is for all processes below it too. A helper of Capstan passes it on by itself.
-    stops_all: bool,
-    /// Until then, its end waits for that of the others.
-    waits_until: Option<Instant>,
+    /// Whether a stop signals all its descendants too. A helper of Capstan forwards the signal by itself.
+    stops_descendants: bool,
+    /// After a stop, its end is not reported before its descendants have ended, or this deadline has passed.
+    descendants_deadline: Option<Instant>,
     /// Set if the process is a forked launcher, until it is idle or exits.
     launcher: Option<Launcher>,
 }
@@ -161,7 +161,7 @@ impl Tree<'_> {
         let is_waiting = self.is_waiting_for_others()?;
         if let Some(main) = self.main.take_if(|main| !is_waiting && has_ended(main.pid)) {
             self.report_end(main)?;
-            self.ends_all |= self.survivors == Survivors::Kill;
+            self.is_killing_all |= self.survivors == Survivors::Kill;
         }
         if processes::has_no_children() {
             return Ok(false);
@@ -173,7 +173,7 @@ impl Tree<'_> {
     fn reap_others(&self) -> io::Result<()> {
         let main = self.main.as_ref().map(|main| main.pid);
         for child in processes::own_children()? {
-            if self.ends_all {
+            if self.is_killing_all {
                 processes::kill_all(&[child]);
             }
             if Some(child) != main {
@@ -188,11 +188,11 @@ impl Tree<'_> {
     /// longer than its shell.
     fn is_waiting_for_others(&mut self) -> io::Result<bool> {
         let Some(main) = &mut self.main else { return Ok(false) };
-        main.waits_until.take_if(|until| self.ends_all || *until <= Instant::now());
-        if main.waits_until.is_none() {
+        main.descendants_deadline.take_if(|until| self.is_killing_all || *until <= Instant::now());
+        if main.descendants_deadline.is_none() {
             return Ok(false);
         }
-        // The children of the program arrive here before it counts as ended.
+        // Check the program first: by the time it counts as ended, its children have been reparented to this keeper.
         let is_running = !has_ended(main.pid);
         self.reap_others()?;
         Ok(is_running || processes::own_children()?.iter().any(|child| !has_ended(*child)))
@@ -216,7 +216,7 @@ impl Tree<'_> {
         let launcher = self.main.as_ref().and_then(|main| main.launcher.as_ref()).map(Launcher::socket);
         let mut sources = vec![PollFd::new(signals.as_fd(), PollFlags::POLLIN)];
         sources.extend(failures.or(launcher).map(|file| PollFd::new(file, PollFlags::POLLIN)));
-        let left = self.main.as_ref().and_then(|main| Some(main.waits_until? - Instant::now()));
+        let left = self.main.as_ref().and_then(|main| Some(main.descendants_deadline? - Instant::now()));
         let timeout = left.and_then(|left| left.try_into().ok()).unwrap_or(PollTimeout::NONE);
         match poll(&mut sources, timeout) {
             Ok(_) => {}
@@ -237,17 +237,17 @@ impl Tree<'_> {
     }
 
     /// Carries out the order that a signal stands for.
-    fn obey(&mut self, signal: Signal) {
+    fn handle_signal(&mut self, signal: Signal) {
         if signal == KeeperOrder::EndAll.signal() {
-            self.ends_all = true;
+            self.is_killing_all = true;
         }
         // A program that has ended by now was not stopped.
         let Some(main) = self.main.as_mut().filter(|main| !has_ended(main.pid)) else { return };
         // A restarted node repeats its order, and many programs give up their cleanup at a second SIGTERM.
         if signal == KeeperOrder::Stop.signal() && !main.got_sigterm {
             main.got_sigterm = true;
-            if main.stops_all {
-                main.waits_until = Some(Instant::now() + STOP_WAIT);
+            if main.stops_descendants {
+                main.descendants_deadline = Some(Instant::now() + STOP_WAIT);
                 processes::terminate_all(main.pid);
             } else {
                 processes::signal_group(main.pid, Signal::SIGTERM);
@@ -260,8 +260,9 @@ impl Tree<'_> {
 
 impl Main {
     fn new(pid: Pid) -> Self {
-        let (failures, written, got_sigterm, stops_all, waits_until, launcher) = Default::default();
-        Self { pid, failures, written, got_sigterm, stops_all, waits_until, launcher }
+        let (failures, written, got_sigterm, stops_descendants, descendants_deadline, launcher) =
+            Default::default();
+        Self { pid, failures, written, got_sigterm, stops_descendants, descendants_deadline, launcher }
     }
 
     /// Starts the program, or gives it to an idle launcher. Closes the keeper's copies of the streams: a reader must
@@ -289,16 +290,18 @@ impl Main {
             plan.program.push(exec::StartReport::pass_on(&failures_end)?);
         }
         let is_job = survivors == Survivors::Kill;
-        let start = if is_job { exec::start_in_place } else { exec::start_in_copy };
+        let start = if is_job { exec::start_with_vfork } else { exec::start_with_fork };
         let was_dumpable = prctl::get_dumpable();
         let pid = start(plan, &files, &failures_end)?;
         drop(failures_end);
-        let stops_all = is_job && plan.program.first().is_some_and(|program| program != "/proc/self/exe");
-        let mut main = Self { failures: Some(failures), stops_all, ..Self::new(pid) };
+        let stops_descendants =
+            is_job && plan.program.first().is_some_and(|program| program != "/proc/self/exe");
+        let mut main = Self { failures: Some(failures), stops_descendants, ..Self::new(pid) };
         if is_job {
             main.read_all_failures(report);
-            // A change of user has hidden the borrowed memory from `/proc`, where a node looks for marked
-            // processes. Before the pipe was closed, the work user could have reached it through the new process.
+            // The change of user in the vforked child has made this keeper undumpable, which hides its environment from
+            // a node that looks for marked processes. Undo that only after the exec, because until then the work user
+            // could have read the shared memory through the child.
             if was_dumpable == Ok(true) {
                 let _ = prctl::set_dumpable(true);
             }

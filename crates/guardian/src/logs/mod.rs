@@ -55,7 +55,7 @@ impl LogDirectory {
         let mut pieces = segment::read(&log, Stream::Stdout, after.stdout, PAGE_BYTES)?;
         pieces.extend(segment::read(&log, Stream::Stderr, after.stderr, PAGE_BYTES)?);
         pieces.sort_by_key(|piece| piece.at);
-        // Beyond one page, unread pieces of a stream may be older than those of the other.
+        // Keep only one page. Beyond it, the order may be wrong: one stream may have older pieces that were not read.
         let mut bytes = 0;
         pieces.retain(|piece| {
             let fits = bytes < PAGE_BYTES;

@@ -53,7 +53,7 @@ fn decode(mut records: &[u8]) -> impl Iterator<Item = (Timestamp, &[u8])> {
     iter::from_fn(move || {
         let (at, rest) = records.split_first_chunk()?;
         let (length, rest) = rest.split_first_chunk()?;
-        // A power cut may leave zeros.
+        // Stop at a length of zero: a power cut may leave zeros at the end of the file.
         let length = usize::try_from(u64::from_le_bytes(*length)).ok().filter(|length| *length > 0)?;
         let (bytes, rest) = rest.split_at_checked(length)?;
         records = rest;

@@ -57,7 +57,7 @@ impl Spool {
     }
 
     /// Whether a process needs a log however little it writes, because the node forwards all output from the logs.
-    pub(crate) fn wants_all_of(&self, key: ProcessKey) -> bool {
+    pub(crate) fn forwards_output_of(&self, key: ProcessKey) -> bool {
         log_of(key).is_some() && self.forwarding.is_on()
     }
 

@@ -73,8 +73,8 @@ impl LogStore {
         let stream = pieces[0].stream;
         let offset = pieces[0].start;
         let records = segment::encode(pieces);
-        // Only a successful write puts it back. After a failure, the next write begins a segment at its own offset.
-        let current = self.current(log, stream).take();
+        // Only a successful write restores the current segment. After a failure, the next write begins a new one.
+        let current = self.current_segment(log, stream).take();
         let start =
             current.filter(|start| offset - start < self.stream_bytes_max / SEGMENTS).unwrap_or(offset);
         let is_new = start == offset;
@@ -85,12 +85,12 @@ impl LogStore {
         self.reserve(records.len() as u64)?;
         let path = segment::path(log, stream, start);
         OpenOptions::new().append(true).create_new(is_new).open(path)?.write_all(&records)?;
-        *self.current(log, stream) = Some(start);
+        *self.current_segment(log, stream) = Some(start);
         Ok(())
     }
 
     /// The offset of the segment that a stream appends to.
-    fn current(&mut self, log: &Path, stream: Stream) -> &mut Option<u64> {
+    fn current_segment(&mut self, log: &Path, stream: Stream) -> &mut Option<u64> {
         &mut self.open.entry(log.to_owned()).or_default()[usize::from(stream == Stream::Stderr)]
     }
 
@@ -112,14 +112,14 @@ impl LogStore {
     /// Takes bytes from the budget and from the disk. Evicts logs if either has too few.
     fn reserve(&mut self, bytes: u64) -> io::Result<()> {
         let disk = Space::at(&self.directory.0)?;
-        // Logs give way well before the node refuses writes.
+        // Evict logs at twice the disk reserve, well before the node refuses writes.
         let free = disk.free;
         let free_min = 2 * disk.reserve();
         if bytes > self.room.min(free.saturating_sub(free_min)) {
             let logs = self.measure()?;
             let mut used: u64 = logs.iter().map(|(_, bytes, _)| bytes).sum();
             let limit = self.budget.min(free.saturating_add(used).saturating_sub(free_min));
-            // Measuring reads every directory, so this makes room for many writes.
+            // Free at least a tenth of the limit, because measuring reads every directory and should be rare.
             let target = limit.saturating_sub(bytes.max(limit / 10));
             for (_, bytes, log) in logs {
                 if used > target && !self.open.contains_key(&log) {

@@ -45,7 +45,7 @@ impl Lines {
         self.partial.extend_from_slice(bytes);
         let mut start = 0;
         while self.partial.len() - start > LINE_BYTES_MAX {
-            let cut = start + boundary(&self.partial[start..], LINE_BYTES_MAX);
+            let cut = start + last_char_boundary(&self.partial[start..], LINE_BYTES_MAX);
             emit(&self.partial[start..cut], take);
             start = cut;
         }
@@ -55,7 +55,7 @@ impl Lines {
 
 /// The last place up to `most` at which a cut does not split a character. If there is none, the bytes are not
 /// text, and the place is `most`.
-fn boundary(bytes: &[u8], most: usize) -> usize {
+fn last_char_boundary(bytes: &[u8], most: usize) -> usize {
     let is_continuation = |byte: u8| byte & 0b1100_0000 == 0b1000_0000;
     (most - 3..=most).rev().find(|at| !is_continuation(bytes[*at])).unwrap_or(most)
 }

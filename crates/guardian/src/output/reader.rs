@@ -70,7 +70,8 @@ pub fn find_where(
     mut is_wanted: impl FnMut(&OutputRecord) -> io::Result<bool>,
 ) -> io::Result<Cursor> {
     let numbers = segments::list(directory)?;
-    if let (Some(first), None, None) = (numbers.first(), query.since, query.tail) {
+    let reads_from_start = query.since.is_none() && query.tail.is_none();
+    if reads_from_start && let Some(first) = numbers.first() {
         return Ok(Cursor { segment: *first, offset: 0 });
     }
     let mut left = query.tail.unwrap_or(u64::MAX);

@@ -68,7 +68,7 @@ pub(super) fn trim(
     let Some((_, closed)) = numbers.split_last() else { return Ok(()) };
     let sent = forwarding.map(|_| SentPosition::read(directory).unwrap_or_default());
     let unsent_max = if sent.is_some() && has_room(directory) { UNSENT_SEGMENTS_MAX } else { 0 };
-    for (place, number) in closed.iter().enumerate() {
+    for (position, number) in closed.iter().enumerate() {
         let path = path(directory, *number);
         let is_unsent = sent.is_some_and(|SentPosition { place: [sent_file, _], .. }| *number >= sent_file);
         let files_max = if is_unsent { unsent_max.max(bounds.segments_max) } else { bounds.segments_max };
@@ -76,7 +76,8 @@ pub(super) fn trim(
             let written = fs::metadata(&path)?.modified()?;
             io::Result::Ok(now.duration_since(written).is_ok_and(|age| age > bounds.age_max))
         };
-        if numbers.len() - place <= files_max && !is_old()? {
+        let files_left = numbers.len() - position;
+        if files_left <= files_max && !is_old()? {
             break;
         }
         if let Some((forwarding, sent)) = forwarding.zip(sent) {

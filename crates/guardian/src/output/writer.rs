@@ -55,7 +55,7 @@ impl Writer {
     /// # Errors
     /// The line cannot be written, or not completely.
     pub fn append(&mut self, record: &OutputRecord) -> io::Result<()> {
-        self.turn_over(SystemTime::now())?;
+        self.rotate_if_needed(SystemTime::now())?;
         let mut line = Vec::new();
         record.encode(&mut line);
         self.current.file.write_all(&line)?;
@@ -78,7 +78,7 @@ impl Writer {
     }
 
     /// Begins a new file if this one is full or old, and removes files beyond the bounds.
-    fn turn_over(&mut self, now: SystemTime) -> io::Result<()> {
+    fn rotate_if_needed(&mut self, now: SystemTime) -> io::Result<()> {
         let age = now.duration_since(self.current.begun).unwrap_or_default();
         let is_full = self.current.bytes >= self.bounds.segment_bytes;
         let is_old = self.current.bytes > 0 && age > self.bounds.age_max / 4;

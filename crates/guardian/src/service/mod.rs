@@ -59,7 +59,7 @@ pub(crate) struct Service {
     /// When the instances end unless a node begins; `None` while one has begun.
     wait_until: Option<BootTime>,
     /// The rest of that wait, while the node that has begun has not run any instance yet.
-    rest: Option<Duration>,
+    remaining_wait: Option<Duration>,
 }
 
 /// The listener and settings of a guardian service, serialized for a live upgrade (`state.rs`).
@@ -90,7 +90,14 @@ impl Service {
     pub(crate) fn listen(data: &Path, node_wait: Duration) -> io::Result<Self> {
         let origin = GuardianCommand::of_this_process()?;
         let node_listener = NodeListener::new(socket::listen(data)?);
-        Ok(Self { node_listener, data: data.to_owned(), origin, node_wait, wait_until: None, rest: None })
+        Ok(Self {
+            node_listener,
+            data: data.to_owned(),
+            origin,
+            node_wait,
+            wait_until: None,
+            remaining_wait: None,
+        })
     }
 
     pub(crate) fn save<'a>(&'a self, files: &mut OutgoingFiles<'a>) -> SavedService {
@@ -107,7 +114,7 @@ impl Service {
     pub(crate) fn restore(data: &Path, saved: SavedService, files: &mut InheritedFiles) -> io::Result<Self> {
         let SavedService { listener, origin, node_wait, wait_until } = saved;
         let node_listener = NodeListener::new(UnixListener::from(files.take(listener)?));
-        Ok(Self { node_listener, data: data.to_owned(), origin, node_wait, wait_until, rest: None })
+        Ok(Self { node_listener, data: data.to_owned(), origin, node_wait, wait_until, remaining_wait: None })
     }
 
     /// The descriptor to read from while no node is connected.
@@ -129,7 +136,8 @@ impl Service {
     pub(crate) fn note_node_gone(&mut self, now: BootTime) {
         // A node that never ran an instance does not lengthen the wait. It may fail again and again, while
         // the cluster replaces the instances.
-        self.wait_until.get_or_insert_with(|| now.after(self.rest.take().unwrap_or(self.node_wait)));
+        self.wait_until
+            .get_or_insert_with(|| now.after(self.remaining_wait.take().unwrap_or(self.node_wait)));
     }
 
     /// Gives the next node its whole time again, if the instances wait for one.
@@ -141,14 +149,14 @@ impl Service {
 
     pub(crate) fn note_node_begun(&mut self, now: BootTime) {
         if let Some(until) = self.wait_until.take() {
-            self.rest = Some(until.since(now));
+            self.remaining_wait = Some(until.since(now));
         }
     }
 
     /// Notes that the node starts or continues a process of an instance. This shows that the cluster knows
     /// its cell.
     pub(crate) fn note_instance_run(&mut self) {
-        self.rest = None;
+        self.remaining_wait = None;
     }
 
     /// A new start of this service, with another binary.
@@ -159,7 +167,7 @@ impl Service {
     /// Receives the next caller without waiting. Refuses a caller that it cannot serve.
     pub(crate) fn receive(&mut self, now: BootTime) -> Option<NodeConnection> {
         let Caller { socket, hello } = self.node_listener.receive(now)?;
-        match self.program_for(&socket, &hello) {
+        match self.required_binary(&socket, &hello) {
             Ok(None) => Some(NodeConnection::Node(socket)),
             Ok(Some(program)) => Some(NodeConnection::Newer { node: socket, program }),
             Err(reason) => {
@@ -173,7 +181,7 @@ impl Service {
     ///
     /// # Errors
     /// The reason for which it refuses the caller.
-    fn program_for(&self, caller: &UnixStream, hello: &[u8]) -> Result<Option<File>, String> {
+    fn required_binary(&self, caller: &UnixStream, hello: &[u8]) -> Result<Option<File>, String> {
         let credentials = getsockopt(caller, PeerCredentials).map_err(|errno| errno.desc().to_owned())?;
         let pid = Pid::from_raw(credentials.pid());
         // A process of another container has the number 0, and cannot descend from this one.
@@ -208,7 +216,7 @@ impl Service {
 /// Removes the socket, so that callers find no service.
 impl Drop for Service {
     fn drop(&mut self) {
-        // The next service replaces the socket too.
+        // If this fails, the next service replaces the socket.
         let _ = socket::remove(&self.data);
     }
 }

@@ -58,11 +58,11 @@ pub(crate) fn replace(
     files: &OutgoingFiles<'_>,
 ) -> Result<Infallible, UpgradeError> {
     let state = memory_file::with(&state.encode())?;
-    if capabilities::are_inherited() && !confirms(program, DROPS_CAPABILITIES, &state)? {
+    if capabilities::are_inheritable() && !probe_binary(program, DROPS_CAPABILITIES, &state)? {
         // After a downgrade, every job would inherit them. This is the only change that a failure leaves.
-        capabilities::give_up().map_err(io::Error::from)?;
+        capabilities::drop_user_switching().map_err(io::Error::from)?;
     }
-    if !confirms(program, CAN_READ, &state)? {
+    if !probe_binary(program, CAN_READ, &state)? {
         return Err(UpgradeError::Unreadable);
     }
     let mut last = OutgoingFiles::default();
@@ -72,7 +72,7 @@ pub(crate) fn replace(
     last.send(&sender)?;
     drop(sender);
     dup2_stdin(&receiver).map_err(io::Error::from)?;
-    let error = execute(program, &[c"capstan".to_owned(), c"__guardian".to_owned(), text(RESUME.into())]);
+    let error = execute(program, &[c"capstan".to_owned(), c"__guardian".to_owned(), c_string(RESUME.into())]);
     release_stdin()?;
     Err(error.into())
 }
@@ -92,7 +92,7 @@ pub(crate) fn check_state() -> io::Result<()> {
 }
 
 /// Asks another binary a question, with the state as its standard input.
-fn confirms(program: &File, question: &str, state: &File) -> io::Result<bool> {
+fn probe_binary(program: &File, question: &str, state: &File) -> io::Result<bool> {
     let mut command = Command::new(path_of(program));
     command.arg0("capstan").args(["__guardian", question]).env_clear();
     let mut child = command.stdin(state.try_clone()?).stdout(Stdio::piped()).spawn()?;
@@ -104,12 +104,12 @@ fn confirms(program: &File, question: &str, state: &File) -> io::Result<bool> {
         child.wait()?;
         return Err(io::Error::new(io::ErrorKind::TimedOut, "the new binary does not respond"));
     }
-    answer_of(child.wait()?)
+    probe_result(child.wait()?)
 }
 
 /// The response of a program to [`CAN_READ`]. A program that a signal ended has given none: the machine may be
 /// out of memory. Instances end only if the binary itself refuses their state.
-fn answer_of(status: ExitStatus) -> io::Result<bool> {
+fn probe_result(status: ExitStatus) -> io::Result<bool> {
     let no_response = || io::Error::other(format!("the new binary did not respond: {status}"));
     status.code().map(|code| code == 0).ok_or_else(no_response)
 }
@@ -130,18 +130,18 @@ impl Restart {
         if let Err(errno) = setrlimit(Resource::RLIMIT_NOFILE, soft, hard) {
             return errno.into();
         }
-        execute(&program, &arguments.into_iter().map(text).collect::<Vec<_>>())
+        execute(&program, &arguments.into_iter().map(c_string).collect::<Vec<_>>())
     }
 }
 
 /// Executes a program in place of this one, with the same environment. Unlike `Command::exec`, it changes
 /// nothing before.
 fn execute(program: &File, arguments: &[CString]) -> io::Error {
-    let Err(errno) = execv(&text(path_of(program).into()), arguments);
+    let Err(errno) = execv(&c_string(path_of(program).into()), arguments);
     errno.into()
 }
 
-fn text(text: OsString) -> CString {
+fn c_string(text: OsString) -> CString {
     CString::new(text.into_vec()).expect("arguments and paths have no zero bytes")
 }
 
@@ -158,7 +158,7 @@ mod tests {
 
     #[test]
     fn only_an_exit_code_is_an_answer() {
-        let response = |status| answer_of(ExitStatus::from_raw(status)).ok();
+        let response = |status| probe_result(ExitStatus::from_raw(status)).ok();
         assert_eq!([0, 70 << 8, 9].map(response), [Some(true), Some(false), None]);
     }
 }
