@@ -22,7 +22,7 @@ use crate::{
 /// Records that are kept. The next one replaces the oldest.
 pub const RECORDS_MAX: u64 = 100_000;
 /// Records read for one page, even if its filter matches few of them.
-const LOOKED_AT_MAX: usize = 10_000;
+const SCANNED_MAX: usize = 10_000;
 /// Rows read at a time for one log entry. Most entries have few changes by callers.
 const ROWS_AT_ONCE: usize = 16;
 /// Longer descriptions are cut.
@@ -88,7 +88,7 @@ impl RecordDenial {
     /// Bounds the strings, which may come from anybody.
     #[must_use]
     pub fn shortened(self) -> Self {
-        Self { caller: cut(self.caller.to_string()).into(), what: cut(self.what), ..self }
+        Self { caller: truncate(self.caller.to_string()).into(), what: truncate(self.what), ..self }
     }
 }
 
@@ -151,10 +151,12 @@ impl Auth {
             Credential::Token(id) => Some(id),
             Credential::None | Credential::Receptor | Credential::Release(_) => None,
         };
-        if matches!(command, Command::Stack(command) if command.describe().is_empty()) {
+        let is_stack_bookkeeping =
+            matches!(command, Command::Stack(command) if command.describe().is_empty());
+        if is_stack_bookkeeping {
             return;
         }
-        let describe = |names: &MachineNames| Arc::<str>::from(cut(subject(command, names)));
+        let describe = |names: &MachineNames| Arc::<str>::from(truncate(subject(command, names)));
         let what = describe(&MachineNames::default());
         let shown = describe(names);
         let with_names = (shown != what).then_some(shown);
@@ -201,8 +203,8 @@ impl Auth {
 pub fn page(rows: &dyn RowReader, wanted: &AuditFilter, limit: usize) -> Result<Page, LoadError> {
     let from = Key::new(Table::Audit);
     let to = wanted.after.map_or_else(|| Key::new(Table::Audit).end(), record_key);
-    let scanned = rows.scan_back(&from, &to, LOOKED_AT_MAX);
-    let may_have_more = scanned.len() == LOOKED_AT_MAX;
+    let scanned = rows.scan_back(&from, &to, SCANNED_MAX);
+    let may_have_more = scanned.len() == SCANNED_MAX;
     let mut next = match scanned.last() {
         Some((last_key, _)) if may_have_more => Some(KeyReader::only_u64(last_key)?),
         _ => None,
@@ -246,9 +248,9 @@ impl<'a> Callers<'a> {
     /// audit does not have it, or if several callers made it.
     pub(crate) fn find(&mut self, index: u64, command: &Command) -> Result<Option<Arc<str>>, LoadError> {
         if self.entry.as_ref().is_none_or(|(known, _)| *known != index) {
-            self.entry = Some((index, of_entry(self.trail, self.rows, index)?));
+            self.entry = Some((index, records_of_log_entry(self.trail, self.rows, index)?));
         }
-        let what = cut(subject(command, &MachineNames::default()));
+        let what = truncate(subject(command, &MachineNames::default()));
         let records = self.entry.iter().flat_map(|(_, records)| records);
         let mut callers = records.filter(|record| *record.what == *what).map(|record| &record.caller);
         let Some(first) = callers.next() else { return Ok(None) };
@@ -258,7 +260,11 @@ impl<'a> Callers<'a> {
 }
 
 /// The records of the changes in one log entry, in their order.
-fn of_entry(trail: AuditRange, rows: &dyn RowReader, index: u64) -> Result<Vec<AuditRow>, LoadError> {
+fn records_of_log_entry(
+    trail: AuditRange,
+    rows: &dyn RowReader,
+    index: u64,
+) -> Result<Vec<AuditRow>, LoadError> {
     let mut from = first_number(trail.first..trail.next, |number| {
         let key = record_key(number);
         // A record without a row was removed after the view was taken, and so were all records before it.
@@ -301,7 +307,7 @@ fn record_key(number: u64) -> Key {
     Key::new(Table::Audit).u64(number)
 }
 
-fn cut(mut text: String) -> String {
+fn truncate(mut text: String) -> String {
     text.truncate(text.floor_char_boundary(WHAT_BYTES_MAX));
     text
 }

@@ -29,18 +29,19 @@ fn check_all(auth: &Auth) -> Result<(), String> {
         let (Some(child), Some(parent)) = (child, parent) else {
             return Err(format!("token {id} or its parent {} is missing", origin.parent));
         };
-        let ends_first = child.expires_at.is_some_and(|end| parent.expires_at.is_none_or(|last| end < last));
-        if !ends_first || child.roles != parent.roles || auth.origin(parent.id).is_some() {
+        let expires_before_parent =
+            child.expires_at.is_some_and(|end| parent.expires_at.is_none_or(|last| end < last));
+        if !expires_before_parent || child.roles != parent.roles || auth.origin(parent.id).is_some() {
             return Err(format!("token {id} does not fit its parent {}", parent.id));
         }
     }
-    if !auth.ends_match() {
+    if !auth.is_expiry_index_consistent() {
         return Err("the index of ends is not that of the tokens".to_owned());
     }
     if auth.policy().admin_roles.is_empty() {
         return Err("no admin role".to_owned());
     }
-    if auth.policy().required && !auth.has_lasting_admin(auth.policy(), None) {
+    if auth.policy().required && !auth.has_permanent_admin_token(auth.policy(), None) {
         return Err("authentication is required, and no lasting token has an admin role".to_owned());
     }
     let kept = auth.trail().next().checked_sub(auth.trail().first());

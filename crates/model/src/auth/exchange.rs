@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Auth, AuthEvent,
-    issuers::{Claims, Issuer, lacks_project},
+    issuers::{Claims, Issuer, names_missing_project},
     policy::{ROLES_MAX, check_role, invalid},
     token::{SecretHash, TOKENS_MAX, Token, TokenId},
 };
@@ -78,7 +78,7 @@ impl Exchange {
         let issuer = issuer.ok_or_else(|| ExchangeError::IssuerChanged(Arc::clone(name)))?;
         let granted =
             issuer.grants.iter().filter(|grant| grant.matches(claims)).flat_map(|grant| &grant.roles);
-        let granted = granted.filter(|role| !lacks_project(auth, role));
+        let granted = granted.filter(|role| !names_missing_project(auth, role));
         let roles: Arc<[Arc<str>]> = granted.collect::<BTreeSet<_>>().into_iter().cloned().collect();
         if roles.is_empty() {
             return Err(ExchangeError::NoGrant(Arc::clone(name)));
@@ -86,8 +86,8 @@ impl Exchange {
         if roles.len() > ROLES_MAX {
             return Err(ExchangeError::TooManyRoles(Arc::clone(name)));
         }
-        let mut namesakes = auth.tokens().filter(|token| token.caller == *caller);
-        if namesakes.any(|token| token.issuer.is_none() && auth.origin(token.id).is_none()) {
+        let is_created_by_admin = |token: &Token| token.issuer.is_none() && auth.origin(token.id).is_none();
+        if auth.tokens().any(|token| token.caller == *caller && is_created_by_admin(token)) {
             return Err(ExchangeError::NameTaken(Arc::clone(caller)));
         }
         Ok(Token {
@@ -112,10 +112,11 @@ impl Exchange {
         let of_caller: Vec<&Token> =
             of_issuer.iter().copied().filter(|token| token.caller == self.caller).collect();
         let limits = [(of_caller, CALLER_TOKENS_MAX), (of_issuer, ISSUER_TOKENS_MAX)];
-        let full = limits.iter().find(|(tokens, count_max)| tokens.len() >= *count_max);
-        let replaced = full.and_then(|(tokens, _)| tokens.iter().min_by_key(|token| token.created_at));
+        let reached_limit = limits.iter().find(|(tokens, count_max)| tokens.len() >= *count_max);
+        let replaced =
+            reached_limit.and_then(|(tokens, _)| tokens.iter().min_by_key(|token| token.created_at));
         let mut events = match replaced {
-            Some(oldest) => auth.removal_of(&BTreeSet::from([oldest.id])),
+            Some(oldest) => auth.removal_events(&BTreeSet::from([oldest.id])),
             None if auth.tokens_len() < TOKENS_MAX - RESERVED_TOKENS => Vec::new(),
             None => return Err(Rejection::too_many("tokens", TOKENS_MAX - RESERVED_TOKENS)),
         };
@@ -130,7 +131,7 @@ impl Auth {
     }
 
     /// The events that remove these tokens, and their sessions first.
-    pub(super) fn removal_of(&self, ids: &BTreeSet<TokenId>) -> Vec<AuthEvent> {
+    pub(super) fn removal_events(&self, ids: &BTreeSet<TokenId>) -> Vec<AuthEvent> {
         let children = self.origins().filter(|(_, origin)| ids.contains(&origin.parent)).map(|(id, _)| id);
         children.chain(ids.iter().copied()).map(|id| AuthEvent::TokenRemoved { id }).collect()
     }

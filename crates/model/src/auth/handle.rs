@@ -25,7 +25,7 @@ pub(crate) fn admit(state: &State, author: &Author, command: &Command) -> Result
     let caller = state.caller(author);
     sometimes!("a caller is unknown when the command is applied", caller.is_err());
     let caller = caller?;
-    // Narrowed roles would count as ordinary ones.
+    // If the project to which the caller has narrowed its roles is missing, `ROLE@PROJECT` would count as unscoped.
     if let Some(name) = author.project.clone().filter(|name| auth.policy().projects.get(name).is_none()) {
         return Err(Rejection::NoSuchProject { name });
     }
@@ -37,7 +37,7 @@ pub(crate) fn admit(state: &State, author: &Author, command: &Command) -> Result
     sometimes!("a caller has lost a permission when the command is applied", authorised.is_err());
     authorised?;
     if let Command::Auth(AuthCommand::ChangePolicy(change)) = command {
-        stays_admin(auth, change, &caller)?;
+        check_no_admin_lockout(auth, change, &caller)?;
     }
     Ok(())
 }
@@ -45,10 +45,14 @@ pub(crate) fn admit(state: &State, author: &Author, command: &Command) -> Result
 /// Refuses a change with which an administrator would lose the admin role while authentication is required.
 /// Otherwise a misspelt role, or one that many callers have, could become the only admin role. The handler
 /// refuses changes that leave no administrator at all.
-fn stays_admin(auth: &Auth, change: &PolicyChange, caller: &Caller) -> Result<(), Rejection> {
-    let changed = change.of(auth.policy())?;
+fn check_no_admin_lockout(auth: &Auth, change: &PolicyChange, caller: &Caller) -> Result<(), Rejection> {
+    let changed = change.apply_to(auth.policy())?;
     let is_locked_out = changed.required && auth.policy().is_admin(caller) && !changed.is_admin(caller);
-    if is_locked_out && auth.has_lasting_admin(&changed, None) { Err(Rejection::LocksOut) } else { Ok(()) }
+    if is_locked_out && auth.has_permanent_admin_token(&changed, None) {
+        Err(Rejection::LocksOut)
+    } else {
+        Ok(())
+    }
 }
 
 pub(crate) fn handle(state: &State, now: Timestamp, command: &AuthCommand) -> Decision<AuthEvent> {
@@ -108,15 +112,15 @@ fn revoke_token(auth: &Auth, id: TokenId) -> Decision<AuthEvent> {
     if auth.token(id).is_none() {
         return Err(Rejection::NoSuchToken { id });
     }
-    if auth.policy().required && !auth.has_lasting_admin(auth.policy(), Some(id)) {
+    if auth.policy().required && !auth.has_permanent_admin_token(auth.policy(), Some(id)) {
         return Err(Rejection::NoAdminLeft);
     }
-    Ok((CommandOutput::Done, auth.removal_of(&[id].into())))
+    Ok((CommandOutput::Done, auth.removal_events(&[id].into())))
 }
 
 fn change_policy(auth: &Auth, change: &PolicyChange) -> Decision<AuthEvent> {
-    let changed = change.of(auth.policy())?;
-    if changed.required && !auth.has_lasting_admin(&changed, None) {
+    let changed = change.apply_to(auth.policy())?;
+    if changed.required && !auth.has_permanent_admin_token(&changed, None) {
         return Err(Rejection::NoAdminLeft);
     }
     let is_change = changed != *auth.policy();

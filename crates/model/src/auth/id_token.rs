@@ -86,12 +86,12 @@ impl<'a> IdToken<'a> {
         if !matches!(token.header["alg"].as_str(), Some("RS256" | "ES256" | "EdDSA")) {
             return Err(IdTokenError::Algorithm(shown(&token.header["alg"])));
         }
-        let is_other = |kind: &&Value| {
+        let is_other_token_type = |kind: &&Value| {
             let kind = kind.as_str().unwrap_or_default().to_ascii_lowercase();
             OTHER_TYPES.contains(&kind.trim_start_matches("application/"))
         };
         let kinds = [&token.header["typ"], &token.payload["typ"], &token.payload["token_use"]];
-        if let Some(kind) = kinds.into_iter().find(is_other) {
+        if let Some(kind) = kinds.into_iter().find(is_other_token_type) {
             return Err(IdTokenError::Type(shown(kind)));
         }
         // Security event tokens (RFC 8417), such as logout tokens, have this claim.
@@ -116,7 +116,8 @@ impl<'a> IdToken<'a> {
         if with_audience.peek().is_none() {
             return Err(IdTokenError::Audience(shown(audience)));
         }
-        // With a single audience, Google names the service account that has asked for the token.
+        // The client is checked only if there are several audiences. With a single one, Google puts the service
+        // account that has asked for the token into that claim.
         let mut clients = ["azp", "client_id", "cid"].into_iter().map(|name| &self.payload[name]);
         let client = clients.find(|client| !client.is_null()).unwrap_or(&Value::Null);
         let accepts_any_client = audiences.len() == 1 || client.is_null();
@@ -155,7 +156,7 @@ impl<'a> IdToken<'a> {
         if user_info["sub"] != self.payload["sub"] {
             return Err(IdTokenError::Claim("sub, which must equal that of UserInfo"));
         }
-        // `email_verified` says nothing about another address.
+        // Take `email` and `email_verified` only together, so that the flag never vouches for another address.
         let has_email = !self.payload["email"].is_null();
         let takes_email = if has_email {
             self.payload["email"] == user_info["email"] && self.payload["email_verified"].is_null()
@@ -178,7 +179,7 @@ impl<'a> IdToken<'a> {
     fn claims(&self) -> Claims {
         let mut claims = Claims::new();
         for (name, value) in self.payload.as_object().into_iter().flatten() {
-            // Many providers let their users enter any address.
+            // An unverified address gets another claim name, because many providers let their users enter any address.
             let is_unverified = name == "email" && self.verified_email().is_none();
             flatten(if is_unverified { "unverified_email" } else { name.as_str() }, value, &mut claims);
         }
@@ -208,7 +209,8 @@ impl<'a> IdToken<'a> {
             return Ok(name.into());
         }
         let hash = BASE64_URL_SAFE_NO_PAD.encode(&sha256::of(name.as_str())[..15]);
-        Ok(format!("{}#{hash}", &name[..NAME_BYTES_MAX - hash.len() - 1]).into())
+        let prefix_bytes = NAME_BYTES_MAX - hash.len() - 1;
+        Ok(format!("{}#{hash}", &name[..prefix_bytes]).into())
     }
 
     /// The claims as they arrived, for an error.

@@ -69,7 +69,7 @@ impl Grant {
 
     fn check(&self, auth: &Auth, what: &str) -> Result<(), Rejection> {
         let roles = checked_roles(&format!("{what}.roles"), &self.roles)?;
-        if let Some(role) = roles.iter().find(|role| lacks_project(auth, role)) {
+        if let Some(role) = roles.iter().find(|role| names_missing_project(auth, role)) {
             let reason = format!("the project of the role {role} does not exist: see capstan project ls");
             return Err(invalid(what, &reason));
         }
@@ -88,7 +88,7 @@ impl Grant {
 }
 
 /// Whether a role names a project that does not exist. It would be an ordinary role then, which may read all requests.
-pub(super) fn lacks_project(auth: &Auth, role: &str) -> bool {
+pub(super) fn names_missing_project(auth: &Auth, role: &str) -> bool {
     role.rsplit_once('@').is_some_and(|(_, project)| auth.policy().projects.get(project).is_none())
 }
 
@@ -131,8 +131,12 @@ impl Issuer {
             "",
             &format!("the name of an issuer has 1 to {ISSUER_NAME_BYTES_MAX} of a-z 0-9 -"),
         )?;
-        let is_base = is_secure_url(url) && !url.contains('?') && !url.contains("/.well-known/");
-        require(is_base, ".issuer", "it must be the https:// URL that ID tokens have in their claim iss")?;
+        let is_issuer_url = is_secure_url(url) && !url.contains('?') && !url.contains("/.well-known/");
+        require(
+            is_issuer_url,
+            ".issuer",
+            "it must be the https:// URL that ID tokens have in their claim iss",
+        )?;
         require(is_word(audience), ".audience", "it must be the client id, without whitespace")?;
         let is_pem = ca.contains("-----BEGIN CERTIFICATE-----") && !ca.contains("PRIVATE KEY");
         require(ca.is_empty() || is_pem, ".ca", "it must have certificates in PEM, and no private key")?;
@@ -166,9 +170,9 @@ pub fn is_secure_url(url: &str) -> bool {
     let with_port = authority.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok());
     let host = with_port.map_or(authority, |(host, _)| host).trim_matches(['[', ']']);
     let is_loopback = host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
-    let is_plain = is_word(url) && !url.contains('#') && !host.is_empty() && !host.contains('@');
+    let is_well_formed = is_word(url) && !url.contains('#') && !host.is_empty() && !host.contains('@');
     let is_local_http = scheme == "http" && is_loopback;
-    is_plain && (scheme == "https" || is_local_http)
+    is_well_formed && (scheme == "https" || is_local_http)
 }
 
 /// Replaces all issuers, and revokes the tokens of those that change.
@@ -189,7 +193,7 @@ pub(super) fn set(auth: &Auth, issuers: &[Issuer]) -> Decision<AuthEvent> {
     }
     let changed = auth.policy().issuers.iter().filter(|old| !issuers.contains(old));
     let revoked = changed.flat_map(|old| auth.issued_by(&old.name)).map(|token| token.id);
-    let mut events = auth.removal_of(&revoked.collect());
+    let mut events = auth.removal_events(&revoked.collect());
     sometimes!("a changed issuer revokes its tokens", !events.is_empty());
     if auth.policy().issuers != issuers {
         events.push(AuthEvent::PolicyChanged(AuthPolicy {

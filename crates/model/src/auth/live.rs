@@ -7,7 +7,7 @@ use imbl::{OrdMap, OrdSet};
 use super::{
     AuthPolicy, Author, Caller, Credential, NotAuthenticated,
     audit::AuditRange,
-    operation::{Operation, only_monitor},
+    operation::{Operation, are_only_monitoring_roles},
     sign_in::SessionOrigin,
     token::{Token, TokenId},
 };
@@ -22,7 +22,7 @@ pub struct Auth {
     policy: Arc<AuthPolicy>,
     tokens: OrdMap<TokenId, Arc<Token>>,
     /// Tokens that expire, in the order in which they do.
-    by_end: OrdSet<(Timestamp, TokenId)>,
+    by_expiry: OrdSet<(Timestamp, TokenId)>,
     /// The origins of those tokens that are sessions or codes.
     origins: OrdMap<TokenId, SessionOrigin>,
     pub(super) trail: AuditRange,
@@ -49,10 +49,11 @@ impl Auth {
     /// The tokens for monitoring systems and proxies that may also read and start requests.
     pub fn unconfined_tokens(&self) -> impl Iterator<Item = &Token> {
         let policy = self.policy();
-        let is_open = policy.required && !policy.confine_monitoring;
+        let is_unconfined = policy.required && !policy.confine_monitoring;
         let tokens = self.tokens().map(|token| -> &Token { token });
-        tokens
-            .filter(move |token| is_open && only_monitor(&token.roles) && !policy.any_is_admin(&token.roles))
+        tokens.filter(move |token| {
+            is_unconfined && are_only_monitoring_roles(&token.roles) && !policy.any_is_admin(&token.roles)
+        })
     }
 
     /// A token, expired or not.
@@ -129,29 +130,29 @@ impl Auth {
 
     /// The expired tokens, the oldest first.
     pub(super) fn expired(&self, now: Timestamp) -> impl Iterator<Item = TokenId> {
-        self.by_end.iter().take_while(move |(end, _)| *end <= now).map(|(_, id)| *id)
+        self.by_expiry.iter().take_while(move |(end, _)| *end <= now).map(|(_, id)| *id)
     }
 
     /// When the next token expires, in log time.
     pub fn next_end(&self) -> Option<Timestamp> {
-        self.by_end.get_min().map(|(end, _)| *end)
+        self.by_expiry.get_min().map(|(end, _)| *end)
     }
 
     /// Whether a token that never expires has an admin role under this policy. The token `without` does not
     /// count.
-    pub(super) fn has_lasting_admin(&self, policy: &AuthPolicy, without: Option<TokenId>) -> bool {
+    pub(super) fn has_permanent_admin_token(&self, policy: &AuthPolicy, without: Option<TokenId>) -> bool {
         let mut left = self.tokens().filter(|token| Some(token.id) != without);
         left.any(|token| token.expires_at.is_none() && policy.any_is_admin(&token.roles))
     }
 
     /// Whether the index by expiry holds exactly the tokens that expire.
-    pub(super) fn ends_match(&self) -> bool {
+    pub(super) fn is_expiry_index_consistent(&self) -> bool {
         let ends: OrdSet<_> = self.tokens().filter_map(|token| Some((token.expires_at?, token.id))).collect();
-        ends == self.by_end
+        ends == self.by_expiry
     }
 
     fn insert(&mut self, token: Arc<Token>) {
-        self.by_end.extend(token.expires_at.map(|end| (end, token.id)));
+        self.by_expiry.extend(token.expires_at.map(|end| (end, token.id)));
         self.tokens.insert(token.id, token);
     }
 
@@ -170,7 +171,7 @@ impl Auth {
             AuthEvent::TokenRemoved { id } => {
                 let token = self.tokens.remove(id).expect("only a token that is there is removed");
                 if let Some(end) = token.expires_at {
-                    self.by_end.remove(&(end, *id));
+                    self.by_expiry.remove(&(end, *id));
                 }
                 sink.replace(&token_key(*id), Some(&token), None);
                 sink.replace(&origin_key(*id), self.origins.remove(id).as_ref(), None);

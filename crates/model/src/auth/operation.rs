@@ -106,7 +106,7 @@ impl Operation {
     }
 
     /// The same operation in the ACL of a spec; `None` if ACLs do not have it.
-    pub(super) fn of_acl(self) -> Option<AclOperation> {
+    pub(super) fn as_acl_operation(self) -> Option<AclOperation> {
         match self {
             Self::Start => Some(AclOperation::Start),
             Self::Stop => Some(AclOperation::Stop),
@@ -160,9 +160,10 @@ impl Operation {
     pub fn to_remove_volume(state: &State, volume: &str) -> Self {
         let projects = &state.auth.policy().projects;
         let owner = projects.owner(&ObjectKind::Volume.named(volume));
-        let is_allowed = owner.and_then(|name| projects.get(name)).is_some_and(|it| it.allow_volume_removal);
-        // The records forget a removed volume, and its removal may be repeated.
-        let is_gone = state.volumes.get(volume).is_none_or(|it| it.is_removing);
+        let is_allowed =
+            owner.and_then(|name| projects.get(name)).is_some_and(|project| project.allow_volume_removal);
+        // A removal may be repeated, and by then no stack lists the volume as its own any more.
+        let is_gone = state.volumes.get(volume).is_none_or(|volume| volume.is_removing);
         let is_of_project = |stack: &str| projects.owner(&ObjectKind::Domain.named(stack)) == owner;
         if is_allowed && (is_gone || state.compose.owners_of(volume).any(is_of_project)) {
             Self::WriteLrps
@@ -327,7 +328,7 @@ fn of_workers(command: &WorkersCommand) -> Option<Operation> {
 }
 
 /// Whether these are only the roles of monitoring systems and proxies.
-pub(super) fn only_monitor(roles: &[Arc<str>]) -> bool {
+pub(super) fn are_only_monitoring_roles(roles: &[Arc<str>]) -> bool {
     let monitors = [Operation::Metrics.name(), Operation::Endpoints.name(), Operation::Ingress.name()];
     !roles.is_empty() && roles.iter().all(|role| monitors.contains(&&**role))
 }

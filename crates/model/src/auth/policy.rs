@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Caller, issuers::Issuer, operation::only_monitor, projects::Projects};
+use super::{Caller, issuers::Issuer, operation::are_only_monitoring_roles, projects::Projects};
 use crate::machine::{
     encoding::added,
     rejection::{Rejection, check_size},
@@ -67,7 +67,7 @@ impl AuthPolicy {
     /// Whether [`Self::confine_monitoring`] applies to the caller. Without required tokens it would be
     /// pointless.
     pub(super) fn confines(&self, caller: &Caller) -> bool {
-        self.confine_monitoring && self.required && only_monitor(&caller.roles)
+        self.confine_monitoring && self.required && are_only_monitoring_roles(&caller.roles)
     }
 
     pub(super) fn any_is_admin(&self, roles: &[Arc<str>]) -> bool {
@@ -92,7 +92,7 @@ pub struct PolicyChange {
 
 impl PolicyChange {
     /// The policy after the change. Fails if the admin roles are missing, too many, or invalid.
-    pub(super) fn of(&self, policy: &AuthPolicy) -> Result<AuthPolicy, Rejection> {
+    pub(super) fn apply_to(&self, policy: &AuthPolicy) -> Result<AuthPolicy, Rejection> {
         let mut changed = policy.clone();
         mutant!("policy-change-takes-all", changed.strict = false);
         changed.required = self.required.unwrap_or(changed.required);

@@ -64,15 +64,15 @@ impl SessionOrigin {
 }
 
 pub(super) fn create_code(auth: &Auth, now: Timestamp, create: &CreateCode) -> Decision<AuthEvent> {
-    let by = auth.token(create.by).ok_or(NotAuthenticated::NoSuchToken)?;
-    check_expiry(by, now)?;
-    let origin = auth.origin(by.id);
+    let requester = auth.token(create.by).ok_or(NotAuthenticated::NoSuchToken)?;
+    check_expiry(requester, now)?;
+    let origin = auth.origin(requester.id);
     if origin.is_some_and(SessionOrigin::is_code) {
         return Err(NotAuthenticated::NoSuchToken.into());
     }
-    let parent = origin.map_or(by.id, |origin| origin.parent);
+    let parent = origin.map_or(requester.id, |origin| origin.parent);
     // Expired tokens are removed in the order of their ends, so a child must end before its parent.
-    let latest = by.expires_at.map(|end| end.before(Duration::from_nanos(1)));
+    let latest = requester.expires_at.map(|end| end.before(Duration::from_nanos(1)));
     let ends_at = |wait| {
         let end = now.after(wait);
         latest.map_or(end, |latest| latest.min(end))
@@ -87,7 +87,8 @@ pub(super) fn create_code(auth: &Auth, now: Timestamp, create: &CreateCode) -> D
         return Err(Rejection::too_many("tokens", TOKENS_MAX));
     }
     let origin = SessionOrigin { parent, opens_until: Some(ends_at(SESSION_MAX)) };
-    let created = child(auth, by, create.id, create.hash, (now, ends_at(CODE_MAX)), origin)?;
+    let created =
+        create_child_token(auth, requester, create.id, create.hash, (now, ends_at(CODE_MAX)), origin)?;
     Ok((CommandOutput::TokenCreated { id: create.id }, replaced.into_iter().chain([created]).collect()))
 }
 
@@ -97,14 +98,14 @@ pub(super) fn open_session(auth: &Auth, now: Timestamp, open: &OpenSession) -> D
     let origin = auth.origin(code.id).ok_or(NotAuthenticated::NoSuchToken)?;
     let ends_at = origin.opens_until.ok_or(NotAuthenticated::NoSuchToken)?;
     let session = SessionOrigin { opens_until: None, ..*origin };
-    let opened = child(auth, code, open.id, open.hash, (now, ends_at), session)?;
+    let opened = create_child_token(auth, code, open.id, open.hash, (now, ends_at), session)?;
     let mut events = vec![AuthEvent::TokenRemoved { id: code.id }, opened];
     mutant!("code-works-again", events.remove(0));
     Ok((CommandOutput::TokenCreated { id: open.id }, events))
 }
 
 /// A new session or code with the rights of `like`.
-fn child(
+fn create_child_token(
     auth: &Auth,
     like: &Token,
     id: TokenId,

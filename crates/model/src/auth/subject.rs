@@ -30,7 +30,9 @@ pub(crate) fn request_of(command: &Command) -> Option<RequestId> {
         Command::PauseRequest(pause) => Some(pause.request),
         Command::ResumeRequest(resume) => Some(resume.request),
         Command::StopRequest(stop) => Some(stop.request),
-        Command::Trigger(TriggerCommand::Fire(fire)) => fire.request.as_ref().ok().map(|it| it.create.id),
+        Command::Trigger(TriggerCommand::Fire(fire)) => {
+            fire.request.as_ref().ok().map(|request| request.create.id)
+        }
         _ => None,
     }
 }

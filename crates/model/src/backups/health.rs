@@ -73,9 +73,9 @@ pub(super) fn problem(
         return None;
     }
     let job = backups.open_jobs().find(|job| job.subject == *subject);
-    let reason = match job.map(|job| job.obstacle(state, now)) {
-        Some(Some(obstacle)) => format!("it waits, because {obstacle}"),
-        Some(None) => "the next one is still running".to_owned(),
+    let reason = match job.and_then(|job| job.obstacle(state, now)) {
+        Some(obstacle) => format!("it waits, because {obstacle}"),
+        None if job.is_some() => "the next one is still running".to_owned(),
         None => "other jobs come first".to_owned(),
     };
     Some(BackupFailure::new(

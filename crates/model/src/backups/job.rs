@@ -194,7 +194,7 @@ pub(crate) fn yield_to_lock(
         let busy = ComposeRefusal::BackupJob { number: job.number, kind: job.kind };
         match job.kind {
             BackupJobKind::Restore if job.ticket() != ticket => return Err(busy),
-            BackupJobKind::Backup if job.is_running() && job.keeps_its_turn() && !is_urgent => {
+            BackupJobKind::Backup if job.is_running() && job.resists_preemption() && !is_urgent => {
                 return Err(busy);
             }
             BackupJobKind::Backup if job.is_running() => {
@@ -210,7 +210,7 @@ pub(crate) fn yield_to_lock(
 impl RepositoryJob {
     /// Whether a running backup refuses to make way for a command: it has done so once, or a caller has started it.
     /// That caller may want the backup because of the release that comes next.
-    fn keeps_its_turn(&self) -> bool {
+    fn resists_preemption(&self) -> bool {
         self.has_yielded || self.by.is_some()
     }
 

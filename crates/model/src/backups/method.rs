@@ -130,7 +130,7 @@ fn postgres_of(state: &State, name: &VolumeName) -> Option<ProcessGuid> {
     let running = Vec::from_iter(writers.iter().copied().filter(|lrp| lrp.instances() > 0));
     let candidates = if running.is_empty() { writers } else { running };
     let [lrp] = candidates[..] else { return None };
-    let image = Image::from_rootfs(&lrp.definition.rootfs)?.ok()?;
+    let Some(Ok(image)) = Image::from_rootfs(&lrp.definition.rootfs) else { return None };
     let is_postgres = image.repository.rsplit('/').next().is_some_and(|last| POSTGRES_IMAGES.contains(&last));
     let sandbox = &lrp.definition.sandbox;
     let has_data = match lrp.definition.env.iter().rfind(|variable| &*variable.name == "PGDATA") {

@@ -48,8 +48,8 @@ pub fn authorise_in(
         return Ok(());
     }
     let has_open_acl = !policy.strict && acl == Some(&Acl::default());
-    let is_open = operation == Operation::ReadRequests || has_open_acl;
-    let roles = if is_open { Vec::new() } else { sufficient_roles(policy, operation, acl) };
+    let is_open_to_any_role = operation == Operation::ReadRequests || has_open_acl;
+    let roles = if is_open_to_any_role { Vec::new() } else { sufficient_roles(policy, operation, acl) };
     let because = OutOfScope::Role { object: object.to_static(), owner: project.map(Arc::from), roles };
     Err(because.deny(caller, operation))
 }

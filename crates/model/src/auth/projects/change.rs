@@ -145,7 +145,7 @@ impl Projects {
             if !is_host_name(host.strip_prefix("*.").unwrap_or(&host)) {
                 return Err(invalid_host(&host, "write it as shop.example.com or *.example.com"));
             }
-            if let Some(other) = self.with_pattern(&host) {
+            if let Some(other) = self.owner_of_host_pattern(&host) {
                 return Err(invalid_host(&host, &format!("remove it from project {other} first")));
             }
             project.hosts.insert(host.into());

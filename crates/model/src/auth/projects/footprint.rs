@@ -34,6 +34,7 @@ pub fn authorise_command(
     if !policy.has_scoped_role(caller) {
         return Err(denied);
     }
+    // A command for a request that has ended changes nothing, and only the archive knows its project.
     if requests::project::is_too_late(state, command) {
         return Ok(());
     }

@@ -112,14 +112,14 @@ impl Projects {
             | ObjectKind::Image
             | ObjectKind::Trigger
             | ObjectKind::Lock
-            | ObjectKind::Cache => self.by_prefix(name),
-            ObjectKind::Endpoint => self.by_prefix(&name.to_ascii_lowercase()),
+            | ObjectKind::Cache => self.owner_by_prefix(name),
+            ObjectKind::Endpoint => self.owner_by_prefix(&name.to_ascii_lowercase()),
             ObjectKind::Secret => match name.split_once('/')? {
-                ("compose", rest) => rest.split_once('/').and_then(|(stack, _)| self.by_prefix(stack)),
+                ("compose", rest) => rest.split_once('/').and_then(|(stack, _)| self.owner_by_prefix(stack)),
                 (directory, _) => self.named(directory),
             },
             ObjectKind::SpecFile => name.split_once('/').and_then(|(directory, _)| self.named(directory)),
-            ObjectKind::HostName => self.by_host(&name.to_ascii_lowercase()),
+            ObjectKind::HostName => self.owner_by_host(&name.to_ascii_lowercase()),
             ObjectKind::Request | ObjectKind::HostAccess => None,
         }
     }
@@ -143,9 +143,9 @@ impl Projects {
 
     /// As [`Self::check_use`], for work that only reads the object. That may also be an image of a source.
     pub fn check_read(&self, project: &str, object: &Object<'_>) -> Result<(), OutOfScope> {
-        let is_lent = object.kind == ObjectKind::Image
+        let is_image_of_source = object.kind == ObjectKind::Image
             && self.owner(object).is_some_and(|owner| self.has_source(project, owner));
-        if is_lent { Ok(()) } else { self.check_use(project, object) }
+        if is_image_of_source { Ok(()) } else { self.check_use(project, object) }
     }
 
     pub fn has_source(&self, project: &str, source: &str) -> bool {
@@ -163,7 +163,7 @@ impl Projects {
 
     /// The project with the longest name that is the whole name, or the part before a separator. Compose names
     /// networks `shop_back`, and the volume of an instance is `shop.0.1`.
-    fn by_prefix(&self, name: &str) -> Option<&str> {
+    fn owner_by_prefix(&self, name: &str) -> Option<&str> {
         if name.starts_with(PROXY) {
             return None;
         }
@@ -172,12 +172,15 @@ impl Projects {
     }
 
     /// The project with the most specific pattern.
-    fn by_host(&self, host: &str) -> Option<&str> {
+    fn owner_by_host(&self, host: &str) -> Option<&str> {
         let wildcards = host.match_indices('.').map(|(at, _)| format!("*{}", &host[at..]));
-        [host.to_owned()].into_iter().chain(wildcards).find_map(|pattern| self.with_pattern(&pattern))
+        [host.to_owned()]
+            .into_iter()
+            .chain(wildcards)
+            .find_map(|pattern| self.owner_of_host_pattern(&pattern))
     }
 
-    fn with_pattern(&self, pattern: &str) -> Option<&str> {
+    fn owner_of_host_pattern(&self, pattern: &str) -> Option<&str> {
         self.iter().find(|(_, project)| project.hosts.contains(pattern)).map(|(name, _)| &**name)
     }
 }

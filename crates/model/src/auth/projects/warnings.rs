@@ -3,7 +3,7 @@
 use std::{slice, sync::Arc};
 
 use crate::{
-    auth::{AuthPolicy, Operation, operation::only_monitor, policy::invalid, roles_that_grant},
+    auth::{AuthPolicy, Operation, operation::are_only_monitoring_roles, policy::invalid, roles_that_grant},
     machine::rejection::Rejection,
     requests::spec::{did_you_mean, nearest},
 };
@@ -63,7 +63,7 @@ pub fn role_warnings(policy: &AuthPolicy, roles: &[Arc<str>]) -> Vec<String> {
         (None, Some((name, project))) => Some(format!(
             "role {role} does not grant {name}, and {READS_ALL}; write a scoped role as {name}@{project}"
         )),
-        (None, None) if is_any_scoped && !only_monitor(slice::from_ref(role)) => {
+        (None, None) if is_any_scoped && !are_only_monitoring_roles(slice::from_ref(role)) => {
             Some(format!("role {role} is not scoped, so it {READS_ALL}"))
         }
         (None, None) => None,

@@ -60,7 +60,9 @@ pub(super) fn of_lrps<'a>(state: &'a State, command: &'a LrpCommand) -> Option<F
         LrpCommand::RestartAll(of) | LrpCommand::Promote(of) => &of.guid,
         LrpCommand::Remove { guid, .. } => guid,
         LrpCommand::Kill { key, .. } => &key.guid,
-        LrpCommand::UpsertDomain { domain, .. } => return Some(found.of(ObjectKind::Domain, domain)),
+        LrpCommand::UpsertDomain { domain, .. } => {
+            return Some(found.into_footprint(ObjectKind::Domain, domain));
+        }
         LrpCommand::Rebalance { .. }
         | LrpCommand::AnnounceCell(_)
         | LrpCommand::CellSilent { .. }
@@ -77,7 +79,7 @@ pub(super) fn of_lrps<'a>(state: &'a State, command: &'a LrpCommand) -> Option<F
         | LrpCommand::CellAway { .. }
         | LrpCommand::AnnounceKept { .. } => return None,
     };
-    Some(found.of(ObjectKind::Lrp, guid.as_str()))
+    Some(found.into_footprint(ObjectKind::Lrp, guid.as_str()))
 }
 
 pub(super) fn of_tasks<'a>(state: &'a State, command: &'a TaskCommand) -> Option<Footprint<'a>> {
@@ -94,7 +96,7 @@ pub(super) fn of_tasks<'a>(state: &'a State, command: &'a TaskCommand) -> Option
         | TaskCommand::Resolved { .. }
         | TaskCommand::Converge => return None,
     };
-    Some(found.of(ObjectKind::Task, guid.as_str()))
+    Some(found.into_footprint(ObjectKind::Task, guid.as_str()))
 }
 
 /// The footprint of a stack command. A stored manifest keeps its images, so it needs the same rights as an LRP.
@@ -104,7 +106,7 @@ pub(super) fn of_stack<'a>(state: &'a State, command: &'a StackCommand) -> Footp
         found.add_lrp(&manifest.guid, &manifest.definition);
         found.add_routes(manifest.changeable.routes.as_ref());
     }
-    found.of(ObjectKind::Domain, &command.stack)
+    found.into_footprint(ObjectKind::Domain, &command.stack)
 }
 
 /// The footprint of an exec. It includes all that the instance can reach, which an unscoped caller may have
@@ -115,7 +117,7 @@ pub(super) fn of_exec<'a>(state: &'a State, key: &'a ActualKey) -> Option<Footpr
         let definition = state.lrps.program(&key.guid, actual.version)?.definition;
         found.add_contents(&definition.rootfs, &definition.sandbox, definition.secret_refs().names());
     }
-    Some(found.of(ObjectKind::Lrp, key.guid.as_str()))
+    Some(found.into_footprint(ObjectKind::Lrp, key.guid.as_str()))
 }
 
 /// Collects the objects and images that LRPs and tasks reference.
@@ -123,17 +125,17 @@ pub(super) struct References<'a> {
     state: &'a State,
     pub(super) objects: Vec<Object<'static>>,
     /// The images of registries.
-    pulled: Vec<Image>,
+    registry_images: Vec<Image>,
 }
 
 impl<'a> References<'a> {
     pub(super) fn new(state: &'a State) -> Self {
-        Self { state, objects: Vec::new(), pulled: Vec::new() }
+        Self { state, objects: Vec::new(), registry_images: Vec::new() }
     }
 
-    fn of(self, kind: ObjectKind, name: &'a str) -> Footprint<'a> {
+    fn into_footprint(self, kind: ObjectKind, name: &'a str) -> Footprint<'a> {
         let mut footprint = Footprint::new(self.state, kind.named(name), self.objects);
-        for image in &self.pulled {
+        for image in &self.registry_images {
             footprint.references.extend(Object::of_image(self.state, footprint.project, image));
         }
         footprint
@@ -186,7 +188,10 @@ impl<'a> References<'a> {
             self.add(ObjectKind::Domain, domain);
         }
         self.add_host_access(privileged, "the field privileged");
-        self.add_host_access(actions.into_iter().any(transfers), "a download or an upload by the node");
+        self.add_host_access(
+            actions.into_iter().any(downloads_or_uploads),
+            "a download or an upload by the node",
+        );
     }
 
     /// Adds all that a process can reach from inside. Aliases are local to their network, so they need no check.
@@ -224,7 +229,7 @@ impl<'a> References<'a> {
         if image.is_stored() {
             self.add(ObjectKind::Image, &image.repository);
         } else {
-            self.pulled.push(image);
+            self.registry_images.push(image);
         }
     }
 
@@ -247,6 +252,6 @@ impl<'a> References<'a> {
 }
 
 /// Whether an action uses the network of the cell, and the download cache that all its work shares.
-fn transfers(action: &Action) -> bool {
+fn downloads_or_uploads(action: &Action) -> bool {
     action.has(&|kind| matches!(kind, ActionKind::Download(_) | ActionKind::Upload(_)))
 }

@@ -26,12 +26,13 @@ pub(super) fn start(
 ) -> Started {
     let backups = &state.backups;
     backups.repository().ok_or(BackupRefusal::NoRepository)?;
+    let is_scheduled = by.is_none();
     let mut events = Vec::new();
     let backup = match (kind, backup) {
         (BackupJobKind::Check, id) => Some(backups.choose(subject, id)?.id),
         (BackupJobKind::Backup, None) => {
             backups.enabled().ok_or(BackupRefusal::Disabled)?;
-            if by.is_some() && !subjects::all(state).contains_key(subject) {
+            if !is_scheduled && !subjects::all(state).contains_key(subject) {
                 return Err(BackupRefusal::NoSuchSubject(subject.clone()).into());
             }
             if backups.status(subject).is_none() {
@@ -47,9 +48,9 @@ pub(super) fn start(
             return Err(BackupRefusal::invalid(reason).into());
         }
     };
-    // A caller wants a backup that begins after its call. The schedule is content with any.
+    // Reuse an identical open job. A caller wants a backup that begins after its call, so only the schedule reuses a
+    // job that is running already.
     let is_same = |job: &&RepositoryJob| (job.kind, &job.subject, job.backup) == (kind, subject, backup);
-    let is_scheduled = by.is_none();
     if let Some(same) = backups.open_jobs().filter(is_same).find(|job| !job.is_running() || is_scheduled) {
         let job = RepositoryJob { by: same.by.clone().or(by), ..same.clone() };
         return Ok((CommandOutput::BackupJob { number: job.number }, vec![job.into_event()]));
@@ -76,13 +77,13 @@ pub(super) fn start_restore(state: &State, order: &RestoreOrder) -> Started {
         ..Restore::default()
     };
     // A restore waits neither for a prune nor for a backup of the data that it replaces.
-    let makes_way = |job: &&RepositoryJob| match job.kind {
+    let is_preempted = |job: &&RepositoryJob| match job.kind {
         BackupJobKind::Prune => !mutant!("restore-begins-during-a-prune"),
         BackupJobKind::Backup => job.subject == plan.target,
         _ => false,
     };
     let events =
-        state.backups.open_jobs().filter(makes_way).map(|job| job.interrupted().into_event()).collect();
+        state.backups.open_jobs().filter(is_preempted).map(|job| job.interrupted().into_event()).collect();
     let job = RepositoryJob {
         kind: BackupJobKind::Restore,
         subject: plan.target,

@@ -183,7 +183,7 @@ impl BackupsCommand {
             Self::Start { kind, subject, .. } => {
                 format!("started a {} of {}", kind.name(), subject.described())
             }
-            // A running cluster keeps its state.
+            // A running cluster keeps its state, so a restore of the cluster brings back only images.
             Self::Restore(RestoreOrder { request, .. }) if request.subject == BackupSubject::Cluster => {
                 "began to restore lost images".to_owned()
             }

@@ -53,7 +53,7 @@ pub(super) fn end(state: &State, job: &RepositoryJob, outcome: &JobOutcome) -> V
             status.unfit_release = subjects::release_of(state, &job.subject);
         }
         (BackupJobKind::Scan | BackupJobKind::Prune, ..) => {
-            events.extend(maintained(state, job.kind, dated_failure));
+            events.extend(maintenance_event(state, job.kind, dated_failure));
         }
         _ => {}
     }
@@ -63,16 +63,19 @@ pub(super) fn end(state: &State, job: &RepositoryJob, outcome: &JobOutcome) -> V
             now: status.map(Arc::new),
         }));
     }
-    events.extend(checked(state, &job, outcome));
+    events.extend(check_result_event(state, &job, outcome));
     job.failure = job.failure.or(failure);
-    events.push(ended(job));
+    events.push(end_event(job));
     events
 }
 
 /// Lets the next attempt start the services again. The job ends after that.
 fn undo_stop(state: &State, mut job: RepositoryJob, failure: Option<BackupFailure>) -> Vec<Event> {
     sometimes!("a restore fails after it has stopped services");
-    mutant!("failed-restore-leaves-services-stopped", return vec![ended(RepositoryJob { failure, ..job })]);
+    mutant!(
+        "failed-restore-leaves-services-stopped",
+        return vec![end_event(RepositoryJob { failure, ..job })]
+    );
     let mut events = restore::discard(state, job.number);
     job.failure = failure;
     job.attempt = None;
@@ -80,7 +83,7 @@ fn undo_stop(state: &State, mut job: RepositoryJob, failure: Option<BackupFailur
     events
 }
 
-fn ended(job: RepositoryJob) -> Event {
+fn end_event(job: RepositoryJob) -> Event {
     RepositoryJob { attempt: None, progress: None, has_ended: true, ..job }.into_event()
 }
 
@@ -105,7 +108,7 @@ fn expire(state: &State, backups: &[&BackupRecord], until: Timestamp) -> Vec<Eve
 }
 
 /// Notes what a check or a restore has learnt about its backup.
-fn checked(state: &State, job: &RepositoryJob, outcome: &JobOutcome) -> Option<Event> {
+fn check_result_event(state: &State, job: &RepositoryJob, outcome: &JobOutcome) -> Option<Event> {
     let damage = match (job.kind, outcome) {
         (_, JobOutcome::Damaged(failure)) => Some(failure.message.as_str().into()),
         (BackupJobKind::Check, JobOutcome::Succeeded) => None,
@@ -119,7 +122,7 @@ fn checked(state: &State, job: &RepositoryJob, outcome: &JobOutcome) -> Option<E
 }
 
 /// Notes the end of a scan or a prune in the repository.
-fn maintained(
+fn maintenance_event(
     state: &State,
     kind: BackupJobKind,
     failure: Option<(Timestamp, BackupFailure)>,
@@ -158,11 +161,11 @@ pub(super) fn tidy(state: &State) -> Vec<Event> {
     for subject in backups.recorded_subjects().filter(is_vanished) {
         events.extend(expire(state, &Vec::from_iter(backups.catalog_of(subject)), state.log_time()));
     }
-    // A subject that returns begins a new lineage.
+    // Drop the status of a vanished subject, so that it begins a new lineage if it returns.
     for subject in backups.statuses().map(|(subject, _)| subject).filter(is_vanished) {
         events.push(Event::Backups(BackupsEvent::Status { subject: subject.clone(), now: None }));
     }
-    // A release sets the policy of a volume just before it creates that.
+    // Keep the policies of missing volumes while a release runs: it sets a policy just before it creates the volume.
     let has_locked_stack = state.compose.iter().any(|(_, stack)| stack.holder().is_some());
     if has_locked_stack {
         return events;
@@ -190,7 +193,7 @@ pub(super) fn cancel(state: &State, number: u64, by: &str) -> Result<Vec<Event>,
 
 /// Ends a job without a trace in the status of its subject.
 pub(super) fn abandon(job: &RepositoryJob, reason: &str) -> Event {
-    ended(RepositoryJob { failure: Some(BackupFailure::new(reason, "capstan backup ls")), ..job.clone() })
+    end_event(RepositoryJob { failure: Some(BackupFailure::new(reason, "capstan backup ls")), ..job.clone() })
 }
 
 pub(super) fn abandon_all(state: &State, reason: &str) -> Vec<Event> {

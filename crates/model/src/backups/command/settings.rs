@@ -33,7 +33,7 @@ pub(super) fn enable(state: &State, enable: &Enable) -> Result<Vec<Event>, Rejec
     let mut repository = backups.repository().cloned().unwrap_or_default();
     let mut changes = Vec::new();
     if repository.id == enable.id {
-        // The user has acted, so each failed job is due again.
+        // The user may have fixed the cause, so reset the failure counts. That makes each failed backup due again.
         for (subject, status) in backups.statuses().filter(|(_, status)| status.failure.is_some()) {
             let status = SubjectStatus { failures: 0, ..status.clone() };
             changes.push(BackupsEvent::Status { subject: subject.clone(), now: Some(Arc::new(status)) });
