@@ -16,6 +16,9 @@ use super::{
     segment,
 };
 
+/// The `request` of an API call that does not name the request of a job.
+const NO_REQUEST: Option<&str> = None;
+
 /// A `ticket` is the caller's random name for its lock. `request` is the request whose job makes the call.
 impl Client {
     /// Takes or renews the lock of a stack, which lasts 15 seconds. The status is 409 while another command has it.
@@ -26,13 +29,13 @@ impl Client {
         lock: &StackLock,
         request: Option<&str>,
     ) -> Result<(), CallError> {
-        let call = write(Method::PUT, lock_path(stack, ticket)?, request).with_json(lock);
+        let call = idempotent_request(Method::PUT, lock_path(stack, ticket)?, request).with_json(lock);
         self.call(&call).await.map(drop)
     }
 
     /// Frees the lock, unless it has passed to a release.
     pub async fn unlock_stack(&self, stack: &str, ticket: &str) -> Result<(), CallError> {
-        self.call(&write(Method::DELETE, lock_path(stack, ticket)?, None)).await.map(drop)
+        self.call(&idempotent_request(Method::DELETE, lock_path(stack, ticket)?, NO_REQUEST)).await.map(drop)
     }
 
     /// Stores a manifest for the next release, and returns its id.
@@ -42,7 +45,8 @@ impl Client {
         ticket: &str,
         manifest: &Extended<LrpManifest>,
     ) -> Result<String, CallError> {
-        let call = write(Method::POST, lock_path(stack, ticket)? + "/manifests", None).with_json(manifest);
+        let call = idempotent_request(Method::POST, lock_path(stack, ticket)? + "/manifests", NO_REQUEST)
+            .with_json(manifest);
         Ok(self.call(&call).await?.json::<ManifestReceipt>()?.id)
     }
 
@@ -60,7 +64,8 @@ impl Client {
         submission: &ReleaseSubmission,
         request: Option<&str>,
     ) -> Result<ReleaseProgress, CallError> {
-        let call = write(Method::POST, lock_path(stack, ticket)? + "/release", request).with_json(submission);
+        let call = idempotent_request(Method::POST, lock_path(stack, ticket)? + "/release", request)
+            .with_json(submission);
         self.call(&call).await?.json()
     }
 
@@ -92,19 +97,21 @@ impl Client {
         number: u32,
         cancellation: &ReleaseCancellation,
     ) -> Result<(), CallError> {
-        let call =
-            write(Method::POST, release_path(stack, number)? + "/cancel", None).with_json(cancellation);
+        let call = idempotent_request(Method::POST, release_path(stack, number)? + "/cancel", NO_REQUEST)
+            .with_json(cancellation);
         self.call(&call).await.map(drop)
     }
 
     /// Says that its caller no longer waits for a release. It continues, but the next `up` may supersede it.
     pub async fn abandon_release(&self, stack: &str, number: u32) -> Result<(), CallError> {
-        self.call(&write(Method::POST, release_path(stack, number)? + "/abandon", None)).await.map(drop)
+        self.call(&idempotent_request(Method::POST, release_path(stack, number)? + "/abandon", NO_REQUEST))
+            .await
+            .map(drop)
     }
 }
 
 /// Builds a write request. The ticket or the release number in its path makes it safe to repeat.
-fn write(method: Method, path: String, request: Option<&str>) -> HttpRequest {
+fn idempotent_request(method: Method, path: String, request: Option<&str>) -> HttpRequest {
     let mut call = HttpRequest::new(method, path, Repeat::Harmless);
     call.query.extend(request.map(|id| ("request", id.to_owned())));
     call

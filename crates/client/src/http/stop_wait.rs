@@ -104,7 +104,7 @@ impl<'a> StopWait<'a> {
     pub async fn watch(&mut self) -> Infallible {
         loop {
             sleep(WATCH_INTERVAL).await;
-            // The called server may be the one that is removed.
+            // Ignore errors, because the server that this calls may be the one that is being removed.
             drop(self.poll().await);
         }
     }
@@ -130,7 +130,8 @@ impl<'a> StopWait<'a> {
                 _ => is_unsupported = true,
             }
         }
-        // The instances of a removed LRP keep their records until they have ended, also in older releases.
+        // Only a wait for a node needs this warning. The instances of a removed LRP keep their records until they have
+        // ended, also in older releases.
         if is_unsupported && matches!(self.subject, StopSubject::Node(_)) {
             let text = "replaced instances may still be stopping, which nodes report only from cluster version 7 on; \
                         wait for their stop.after and stop.within before you stop the machine";
@@ -143,7 +144,7 @@ impl<'a> StopWait<'a> {
     /// responds.
     async fn poll(&mut self) -> Result<Option<Vec<StoppingWork>>, CallError> {
         let nodes = match self.poller.read(self.client.stopping(self.subject)).await {
-            // Older servers, and callers that may use only Diego's API, have only the records.
+            // Older servers lack this route, and callers limited to Diego's API may not use it. Wait for no node.
             Err(error) if matches!(error.status(), Some(401 | 403 | 404)) => {
                 self.lacks_route = error.code() == Some("no_such_route");
                 Some(Vec::new())

@@ -43,17 +43,17 @@ pub(super) fn config(ca: Option<&Ca>, has_https: bool) -> Result<ClientConfig, S
         .map_err(|error| error.to_string())?;
     let verifier: Arc<dyn ServerCertVerifier> = match ca {
         Some(Ca::Hash(text)) => {
-            Arc::new(PinnedVerifier { trusted: TrustAnchor::Hash(hash(text)?), provider })
+            Arc::new(PinnedVerifier { trusted: TrustAnchor::Hash(parse_hash(text)?), provider })
         }
         Some(Ca::Pem(pem)) => {
             let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
             let certificates = certificates.ok().filter(|certificates| !certificates.is_empty());
             let certificates = certificates.ok_or("it has no certificate in PEM")?;
-            trusting(&certificates, &provider).map_err(|_| "its certificate is malformed")?;
+            verifier_with_roots(&certificates, &provider).map_err(|_| "its certificate is malformed")?;
             Arc::new(PinnedVerifier { trusted: TrustAnchor::Certificates(certificates), provider })
         }
         None if has_https => Arc::new(Verifier::new(provider).map_err(|error| error.to_string())?),
-        // Reading the authorities of the machine takes longer than a call.
+        // Without HTTPS, skip loading this machine's root certificates, which takes longer than an API call.
         None => return Ok(builder.with_root_certificates(RootCertStore::empty()).with_no_client_auth()),
     };
     Ok(builder.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth())
@@ -69,7 +69,7 @@ pub(super) fn recording(seen: Arc<OnceLock<[String; 2]>>) -> ClientConfig {
     builder.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth()
 }
 
-fn hash(text: &str) -> Result<[u8; 32], String> {
+fn parse_hash(text: &str) -> Result<[u8; 32], String> {
     let digits = text.trim().strip_prefix("sha256:");
     let bytes = digits.and_then(|digits| HEXLOWER_PERMISSIVE.decode(digits.as_bytes()).ok());
     let hash = bytes.and_then(|bytes| <[u8; 32]>::try_from(bytes).ok());
@@ -77,7 +77,7 @@ fn hash(text: &str) -> Result<[u8; 32], String> {
 }
 
 /// Builds a verifier that has these certificates as its only roots.
-fn trusting(
+fn verifier_with_roots(
     certificates: &[CertificateDer<'_>],
     provider: &Arc<CryptoProvider>,
 ) -> Result<Arc<WebPkiServerVerifier>, Error> {
@@ -130,12 +130,12 @@ impl ServerCertVerifier for PinnedVerifier {
                 slice::from_ref(found.ok_or(Error::InvalidCertificate(CertificateError::UnknownIssuer))?)
             }
         };
-        let verifier = trusting(authorities, &self.provider)?;
+        let verifier = verifier_with_roots(authorities, &self.provider)?;
         match verifier.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now) {
             // `openssl req -x509` marks a self-signed certificate as an authority. Like curl, accept it if
             // the user trusts exactly this one. webpki has checked its dates before it reports this error.
             Err(Error::InvalidCertificate(problem))
-                if is_of_authority(&problem) && authorities.contains(end_entity) =>
+                if is_ca_used_as_end_entity(&problem) && authorities.contains(end_entity) =>
             {
                 verify_server_name(&ParsedCertificate::try_from(end_entity)?, server_name)?;
                 Ok(ServerCertVerified::assertion())
@@ -171,7 +171,7 @@ impl ServerCertVerifier for PinnedVerifier {
 
 /// Whether the server has shown a certificate with `CA:TRUE` as its own. rustls has no variant for this error
 /// of webpki.
-fn is_of_authority(problem: &CertificateError) -> bool {
+fn is_ca_used_as_end_entity(problem: &CertificateError) -> bool {
     matches!(problem, CertificateError::Other(other) if other.to_string().contains("CaUsedAsEndEntity"))
 }
 
@@ -182,13 +182,13 @@ pub(super) fn explained(error: &(dyn StdError + 'static)) -> Option<String> {
         return explained(error.get_ref()?);
     }
     Some(match error.downcast_ref::<Error>()? {
-        Error::InvalidCertificate(problem) => about_certificate(problem),
+        Error::InvalidCertificate(problem) => explain_certificate_error(problem),
         Error::InvalidMessage(_) => "it does not use TLS: call it with http://".to_owned(),
         other => format!("TLS failed: {other}"),
     })
 }
 
-fn about_certificate(problem: &CertificateError) -> String {
+fn explain_certificate_error(problem: &CertificateError) -> String {
     use CertificateError::{
         BadSignature, Expired, ExpiredContext, NotValidForName, NotValidForNameContext, NotValidYet,
         NotValidYetContext, UnknownIssuer,
@@ -217,7 +217,7 @@ fn about_certificate(problem: &CertificateError) -> String {
             utc(time)
         ),
         NotValidYet => "its certificate is not valid yet: check the clocks".to_owned(),
-        other if is_of_authority(other) => {
+        other if is_ca_used_as_end_entity(other) => {
             "its certificate is self-signed, or that of an authority: set CAPSTAN_CA to this certificate"
                 .to_owned()
         }
@@ -232,7 +232,7 @@ mod tests {
     #[test]
     fn an_authority_that_cannot_be_used_is_refused_with_the_reason() {
         let digits = "ab".repeat(32);
-        assert_eq!(hash(&format!(" sha256:{digits}\n")), Ok([0xab; 32]));
+        assert_eq!(parse_hash(&format!(" sha256:{digits}\n")), Ok([0xab; 32]));
         let pem = |text: &str| Ca::Pem(text.as_bytes().to_vec());
         let cases = [
             (Ca::Hash(digits.clone()), "is not sha256:"),

@@ -28,12 +28,12 @@ impl Client {
 
     /// Reads an LRP. The status is 404 if there is none.
     pub async fn desired_lrp(&self, guid: &str) -> Result<DesiredLrp, CallError> {
-        self.read_json(desired(guid)?, Vec::new(), ReadOptions::default()).await
+        self.read_json(desired_path(guid)?, Vec::new(), ReadOptions::default()).await
     }
 
     /// Changes the fields that the update has.
     pub async fn update_lrp(&self, guid: &str, update: &DesiredLrpUpdate) -> Result<(), CallError> {
-        let call = self.keyed(Method::PUT, desired(guid)?).with_json(update);
+        let call = self.keyed(Method::PUT, desired_path(guid)?).with_json(update);
         self.call(&call).await.map(drop)
     }
 
@@ -43,7 +43,7 @@ impl Client {
         read: &DesiredLrp,
         update: &DesiredLrpUpdate,
     ) -> Result<(), CallError> {
-        let mut call = self.keyed(Method::PUT, desired(&read.manifest.process_guid)?).with_json(update);
+        let mut call = self.keyed(Method::PUT, desired_path(&read.manifest.process_guid)?).with_json(update);
         let tag = format!("\"{}/{}\"", read.modification_tag.epoch, read.modification_tag.index);
         call.headers.insert(
             header::IF_MATCH,
@@ -54,7 +54,7 @@ impl Client {
 
     /// Removes an LRP. Its instances stop in the background.
     pub async fn remove_lrp(&self, guid: &str) -> Result<(), CallError> {
-        self.call(&self.keyed(Method::DELETE, desired(guid)?)).await.map(drop)
+        self.call(&self.keyed(Method::DELETE, desired_path(guid)?)).await.map(drop)
     }
 
     /// Lists the instances of one domain, or all: one for each index.
@@ -64,12 +64,12 @@ impl Client {
 
     /// Lists the instances of one LRP by index. An unknown LRP has none.
     pub async fn instances_of(&self, guid: &str) -> Result<Vec<ActualLrp>, CallError> {
-        self.list(actual(guid)?, None).await
+        self.list(actual_path(guid)?, None).await
     }
 
     /// Stops one instance; another takes its place. The status is 404 if there is none.
     pub async fn kill_instance(&self, guid: &str, index: u32) -> Result<(), CallError> {
-        let path = format!("{}/index/{index}", actual(guid)?);
+        let path = format!("{}/index/{index}", actual_path(guid)?);
         self.call(&self.keyed(Method::DELETE, path)).await.map(drop)
     }
 
@@ -108,10 +108,10 @@ pub(in crate::http) fn not_enforced(response: &HttpResponse) -> Vec<String> {
     names.split(", ").filter(|name| !name.is_empty()).map(str::to_owned).collect()
 }
 
-fn desired(guid: &str) -> Result<String, CallError> {
+fn desired_path(guid: &str) -> Result<String, CallError> {
     Ok(format!("/v1/desired_lrps/{}", segment(guid)?))
 }
 
-fn actual(guid: &str) -> Result<String, CallError> {
+fn actual_path(guid: &str) -> Result<String, CallError> {
     Ok(format!("/v1/actual_lrps/{}", segment(guid)?))
 }
