@@ -10,7 +10,7 @@ use capstan_client::{
 use capstan_model::ingress::defaults;
 
 use crate::{
-    Error, Observer, control,
+    Error, NO_REQUEST, Observer, control,
     convert::{Build, Service},
     files,
     finding::Findings,
@@ -86,7 +86,7 @@ pub async fn build(
             }
         }
     };
-    if record::update(client, &project.name, None, remember).await?.is_none() && !sources.is_empty() {
+    if record::update(client, &project.name, NO_REQUEST, remember).await?.is_none() && !sources.is_empty() {
         observer.warn("before cluster version 6, only up --no-build deploys an image with --build-arg");
     }
     let mut rootfs_by_service = BTreeMap::new();
@@ -97,12 +97,12 @@ pub async fn build(
             rootfs_by_service.insert(service.name.clone(), image.rootfs());
         }
     }
-    control::keep_for_up(&project, rootfs_by_service, client).await
+    control::save_images_for_next_up(&project, rootfs_by_service, client).await
 }
 
 impl Service {
-    /// Whether a `rootfs` is its image with some digest, pulled or built.
-    pub(crate) fn may_run(&self, rootfs: &str) -> bool {
+    /// Whether `rootfs` is this service's image, pulled or built, pinned to any digest.
+    pub(crate) fn is_own_image(&self, rootfs: &str) -> bool {
         let name = without_digest(rootfs);
         let is_built = self.build.as_ref().is_some_and(|build| name == Some(build.name.rootfs()));
         let is_pulled = name == without_digest(&self.manifest.lrp.rootfs);
@@ -126,7 +126,7 @@ impl BuildOptions {
         let mut uploads = Uploads::default();
         let has_builds = services.iter().any(|service| service.build.is_some());
         let stored = if has_builds { client.images().await? } else { Vec::new() };
-        let is_whole =
+        let has_all_blobs =
             |image: &Image| stored.iter().any(|it| it.image == image.to_string() && it.missing.is_empty());
         for service in services.iter_mut() {
             let Some(build) = service.build.clone() else { continue };
@@ -138,7 +138,7 @@ impl BuildOptions {
                 if has_same_sources
                     && let Some(Ok(image)) = Image::from_rootfs(&kept.rootfs)
                     && image.repository == build.name.repository
-                    && is_whole(&image)
+                    && has_all_blobs(&image)
                 {
                     service.manifest.lrp.rootfs.clone_from(&kept.rootfs);
                     continue;
@@ -157,13 +157,13 @@ impl BuildOptions {
             let last = last_image(service, survey, &stored);
             let is_pulled = match &last {
                 Some(last) if !pull => !last.is_stored(),
-                // The planner reports other errors, unless a cell has the image.
+                // A failed lookup counts as pulled too: the planner reports that error, unless a cell has the image.
                 _ => !matches!(read_unless_built(client, service).await, Ok(None)),
             };
             if is_pulled {
                 continue;
             }
-            match last.filter(is_whole) {
+            match last.filter(has_all_blobs) {
                 Some(last) => {
                     findings.add(
                         build.at.note("keeps the image of an earlier build; up --build builds it again"),
@@ -204,7 +204,7 @@ fn last_image(service: &Service, survey: &Survey, stored: &[ImageEntry]) -> Opti
     }
     let deployed_images = known_rootfs.into_iter().filter_map(|rootfs| Image::from_rootfs(rootfs)?.ok());
     let stored_images = stored.iter().filter_map(|entry| entry.image.parse::<Image>().ok());
-    deployed_images.chain(stored_images).find(|image| service.may_run(&image.rootfs()))
+    deployed_images.chain(stored_images).find(|image| service.is_own_image(&image.rootfs()))
 }
 
 /// As [`read_tag`], but `None` if only a build can give the image.

@@ -15,12 +15,12 @@ use tokio::time::sleep;
 
 use crate::{Error, Event, Observer};
 
-/// An order may first wait a minute for new proxies.
+/// The longest wait for certificates. An order may first wait a minute for new proxies.
 const WAIT_MAX: Duration = Duration::from_secs(120);
-/// Longer than the first back-off, and shorter than the second.
-const RETRY_AWAITED: Duration = Duration::from_secs(30);
-/// Proxies poll each second, and then load a new certificate.
-const PROXIES_FOLLOW: Duration = Duration::from_secs(2);
+/// The wait continues if a failed order is retried within this time. It covers the first back-off, but not the second.
+const RETRY_WAIT_MAX: Duration = Duration::from_secs(30);
+/// The time that proxies need to serve a new certificate: they poll each second, and then load it.
+const PROXY_RELOAD_TIME: Duration = Duration::from_secs(2);
 
 /// Waits until the hosts of these LRPs have certificates. They have no hosts while the ingress is disabled.
 pub async fn wait(
@@ -50,7 +50,7 @@ pub async fn until_issued(
 ) -> Result<(), Error> {
     let mut poller = Poller::new(wait_max);
     let mut last_response = None;
-    let mut delay = Duration::ZERO;
+    let mut reload_delay = Duration::ZERO;
     while poller.tick().await {
         last_response = poller.read(client.ingress_certificates()).await?;
         let now = clock();
@@ -60,7 +60,7 @@ pub async fn until_issued(
         };
         lacking.retain(|certificate| hosts.contains(&certificate.host) && !is_valid(certificate, now));
         if lacking.is_empty() {
-            sleep(delay).await;
+            sleep(reload_delay).await;
             return Ok(());
         } else if lacking.iter().all(|certificate| backs_off(certificate, now)) {
             break;
@@ -72,7 +72,7 @@ pub async fn until_issued(
                 reason(certificate)
             )));
         }
-        delay = PROXIES_FOLLOW;
+        reload_delay = PROXY_RELOAD_TIME;
     }
     let Some(lacking) = last_response else {
         let text = "the services are deployed, but no node responds about their certificates";
@@ -87,7 +87,7 @@ fn is_valid(certificate: &HostCertificate, now: UtcTime) -> bool {
 
 /// Whether its order has failed, and no retry comes soon enough to wait for.
 fn backs_off(certificate: &HostCertificate, now: UtcTime) -> bool {
-    let is_retry_far = certificate.next_attempt_at.is_none_or(|at| between(now, at) > Some(RETRY_AWAITED));
+    let is_retry_far = certificate.next_attempt_at.is_none_or(|at| between(now, at) > Some(RETRY_WAIT_MAX));
     certificate.error.is_some() && is_retry_far
 }
 

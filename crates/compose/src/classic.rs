@@ -11,7 +11,7 @@ use capstan_client::{
 };
 use tokio::time::timeout;
 
-use crate::{Error, Observer, convert::Project, deployed::DeployedLrp};
+use crate::{ANY_VERSION, Error, Observer, convert::Project, deployed::DeployedLrp};
 
 /// Exits with 0 if the directory is empty or missing.
 const IS_EMPTY: &str = r#"[ ! -e "$0" ] || { names=$(ls -A "$0") && [ -z "$names" ]; }"#;
@@ -31,7 +31,7 @@ pub(crate) fn keep_network(project: &mut Project, classic: &Project) -> bool {
 }
 
 /// Tells the user which services keep the form of 0.3.0, and whether all still share one network.
-pub(crate) fn explain(project: &Project, one_network: bool, observer: &mut dyn Observer) {
+pub(crate) fn report_classic_services(project: &Project, one_network: bool, observer: &mut dyn Observer) {
     let kept =
         project.services.iter().filter(|service| !service.is_task && service.manifest.extras.is_empty());
     let kept = kept.map(|service| &*service.name).collect::<Vec<_>>().join(", ");
@@ -46,7 +46,7 @@ pub(crate) fn explain(project: &Project, one_network: bool, observer: &mut dyn O
     }
 }
 
-/// Asks before containers end whose data nothing keeps.
+/// Asks for confirmation before classic containers stop, if they would lose data in a `VOLUME` of their image.
 pub(crate) async fn confirm_loss(
     client: &Client,
     lrps: &[DeployedLrp],
@@ -103,7 +103,7 @@ async fn image_volumes(client: &Client, deployed: &DeployedLrp, index: u32) -> O
     let lrp = &deployed.lrp;
     let mut probe = Extended::from(LrpManifest { lrp: lrp.clone(), own: OwnMembers::default() });
     probe.extras.like_docker = true;
-    if let Ok(plan) = client.plan_extended_lrp(&probe, None).await {
+    if let Ok(plan) = client.plan_extended_lrp(&probe, ANY_VERSION).await {
         let paths = plan.after_extras.kept_paths(&lrp.volumes, lrp.container.as_ref());
         return Some(paths.into_iter().map(str::to_owned).collect());
     }

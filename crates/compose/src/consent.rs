@@ -13,7 +13,7 @@ use capstan_client::{
 use futures::{StreamExt, stream};
 
 use crate::{
-    ConsentReply, Error, Event, Observer, classic,
+    ConsentReply, Error, Event, NO_REQUEST, Observer, classic,
     convert::{Service, VolumeKind},
     data::{self, VolumePart},
     deployed::{DeployedLrp, Marker},
@@ -41,7 +41,7 @@ pub(crate) struct Risk {
     pub(crate) part: VolumePart,
 }
 
-/// The third stage: a plan that keeps all data in sight, or has the user's consent.
+/// The third stage: a plan that hides no data from its services, or has the user's consent.
 pub(crate) struct ApprovedPlan {
     pub(crate) plan: ProjectPlan,
     /// The data that local files may overwrite.
@@ -67,12 +67,12 @@ impl ProjectPlan {
         client: &Client,
         observer: &mut dyn Observer,
     ) -> Result<ApprovedPlan, Error> {
-        let mut asker = Asker { observer, has_asked: false };
-        self.confirm_rivals(&mut asker)?;
-        self.warn_of_detached(&mut asker);
-        classic::confirm_loss(client, &self.replaced(), &mut asker).await?;
-        let approved = Box::pin(self.check_data(options, client, &mut asker)).await?;
-        if asker.has_asked
+        let mut tracker = QuestionTracker { observer, has_asked: false };
+        self.confirm_writer_conflicts(&mut tracker)?;
+        self.warn_of_detached(&mut tracker);
+        classic::confirm_loss(client, &self.lrps_to_replace(), &mut tracker).await?;
+        let approved = Box::pin(self.check_data(options, client, &mut tracker)).await?;
+        if tracker.has_asked
             && let Some(lock) = lock
         {
             lock.renew().await?;
@@ -81,21 +81,21 @@ impl ProjectPlan {
     }
 
     /// Asks before a service starts to write to the volume of one that the plan leaves alone.
-    fn confirm_rivals(&mut self, observer: &mut dyn Observer) -> Result<(), Error> {
+    fn confirm_writer_conflicts(&mut self, observer: &mut dyn Observer) -> Result<(), Error> {
         let mut stops = BTreeSet::new();
-        for rival in self.rivals() {
-            let old = &rival.deployed.marker.service;
-            let new = &rival.newcomer.name;
-            if !rival.deployed.is_stopped() && !stops.contains(old) {
-                observer.warn(rival.to_string());
-                let question = if rival.is_renamed {
+        for conflict in self.writer_conflicts() {
+            let old = &conflict.deployed.marker.service;
+            let new = &conflict.newcomer.name;
+            if !conflict.deployed.is_stopped() && !stops.contains(old) {
+                observer.warn(conflict.to_string());
+                let question = if conflict.is_renamed {
                     format!("Stop {old} before {new} starts?")
                 } else {
                     format!("Start {new} beside {old}?")
                 };
                 observer.confirm(&question)?;
             }
-            if rival.is_renamed {
+            if conflict.is_renamed {
                 stops.insert(old.clone());
             }
         }
@@ -110,8 +110,9 @@ impl ProjectPlan {
             let is_instance_volume =
                 |volume: &ComposeVolume| volume.kind == VolumeKind::Instance && volume.source == service.name;
             let recorded = self.survey.record.volumes.iter().filter(|(_, volume)| is_instance_volume(volume));
-            let used =
-                recorded.map(|(name, _)| name.as_str()).filter(|name| self.survey.used(name).is_some());
+            let used = recorded
+                .map(|(name, _)| name.as_str())
+                .filter(|name| self.survey.used_volume(name).is_some());
             if let Some(newest) = used.max_by_key(|name| (name.len(), *name)) {
                 observer.warn(format!(
                     "{} starts without its earlier data, which had no named volume and is in the volume {newest}; \
@@ -144,7 +145,7 @@ impl ProjectPlan {
         }
         for orphan in self.survey.lrps.iter().filter(|it| self.removals.contains(&it.marker.service)) {
             risks.extend(
-                data::to_orphan(orphan, &self.survey)
+                data::parts_lost_by_removal(orphan, &self.survey)
                     .into_iter()
                     .map(|part| Risk { lrp: orphan.lrp.clone(), part }),
             );
@@ -177,7 +178,7 @@ impl ProjectPlan {
         )
     }
 
-    /// Fails unless the deployment keeps all data in sight, or has consent.
+    /// Fails if the deployment would overwrite data or hide it from a service, unless the user agrees.
     async fn check_data(
         mut self,
         options: &UpOptions,
@@ -186,15 +187,15 @@ impl ProjectPlan {
     ) -> Result<ApprovedPlan, Error> {
         let inspector = Inspector { client, survey: &self.survey, wait_max: options.wait_max };
         let mut copies = Vec::new();
-        let mut behind = Vec::new();
+        let mut guids_lacking_files = Vec::new();
         for (service, action) in
             self.actions().filter(|(it, action)| !it.is_task || **action != ServiceAction::Keep)
         {
-            let is_behind = self.is_behind(service, client).await;
-            if is_behind && *action == ServiceAction::Keep {
-                behind.push(service.guid().to_owned());
+            let may_lack_files = self.may_lack_files(service, client).await;
+            if may_lack_files && *action == ServiceAction::Keep {
+                guids_lacking_files.push(service.guid().to_owned());
             }
-            let parts = data::to_copy(service, &self.survey, is_behind || options.replace_data);
+            let parts = data::to_copy(service, &self.survey, may_lack_files || options.replace_data);
             copies.extend(parts.into_iter().map(|part| Risk { lrp: service.manifest.lrp.clone(), part }));
         }
         let conflicts = inspector.conflicts(&copies, options.replace_data, observer).await?;
@@ -211,14 +212,14 @@ impl ProjectPlan {
             ));
         }
         self.confirm_hidden(&inspector, observer).await?;
-        for guid in behind.iter().chain(conflicts.iter().map(|risk| &risk.lrp.process_guid)) {
+        for guid in guids_lacking_files.iter().chain(conflicts.iter().map(|risk| &risk.lrp.process_guid)) {
             self.recreate(guid);
         }
         Ok(ApprovedPlan { plan: self, conflicts, copies })
     }
 
     /// Whether an earlier start may have left out files that the deployed manifest has.
-    async fn is_behind(&self, service: &Service, client: &Client) -> bool {
+    async fn may_lack_files(&self, service: &Service, client: &Client) -> bool {
         let deployed_version = self.effects[&service.name].replaces;
         let has_other_files = self.survey.lrp(service.guid()).is_some_and(|it| it.marker.has_other_files);
         if has_other_files || self.has_missed_copy(&service.name) {
@@ -226,7 +227,7 @@ impl ProjectPlan {
         }
         let Some(version) = deployed_version else { return false };
         let copies_files = !data::to_copy(service, &self.survey, true).is_empty();
-        copies_files && output::skipped_copy(client, service.guid(), version).await.is_some()
+        copies_files && output::find_skipped_copy_warning(client, service.guid(), version).await.is_some()
     }
 
     /// Asks before services lose sight of data that a program may have written.
@@ -243,10 +244,10 @@ impl ProjectPlan {
             }
             observer.warn(self.describe_hidden(risk));
             let mount = &risk.part.mount;
-            // Most writable single files are settings that only lack `:ro`.
             let has_file =
                 |old: &DeployedLrp| data::writable_files(&old.extras).any(|path| path == mount.path);
             let is_file = self.survey.lrp(&risk.lrp.process_guid).is_some_and(has_file);
+            // A single file that cannot be compared gets only the warning: most are settings that merely lack `:ro`.
             if inspector.can_compare(risk) || !is_file {
                 hidden.push(format!("{} at {}", mount.volume, mount.path));
             }
@@ -259,7 +260,7 @@ impl ProjectPlan {
 
     /// Whether the last release has failed because the cell of a service has left out its local files.
     fn has_missed_copy(&self, service: &str) -> bool {
-        let failure = self.survey.shown.record.releases.last().and_then(|last| last.failure.as_ref());
+        let failure = self.survey.stack_state.record.releases.last().and_then(|last| last.failure.as_ref());
         failure.is_some_and(|it| it.kind == ReleaseFailureKind::Conflict && it.service == service)
     }
 }
@@ -277,12 +278,12 @@ impl Survey {
 }
 
 /// Notes whether there was a question, during which the lock may have expired.
-struct Asker<'a> {
+struct QuestionTracker<'a> {
     observer: &'a mut dyn Observer,
     has_asked: bool,
 }
 
-impl Observer for Asker<'_> {
+impl Observer for QuestionTracker<'_> {
     fn event(&mut self, event: Event) {
         self.observer.event(event);
     }
@@ -336,15 +337,15 @@ impl Inspector<'_> {
     ) -> Result<(), Error> {
         let suffix = self.client.random() as u32;
         for risk in conflicts {
-            let Some(volume) = self.survey.used(&risk.part.mount.volume) else { continue };
+            let Some(volume) = self.survey.used_volume(&risk.part.mount.volume) else { continue };
             let backup = format!("{:.100}-before-{suffix:08x}", volume.name);
             self.client.create_volume(&backup, &volume.cell).await?;
             let origin = ComposeVolume::new(VolumeKind::External, &format!("a copy of {}", volume.name));
-            record::update(self.client, &risk.lrp.domain, None, |it| {
+            record::update(self.client, &risk.lrp.domain, NO_REQUEST, |it| {
                 it.record.volumes.insert(backup.clone(), origin.clone())
             })
             .await?;
-            let files = self.compare(risk, Some(&backup)).await?.conflicts.join(", ");
+            let files = self.run_comparison(risk, Some(&backup)).await?.conflicts.join(", ");
             observer.warn(format!("replacing {files}; the volume {backup} gets a copy of {}", volume.name));
         }
         Ok(())
@@ -352,7 +353,7 @@ impl Inspector<'_> {
 
     async fn compare_all<'r>(&self, risks: &'r [Risk]) -> Vec<(&'r Risk, Result<VolumeComparison, Error>)> {
         stream::iter(risks)
-            .map(async |risk| (risk, self.compare(risk, None).await))
+            .map(async |risk| (risk, self.compare(risk).await))
             .buffered(PARALLEL)
             .collect()
             .await
@@ -360,13 +361,19 @@ impl Inspector<'_> {
 
     pub(crate) fn can_compare(&self, risk: &Risk) -> bool {
         self.survey
-            .used(&risk.part.mount.volume)
+            .used_volume(&risk.part.mount.volume)
             .is_some_and(|volume| self.survey.runs_one_offs(&volume.cell))
+    }
+
+    /// Compares the data of a volume with the local files, without allowing any overwrite.
+    pub(crate) async fn compare(&self, risk: &Risk) -> Result<VolumeComparison, Error> {
+        let no_backup = None;
+        self.run_comparison(risk, no_backup).await
     }
 
     /// Runs a task on the volume's cell that compares its data with the local files. With `backup`, the name of a
     /// volume for a copy, it also lets the next start overwrite the conflicts.
-    pub(crate) async fn compare(&self, risk: &Risk, backup: Option<&str>) -> Result<VolumeComparison, Error> {
+    async fn run_comparison(&self, risk: &Risk, backup: Option<&str>) -> Result<VolumeComparison, Error> {
         let client = self.client;
         let mount = &risk.part.mount;
         let failed = |reason: &str, next: &str| {
@@ -378,7 +385,8 @@ impl Inspector<'_> {
         }
         let mut task = risk.task(backup, client.random() as u32);
         // The volume pins the task, even if the labels no longer match. Only a reserved machine needs the selector.
-        let machine = self.survey.used(&mount.volume).and_then(|volume| self.survey.machine(&volume.cell));
+        let machine =
+            self.survey.used_volume(&mount.volume).and_then(|volume| self.survey.machine(&volume.cell));
         if machine.is_some_and(|machine| machine.reserved) {
             task.selector.clone_from(&risk.lrp.selector);
         }
@@ -395,9 +403,9 @@ impl Inspector<'_> {
                     found = Some(comparison);
                 }
             });
-            record::or_default(poller.read(read).await)?;
+            record::ignore_not_found(poller.read(read).await)?;
         }
-        record::or_default(client.delete_task(guid).await)?;
+        record::ignore_not_found(client.delete_task(guid).await)?;
         let reason = if ended.failed { &ended.failure_reason } else { "its node has sent no result" };
         found.ok_or_else(|| failed(reason, &format!("capstan task logs {guid}")))
     }
@@ -424,7 +432,7 @@ impl Risk {
         options.image = image.clone();
         let task_guid = format!("{}-check-{suffix:08x}", lrp.process_guid);
         let task = TaskCreate {
-            annotation: Marker::of_one_off(task_guid.clone()),
+            annotation: Marker::one_off_annotation(task_guid.clone()),
             task_guid,
             domain: lrp.domain.clone(),
             rootfs: lrp.rootfs.clone(),

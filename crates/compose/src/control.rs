@@ -11,7 +11,7 @@ use capstan_client::{
 use capstan_model::processes::compose::run::Progress;
 
 use crate::{
-    Error, Observer,
+    ALL_SERVICES, DEFAULT_LIMIT, Error, NO_REQUEST, Observer,
     builds::read_unless_built,
     classic,
     convert::Project,
@@ -28,7 +28,7 @@ use crate::{
 #[derive(Debug, Default)]
 pub struct Targets {
     pub services: Vec<String>,
-    /// Without `services`, these leave out the services of other profiles. Without both, all count.
+    /// If `services` is empty, selects the services that are active in these profiles. If both are empty, selects all.
     pub profiles: Vec<String>,
     /// Replaces `stop_grace_period` for this command.
     pub timeout: Option<Duration>,
@@ -55,7 +55,7 @@ pub(crate) async fn with_timeout(
     work: impl Future<Output = Result<(), Error>>,
 ) -> Result<(), Error> {
     let swap_timeout = async |guid: &str, within: Option<String>| {
-        let LrpVersions { update, versions, .. } = client.lrp_versions(guid, None).await?;
+        let LrpVersions { update, versions, .. } = client.lrp_versions(guid, DEFAULT_LIMIT).await?;
         let Some(mut manifest) =
             versions.iter().find(|it| it.version == update.version).map(LrpVersion::extended)
         else {
@@ -63,7 +63,8 @@ pub(crate) async fn with_timeout(
         };
         let before = mem::replace(&mut manifest.own.stop.get_or_insert_default().within, within);
         manifest.own.instances = None;
-        client.apply_extended_lrp(&manifest, Some(update.version), None).await.map(|_| before)
+        let no_origin = None;
+        client.apply_extended_lrp(&manifest, Some(update.version), no_origin).await.map(|_| before)
     };
     let mut changed = Vec::new();
     let change_and_work = async {
@@ -79,7 +80,7 @@ pub(crate) async fn with_timeout(
     let mut result = change_and_work.await;
     // After a failure too, each service must get its own timeout back.
     for (guid, within) in changed {
-        let restored = record::or_default(swap_timeout(guid, within).await);
+        let restored = record::ignore_not_found(swap_timeout(guid, within).await);
         result = result.and(restored.map(drop).map_err(Error::from));
     }
     result
@@ -99,9 +100,10 @@ pub async fn stop(
     }
     classic::confirm_loss(client, &lrps, observer).await?;
     let lock =
-        StackLock::acquire(client, project, StackOperation::Stop, None, targets.wait_max, observer).await?;
+        StackLock::acquire(client, project, StackOperation::Stop, NO_REQUEST, targets.wait_max, observer)
+            .await?;
     let stop = async {
-        // A release may have added services until now.
+        // Select again, because a release may have added services before the lock was acquired.
         let mut lrps = targets.select(client, project).await?;
         lrps.retain(|deployed| deployed.lrp.everywhere.is_none());
         with_timeout(
@@ -123,9 +125,9 @@ pub(crate) async fn stop_all(
     observer: &mut dyn Observer,
 ) -> Result<(), Error> {
     while !lrps.is_empty() {
-        let wave = deployed::next_to_stop(&mut lrps);
+        let wave = deployed::take_next_stop_wave(&mut lrps);
         for DeployedLrp { lrp, .. } in &wave {
-            deployed::change(client, &lrp.process_guid, |marker, count| {
+            deployed::edit_lrp(client, &lrp.process_guid, |marker, count| {
                 if *count > 0 {
                     marker.stopped = Some(mem::take(count));
                 }
@@ -147,7 +149,7 @@ pub async fn start(
     observer: &mut dyn Observer,
 ) -> Result<(), Error> {
     let operation = if restarts { StackOperation::Restart } else { StackOperation::Start };
-    let lock = StackLock::acquire(client, project, operation, None, targets.wait_max, observer).await?;
+    let lock = StackLock::acquire(client, project, operation, NO_REQUEST, targets.wait_max, observer).await?;
     lock.hold(Box::pin(start_locked(targets, restarts, project, client, observer))).await
 }
 
@@ -162,7 +164,7 @@ async fn start_locked(
     if named.is_empty() {
         return Err(Error::refused(format!("{project} has no services"), "capstan compose up"));
     }
-    for idle in named.iter().filter(|lrp| lrp.is_idle()) {
+    for idle in named.iter().filter(|lrp| lrp.is_scaled_to_zero()) {
         let text = format!("the last release has left {} without instances", idle.marker.service);
         if targets.services.is_empty() {
             observer.note(format!("{text}, so it does not start"));
@@ -174,7 +176,7 @@ async fn start_locked(
     let mut unordered = deployed::lrps(client, project).await?;
     let mut lrps = Vec::new();
     while !unordered.is_empty() {
-        lrps.extend(deployed::next_to_stop(&mut unordered));
+        lrps.extend(deployed::take_next_stop_wave(&mut unordered));
     }
     let wanted = if restarts { with_followers(named, &lrps) } else { with_dependencies(named, &lrps) };
     lrps.retain(|lrp| wanted.contains(&lrp.marker.service));
@@ -267,11 +269,11 @@ pub async fn pull(
             None => observer.note(format!("{} has no image to pull; up builds it", service.name)),
         }
     }
-    keep_for_up(&project, rootfs_by_service, client).await
+    save_images_for_next_up(&project, rootfs_by_service, client).await
 }
 
 /// Stores the next `rootfs` of some services in the markers, and returns it.
-pub(crate) async fn keep_for_up(
+pub(crate) async fn save_images_for_next_up(
     project: &Project,
     rootfs_by_service: BTreeMap<String, String>,
     client: &Client,
@@ -281,13 +283,13 @@ pub(crate) async fn keep_for_up(
             if let Ok(service) = project.service(name)
                 && let Some(rootfs) = rootfs_by_service.get(name)
             {
-                marker.pulled.retain(|earlier| !service.may_run(earlier));
+                marker.pulled.retain(|earlier| !service.is_own_image(earlier));
                 marker.pulled.insert(rootfs.clone());
             }
         }
     };
-    for DeployedLrp { lrp, .. } in deployed::named(client, &project.name, &[]).await? {
-        deployed::change(client, &lrp.process_guid, keep).await?;
+    for DeployedLrp { lrp, .. } in deployed::named(client, &project.name, ALL_SERVICES).await? {
+        deployed::edit_lrp(client, &lrp.process_guid, keep).await?;
     }
     Ok(rootfs_by_service)
 }

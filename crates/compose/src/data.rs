@@ -25,7 +25,7 @@ pub(crate) struct VolumePart {
 
 impl VolumePart {
     /// Creates a part without local files. `all` has all mounts of its service.
-    fn bare(mount: ComposeMount, all: &[ComposeMount]) -> Self {
+    fn without_files(mount: ComposeMount, all: &[ComposeMount]) -> Self {
         let covered = all
             .iter()
             .filter(|other| is_below(&other.path, &mount.path))
@@ -106,14 +106,14 @@ pub(crate) fn writable_files(extras: &Extras) -> impl Iterator<Item = &str> {
 }
 
 /// The paths that each instance keeps in a volume of its own.
-pub(crate) fn own_paths<'a>(
+pub(crate) fn instance_volume_paths<'a>(
     lrp: &DesiredLrpCreate,
     extras: &'a Extras,
 ) -> impl Iterator<Item = &'a str> + use<'a> {
     extras.kept_paths(&lrp.volumes, lrp.container.as_ref()).into_iter().chain(writable_files(extras))
 }
 
-pub(crate) fn own_mount(volume: &str, path: &str) -> ComposeMount {
+pub(crate) fn instance_volume_mount(volume: &str, path: &str) -> ComposeMount {
     ComposeMount::new(volume, &instance::subpath(path), path)
 }
 
@@ -123,12 +123,12 @@ pub(crate) fn parts(lrp: &DesiredLrpCreate, extras: &Extras, survey: &Survey) ->
     let named = lrp.volumes.iter().filter(|mount| !mount.name.is_empty());
     let named = named.map(|mount| ComposeMount::new(&mount.name, subpath(extras, &mount.path), &mount.path));
     let instance_mounts = survey
-        .own_volumes(&lrp.process_guid)
+        .instance_volumes(&lrp.process_guid)
         .into_iter()
-        .flat_map(|it| own_paths(lrp, extras).map(|path| own_mount(&it.name, path)));
+        .flat_map(|it| instance_volume_paths(lrp, extras).map(|path| instance_volume_mount(&it.name, path)));
     let all_mounts = mounts(lrp, extras);
     let with_files = |mount| {
-        let part = VolumePart::bare(mount, &all_mounts);
+        let part = VolumePart::without_files(mount, &all_mounts);
         let holds = |path: &str| Path::new(path).starts_with(&part.mount.path) && !part.is_covered(path);
         let directories = extras.paths.iter().filter(|(path, it)| it.directory && holds(path));
         VolumePart {
@@ -152,9 +152,9 @@ pub(crate) fn to_copy(service: &Service, survey: &Survey, all: bool) -> Vec<Volu
     after.retain(|part| {
         let had_files = before.iter().any(|old| old.mount == part.mount && old.has_files());
         let involves_files = part.has_files() || had_files;
-        let is_used = survey.used(&part.mount.volume).is_some();
-        let is_due = all || !before.contains(part);
-        involves_files && is_used && is_due
+        let is_used = survey.used_volume(&part.mount.volume).is_some();
+        let needs_copy = all || !before.contains(part);
+        involves_files && is_used && needs_copy
     });
     after
 }
@@ -169,21 +169,24 @@ pub(crate) fn to_hide(
 ) -> Vec<VolumePart> {
     let lrp = &service.manifest.lrp;
     let extras = &service.manifest.extras;
-    let mut seen = parts(lrp, extras, survey);
+    let mut visible_parts = parts(lrp, extras, survey);
     if !cells.is_empty() {
-        let is_reachable = |name: &str| survey.used(name).is_some_and(|volume| cells.contains(&volume.cell));
-        seen.retain(|part| is_reachable(&part.mount.volume));
+        let is_reachable =
+            |name: &str| survey.used_volume(name).is_some_and(|volume| cells.contains(&volume.cell));
+        visible_parts.retain(|part| is_reachable(&part.mount.volume));
     }
-    let is_seen = |mount: &ComposeMount| seen.iter().any(|part| part.mount == *mount);
+    let is_visible = |mount: &ComposeMount| visible_parts.iter().any(|part| part.mount == *mount);
     let new_mounts = mounts(lrp, extras);
-    let targets = Vec::from_iter(new_mounts.iter().map(|mount| &*mount.path).chain(own_paths(lrp, extras)));
+    let targets =
+        Vec::from_iter(new_mounts.iter().map(|mount| &*mount.path).chain(instance_volume_paths(lrp, extras)));
     let later_parts = parts_after_deployment(planned, survey);
     let recorded = survey.record.services.get(&service.name).map_or(&[][..], |it| &it.mounts);
 
     let mut hidden = Vec::new();
     for old in earlier_parts(service, recorded, survey) {
-        let Some(holder) = seen.iter().find(|it| contains(&it.mount, &old.mount)) else {
-            // A service may leave a volume to another writer, but must not find something else in its place.
+        let Some(enclosing) = visible_parts.iter().find(|it| contains(&it.mount, &old.mount)) else {
+            // The service no longer mounts this data. That counts as hidden if something else is mounted at its path,
+            // or if no other service mounts all of it.
             let covers_a_part =
                 |path: &str| is_below(path, &old.mount.path) && old.covered.iter().all(|known| known != path);
             let is_replaced = targets
@@ -197,17 +200,17 @@ pub(crate) fn to_hide(
             continue;
         };
         // The data has another path, and the program would find an empty directory at the old one.
-        if targets.contains(&&*old.mount.path) && !is_seen(&old.mount) {
+        if targets.contains(&&*old.mount.path) && !is_visible(&old.mount) {
             hidden.push(old);
             continue;
         }
         // A new mount covers what the volume has at its path.
-        for path in holder.covered.iter().filter(|path| !old.is_covered(path)) {
-            let relative = path[holder.mount.path.len()..].trim_start_matches('/');
-            let subpath = Path::new(&holder.mount.subpath).join(relative);
+        for path in enclosing.covered.iter().filter(|path| !old.is_covered(path)) {
+            let relative = path[enclosing.mount.path.len()..].trim_start_matches('/');
+            let subpath = Path::new(&enclosing.mount.subpath).join(relative);
             let below = ComposeMount::new(&old.mount.volume, &subpath.to_string_lossy(), path);
-            if contains(&old.mount, &below) && !is_seen(&below) {
-                hidden.push(VolumePart::bare(below, recorded));
+            if contains(&old.mount, &below) && !is_visible(&below) {
+                hidden.push(VolumePart::without_files(below, recorded));
             }
         }
     }
@@ -219,7 +222,7 @@ fn parts_after_deployment(planned: &[&Service], survey: &Survey) -> Vec<VolumePa
     let mut parts = Vec::new();
     let mut add = |all: Vec<ComposeMount>| {
         for mount in &all {
-            parts.push(VolumePart::bare(mount.clone(), &all));
+            parts.push(VolumePart::without_files(mount.clone(), &all));
         }
     };
     for service in planned.iter().filter(|service| !service.is_task) {
@@ -239,33 +242,37 @@ fn earlier_parts(service: &Service, recorded: &[ComposeMount], survey: &Survey) 
     let deployed = survey.lrp(service.guid());
     let mut parts = Vec::new();
     for mount in recorded {
-        // The cluster has authorised the volumes of a record and of an LRP, but not these names.
+        // The cluster checks permissions for the volumes of an LRP and `record.volumes`, but not for recorded mounts.
         let is_authorised = deployed.is_some() || survey.record.volumes.contains_key(&mount.volume);
-        if is_authorised && survey.used(&mount.volume).is_some() {
-            parts.push(VolumePart::bare(mount.clone(), recorded));
+        if is_authorised && survey.used_volume(&mount.volume).is_some() {
+            parts.push(VolumePart::without_files(mount.clone(), recorded));
         }
     }
     if let Some(deployed) = deployed {
-        parts.extend(own_parts(deployed, survey));
+        parts.extend(instance_volume_parts(deployed, survey));
     }
     parts
 }
 
 /// Returns the data that no service sees once `orphan` is removed or renamed: its anonymous and instance volumes.
-pub(crate) fn to_orphan(orphan: &DeployedLrp, survey: &Survey) -> Vec<VolumePart> {
+pub(crate) fn parts_lost_by_removal(orphan: &DeployedLrp, survey: &Survey) -> Vec<VolumePart> {
     let all = mounts(&orphan.lrp, &orphan.extras);
     let is_anonymous =
         |name| survey.record.volumes.get(name).is_some_and(|it| it.kind == VolumeKind::Anonymous);
-    let anonymous = all.iter().filter(|it| is_anonymous(&it.volume) && survey.used(&it.volume).is_some());
-    anonymous.map(|mount| VolumePart::bare(mount.clone(), &all)).chain(own_parts(orphan, survey)).collect()
+    let anonymous =
+        all.iter().filter(|it| is_anonymous(&it.volume) && survey.used_volume(&it.volume).is_some());
+    anonymous
+        .map(|mount| VolumePart::without_files(mount.clone(), &all))
+        .chain(instance_volume_parts(orphan, survey))
+        .collect()
 }
 
 /// The parts of the volumes of a service's instances. They are lost to it with its LRP.
-fn own_parts(DeployedLrp { lrp, extras, .. }: &DeployedLrp, survey: &Survey) -> Vec<VolumePart> {
-    let instance_volumes = survey.own_volumes(&lrp.process_guid);
+fn instance_volume_parts(DeployedLrp { lrp, extras, .. }: &DeployedLrp, survey: &Survey) -> Vec<VolumePart> {
+    let instance_volumes = survey.instance_volumes(&lrp.process_guid);
     let all_mounts = mounts(lrp, extras);
-    let mounts = instance_volumes
-        .iter()
-        .flat_map(|volume| own_paths(lrp, extras).map(|path| own_mount(&volume.name, path)));
-    mounts.map(|mount| VolumePart::bare(mount, &all_mounts)).collect()
+    let mounts = instance_volumes.iter().flat_map(|volume| {
+        instance_volume_paths(lrp, extras).map(|path| instance_volume_mount(&volume.name, path))
+    });
+    mounts.map(|mount| VolumePart::without_files(mount, &all_mounts)).collect()
 }

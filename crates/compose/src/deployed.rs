@@ -76,16 +76,16 @@ pub struct DeployedLrp {
 }
 
 /// Changes the marker of an LRP and its number of instances, which restarts nothing. It never undoes a concurrent change.
-pub(crate) async fn change(
+pub(crate) async fn edit_lrp(
     client: &Client,
     guid: &str,
     mut edit: impl FnMut(&mut Marker, &mut i64),
 ) -> Result<(), CallError> {
-    change_with_routes(client, guid, |marker, count, _| edit(marker, count)).await
+    edit_lrp_with_routes(client, guid, |marker, count, _| edit(marker, count)).await
 }
 
-/// As [`change`], but the edit may also remove routes. It starts again if the LRP has changed since it was read.
-pub(crate) async fn change_with_routes(
+/// As [`edit_lrp`], but the edit may also remove routes. It starts again if the LRP has changed since it was read.
+pub(crate) async fn edit_lrp_with_routes(
     client: &Client,
     guid: &str,
     mut edit: impl FnMut(&mut Marker, &mut i64, &mut Routes),
@@ -116,7 +116,7 @@ pub fn own_volumes<'a>(
     extras: &Extras,
     all: &'a [VolumeEntry],
 ) -> Vec<&'a VolumeEntry> {
-    if data::own_paths(lrp, extras).next().is_none() {
+    if data::instance_volume_paths(lrp, extras).next().is_none() {
         return Vec::new();
     }
     let mut own = Vec::new();
@@ -152,15 +152,15 @@ pub(crate) fn activity(records: &[ExplainedRecord]) -> Activity {
 }
 
 impl DeployedLrp {
-    /// Whether it has no instances that `start` would bring back, as after its service was renamed.
-    pub(crate) fn is_idle(&self) -> bool {
+    /// Whether it has no instances, and no count saved by `stop` that `start` could restore, as after a rename.
+    pub(crate) fn is_scaled_to_zero(&self) -> bool {
         self.is_stopped() && self.marker.stopped.is_none()
     }
 
     /// The command that gives it instances.
     pub fn how_to_start(&self) -> String {
         let stack = &self.lrp.domain;
-        if self.is_idle() {
+        if self.is_scaled_to_zero() {
             format!("capstan compose up with a file that runs it, or capstan compose -p {stack} rollback")
         } else {
             format!("capstan compose -p {stack} start")
@@ -174,12 +174,12 @@ impl DeployedLrp {
 
 impl Marker {
     /// The annotation of a container that is not a service.
-    pub(crate) fn of_one_off(name: String) -> String {
+    pub(crate) fn one_off_annotation(name: String) -> String {
         Self { service: name, one_off: true, ..Self::default() }.annotation()
     }
 
-    /// Makes these tasks due.
-    pub(crate) fn forget(&mut self, is_stale: impl Fn(&String) -> bool) {
+    /// Clears the hashes of the tasks that `is_stale` selects, so that the next `up` runs them again.
+    pub(crate) fn mark_tasks_due(&mut self, is_stale: impl Fn(&String) -> bool) {
         for (_, task) in self.tasks.iter_mut().filter(|(name, _)| is_stale(name)) {
             task.sha256.clear();
         }
@@ -187,8 +187,8 @@ impl Marker {
 
     /// Copies the fields that belong to no release from `present`, the LRP's current marker. Without an LRP, all tasks
     /// become due.
-    pub(crate) fn keep_state_of(&mut self, present: Option<&Self>) {
-        let Some(present) = present else { return self.forget(|_| true) };
+    pub(crate) fn copy_runtime_state_from(&mut self, present: Option<&Self>) {
+        let Some(present) = present else { return self.mark_tasks_due(|_| true) };
         self.tasks.clone_from(&present.tasks);
         self.pulled.clone_from(&present.pulled);
         self.has_other_files = present.has_other_files;
@@ -241,8 +241,8 @@ pub fn no_service(project: &str, name: &str) -> Error {
 }
 
 /// Takes the LRPs that none of the others depends on.
-pub(crate) fn next_to_stop(lrps: &mut Vec<DeployedLrp>) -> Vec<DeployedLrp> {
-    take_unneeded(lrps, |lrp| &lrp.marker)
+pub(crate) fn take_next_stop_wave(lrps: &mut Vec<DeployedLrp>) -> Vec<DeployedLrp> {
+    take_without_dependants(lrps, |lrp| &lrp.marker)
 }
 
 /// The manifests of services with their markers, each after its dependencies.
@@ -252,22 +252,25 @@ pub(crate) fn in_start_order(manifests: Vec<Extended<LrpManifest>>) -> Vec<(Mark
     let mut waiting = Vec::from_iter(marked);
     let mut ordered = Vec::new();
     while !waiting.is_empty() {
-        ordered.splice(..0, take_unneeded(&mut waiting, |(marker, _)| marker));
+        ordered.splice(..0, take_without_dependants(&mut waiting, |(marker, _)| marker));
     }
     ordered
 }
 
 /// Removes and returns the services that no other one depends on, or all of them if each is needed.
-fn take_unneeded<T>(services: &mut Vec<T>, marker: fn(&T) -> &Marker) -> Vec<T> {
+fn take_without_dependants<T>(services: &mut Vec<T>, marker: fn(&T) -> &Marker) -> Vec<T> {
     let needed: BTreeSet<String> = services.iter().flat_map(|it| marker(it).depends_on.clone()).collect();
-    let is_free = |service: &T| !needed.contains(&marker(service).service);
-    // Markers of different runs of `up` can form a cycle.
-    let is_cycle = !services.iter().any(is_free);
-    services.extract_if(.., |service| is_cycle || is_free(service)).collect()
+    let has_no_dependant = |service: &T| !needed.contains(&marker(service).service);
+    // Markers of different runs of `up` can form a cycle. Take all services then, so that callers make progress.
+    let is_cycle = !services.iter().any(has_no_dependant);
+    services.extract_if(.., |service| is_cycle || has_no_dependant(service)).collect()
 }
 
 /// The instances of a stack's removed LRPs, which are still stopping.
-pub(crate) async fn of_removed_lrps(client: &Client, project: &str) -> Result<Vec<ActualLrp>, Error> {
+pub(crate) async fn instances_of_removed_lrps(
+    client: &Client,
+    project: &str,
+) -> Result<Vec<ActualLrp>, Error> {
     let mut instances = client.actual_lrps(Some(project)).await?;
     let desired = client.desired_lrps(Some(project)).await?;
     let desired = BTreeSet::from_iter(desired.iter().map(|lrp| &lrp.manifest.process_guid));

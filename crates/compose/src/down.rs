@@ -13,13 +13,13 @@ use futures::{StreamExt, TryStreamExt, stream};
 use serde::Serialize;
 
 use crate::{
-    CALLS_AT_ONCE, ConsentReply, Error, Event, Observer, Selection, control,
+    CALLS_AT_ONCE, ConsentReply, Error, Event, NO_REQUEST, Observer, Selection, control,
     convert::{Project, VolumeKind, secret_prefix},
     deployed::{self, DeployedLrp},
     files,
     finding::Findings,
     ownership,
-    record::{self, ExistingData, or_default},
+    record::{self, ExistingData, ignore_not_found},
     release::lock::StackLock,
     removal::{self, Inventory, Removal},
 };
@@ -87,10 +87,10 @@ pub async fn down(
     for note in &first_plan.notes {
         observer.warn(note);
     }
-    // The lock ends a running release, so the question comes first.
+    // Ask before taking the lock, because taking it ends a running release, even if the user then declines.
     let mut ending = first_plan.guids();
-    ending.extend(stopping(client, name).await?);
-    confirm(&first_plan.deleted_volumes, &ending, client, observer).await?;
+    ending.extend(guids_still_stopping(client, name).await?);
+    confirm_volume_deletion(&first_plan.deleted_volumes, &ending, client, observer).await?;
 
     let request = options.request.as_deref();
     let lock =
@@ -99,8 +99,8 @@ pub async fn down(
         if lock.ticket().is_none() {
             return first_plan.execute(name, options, client, observer).await;
         }
-        // That release may have added services and volumes. Nobody has agreed to delete those volumes.
-        let mut plan = DownPlan::make(name, options, selection, client, &mut Silent).await?;
+        // Plan again: a release may have added services and volumes meanwhile. Delete only the confirmed volumes.
+        let mut plan = DownPlan::make(name, options, selection, client, &mut SilentObserver).await?;
         plan.deleted_volumes
             .retain(|volume| first_plan.deleted_volumes.iter().any(|it| it.name == volume.name));
         plan.execute(name, options, client, observer).await
@@ -109,9 +109,9 @@ pub async fn down(
 }
 
 /// For a second plan, whose notes the first one has shown.
-struct Silent;
+struct SilentObserver;
 
-impl Observer for Silent {
+impl Observer for SilentObserver {
     fn event(&mut self, _: Event) {}
 
     fn ask(&mut self, _: &str) -> ConsentReply {
@@ -194,7 +194,7 @@ impl DownPlan {
     ) -> Result<DownReport, Error> {
         // Record the volumes first, because after the removal no LRP names their owner. A full state is only a
         // warning, because `down` must still be able to make room.
-        let adopted = record::update(client, name, None, |it| {
+        let adopted = record::update(client, name, NO_REQUEST, |it| {
             record::adopt(&mut it.record, &self.lrps, &self.existing);
         });
         match adopted.await {
@@ -214,8 +214,8 @@ impl DownPlan {
         control::with_timeout(options.timeout, &self.removed_lrps, client, stop).await?;
         let deleted_volumes =
             BTreeSet::from_iter(self.deleted_volumes.iter().map(|volume| volume.name.clone()));
-        let is_last = self.removed_lrps.len() == self.lrps.len();
-        clean_up(name, &deleted_volumes, is_last, options.volumes, client).await?;
+        let removes_all_services = self.removed_lrps.len() == self.lrps.len();
+        clean_up(name, &deleted_volumes, removes_all_services, options.volumes, client).await?;
 
         let removed = self.guids();
         let mounted = self.lrps.iter().flat_map(|deployed| &deployed.lrp.volumes).map(|mount| &mount.name);
@@ -260,33 +260,33 @@ fn read_file(
         let is_classic = false;
         Some(files::converted(files::local_loader(selection, &findings)?, selection, is_classic))
     };
-    let is_doubtful = findings.has_errors();
+    let has_errors = findings.has_errors();
     let is_file_empty = file.as_ref().is_some_and(|file| file.services.is_empty());
     let record_suffices = is_recorded && selection.project_name.is_some() && !is_file_empty;
-    if is_doubtful && !record_suffices {
+    if has_errors && !record_suffices {
         observer.status(
             "--volumes reads the file to spare external volumes, unless you give -p and up has recorded them",
         );
         findings.report(observer)?;
     }
-    if (file.is_none() || is_doubtful) && !unknown_volumes.is_empty() {
+    if (file.is_none() || has_errors) && !unknown_volumes.is_empty() {
         observer.warn(format!(
             "these volumes stay, because only their file says whether they are external: {}",
             unknown_volumes.join(", ")
         ));
     }
-    Ok((file, is_doubtful))
+    Ok((file, has_errors))
 }
 
 /// Asks whether to delete `volumes`, before anything is removed. Fails if an LRP or a task outside `ending` uses one.
-async fn confirm(
+async fn confirm_volume_deletion(
     volumes: &[VolumeEntry],
     ending: &BTreeSet<String>,
     client: &Client,
     observer: &mut dyn Observer,
 ) -> Result<(), Error> {
-    // The container of a `run` may have ended since the volumes were listed.
     let is_deleted = |name: &str| volumes.iter().any(|volume| volume.name == name);
+    // List the volumes again, because the container of a `run` may have stopped using one meanwhile.
     for volume in client.volumes().await?.iter().filter(|volume| is_deleted(&volume.name)) {
         if let Some(other) = volume.lrps.iter().chain(&volume.tasks).find(|user| !ending.contains(*user)) {
             let text = format!("the volume {} is also used by {other}", volume.name);
@@ -331,26 +331,29 @@ async fn check_permission(client: &Client, volumes: impl Iterator<Item = &str>) 
     Ok(())
 }
 
-/// Deletes `volumes`, and drops what no longer exists from the record. If no service remains (`is_last`), it also
+/// Deletes `volumes`, and drops what no longer exists from the record. If no service remains, it also
 /// deletes the stack's unused secrets.
 async fn clean_up(
     project: &str,
     volumes: &BTreeSet<String>,
-    is_last: bool,
+    removes_all_services: bool,
     forgets_releases: bool,
     client: &Client,
 ) -> Result<(), Error> {
     for secret in client.secrets(ReadOptions::default()).await?.secrets {
-        if is_last && secret.name.starts_with(&secret_prefix(project)) && secret.used_by.is_empty() {
-            or_default(client.delete_secret(&secret.name).await)?;
+        if removes_all_services
+            && secret.name.starts_with(&secret_prefix(project))
+            && secret.used_by.is_empty()
+        {
+            ignore_not_found(client.delete_secret(&secret.name).await)?;
         }
     }
-    let removals = volumes.iter().map(async |volume| or_default(client.remove_volume(volume).await));
+    let removals = volumes.iter().map(async |volume| ignore_not_found(client.remove_volume(volume).await));
     stream::iter(removals).buffer_unordered(CALLS_AT_ONCE).try_collect::<()>().await?;
     let existing = ExistingData::read(client).await?;
     let forget = |ComposeProject { record, running, .. }: &mut ComposeProject| {
         record.forget_volumes(|name| volumes.contains(name));
-        // Only stored manifests can bring a removed service back.
+        // Keep the releases if they have stored manifests, because a rollback can then restore removed services.
         let has_manifests =
             record.releases.iter().flat_map(|it| it.services.values()).any(|it| !it.manifest.is_empty());
         let releases =
@@ -358,7 +361,7 @@ async fn clean_up(
         removal::forget(record, |name| running.contains_key(name), &existing);
         record.releases.extend(releases);
     };
-    Ok(record::update(client, project, None, forget).await.map(drop)?)
+    Ok(record::update(client, project, NO_REQUEST, forget).await.map(drop)?)
 }
 
 /// Deletes each task after its processes have ended, so that a repeated command waits for them too.
@@ -369,19 +372,20 @@ async fn remove_tasks(
     observer: &mut dyn Observer,
 ) -> Result<(), Error> {
     for (_, task) in tasks.iter().filter(|(_, task)| !deployed::has_ended(task)) {
-        or_default(client.cancel_task(&task.manifest.task_guid).await)?;
+        ignore_not_found(client.cancel_task(&task.manifest.task_guid).await)?;
     }
     for (_, task) in tasks {
         let guid = &task.manifest.task_guid;
-        finish(StopWait::begin(client, StopSubject::Task(guid), wait_max).await, observer).await?;
-        or_default(client.delete_task(guid).await)?;
+        wait_for_processes(StopWait::begin(client, StopSubject::Task(guid), wait_max).await, observer)
+            .await?;
+        ignore_not_found(client.delete_task(guid).await)?;
     }
     Ok(())
 }
 
 /// The removed LRPs of a stack that still have instances.
-async fn stopping(client: &Client, project: &str) -> Result<BTreeSet<String>, Error> {
-    let instances = deployed::of_removed_lrps(client, project).await?;
+async fn guids_still_stopping(client: &Client, project: &str) -> Result<BTreeSet<String>, Error> {
+    let instances = deployed::instances_of_removed_lrps(client, project).await?;
     Ok(instances.into_iter().map(|instance| instance.process_guid).collect())
 }
 
@@ -395,17 +399,17 @@ async fn remove(
 ) -> Result<(), Error> {
     let mut wave = BTreeSet::new();
     loop {
-        // An LRP without records may still have processes.
-        let awaited = &wave | &stopping(client, project).await?;
+        // Wait for the last wave even if it has no instance records left, because its processes may still run.
+        let awaited = &wave | &guids_still_stopping(client, project).await?;
         for guid in awaited {
             until_gone(client, &guid, wait_max, observer).await?;
         }
         if lrps.is_empty() {
             return Ok(());
         }
-        wave = deployed::next_to_stop(&mut lrps).into_iter().map(|it| it.lrp.process_guid).collect();
+        wave = deployed::take_next_stop_wave(&mut lrps).into_iter().map(|it| it.lrp.process_guid).collect();
         for guid in &wave {
-            or_default(client.remove_lrp(guid).await)?;
+            ignore_not_found(client.remove_lrp(guid).await)?;
         }
     }
 }
@@ -422,7 +426,7 @@ pub(crate) async fn until_gone(
     let mut poller = Poller::new(wait_max);
     while poller.tick().await {
         match poller.read(client.instances_of(guid)).await? {
-            Some(instances) if instances.is_empty() => return finish(processes, observer).await,
+            Some(instances) if instances.is_empty() => return wait_for_processes(processes, observer).await,
             Some(_) if client.desired_lrp(guid).await.is_ok_and(|lrp| lrp.manifest.instances > 0) => {
                 return Err(Error::overtaken(guid, "it has started it again"));
             }
@@ -437,7 +441,7 @@ pub(crate) async fn until_gone(
     Err(Error::timed_out(text, format!("capstan lrp explain {guid}")))
 }
 
-async fn finish(processes: StopWait<'_>, observer: &mut dyn Observer) -> Result<(), Error> {
+async fn wait_for_processes(processes: StopWait<'_>, observer: &mut dyn Observer) -> Result<(), Error> {
     let outcome = processes.finish(|line| observer.status(line)).await?;
     for warning in outcome.warnings {
         observer.warn(warning);

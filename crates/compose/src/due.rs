@@ -76,37 +76,38 @@ pub(crate) fn decide(
     facts: &BTreeMap<String, ServiceFacts>,
     secrets: &[SecretEntry],
 ) -> Decisions {
-    let (markers, due) = mark(services, facts, secrets);
+    let (markers, due) = build_markers(services, facts, secrets);
     let mut actions = BTreeMap::new();
     let mut fresh = BTreeSet::new();
     let has_new_volumes = facts.values().any(|facts| facts.has_new_volume);
     for (service, mut marker) in services.iter_mut().zip(markers) {
         let name = &service.name;
         let dependencies = &service.dependencies;
-        let renewed = dependencies.iter().find(|on| fresh.contains(&on.service));
+        let dependency_with_new_data = dependencies.iter().find(|dep| fresh.contains(&dep.service));
         // A task without `depends_on` may use any database.
         let may_use_any_volume = service.is_task && dependencies.is_empty();
-        let mut is_fresh = renewed.is_some() || (may_use_any_volume && has_new_volumes);
+        let mut may_have_new_data =
+            dependency_with_new_data.is_some() || (may_use_any_volume && has_new_volumes);
         if let Some(own_facts) = facts.get(name)
             && own_facts.demand != Demand::Prepared
         {
-            is_fresh |= own_facts.has_new_volume;
+            may_have_new_data |= own_facts.has_new_volume;
             let has_action = |name| actions.get(name).is_some_and(|action| *action != ServiceAction::Keep);
-            let mut cause = dependencies.iter().find(|on| on.restarts && has_action(&on.service));
+            let mut cause = dependencies.iter().find(|dep| dep.restarts && has_action(&dep.service));
             if own_facts.activity == Activity::Exited {
-                cause = cause.or(renewed);
+                cause = cause.or(dependency_with_new_data);
             }
-            let is_due = is_fresh || due.contains(name) || own_facts.demand != Demand::Included;
-            let action = choose_action(service, own_facts, is_due, cause.map(|on| &*on.service), secrets);
+            let is_due = may_have_new_data || due.contains(name) || own_facts.demand != Demand::Included;
+            let action = choose_action(service, own_facts, is_due, cause.map(|dep| &*dep.service), secrets);
             if !service.is_task && action != ServiceAction::Keep {
-                is_fresh = true;
+                may_have_new_data = true;
             }
             actions.insert(name.clone(), action);
         }
-        if is_fresh {
+        if may_have_new_data {
             fresh.insert(name.clone());
         }
-        marker.forget(|task| fresh.contains(task) && !facts.contains_key(task));
+        marker.mark_tasks_due(|task| fresh.contains(task) && !facts.contains_key(task));
         service.manifest.lrp.annotation = service.stored_marker.as_ref().unwrap_or(&marker).annotation();
     }
     Decisions { actions, fresh }
@@ -138,7 +139,7 @@ fn choose_action(
     if facts.demand == Demand::Recreated {
         return ServiceAction::Restart("on request".to_owned());
     }
-    // 0.3.0 did not repeat it, and an upgrade restarts nothing.
+    // A classic service that has exited restarts only if it is due: 0.3.0 left it alone, and so must an upgrade.
     let is_classic = service.manifest.extras.is_empty();
     if facts.activity == Activity::Exited && (is_due || !is_classic) {
         return ServiceAction::Restart("after its exit".to_owned());
@@ -148,29 +149,29 @@ fn choose_action(
 
 /// Returns the new marker of each service, and the tasks that are due because they have not run for the new state of a
 /// dependant.
-fn mark(
+fn build_markers(
     services: &mut [Service],
     facts: &BTreeMap<String, ServiceFacts>,
     secrets: &[SecretEntry],
 ) -> (Vec<Marker>, BTreeSet<String>) {
     // What each service adds to the markers of its dependants.
-    let mut passed_on: BTreeMap<String, Marker> = BTreeMap::new();
+    let mut inherited_from: BTreeMap<String, Marker> = BTreeMap::new();
     let mut markers = Vec::new();
     let mut due = BTreeSet::new();
     for service in services {
         let name = service.name.clone();
         let mut marker = Marker { service: name.clone(), ..Marker::default() };
-        for inherited in service.dependencies.iter().filter_map(|on| passed_on.get(&on.service)) {
+        for inherited in service.dependencies.iter().filter_map(|dep| inherited_from.get(&dep.service)) {
             marker.depends_on.extend(inherited.depends_on.clone());
             marker.tasks.extend(inherited.tasks.clone());
         }
         // A rollback runs no task, so a service waits for what its tasks have waited for.
-        let inherited = service.dependencies.iter().filter_map(|on| passed_on.get(&on.service));
+        let inherited = service.dependencies.iter().filter_map(|dep| inherited_from.get(&dep.service));
         let healthy =
             inherited.flat_map(|it| &it.healthy).chain(service.awaited_healthy()).cloned().collect();
         let mut for_dependants = Marker { depends_on: [name.clone()].into(), ..Marker::default() };
         if service.is_task {
-            // Nothing records which tasks have run for another task.
+            // A task that the command names reruns the tasks that it depends on, because only LRPs record those runs.
             if facts.get(&name).is_some_and(|own_facts| own_facts.demand != Demand::Included) {
                 due.extend(marker.tasks.keys().cloned());
             }
@@ -182,25 +183,26 @@ fn mark(
                 .insert(name.clone(), TaskVersion { rootfs: service.manifest.lrp.rootfs.clone(), sha256 });
             for_dependants = Marker { healthy, ..marker.clone() };
         } else if let Some(own_facts) = facts.get(&name) {
-            let stays = !own_facts.changes && !has_old_secrets(service, secrets);
+            let is_unchanged = !own_facts.changes && !has_old_secrets(service, secrets);
             for (task, version) in &mut marker.tasks {
-                let done = if stays { own_facts.marker.tasks.get(task) } else { None };
+                let last_success = if is_unchanged { own_facts.marker.tasks.get(task) } else { None };
                 if !facts.contains_key(task) {
-                    *version =
-                        done.cloned().unwrap_or(TaskVersion { sha256: String::new(), ..version.clone() });
-                } else if done != Some(version) {
+                    *version = last_success
+                        .cloned()
+                        .unwrap_or(TaskVersion { sha256: String::new(), ..version.clone() });
+                } else if last_success != Some(version) {
                     due.insert(task.clone());
                 }
             }
             marker.healthy = healthy;
             let optional =
-                service.dependencies.iter().filter(|on| on.condition == StartCondition::HealthyIfPossible);
-            marker.healthy_if_possible = optional.map(|on| on.service.clone()).collect();
-            let followed = service.dependencies.iter().filter(|on| on.restarts);
-            marker.follows = followed.map(|on| on.service.clone()).collect();
+                service.dependencies.iter().filter(|dep| dep.condition == StartCondition::HealthyIfPossible);
+            marker.healthy_if_possible = optional.map(|dep| dep.service.clone()).collect();
+            let followed = service.dependencies.iter().filter(|dep| dep.restarts);
+            marker.follows = followed.map(|dep| dep.service.clone()).collect();
             marker.one_network = own_facts.marker.one_network;
         }
-        passed_on.insert(name, for_dependants);
+        inherited_from.insert(name, for_dependants);
         markers.push(marker);
     }
     (markers, due)

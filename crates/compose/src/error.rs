@@ -79,7 +79,7 @@ impl Error {
     }
 
     /// Turns a refusal into a release failure of `service`. Other errors stay as they are.
-    pub(crate) fn of_service(self, service: &str) -> Self {
+    pub(crate) fn attributed_to(self, service: &str) -> Self {
         let mut failure = self.to_failure().of(service);
         match self {
             Self::Call(_) if self.is_refusal() && !self.is_transient() => {
@@ -98,7 +98,7 @@ impl Error {
                 return ReleaseFailure::new(failure.kind, shortened(&failure.message), &failure.next)
                     .of(&failure.service);
             }
-            // The address of the node says nothing about a release.
+            // Keep only the message: the full error also names the node's address, which is irrelevant in the history.
             Self::Call(CallError::Refused { message, .. }) => (ReleaseFailureKind::Failed, message.clone()),
             Self::TimedOut { .. } => (ReleaseFailureKind::Slow, self.to_string()),
             Self::Overtaken { .. } => (ReleaseFailureKind::Overtaken, self.to_string()),

@@ -152,7 +152,7 @@ impl dyn Observer + '_ {
     }
 
     /// Reports that `ready` of `steps` steps are done, and what holds up the others.
-    pub(crate) fn obstacle(&mut self, ready: usize, steps: usize, obstacle: ReleaseFailure) {
+    pub(crate) fn report_obstacle(&mut self, ready: usize, steps: usize, obstacle: ReleaseFailure) {
         let mut status = ReleaseStatus::default();
         status.ready = ready.try_into().unwrap_or(u32::MAX);
         status.steps = steps.try_into().unwrap_or(u32::MAX);

@@ -66,7 +66,9 @@ pub(crate) fn read_project(
 pub fn project_name(selection: &Selection, observer: &mut dyn Observer) -> Result<String, Error> {
     let findings = Findings::default();
     let name = match &selection.project_name {
-        Some(name) => findings.keep(load::checked_name(name, &KeyLocation::of_file("--project-name", 0))),
+        Some(name) => {
+            findings.ok_or_record(load::checked_name(name, &KeyLocation::of_file("--project-name", 0)))
+        }
         None => local_loader(selection, &findings)?.load(selection).map(|document| document.name),
     };
     if name.is_none() {

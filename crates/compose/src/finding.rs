@@ -75,7 +75,7 @@ impl Findings {
     }
 
     /// Returns the value, or records why there is none.
-    pub(crate) fn keep<T>(&self, checked: KeyResult<T>) -> Option<T> {
+    pub(crate) fn ok_or_record<T>(&self, checked: KeyResult<T>) -> Option<T> {
         checked.map_err(|finding| self.add(finding)).ok()
     }
 

@@ -19,7 +19,7 @@ use crate::{
 pub(crate) type Writers<'a> = BTreeMap<&'a str, BTreeSet<&'a str>>;
 
 /// A deployed service that a plan leaves alone, although a planned one would start to write to its volume.
-pub(crate) struct Rival<'a> {
+pub(crate) struct WriterConflict<'a> {
     pub(crate) deployed: &'a DeployedLrp,
     pub(crate) newcomer: &'a Service,
     pub(crate) volume: &'a str,
@@ -27,19 +27,19 @@ pub(crate) struct Rival<'a> {
     pub(crate) is_renamed: bool,
 }
 
-fn written_mounts(lrp: &DesiredLrpCreate) -> impl Iterator<Item = (&str, &Mount)> {
+fn writable_mounts(lrp: &DesiredLrpCreate) -> impl Iterator<Item = (&str, &Mount)> {
     let writable = lrp.volumes.iter().filter(|mount| !mount.read_only);
     writable.map(|mount| (if mount.name.is_empty() { &*mount.host } else { &*mount.name }, mount))
 }
 
 /// The volumes and host paths that a manifest may write to.
-pub(crate) fn written(lrp: &DesiredLrpCreate) -> BTreeSet<&str> {
-    written_mounts(lrp).map(|(source, _)| source).collect()
+pub(crate) fn writable_volumes(lrp: &DesiredLrpCreate) -> BTreeSet<&str> {
+    writable_mounts(lrp).map(|(source, _)| source).collect()
 }
 
 /// Whether its instances keep data, which a start may convert.
 pub(crate) fn keeps_data(lrp: &DesiredLrpCreate, extras: &Extras) -> bool {
-    written_mounts(lrp).next().is_some() || data::own_paths(lrp, extras).next().is_some()
+    writable_mounts(lrp).next().is_some() || data::instance_volume_paths(lrp, extras).next().is_some()
 }
 
 /// Whether a service leaves a volume to another one, with which it has not shared it so far. `reachable` has the
@@ -62,19 +62,19 @@ pub(crate) fn gives_up_volume(
 
 impl ProjectPlan {
     /// The planned services that leave a volume to another one.
-    pub(crate) fn givers(&self) -> BTreeSet<&str> {
+    pub(crate) fn services_giving_up_volumes(&self) -> BTreeSet<&str> {
         let running = self.survey.lrps.iter().filter(|it| !it.is_stopped());
-        let now: Writers<'_> = running.map(|it| (&*it.marker.service, written(&it.lrp))).collect();
+        let now: Writers<'_> = running.map(|it| (&*it.marker.service, writable_volumes(&it.lrp))).collect();
         let mut later = now.clone();
         later.retain(|name, _| !self.stops.contains(*name) && !self.decisions.actions.contains_key(*name));
         let tasks = self.actions().filter(|(it, action)| it.is_task && **action != ServiceAction::Keep);
         let writers = self.new_writers().chain(tasks.map(|(task, _)| task));
-        later.extend(writers.map(|service| (&*service.name, written(&service.manifest.lrp))));
+        later.extend(writers.map(|service| (&*service.name, writable_volumes(&service.manifest.lrp))));
 
         let is_giver = |deployed: &&DeployedLrp| {
             let name = &deployed.marker.service;
             let other_versions = self.survey.other_versions.get(name).into_iter().flatten();
-            let reachable = other_versions.chain([&deployed.lrp]).flat_map(written).collect();
+            let reachable = other_versions.chain([&deployed.lrp]).flat_map(writable_volumes).collect();
             self.decisions.actions.contains_key(name) && gives_up_volume(name, &reachable, &now, &later)
         };
         self.survey.lrps.iter().filter(is_giver).map(|deployed| &*deployed.marker.service).collect()
@@ -82,42 +82,43 @@ impl ProjectPlan {
 
     /// Finds the deployed services that the plan leaves alone, although a planned one would start to write to their
     /// volume. A volume that the file still gives to the deployed service does not count.
-    pub(crate) fn rivals(&self) -> Vec<Rival<'_>> {
+    pub(crate) fn writer_conflicts(&self) -> Vec<WriterConflict<'_>> {
         let is_left_alone = |it: &&DeployedLrp| {
             let name = &it.marker.service;
             let is_planned = self.decisions.actions.contains_key(name)
                 && self.project.service(name).is_ok_and(|it| !it.is_task);
-            !it.is_idle()
+            !it.is_scaled_to_zero()
                 && !is_planned
                 && !self.stops.contains(name)
                 && !self.project.inactive.contains(name)
         };
-        let mut rivals = Vec::new();
+        let mut conflicts = Vec::new();
         for deployed in self.survey.lrps.iter().filter(is_left_alone) {
             let in_file = self.project.service(&deployed.marker.service).ok().filter(|it| !it.is_task);
-            let kept = in_file.map(|it| written(&it.manifest.lrp)).unwrap_or_default();
-            for (volume, mount) in written_mounts(&deployed.lrp).filter(|(volume, _)| !kept.contains(volume))
+            let kept = in_file.map(|it| writable_volumes(&it.manifest.lrp)).unwrap_or_default();
+            for (volume, mount) in writable_mounts(&deployed.lrp).filter(|(volume, _)| !kept.contains(volume))
             {
-                rivals.extend(
-                    self.new_writers().filter_map(|newcomer| self.rival(deployed, volume, mount, newcomer)),
+                conflicts.extend(
+                    self.new_writers()
+                        .filter_map(|newcomer| self.writer_conflict(deployed, volume, mount, newcomer)),
                 );
             }
         }
-        rivals
+        conflicts
     }
 
     /// Returns the conflict if `newcomer` would start to write to `volume`, which `deployed` has at `mount`.
-    fn rival<'a>(
+    fn writer_conflict<'a>(
         &self,
         deployed: &'a DeployedLrp,
         volume: &'a str,
         mount: &Mount,
         newcomer: &'a Service,
-    ) -> Option<Rival<'a>> {
+    ) -> Option<WriterConflict<'a>> {
         let new = &newcomer.manifest.lrp;
-        let (_, new_mount) = written_mounts(new).find(|(other, _)| *other == volume)?;
-        let present = self.survey.lrp(newcomer.guid()).filter(|it| !it.is_idle());
-        let shares_already = present.is_some_and(|it| written(&it.lrp).contains(volume));
+        let (_, new_mount) = writable_mounts(new).find(|(other, _)| *other == volume)?;
+        let present = self.survey.lrp(newcomer.guid()).filter(|it| !it.is_scaled_to_zero());
+        let shares_already = present.is_some_and(|it| writable_volumes(&it.lrp).contains(volume));
 
         let command = |lrp: &DesiredLrpCreate| {
             let container = lrp.container.as_ref()?;
@@ -134,7 +135,7 @@ impl ProjectPlan {
         if shares_already || newcomer.manifest.extras.overlap || is_stopped_other_program {
             return None;
         }
-        Some(Rival { deployed, newcomer, volume, is_renamed })
+        Some(WriterConflict { deployed, newcomer, volume, is_renamed })
     }
 
     /// The planned services that will have instances.
@@ -145,7 +146,7 @@ impl ProjectPlan {
     }
 }
 
-impl fmt::Display for Rival<'_> {
+impl fmt::Display for WriterConflict<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { deployed, newcomer, volume, .. } = self;
         write!(f, "{} would write to {volume}, which {} has too", newcomer.name, deployed.marker.service)

@@ -59,3 +59,14 @@ pub use self::{
 
 /// A command makes so many API calls about single services at a time.
 const CALLS_AT_ONCE: usize = 16;
+
+/// The LRP version of an API call that has no precondition or filter on it.
+const ANY_VERSION: Option<u32> = None;
+/// The `request` of an API call that names no pipeline request as its author.
+const NO_REQUEST: Option<&str> = None;
+/// The `limit` that lists only the newest version of an LRP.
+const NEWEST_ONLY: Option<u64> = Some(1);
+/// The `limit` that lists as many versions of an LRP as the server allows.
+const DEFAULT_LIMIT: Option<u64> = None;
+/// The `names` for which [`deployed::named`] selects every service.
+const ALL_SERVICES: &[String] = &[];

@@ -14,7 +14,7 @@ use capstan_client::{
 use capstan_model::processes::volumes::instance;
 
 use crate::{
-    Error, Event, Observer, Selection,
+    ANY_VERSION, DEFAULT_LIMIT, Error, Event, Observer, Selection,
     builds::BuildOptions,
     consent::{Inspector, Risk},
     convert::{VolumeKind, as_task, secret_prefix},
@@ -22,7 +22,7 @@ use crate::{
     deployed::{self, DeployedLrp, Marker},
     down, files, output,
     plan::UpOptions,
-    record::{ExistingData, or_default},
+    record::{ExistingData, ignore_not_found},
     survey::Survey,
     up,
 };
@@ -106,7 +106,7 @@ impl<'a> OneOffContainer<'a> {
             (manifest, anonymous, Survey::read(client, &project.name, &ExistingData::default()).await?)
         };
         let anonymous = share_data(&mut manifest, &anonymous, &survey, observer);
-        options.rename(&mut manifest, &format!("-run-{suffix}"));
+        options.make_one_off(&mut manifest, &format!("-run-{suffix}"));
         Ok(Self { client, wait_max, survey, manifest, anonymous, secrets })
     }
 
@@ -122,7 +122,7 @@ impl<'a> OneOffContainer<'a> {
             ));
         }
         self.put_secrets().await?;
-        self.note_other_files(observer).await?;
+        self.mark_services_with_changed_files(observer).await?;
         Ok(self.client.create_extended_task(&as_task(&self.manifest)).await?)
     }
 
@@ -131,13 +131,13 @@ impl<'a> OneOffContainer<'a> {
         let client = self.client;
         let guid = self.guid();
         let mut poller = Poller::new(self.wait_max);
-        // The time of the last line, and the number of lines with that time.
+        // The timestamp of the last line shown, and how many lines had it. The next poll returns those lines again.
         let mut since = None;
         let mut seen = 0;
         while poller.tick().await {
             let Some(task) = poller.read(client.task(guid)).await? else { continue };
             if deployed::has_ended(&task) {
-                output::until_complete(client, guid).await;
+                output::wait_for_last_line(client, guid).await;
             }
             let mut lines_to_skip = seen;
             let read =
@@ -154,7 +154,7 @@ impl<'a> OneOffContainer<'a> {
             match poller.read(read).await {
                 // The task has not started on a cell.
                 Err(error) if error.status() == Some(400) => {}
-                read => drop(or_default(read)?),
+                read => drop(ignore_not_found(read)?),
             }
             if task.failed {
                 return Err(Error::refused(
@@ -162,7 +162,7 @@ impl<'a> OneOffContainer<'a> {
                     format!("capstan task logs {guid}"),
                 ));
             } else if deployed::has_ended(&task) {
-                return Ok(or_default(client.delete_task(guid).await)?);
+                return Ok(ignore_not_found(client.delete_task(guid).await)?);
             }
         }
         Err(Error::timed_out(format!("{guid} has not ended in time"), "raise the timeout"))
@@ -176,7 +176,8 @@ impl<'a> OneOffContainer<'a> {
         let client = self.client;
         let guid = self.guid();
         let mut poller = Poller::new(self.wait_max);
-        let (applied, _) = client.apply_extended_lrp(&self.manifest, None, None).await?;
+        let no_origin = None;
+        let (applied, _) = client.apply_extended_lrp(&self.manifest, ANY_VERSION, no_origin).await?;
         let version = applied.version;
         while poller.tick().await {
             let Some(deployment) = poller.read(client.deployment(guid, version)).await? else { continue };
@@ -184,11 +185,11 @@ impl<'a> OneOffContainer<'a> {
                 return Err(Error::refused(text, deployment.next_step(guid, version)));
             } else if deployment.update.updated > 0 {
                 if self.manifest.extras.one_off.is_some()
-                    && let Some(line) = output::skipped_copy(client, guid, version).await
+                    && let Some(line) = output::find_skipped_copy_warning(client, guid, version).await
                 {
                     observer.warn(format!("{line}; only up does that"));
                 } else {
-                    self.note_other_files(observer).await?;
+                    self.mark_services_with_changed_files(observer).await?;
                 }
                 return Ok(command);
             }
@@ -203,9 +204,9 @@ impl<'a> OneOffContainer<'a> {
     /// written to a copy of a local file, which no service sees.
     pub async fn remove(&mut self, observer: &mut dyn Observer) -> Result<(), Error> {
         let client = self.client;
-        or_default(client.remove_lrp(self.guid()).await)?;
+        ignore_not_found(client.remove_lrp(self.guid()).await)?;
         for name in self.secrets.keys() {
-            or_default(client.delete_secret(name).await)?;
+            ignore_not_found(client.delete_secret(name).await)?;
         }
         self.survey.volumes = client.volumes().await?;
         let guid = self.guid();
@@ -216,11 +217,14 @@ impl<'a> OneOffContainer<'a> {
             for path in data::writable_files(&self.manifest.extras) {
                 let risk = Risk {
                     lrp: self.manifest.lrp.clone(),
-                    part: VolumePart { mount: data::own_mount(volume, path), ..VolumePart::default() },
+                    part: VolumePart {
+                        mount: data::instance_volume_mount(volume, path),
+                        ..VolumePart::default()
+                    },
                 };
                 if !inspector.can_compare(&risk) {
                     observer.warn(format!("{path} was a copy, and its changes end with the container"));
-                } else if inspector.compare(&risk, None).await?.is_written {
+                } else if inspector.compare(&risk).await?.is_written {
                     let text = format!(
                         "the command has changed its own copy of {path}, which no service sees; the volume {volume} has it"
                     );
@@ -230,15 +234,15 @@ impl<'a> OneOffContainer<'a> {
                     ));
                 }
             }
-            if let Err(error) = or_default(client.remove_volume(volume).await) {
+            if let Err(error) = ignore_not_found(client.remove_volume(volume).await) {
                 observer.warn(format!("the volume {volume} stays: {error}"));
             }
         }
         Ok(())
     }
 
-    /// Makes the next `up` restart the services that share a volume with it, and have other local files for that.
-    async fn note_other_files(&self, observer: &mut dyn Observer) -> Result<(), Error> {
+    /// Marks each service into whose volume this container copies different local files, so the next `up` restarts it.
+    async fn mark_services_with_changed_files(&self, observer: &mut dyn Observer) -> Result<(), Error> {
         let own = data::parts(&self.manifest.lrp, &self.manifest.extras, &self.survey);
         let gets_other_files = |part: &VolumePart| own.iter().any(|own| own.changes_files_of(part));
         for DeployedLrp { lrp, extras, marker, .. } in &self.survey.lrps {
@@ -248,7 +252,7 @@ impl<'a> OneOffContainer<'a> {
                     "{} shares {}, and may see your local changes until the next up",
                     marker.service, part.mount.path
                 ));
-                deployed::change(self.client, &lrp.process_guid, |marker, _| marker.has_other_files = true)
+                deployed::edit_lrp(self.client, &lrp.process_guid, |marker, _| marker.has_other_files = true)
                     .await?;
             }
         }
@@ -270,7 +274,7 @@ impl<'a> OneOffContainer<'a> {
         for secret in
             unused.iter().filter(|secret| between(secret.changed_at, newest) > Some(ABANDONED_AFTER))
         {
-            or_default(self.client.delete_secret(&secret.name).await)?;
+            ignore_not_found(self.client.delete_secret(&secret.name).await)?;
         }
         Ok(())
     }
@@ -283,7 +287,8 @@ async fn deployed_manifest(
     client: &Client,
 ) -> Result<Extended<LrpManifest>, Error> {
     let deployed = deployed::named(client, project, std::slice::from_ref(service)).await?.remove(0);
-    let LrpVersions { update, versions, .. } = client.lrp_versions(&deployed.lrp.process_guid, None).await?;
+    let LrpVersions { update, versions, .. } =
+        client.lrp_versions(&deployed.lrp.process_guid, DEFAULT_LIMIT).await?;
     let number = match update.good {
         Some(good) if update.instances > 0 => good,
         _ => update.version,
@@ -309,7 +314,7 @@ pub(crate) fn share_data(
     let anonymous_paths = Vec::from_iter(removed.map(|mount| mount.path));
     extras.paths.retain(|path, _| !anonymous_paths.contains(path));
     extras.image_volumes = None;
-    if let [volume] = survey.own_volumes(&lrp.process_guid)[..]
+    if let [volume] = survey.instance_volumes(&lrp.process_guid)[..]
         && let Some(deployed) = survey.lrp(&lrp.process_guid)
     {
         for path in data::writable_files(&deployed.extras) {
@@ -334,15 +339,15 @@ pub(crate) fn share_data(
     one_off.unmounted = anonymous_paths.iter().filter(is_below_mount).cloned().collect();
     let mut copies = data::parts(lrp, extras, survey);
     copies.retain(|part| part.has_files() && is_mounted(&part.mount.volume));
-    let pinning = survey.volumes.iter().find(|volume| is_mounted(&volume.name));
-    let cell = pinning.map_or(&lrp.cell, |volume| &volume.cell);
+    let mounted_volume = survey.volumes.iter().find(|volume| is_mounted(&volume.name));
+    let cell = mounted_volume.map_or(&lrp.cell, |volume| &volume.cell);
     if extras.like_docker && survey.runs_one_offs(cell) {
         let is_needed = !copies.is_empty() || !one_off.unmounted.is_empty();
         extras.one_off = is_needed.then_some(one_off);
         return anonymous_paths;
     }
     for VolumePart { mount, files, .. } in
-        copies.iter().filter(|part| survey.used(&part.mount.volume).is_some())
+        copies.iter().filter(|part| survey.used_volume(&part.mount.volume).is_some())
     {
         observer.note(format!(
             "{} has the deployed files; local changes need cluster version 6 and an upgraded node",
@@ -359,13 +364,13 @@ pub(crate) fn share_data(
 impl RunOptions {
     /// Turns the manifest of a service into that of a one-off container: gives it a new guid, drops its routes and host
     /// names, and applies the options.
-    fn rename(&self, manifest: &mut Extended<LrpManifest>, suffix: &str) {
+    fn make_one_off(&self, manifest: &mut Extended<LrpManifest>, suffix: &str) {
         manifest.own = OwnMembers::default();
         let lrp = &mut manifest.base.lrp;
         let extras = &mut manifest.extras;
         lrp.routes.clear();
         lrp.process_guid.push_str(suffix);
-        lrp.annotation = Marker::of_one_off(format!("{}{suffix}", self.service));
+        lrp.annotation = Marker::one_off_annotation(format!("{}{suffix}", self.service));
         for network in lrp.network.iter_mut().chain(&mut extras.networks) {
             network.names.clear();
         }
@@ -396,7 +401,7 @@ impl RunOptions {
 
 /// Returns what the container would run, and makes it idle instead.
 async fn take_command(manifest: &mut Extended<LrpManifest>, client: &Client) -> Result<Vec<String>, Error> {
-    let image = client.plan_extended_lrp(manifest, None).await?.image;
+    let image = client.plan_extended_lrp(manifest, ANY_VERSION).await?.image;
     let init = |flag| Some([INIT, flag].map(str::to_owned).to_vec());
     manifest.own.health = Some(Health { command: init("-V"), ..Health::default() });
     manifest.own.stop = Some(StopRules { after: Some("0s".to_owned()), within: Some("1s".to_owned()) });

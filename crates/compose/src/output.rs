@@ -8,7 +8,7 @@ use capstan_client::{
 };
 use tokio::time::timeout;
 
-use crate::{Error, deployed};
+use crate::{ANY_VERSION, Error, deployed};
 
 const READ_TIME: Duration = Duration::from_secs(3);
 /// A search returns so many lines.
@@ -30,14 +30,14 @@ pub(crate) async fn for_each(
 }
 
 /// Selects the output of the last run of a task. A cell also keeps that of earlier tasks with the same guid.
-pub(crate) async fn of_last_run(client: &Client, guid: &str) -> LogQuery {
+pub(crate) async fn query_for_last_run(client: &Client, guid: &str) -> LogQuery {
     let mut query = LogQuery::default();
     let read = for_each(client.task_logs(guid, query), |line| {
         if line.event_or_inferred() == Some(OutputEvent::Creating) {
             query.since = Some(line.at);
         }
     });
-    // The caller meets the same error.
+    // Ignore errors: the caller reads the same log next, and reports them.
     let _ = read.await;
     query
 }
@@ -81,7 +81,7 @@ pub(crate) async fn before_crash(client: &Client, guid: &str, index: u32) -> Vec
 }
 
 /// The launcher's warning, if the first instance of a version has started without its local files.
-pub(crate) async fn skipped_copy(client: &Client, guid: &str, version: u32) -> Option<String> {
+pub(crate) async fn find_skipped_copy_warning(client: &Client, guid: &str, version: u32) -> Option<String> {
     let query = LogQuery { stream: Some(Stream::Err), version: Some(version), ..LogQuery::default() };
     let mut found = None;
     let search = client.search_instance_logs(guid, 0, query, VolumeComparison::NOT_COPIED);
@@ -91,11 +91,11 @@ pub(crate) async fn skipped_copy(client: &Client, guid: &str, version: u32) -> O
 }
 
 /// Waits briefly for the last line of an ended task, which may arrive after its result.
-pub(crate) async fn until_complete(client: &Client, guid: &str) {
+pub(crate) async fn wait_for_last_line(client: &Client, guid: &str) {
     let mut poller = Poller::new(READ_TIME);
     let mut has_exit = false;
     while !has_exit && poller.tick().await {
-        let read = for_each(client.task_logs(guid, last_lines::query(None)), |line| {
+        let read = for_each(client.task_logs(guid, last_lines::query(ANY_VERSION)), |line| {
             has_exit |= matches!(line.event_or_inferred(), Some(OutputEvent::Exited { .. }));
         });
         // The caller reads the output, and reports errors.

@@ -6,7 +6,7 @@ use capstan_client::{CallError, Client, cluster::ProjectEntry};
 use capstan_model::auth::projects::{self, ObjectKind, Projects};
 
 use crate::{
-    Error, Observer,
+    ANY_VERSION, Error, Observer,
     convert::{Project, Service, VolumeKind},
     finding::Findings,
     image::stored_name,
@@ -25,13 +25,14 @@ pub(crate) async fn check(
     }
     check_generated(project, &projects, &findings);
     for service in selected {
-        // The cluster checks permissions first. Later plans omit the volumes and secrets that the caller cannot see.
+        // Plan with a dummy image, only to get permission errors, which the cluster checks first. Later plans would
+        // miss them, because they omit the volumes and secrets that the caller cannot see.
         let mut probe = service.manifest.clone();
         let mut image = stored_name(service.guid());
         image.digest = Some(format!("sha256:{:064}", 0));
         probe.lrp.rootfs = image.rootfs();
         probe.extras.paths.clear();
-        if let Err(error) = client.plan_extended_lrp(&probe, None).await
+        if let Err(error) = client.plan_extended_lrp(&probe, ANY_VERSION).await
             && error.code() == Some("denied")
         {
             let next = "change the service, choose your project with -p, or ask an admin";

@@ -29,7 +29,7 @@ pub(crate) struct Placement {
 }
 
 impl Survey {
-    fn named(&self, name: &str) -> Option<NodeId> {
+    fn node_by_name(&self, name: &str) -> Option<NodeId> {
         self.machines.iter().find(|machine| machine.name == name).map(|machine| NodeId(machine.id))
     }
 
@@ -82,7 +82,7 @@ impl Placement {
         for service in services {
             if self.cell_of(service).is_none()
                 && let Some(volume) = service.volumes().next()
-                && let [instance_volume] = survey.own_volumes(service.guid())[..]
+                && let [instance_volume] = survey.instance_volumes(service.guid())[..]
             {
                 self.add(volume.clone(), instance_volume.cell.clone());
                 self.follow_services(services);
@@ -104,7 +104,7 @@ impl Placement {
 pub(crate) fn place(project: &mut Project, survey: &Survey, findings: &Findings) -> Placement {
     let cells = project.services.iter_mut().map(|service| &mut service.manifest.lrp.cell);
     for cell in cells.chain(project.home.as_mut().map(|(cell, _)| cell)) {
-        if let Some(node) = resolve(cell, |name| survey.named(name)) {
+        if let Some(node) = resolve(cell, |name| survey.node_by_name(name)) {
             *cell = cell_id(node);
         }
     }
@@ -115,7 +115,7 @@ pub(crate) fn place(project: &mut Project, survey: &Survey, findings: &Findings)
         placement.follow_instance_volumes(&project.services, survey);
     }
     let Some(home) = home_cell(project, &placement, survey) else {
-        // The manifests of a stored release have their cells.
+        // A stored release needs no home cell, because its manifests are pinned already.
         let is_stored = project.services.iter().all(|service| service.stored_marker.is_some());
         if is_stored && placement.has_all(project) {
             return placement;
@@ -169,11 +169,11 @@ fn implied_cell(
     home: &String,
     survey: &Survey,
 ) -> Option<String> {
-    let is_single = service.pin == Pin::Unset
+    let is_unconstrained_single = service.pin == Pin::Unset
         && !service.has_replicas()
         && service.volumes().next().is_none()
         && service.manifest.lrp.selector.is_empty();
-    if !is_single {
+    if !is_unconstrained_single {
         return None;
     }
     let like_docker = service.manifest.extras.like_docker;
@@ -186,7 +186,7 @@ fn implied_cell(
         return Some(cell.clone());
     }
 
-    let home = survey.own_volumes(service.guid()).first().map_or(home, |volume| &volume.cell);
+    let home = survey.instance_volumes(service.guid()).first().map_or(home, |volume| &volume.cell);
     let is_written = |path: &str| written.iter().any(|other| overlap(path, other));
     let has_data = like_docker && service.host_paths().any(|mount| is_written(&mount.host));
     if has_data {
@@ -219,8 +219,8 @@ fn check_volume_cells(service: &Service, placement: &Placement, survey: &Survey,
     let Some(cell) = placement.cell_of(service) else { return };
     let mut homes = service.volumes().filter_map(|name| placement.volumes.get_key_value(name));
     if let Some((volume, other)) = homes.find(|(_, other)| *other != cell) {
-        let cell = survey.name_of(cell);
-        let other = survey.name_of(other);
+        let cell = survey.machine_name(cell);
+        let other = survey.machine_name(other);
         let text = format!("must run on {cell}, but its volume {volume} is on {other}");
         findings.add(service.at.error(text, "change x-capstan.node, or see capstan volume move --help"));
     }
@@ -231,7 +231,7 @@ fn check_pin(cell: &str, at: &KeyLocation, placement: &Placement, survey: &Surve
     if cell.is_empty() || survey.runs_images(cell) {
         return;
     }
-    let name = survey.name_of(cell);
+    let name = survey.machine_name(cell);
     let has_cell = survey.cells.iter().any(|status| status.cell_id == cell);
     let finding = match survey.machine(cell).map(|machine| machine.state) {
         None => at.error(format!("there is no machine {name}"), "capstan node ls lists the names"),
@@ -268,7 +268,7 @@ fn existing_volumes(project: &Project, survey: &Survey, findings: &Findings) -> 
             ),
             None => continue,
             Some((VolumeState::Removing, cell)) => (
-                format!("is being deleted by {}", survey.name_of(cell)),
+                format!("is being deleted by {}", survey.machine_name(cell)),
                 "wait until capstan volume ls no longer lists it".to_owned(),
             ),
             Some((VolumeState::Lost, cell)) => (
@@ -279,8 +279,9 @@ fn existing_volumes(project: &Project, survey: &Survey, findings: &Findings) -> 
             ),
             Some((_, cell)) => {
                 if project.home.as_ref().is_some_and(|(home, _)| home != cell) {
-                    findings
-                        .add(volume.at.note(format!("the volume {name} stays on {}", survey.name_of(cell))));
+                    findings.add(
+                        volume.at.note(format!("the volume {name} stays on {}", survey.machine_name(cell))),
+                    );
                 }
                 placement.volumes.insert(name.clone(), cell.clone());
                 continue;

@@ -38,9 +38,10 @@ pub(crate) struct ExistingData {
 
 impl ExistingData {
     pub(crate) async fn read(client: &Client) -> Result<Self, CallError> {
-        let lrps = client.desired_lrps(None).await?;
+        let all_domains = None;
+        let lrps = client.desired_lrps(all_domains).await?;
         let volumes = client.volumes().await?;
-        let projects = or_default(client.compose_projects().await)?;
+        let projects = ignore_not_found(client.compose_projects().await)?;
         Ok(Self::of(
             lrps.iter().map(|lrp| (&lrp.manifest, &lrp.extras)),
             &volumes,
@@ -101,7 +102,7 @@ impl ExistingData {
     }
 
     /// Another stack that has a claim to a volume.
-    pub(crate) fn rival(&self, volume: &str, project: &str) -> Option<&String> {
+    pub(crate) fn other_claimant(&self, volume: &str, project: &str) -> Option<&String> {
         self.claims.get(volume)?.iter().find(|other| *other != project)
     }
 }
@@ -121,7 +122,7 @@ pub(crate) fn adopt(record: &mut ComposeRecord, lrps: &[DeployedLrp], existing: 
         // The names that begin with the guid and a dot: `/` follows `.` in ASCII.
         let of_instances = format!("{}.", lrp.process_guid)..format!("{}/", lrp.process_guid);
         for name in existing.volumes.range(of_instances) {
-            if instance::owner(name).is_some() && existing.rival(name, &lrp.domain).is_none() {
+            if instance::owner(name).is_some() && existing.other_claimant(name, &lrp.domain).is_none() {
                 record
                     .volumes
                     .entry(name.clone())
@@ -141,9 +142,10 @@ pub(crate) fn declare_volumes(
     let is_new = |name| !existing.volumes.contains::<String>(name);
     for (name, volume) in service.volumes().filter_map(|name| project.volumes.get_key_value(name)) {
         match (volume.kind, record.volumes.get(name).map(|known| known.kind)) {
-            // A file in another directory has another path for it, and no later declaration makes it deletable.
+            // A recorded directory volume never changes: a compose file elsewhere would give it another source path,
+            // and no declaration may make it deletable. An external volume is not recorded.
             (_, Some(VolumeKind::Directory)) | (VolumeKind::External, None) => {}
-            // A rollback knows no file. Only the volumes that it creates are its stack's.
+            // A rollback has no file and so no kind. It records only the volumes that it creates.
             (VolumeKind::Unknown, None) if !is_new(name) => {}
             (VolumeKind::External, Some(VolumeKind::Unknown)) => drop(record.volumes.remove(name)),
             (kind, _) => drop(record.volumes.insert(name.clone(), ComposeVolume::new(kind, &volume.source))),
@@ -178,7 +180,7 @@ pub(crate) fn is_active(record: &ComposeRecord, service: &str, active: &[String]
 
 /// Reads a stack with its record. An unknown stack is empty.
 pub async fn read(client: &Client, project: &str) -> Result<ComposeProject, CallError> {
-    or_default(client.compose_project(project).await)
+    ignore_not_found(client.compose_project(project).await)
 }
 
 /// Edits the record with compare-and-swap. `None` if the cluster cannot store one yet.
@@ -189,21 +191,21 @@ pub(crate) async fn update<T>(
     mut edit: impl FnMut(&mut ComposeProject) -> T,
 ) -> Result<Option<T>, CallError> {
     loop {
-        let mut shown = read(client, project).await?;
-        let before = shown.record.clone();
-        let result = edit(&mut shown);
+        let mut stack_state = read(client, project).await?;
+        let before = stack_state.record.clone();
+        let result = edit(&mut stack_state);
         // The server only infers the result of a rollback without manifests, until a write stores it.
         let is_inferred = |it: &ComposeRelease| {
             it.rollback_to.is_some() && it.services.values().any(|it| it.manifest.is_empty())
         };
-        if shown.record == before && before.releases.last().is_none_or(|last| !is_inferred(last)) {
+        if stack_state.record == before && before.releases.last().is_none_or(|last| !is_inferred(last)) {
             return Ok(Some(result));
         }
-        // The cluster has the services of its own releases.
-        for release in &mut shown.record.releases {
+        // Leave out the services with a stored manifest: the cluster executed their release, and has them already.
+        for release in &mut stack_state.record.releases {
             release.services.retain(|_, service| service.manifest.is_empty());
         }
-        match client.put_compose_record(project, &shown.record, request).await {
+        match client.put_compose_record(project, &stack_state.record, request).await {
             Err(error) if error.code() == Some("compose_changed") => {}
             Err(error) if matches!(error.code(), Some("version_held" | "no_such_route")) => return Ok(None),
             written => return written.map(|()| Some(result)),
@@ -212,6 +214,6 @@ pub(crate) async fn update<T>(
 }
 
 /// Turns a 404 into the default value: what does not exist is empty, and need not be removed.
-pub(crate) fn or_default<T: Default>(called: Result<T, CallError>) -> Result<T, CallError> {
+pub(crate) fn ignore_not_found<T: Default>(called: Result<T, CallError>) -> Result<T, CallError> {
     called.or_else(|error| if error.is_not_found() { Ok(T::default()) } else { Err(error) })
 }

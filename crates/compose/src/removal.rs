@@ -52,7 +52,7 @@ impl<'a> Inventory<'a> {
         let is_wanted = |name: &str| wanted.iter().any(|volume| volume.name == name);
         for lrp in self.lrps {
             let name = &lrp.marker.service;
-            let has_data = data::own_paths(&lrp.lrp, &lrp.extras).next().is_some()
+            let has_data = data::instance_volume_paths(&lrp.lrp, &lrp.extras).next().is_some()
                 || data::mounts(&lrp.lrp, &lrp.extras).iter().any(|mount| is_wanted(&mount.volume));
             let would_lose_data = self.options.volumes && has_data && !lrp.marker.one_off;
             if !self.options.services.is_empty() && !self.selects(name) {
@@ -115,7 +115,8 @@ impl<'a> Inventory<'a> {
             }
             return self.file.is_none() && is_deletable(recorded.kind) && self.selects_user_of(name);
         }
-        // Its LRP was removed before the stack had a record, or is that of a `run`.
+        // An instance volume is missing from the record if its LRP is that of a `run`, or was removed before the stack
+        // had a record.
         let Some(owner) = instance::owner(name) else { return false };
         let guid = owner.guid.as_str();
         let is_of_service = self.selected_services().any(|service| service.guid() == guid);
@@ -139,7 +140,7 @@ impl<'a> Inventory<'a> {
 
     /// Another stack with a claim, or the project that has the name of an unrecorded volume.
     fn other_owner(&self, volume: &str) -> Option<&str> {
-        if let Some(rival) = self.existing.rival(volume, self.name) {
+        if let Some(rival) = self.existing.other_claimant(volume, self.name) {
             return Some(rival);
         }
         let owner = self.projects.owner(&ObjectKind::Volume.named(volume))?;

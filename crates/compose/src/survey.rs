@@ -14,7 +14,7 @@ use capstan_model::{machine::versions, processes::lrp::cell::parse_cell_id};
 use futures::{StreamExt, TryStreamExt, stream};
 
 use crate::{
-    CALLS_AT_ONCE, Error,
+    ALL_SERVICES, CALLS_AT_ONCE, DEFAULT_LIMIT, Error,
     deployed::{self, DeployedLrp},
     record::{self, ExistingData},
 };
@@ -26,7 +26,7 @@ pub(crate) struct Survey {
     /// The record of the stack, with what its LRPs add to it.
     pub(crate) record: ComposeRecord,
     /// The stack as the cluster has shown it.
-    pub(crate) shown: ComposeProject,
+    pub(crate) stack_state: ComposeProject,
     pub(crate) cells: Vec<CellStatus>,
     /// Also those that are down, which have no cell.
     pub(crate) machines: Vec<Machine>,
@@ -52,16 +52,16 @@ impl Survey {
 
     pub(crate) async fn read(client: &Client, project: &str, existing: &ExistingData) -> Result<Self, Error> {
         // The stack comes first, so that `is_current` notices every change during the other reads.
-        let shown = record::read(client, project).await?;
-        let mut survey = Self { shown, ..Self::of_cluster(client).await? };
-        survey.lrps = deployed::named(client, project, &[]).await?;
+        let stack_state = record::read(client, project).await?;
+        let mut survey = Self { stack_state, ..Self::of_cluster(client).await? };
+        survey.lrps = deployed::named(client, project, ALL_SERVICES).await?;
         let reads = survey.lrps.iter().map(|deployed| read_instances(client, &deployed.lrp.process_guid));
         let all: Vec<_> = stream::iter(reads).buffered(CALLS_AT_ONCE).try_collect().await?;
         for (deployed, (records, other_versions)) in survey.lrps.iter().zip(all) {
             survey.records.insert(deployed.lrp.process_guid.clone(), records);
             survey.other_versions.insert(deployed.marker.service.clone(), other_versions);
         }
-        survey.record = survey.shown.record.clone();
+        survey.record = survey.stack_state.record.clone();
         record::adopt(&mut survey.record, &survey.lrps, existing);
         Ok(survey)
     }
@@ -69,11 +69,12 @@ impl Survey {
     /// Whether no command has changed the services or the releases since it was read.
     pub(crate) async fn is_current(&self, client: &Client, project: &str) -> Result<bool, Error> {
         let now = record::read(client, project).await?;
-        let newest =
-            |shown: &ComposeProject| shown.record.releases.last().map(|last| (last.number, last.result));
-        Ok(now.running == self.shown.running
-            && now.stopped == self.shown.stopped
-            && newest(&now) == newest(&self.shown))
+        let newest = |stack_state: &ComposeProject| {
+            stack_state.record.releases.last().map(|last| (last.number, last.result))
+        };
+        Ok(now.running == self.stack_state.running
+            && now.stopped == self.stack_state.stopped
+            && newest(&now) == newest(&self.stack_state))
     }
 
     pub(crate) fn lrp(&self, guid: &str) -> Option<&DeployedLrp> {
@@ -81,17 +82,17 @@ impl Survey {
     }
 
     /// The name of a cell's machine, for a message.
-    pub(crate) fn name_of(&self, id: &str) -> String {
+    pub(crate) fn machine_name(&self, id: &str) -> String {
         escape::line(&words::machine(id, self.machine(id).map(|machine| &*machine.name)))
     }
 
     /// Returns the volume of this name if it has been used, and so may have data.
-    pub(crate) fn used(&self, name: &str) -> Option<&VolumeEntry> {
+    pub(crate) fn used_volume(&self, name: &str) -> Option<&VolumeEntry> {
         self.volumes.iter().find(|volume| volume.name == name && volume.state == VolumeState::Used)
     }
 
     /// The volumes of the instances of a deployed service.
-    pub(crate) fn own_volumes(&self, guid: &str) -> Vec<&VolumeEntry> {
+    pub(crate) fn instance_volumes(&self, guid: &str) -> Vec<&VolumeEntry> {
         self.lrp(guid)
             .map(|lrp| deployed::own_volumes(&lrp.lrp, &lrp.extras, &self.volumes))
             .unwrap_or_default()
@@ -122,7 +123,8 @@ async fn read_instances(
     if numbers.is_empty() {
         return Ok((explained.records, Vec::new()));
     }
-    let versions = record::or_default(client.lrp_versions(guid, None).await.map(|it| it.versions))?;
+    let versions =
+        record::ignore_not_found(client.lrp_versions(guid, DEFAULT_LIMIT).await.map(|it| it.versions))?;
     let others = versions.into_iter().filter(|it| numbers.contains(&it.version)).map(|it| it.manifest.lrp);
     Ok((explained.records, others.collect()))
 }

@@ -12,7 +12,7 @@ use crate::{
     due::ServiceAction,
     event::no_signals,
     plan::{LoadedStack, ProjectPlan, UpOptions},
-    release::{follow::listed, lock::StackLock},
+    release::{follow::comma_separated, lock::StackLock},
 };
 
 /// A stack whose services are healthy.
@@ -78,7 +78,7 @@ pub(crate) async fn deploy(
     if result.is_err() && !changed_secrets.is_empty() {
         observer.warn(format!(
             "no rollback restores a secret; run up with the old value of {}",
-            listed(&changed_secrets)
+            comma_separated(&changed_secrets)
         ));
     }
     result

@@ -24,7 +24,7 @@ impl Converter<'_> {
         };
         policy.declared = true;
         if matches!(node.value, Value::Mapping(_)) {
-            self.only(node, &KEYS)?;
+            self.reject_other_keys(node, &KEYS)?;
             policy.command = self.backup_command(node)?;
             let implied = policy.command.as_ref().map(|_| BackupMethod::Command);
             policy.method = node.get("method").map(method).transpose()?.or(implied);

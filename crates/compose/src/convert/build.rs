@@ -4,7 +4,7 @@ use std::path::Path;
 
 use capstan_client::Image;
 
-use super::{Converter, Service, needs_version_5, unsupported, values, waits_for_version_5};
+use super::{Converter, Service, needs_version_5, no_effect_before_version_5, unsupported, values};
 use crate::{
     finding::{Finding, KeyLocation, KeyResult},
     image::{Recipe, stored_name, with_tag},
@@ -19,16 +19,16 @@ pub(crate) struct Build {
     pub(crate) tag: Image,
     /// Its name in the cluster's store. It changes with the tag.
     pub(crate) name: Image,
-    /// Whether an existing image with that tag will do.
+    /// Whether the service may use an existing image with that tag instead of building one.
     pub(crate) is_optional: bool,
     pub(crate) platforms: Vec<String>,
     pub(crate) recipe: Recipe,
-    /// The errors that count only if it runs.
+    /// Errors in its keys that are reported only if the image is really built.
     pub(crate) faults: Vec<Finding>,
 }
 
 /// Gives each build also to the services that only name its image.
-pub(super) fn share(services: &mut [Service]) {
+pub(super) fn share_by_tag(services: &mut [Service]) {
     let builds: Vec<Build> = services.iter().filter_map(|service| service.build.clone()).collect();
     for service in services.iter_mut().filter(|service| service.build.is_none()) {
         let tag = service.tag();
@@ -51,7 +51,7 @@ impl Converter<'_> {
     pub(super) fn build(&self, node: &Node, keys: &Node, service: &mut Service) -> KeyResult {
         let is_optional = service.tag().is_some() && !forbids_pull(node);
         if self.is_classic {
-            return Err(if is_optional { waits_for_version_5(keys) } else { needs_version_5(keys) });
+            return Err(if is_optional { no_effect_before_version_5(keys) } else { needs_version_5(keys) });
         }
         let name = stored_name(&match node.get("image") {
             Some(image) => format!("{}/{}", self.name, image.text()?),
@@ -97,7 +97,7 @@ impl Converter<'_> {
         let mut add = |flag: &str, value: &str| flags.push(format!("--{flag}={value}"));
         match field.name.as_str() {
             "context" => _ = field.text()?,
-            // As from a variable that is not set.
+            // An empty value, as from an unset variable, counts as absent.
             _ if field.text() == Ok("") => {}
             "dockerfile" if keys.get("dockerfile_inline").is_some() => {
                 return Err(field.at.error("conflicts with dockerfile_inline", "remove one of them"));
@@ -184,7 +184,7 @@ impl Converter<'_> {
         }
         let key = item.get("source").unwrap_or(item).text()?;
         let id = item.get("target").map_or(Ok(key), Node::text)?;
-        let declared = self.declared("secrets", key, item)?;
+        let declared = self.declaration("secrets", key, item)?;
         let source = match (declared.get("file"), declared.get("environment")) {
             (Some(file), None) => format!("src={}", self.loader.path(file.text()?).display()),
             (None, Some(name)) => {

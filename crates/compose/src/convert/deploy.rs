@@ -12,9 +12,8 @@ use capstan_model::{
 };
 
 use super::{
-    Converter, Service, needs_version_5, no_effect, unsupported,
+    Converter, Service, needs_version_5, no_effect, no_effect_before_version_5, unsupported,
     values::{duration, mebibytes},
-    waits_for_version_5,
 };
 use crate::{finding::KeyResult, load::Node};
 
@@ -26,7 +25,7 @@ const VOLUMES_STOP_FIRST: &str =
 impl Converter<'_> {
     pub(super) fn deploy(&self, node: &Node, service: &mut Service) -> KeyResult {
         let manifest = &mut service.manifest;
-        self.fields(node, |key, field| match key {
+        self.read_fields(node, |key, field| match key {
             "restart_policy" | "update_config" | "endpoint_mode" if service.is_task => {
                 Err(field.at.note("has no effect, because the service runs as a task"))
             }
@@ -51,7 +50,7 @@ impl Converter<'_> {
     }
 
     fn placement(&self, node: &Node, manifest: &mut Extended<LrpManifest>) -> KeyResult {
-        self.fields(node, |key, field| {
+        self.read_fields(node, |key, field| {
             match key {
                 "constraints" => {
                     for rule in field.items()? {
@@ -67,8 +66,8 @@ impl Converter<'_> {
     }
 
     fn resources(&self, node: &Node, manifest: &mut Extended<LrpManifest>) -> KeyResult {
-        self.fields(node, |kind, amounts| match kind {
-            "limits" | "reservations" => self.fields(amounts, |resource, amount| match resource {
+        self.read_fields(node, |kind, amounts| match kind {
+            "limits" | "reservations" => self.read_fields(amounts, |resource, amount| match resource {
                 "memory" | "cpus" | "pids" if kind == "limits" => self.limit(amount, manifest),
                 "memory" | "cpus" | "pids" => Err(no_effect(amount)),
                 "devices" => {
@@ -85,7 +84,7 @@ impl Converter<'_> {
     pub(super) fn limit(&self, amount: &Node, manifest: &mut Extended<LrpManifest>) -> KeyResult {
         match amount.name.as_str() {
             "memory" | "mem_limit" => manifest.lrp.memory_mb = mebibytes(amount)?.into(),
-            _ if self.is_classic => return Err(waits_for_version_5(amount)),
+            _ if self.is_classic => return Err(no_effect_before_version_5(amount)),
             "cpus" => {
                 let cores = amount.text()?.parse::<f64>().ok().filter(|cores| (0.0..1e6).contains(cores));
                 let cores = cores.ok_or_else(|| amount.must_be("a number of cores such as 1.5"))?;
@@ -109,14 +108,14 @@ impl Converter<'_> {
             }
         }
         if self.is_classic && manifest.extras.max_restarts.is_some() {
-            Err(waits_for_version_5(field))
+            Err(no_effect_before_version_5(field))
         } else {
             Ok(())
         }
     }
 
     fn restart_policy(&self, node: &Node, manifest: &mut Extended<LrpManifest>) -> KeyResult {
-        self.fields(node, |key, field| match key {
+        self.read_fields(node, |key, field| match key {
             "condition" => Ok(()),
             "max_attempts" => {
                 field.number().map(|count| manifest.extras.max_restarts = (count > 0).then_some(count))
@@ -137,7 +136,8 @@ impl Converter<'_> {
     pub(super) fn update_keys(&self, node: &Node, service: &mut Service) -> KeyResult {
         let extension_key = |key| node.get("x-capstan")?.get(key);
         let order = node.get("deploy").and_then(|deploy| deploy.get("update_config")?.get("order"));
-        let starts_first = order.filter(|order| order.text() == Ok("start-first"));
+        let start_first_key = order.filter(|order| order.text() == Ok("start-first"));
+        let asks_for_other_order = order.is_some() && start_first_key.is_none();
         let has_volumes = service.volumes().next().is_some();
         let manifest = &mut service.manifest;
         let no_effect_on_task =
@@ -159,7 +159,7 @@ impl Converter<'_> {
         let has_writable_mount = manifest.lrp.volumes.iter().any(|mount| !mount.read_only);
         let has_image_volumes = manifest.extras.image_volumes.as_ref().is_some_and(|paths| !paths.is_empty());
         let has_data = has_volumes || has_writable_mount || has_image_volumes;
-        match (extension_key("overlap"), starts_first) {
+        match (extension_key("overlap"), start_first_key) {
             (Some(field), _) if field.flag()? => {
                 if self.is_classic {
                     return Err(needs_version_5(field));
@@ -168,7 +168,7 @@ impl Converter<'_> {
                         "two instances cannot share a fixed host port",
                         "replace ports by x-capstan.hosts",
                     ));
-                } else if order.is_some() && starts_first.is_none() {
+                } else if asks_for_other_order {
                     return Err(field
                         .at
                         .error("contradicts deploy.update_config.order", "remove one of them"));
@@ -187,12 +187,12 @@ impl Converter<'_> {
 
     fn update_config(&self, node: &Node, rules: &mut UpdateRules) -> KeyResult {
         rules.order = Some("stop-first".to_owned());
-        self.fields(node, |key, field| {
+        self.read_fields(node, |key, field| {
             match (key, field.text()?) {
                 ("parallelism", "0") => rules.at_once = Some(INSTANCES_MAX),
                 ("parallelism", _) => rules.at_once = Some(field.number()?),
                 ("order", "stop-first") | ("failure_action", "rollback") => {}
-                // The cluster's default, which gives way to volumes and fixed ports.
+                // `None` is the cluster's default: start first, unless the service has volumes or fixed ports.
                 ("order", "start-first") => rules.order = None,
                 ("order", _) => return Err(field.must_be("stop-first or start-first")),
                 ("delay", _) if node.get("monitor").is_some() => {

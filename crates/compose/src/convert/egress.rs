@@ -7,13 +7,13 @@ use crate::{finding::KeyResult, load::Node};
 
 impl Converter<'_> {
     pub(super) fn egress(&self, node: &Node, service: &mut Service) -> KeyResult {
-        // Elsewhere a key without a value counts as absent, but a list must not open all when it loses its last rule.
+        // Unlike other keys, an empty `egress` is not absent: deleting the last rule must not allow all traffic.
         let Some(egress) = node.get("x-capstan").and_then(|own| own.entry("egress")) else { return Ok(()) };
         if self.is_classic {
             return Err(needs_version_5(egress));
         }
         let rules = service.manifest.extras.egress.insert(Vec::new());
-        self.each(egress.items()?, |item| {
+        self.read_each(egress.items()?, |item| {
             let text = item.text()?;
             let refusal =
                 |error: RuleError| item.at.error(format!("{text:.100} is no rule"), error.to_string());

@@ -52,7 +52,7 @@ impl Converter<'_> {
             None if !needs_main => None,
             None => match self.tcp_ports(node, service)?[..] {
                 [only] => Some(only),
-                // The cluster reads the image's `EXPOSE`.
+                // The file names no port, so the cluster takes it from the image's `EXPOSE`.
                 [] if named_ports.is_empty() && service.manifest.lrp.publish.is_empty() => None,
                 _ => {
                     return Err(hosts
@@ -78,7 +78,7 @@ impl Converter<'_> {
         let mut fields = serde_json::Map::new();
         if let Value::Mapping(_) = item.value {
             host = item.required("host")?;
-            // Elsewhere a key without a value counts as absent, but `allow` must not vanish with its last address.
+            // `entries` includes keys without a value: deleting the last address of `allow` must not allow everyone.
             for field in item.entries()? {
                 let value = match &*field.name {
                     "allow" => json!(field.strings()?),

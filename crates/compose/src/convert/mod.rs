@@ -163,14 +163,14 @@ impl<'a> Converter<'a> {
     /// Reads the top-level keys. Returns the paths of cells that services may mount.
     fn top_level(&self, project: &mut Project) -> Vec<String> {
         let mut directories = mounts::TIME_ZONE_PATHS.map(str::to_owned).to_vec();
-        let read = self.fields(self.root, |key, field| match key {
+        let read = self.read_fields(self.root, |key, field| match key {
             "name" | "services" => Ok(()),
             "volumes" | "networks" | "secrets" | "configs" => field.entries().map(drop),
             "version" => Err(field.at.note("is obsolete, and has no effect")),
             "x-capstan" => self.stack_extension(field, project, &mut directories),
             _ => Err(unsupported(field)),
         });
-        self.loader.findings.keep(read);
+        self.loader.findings.ok_or_record(read);
         directories
     }
 
@@ -182,7 +182,7 @@ impl<'a> Converter<'a> {
         directories: &mut Vec<String>,
     ) -> KeyResult {
         check_one_pin(extension)?;
-        self.fields(extension, |key, field| {
+        self.read_fields(extension, |key, field| {
             match key {
                 "node" | "cell" => project.home = Some((field.string()?, field.at.clone())),
                 "folders" if field.strings()?.iter().all(|path| path.starts_with('/')) => {
@@ -196,7 +196,7 @@ impl<'a> Converter<'a> {
     }
 
     fn services(&self, nodes: &[&'a Node], project: &mut Project) -> Vec<Service> {
-        // The choice of profiles must not rename a network, as it did in 0.3.0.
+        // Inactive services count too, so that the profiles cannot change a network's name. 0.3.0 left them out.
         let all_services = self.entries_of(self.root, "services").iter();
         let counted = all_services.filter(|node| !self.is_classic || !project.inactive.contains(&node.name));
         let has_one_network = self.has_one_network(counted);
@@ -204,8 +204,8 @@ impl<'a> Converter<'a> {
         let tasks: BTreeSet<_> = dependencies
             .iter()
             .flatten()
-            .filter(|on| on.condition == StartCondition::Completed)
-            .map(|on| on.service.clone())
+            .filter(|dep| dep.condition == StartCondition::Completed)
+            .map(|dep| dep.service.clone())
             .collect();
         let mounts: Vec<_> = nodes.iter().map(|node| self.mount_items(node)).collect();
         let writable = self.writable_dirs(&mounts);
@@ -213,16 +213,16 @@ impl<'a> Converter<'a> {
         for ((node, dependencies), mounts) in nodes.iter().zip(dependencies).zip(&mounts) {
             let errors_before = self.loader.findings.errors.get();
             let mut service = self.new_service(node, tasks.contains(&node.name), dependencies);
-            self.loader.findings.keep(self.read_service(node, &mut service));
+            self.loader.findings.ok_or_record(self.read_service(node, &mut service));
             for item in mounts {
-                self.loader.findings.keep(self.mount(item, &writable, &mut service, project));
+                self.loader.findings.ok_or_record(self.mount(item, &writable, &mut service, project));
             }
-            self.loader.findings.keep(self.networks(node, has_one_network, &mut service));
+            self.loader.findings.ok_or_record(self.networks(node, has_one_network, &mut service));
             let listed_ports = service.manifest.lrp.ports.clone();
-            self.loader.findings.keep(self.hosts(node, &services, &mut service));
-            self.loader.findings.keep(self.tcp_routes(node, &services, &mut service));
-            self.loader.findings.keep(self.egress(node, &mut service));
-            service.mark_open(&listed_ports);
+            self.loader.findings.ok_or_record(self.hosts(node, &services, &mut service));
+            self.loader.findings.ok_or_record(self.tcp_routes(node, &services, &mut service));
+            self.loader.findings.ok_or_record(self.egress(node, &mut service));
+            service.mark_routed_ports_open(&listed_ports);
             self.secrets(node, &mut service, project);
             self.configs(node, &mut service);
             // A file that is mounted into a mounted directory comes later, and replaces the one there.
@@ -237,15 +237,15 @@ impl<'a> Converter<'a> {
                     service.manifest.own.update.get_or_insert_default().order = Some("stop-first".to_owned());
                 }
             } else if service.manifest.lrp.network.is_none() {
-                // After an error about its networks, the checks would only repeat it.
+                // An error has left it without a network. Join the default one, so `check` does not report that too.
                 service.join(self.name, &[]);
             }
-            self.loader.findings.keep(self.update_keys(node, &mut service));
+            self.loader.findings.ok_or_record(self.update_keys(node, &mut service));
             service.has_errors = self.loader.findings.errors.get() > errors_before;
-            self.loader.findings.keep(service.check(&services));
+            self.loader.findings.ok_or_record(service.check(&services));
             services.push(service);
         }
-        build::share(&mut services);
+        build::share_by_tag(&mut services);
         services
     }
 
@@ -285,38 +285,47 @@ impl<'a> Converter<'a> {
     }
 
     /// Reads each node, and continues after a finding.
-    fn each<'n>(
+    fn read_each<'n>(
         &self,
         nodes: impl IntoIterator<Item = &'n Node>,
         mut read: impl FnMut(&'n Node) -> KeyResult,
     ) {
         for node in nodes {
-            self.loader.findings.keep(read(node));
+            self.loader.findings.ok_or_record(read(node));
         }
     }
 
     /// Reads the keys of a mapping that have a value. The specification reserves `x-*` for other tools.
-    fn fields<'n>(&self, node: &'n Node, mut read: impl FnMut(&'n str, &'n Node) -> KeyResult) -> KeyResult {
+    fn read_fields<'n>(
+        &self,
+        node: &'n Node,
+        mut read: impl FnMut(&'n str, &'n Node) -> KeyResult,
+    ) -> KeyResult {
         for field in node.entries()? {
             let is_for_other_tool = field.name.starts_with("x-") && field.name != "x-capstan";
             if !field.is_null() && !is_for_other_tool {
-                self.loader.findings.keep(read(&field.name, field));
+                self.loader.findings.ok_or_record(read(&field.name, field));
             }
         }
         Ok(())
     }
 
     /// Reports each key of `node` that is not in `keys` as unsupported.
-    fn only(&self, node: &Node, keys: &[&str]) -> KeyResult {
-        self.fields(node, |key, field| if keys.contains(&key) { Ok(()) } else { Err(unsupported(field)) })
+    fn reject_other_keys(&self, node: &Node, keys: &[&str]) -> KeyResult {
+        self.read_fields(
+            node,
+            |key, field| if keys.contains(&key) { Ok(()) } else { Err(unsupported(field)) },
+        )
     }
 
     fn items_of<'n>(&self, node: &'n Node, key: &str) -> &'n [Node] {
-        node.get(key).and_then(|list| self.loader.findings.keep(list.items())).unwrap_or_default()
+        node.get(key).and_then(|list| self.loader.findings.ok_or_record(list.items())).unwrap_or_default()
     }
 
     fn entries_of<'n>(&self, node: &'n Node, key: &str) -> &'n [Node] {
-        node.get(key).and_then(|mapping| self.loader.findings.keep(mapping.entries())).unwrap_or_default()
+        node.get(key)
+            .and_then(|mapping| self.loader.findings.ok_or_record(mapping.entries()))
+            .unwrap_or_default()
     }
 }
 
@@ -382,7 +391,7 @@ impl Service {
         }
     }
 
-    /// Applies the rules of the cluster, so that it refuses no service after it has accepted others.
+    /// Validates the service as the cluster will, so that a deployment is not rejected halfway.
     fn check(&self, earlier: &[Self]) -> KeyResult {
         let at = &self.at;
         if let Some(other) = earlier.iter().find(|other| other.guid() == self.guid()) {
@@ -446,12 +455,12 @@ impl Service {
         let mut manifest = self.manifest.clone();
         let cell = if self.is_task { &mut task.cell } else { &mut manifest.lrp.cell };
         lrp::cell::assume_known(cell);
-        // A build has no digest yet.
+        // An image that is still to be built has no digest, so validate its tag instead.
         if let Some(build) = &self.build {
             task.rootfs = build.tag.rootfs();
             manifest.lrp.rootfs = build.tag.rootfs();
         }
-        // The missing image has been reported.
+        // Without an image, skip the validation: `read_service` has reported that error already.
         if self.manifest.lrp.rootfs.is_empty() {
             return Ok(());
         }
@@ -512,7 +521,7 @@ fn needs_version_5(node: &Node) -> Finding {
 }
 
 /// Returns a note instead of an error, for a key that needs cluster version 5 but that 0.3.0 accepted.
-fn waits_for_version_5(node: &Node) -> Finding {
+fn no_effect_before_version_5(node: &Node) -> Finding {
     node.at.note("has no effect before cluster version 5")
 }
 

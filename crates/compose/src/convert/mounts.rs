@@ -52,7 +52,7 @@ impl<'a> Converter<'a> {
     /// Reads the `volumes` of a service. A later item replaces an earlier one with the same target.
     pub(super) fn mount_items(&self, service: &'a Node) -> Vec<MountItem<'a>> {
         let mut items = BTreeMap::new();
-        self.each(self.items_of(service, "volumes"), |node| {
+        self.read_each(self.items_of(service, "volumes"), |node| {
             let mut item =
                 if let Value::Text(text) = &node.value { self.short(node, text) } else { self.long(node) }?;
             if !item.target.starts_with('/') {
@@ -111,10 +111,10 @@ impl<'a> Converter<'a> {
         let mut may_be_missing = false;
         let mut tmpfs_options = Vec::new();
         let mut volume_options = PathOptions::default();
-        self.fields(node, |key, field| match key {
+        self.read_fields(node, |key, field| match key {
             "type" | "source" | "target" | "consistency" => Ok(()),
             "read_only" => field.flag().map(|flag| read_only = flag),
-            "bind" | "tmpfs" | "volume" => self.fields(field, |option, value| {
+            "bind" | "tmpfs" | "volume" => self.read_fields(field, |option, value| {
                 match (key, option) {
                     ("bind", "create_host_path") => may_be_missing = value.flag()?,
                     ("bind", "selinux") => {}
@@ -160,14 +160,14 @@ impl<'a> Converter<'a> {
         let path = self.loader.path(written);
         let dir = &self.loader.dir;
         let is_in_project = path.starts_with(dir) && dir.parent().is_some();
-        if self.is_listed(&path) || (written.starts_with('/') && !is_in_project) {
+        if self.is_declared_host_path(&path) || (written.starts_with('/') && !is_in_project) {
             MountSource::Host(path, may_be_missing)
         } else {
             MountSource::Local(path, may_be_missing)
         }
     }
 
-    fn is_listed(&self, path: &Path) -> bool {
+    fn is_declared_host_path(&self, path: &Path) -> bool {
         self.directories.iter().any(|directory| path.starts_with(directory))
     }
 
@@ -212,7 +212,9 @@ impl<'a> Converter<'a> {
                 add_tmpfs(lrp, format!("{target}:{}", options.join(",")).trim_end_matches(':'));
                 return Ok(());
             }
-            MountSource::Host(path, _) if path.ends_with("docker.sock") && !self.is_listed(path) => {
+            MountSource::Host(path, _)
+                if path.ends_with("docker.sock") && !self.is_declared_host_path(path) =>
+            {
                 let next = "remove it; docs/guides/endpoints.md shows how proxies find services";
                 return Err(node.at.error("nodes have no Docker socket", next));
             }
@@ -225,7 +227,7 @@ impl<'a> Converter<'a> {
                     "{} is a path of the node, whose setting cell.folders must allow it",
                     path.display()
                 );
-                return if self.is_listed(path) { Ok(()) } else { Err(node.at.note(text)) };
+                return if self.is_declared_host_path(path) { Ok(()) } else { Err(node.at.note(text)) };
             }
             MountSource::Named(key) => self.named_volume(key, node, &mut volume)?,
             MountSource::Anonymous => {
@@ -233,7 +235,7 @@ impl<'a> Converter<'a> {
                 format!("{}-{}", lrp.process_guid, slug(target))
             }
             MountSource::Local(path, may_be_missing) => {
-                let writable = &local.seen_by(service, target, self.loader);
+                let writable = &local.usable_by(service, target, self.loader);
                 let mut local = LocalMount { converter: self, item, writable, service, project };
                 return local.add(path, *may_be_missing);
             }
@@ -258,10 +260,10 @@ impl<'a> Converter<'a> {
 
     /// Fills `volume` from the top-level declaration `key`. Returns the name of the volume in the cluster.
     fn named_volume(&self, key: &str, node: &Node, volume: &mut Volume) -> KeyResult<String> {
-        let declared = self.declared("volumes", key, node)?;
-        self.fields(declared, |key, field| match key {
+        let declared = self.declaration("volumes", key, node)?;
+        self.read_fields(declared, |key, field| match key {
             "name" | "external" => Ok(()),
-            "x-capstan" => self.only(field, &["backup"]),
+            "x-capstan" => self.reject_other_keys(field, &["backup"]),
             "driver" if field.text()? == "local" => Ok(()),
             "labels" => Err(no_effect(field)),
             "driver" | "driver_opts" => {
@@ -269,7 +271,7 @@ impl<'a> Converter<'a> {
             }
             _ => Err(unsupported(field)),
         })?;
-        let (name, is_external) = self.given_name(declared)?;
+        let (name, is_external) = self.name_and_external_flag(declared)?;
         let kind = match name {
             _ if is_external => VolumeKind::External,
             Some(_) => VolumeKind::Named,

@@ -25,14 +25,14 @@ impl Converter<'_> {
 
     fn network_entries(&self, service: &Node) -> Vec<Node> {
         match self.entries_of(service, "networks") {
-            [] => vec![service.with(DEFAULT_NETWORK, Value::Null)],
+            [] => vec![service.with_same_location(DEFAULT_NETWORK, Value::Null)],
             entries => entries.to_vec(),
         }
     }
 
-    /// Joins the service to its networks. Call it after all keys that give the service a name. `is_alone` says that the
-    /// stack has only one network.
-    pub(super) fn networks(&self, node: &Node, is_alone: bool, service: &mut Service) -> KeyResult {
+    /// Joins the service to its networks. Call it after all keys that give the service a name. `is_only_network` says
+    /// that the stack has only one network.
+    pub(super) fn networks(&self, node: &Node, is_only_network: bool, service: &mut Service) -> KeyResult {
         let names = service.manifest.lrp.network.take().map(|network| network.names).unwrap_or_default();
         service.manifest.extras.internal = true;
         match node.get("network_mode").map(|mode| (mode.text(), &mode.at)) {
@@ -49,14 +49,14 @@ impl Converter<'_> {
                 return Err(at.error(text, "remove it, and call the other service by its name"));
             }
         }
-        self.each(&self.network_entries(node), |entry| {
-            let declared = match self.declared("networks", &entry.name, entry) {
-                Err(_) if entry.name == DEFAULT_NETWORK => &entry.with("", Value::Null),
+        self.read_each(&self.network_entries(node), |entry| {
+            let declared = match self.declaration("networks", &entry.name, entry) {
+                Err(_) if entry.name == DEFAULT_NETWORK => &entry.with_same_location("", Value::Null),
                 declared => declared?,
             };
             service.manifest.extras.internal &= self.is_internal(declared)?;
             let names = [names.clone(), self.aliases(entry, service.is_task)?].concat();
-            for network in self.network_names(&entry.name, declared, is_alone)? {
+            for network in self.network_names(&entry.name, declared, is_only_network)? {
                 service.join(&network, &names);
             }
             Ok(())
@@ -80,10 +80,12 @@ impl Converter<'_> {
     }
 
     /// The names of a network in the cluster.
-    fn network_names(&self, key: &str, declared: &Node, is_alone: bool) -> KeyResult<Vec<String>> {
-        Ok(match self.given_name(declared)? {
-            (_, true) if self.is_classic && !is_alone => return Err(needs_version_5(declared)),
-            _ if self.is_classic && !is_alone => {
+    fn network_names(&self, key: &str, declared: &Node, is_only_network: bool) -> KeyResult<Vec<String>> {
+        Ok(match self.name_and_external_flag(declared)? {
+            (_, is_external) if is_external && self.is_classic && !is_only_network => {
+                return Err(needs_version_5(declared));
+            }
+            _ if self.is_classic && !is_only_network => {
                 self.add(declared.at.note("networks separate services only from cluster version 5 on"));
                 vec![self.name.to_owned()]
             }
@@ -96,14 +98,14 @@ impl Converter<'_> {
                     _ => vec![name],
                 }
             }
-            _ if is_alone || key == DEFAULT_NETWORK => vec![self.name.to_owned()],
+            _ if is_only_network || key == DEFAULT_NETWORK => vec![self.name.to_owned()],
             _ => vec![format!("{}_{}", self.name, key.replace('.', "-"))],
         })
     }
 
     fn is_internal(&self, declared: &Node) -> KeyResult<bool> {
-        self.fields(declared, |key, field| match key {
-            "internal" if self.is_classic => Err(super::waits_for_version_5(field)),
+        self.read_fields(declared, |key, field| match key {
+            "internal" if self.is_classic => Err(super::no_effect_before_version_5(field)),
             "name" | "external" | "attachable" | "internal" => Ok(()),
             "driver" if matches!(field.text()?, "bridge" | "overlay") => Ok(()),
             "labels" | "ipam" | "enable_ipv4" | "enable_ipv6" | "driver_opts" => Err(no_effect(field)),
@@ -114,7 +116,7 @@ impl Converter<'_> {
 
     fn aliases(&self, entry: &Node, is_task: bool) -> KeyResult<Vec<String>> {
         let mut aliases = Vec::new();
-        self.fields(entry, |key, field| match key {
+        self.read_fields(entry, |key, field| match key {
             "aliases" if is_task => Err(field.at.note("a task has no host name")),
             "aliases" => field.strings().map(|names| aliases = names),
             "ipv4_address" | "ipv6_address" => Err(self.fixed_address(field, field.text()?)),

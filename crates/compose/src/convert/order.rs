@@ -23,16 +23,19 @@ impl Service {
     /// What it waits for before it starts, by dependency.
     pub(crate) fn conditions(&self) -> BTreeMap<String, StartCondition> {
         let mut conditions = BTreeMap::new();
-        for on in &self.dependencies {
-            let strictest = conditions.entry(on.service.clone()).or_insert(on.condition);
-            *strictest = on.condition.max(*strictest);
+        for dep in &self.dependencies {
+            let strictest = conditions.entry(dep.service.clone()).or_insert(dep.condition);
+            *strictest = dep.condition.max(*strictest);
         }
         conditions
     }
 
     /// The dependencies that must be healthy first.
     pub(crate) fn awaited_healthy(&self) -> impl Iterator<Item = &String> {
-        self.dependencies.iter().filter(|on| on.condition == StartCondition::Healthy).map(|on| &on.service)
+        self.dependencies
+            .iter()
+            .filter(|dep| dep.condition == StartCondition::Healthy)
+            .map(|dep| &dep.service)
     }
 }
 
@@ -51,7 +54,8 @@ impl Dependency {
 
 impl Converter<'_> {
     pub(super) fn is_active(&self, service: &Node, active: &[String]) -> bool {
-        let profiles = service.get("profiles").and_then(|node| self.loader.findings.keep(node.strings()));
+        let profiles =
+            service.get("profiles").and_then(|node| self.loader.findings.ok_or_record(node.strings()));
         let profiles = profiles.unwrap_or_default();
         profiles.is_empty() || active.iter().any(|profile| profile == "*" || profiles.contains(profile))
     }
@@ -59,17 +63,19 @@ impl Converter<'_> {
     pub(super) fn dependencies(&self, service: &Node, active: &[&Node]) -> Vec<Dependency> {
         let mut dependencies = Vec::new();
         let mut entries = self.entries_of(service, "depends_on").to_vec();
-        self.each(["links", "volumes_from"].iter().flat_map(|key| self.items_of(service, key)), |item| {
-            entries.push(item.with(item.text()?.split(':').next().unwrap_or_default(), Value::Null));
+        let implied = ["links", "volumes_from"].iter().flat_map(|key| self.items_of(service, key));
+        self.read_each(implied, |item| {
+            let name = item.text()?.split(':').next().unwrap_or_default();
+            entries.push(item.with_same_location(name, Value::Null));
             Ok(())
         });
-        self.each(&entries, |entry| {
+        self.read_each(&entries, |entry| {
             let name = &entry.name;
             let at = &entry.at;
             let mut condition = StartCondition::Started;
             let mut restarts = false;
             let mut is_required = true;
-            self.fields(entry, |key, field| {
+            self.read_fields(entry, |key, field| {
                 match (key, field.text()?) {
                     ("condition", "service_started") => {}
                     ("condition", "service_healthy") => condition = StartCondition::Healthy,
@@ -96,7 +102,7 @@ impl Converter<'_> {
                 Ok(())
             } else if !is_required {
                 Err(at.note(format!("{name} is not an active service, so nothing waits for it")))
-            } else if self.declared("services", name, entry).is_ok() {
+            } else if self.declaration("services", name, entry).is_ok() {
                 Err(at.error(
                     format!("{name} is in no active profile"),
                     "add --profile, or set required: false",
@@ -114,7 +120,7 @@ impl Converter<'_> {
         while !waiting.is_empty() {
             let names: BTreeSet<String> = waiting.iter().map(|service| service.name.clone()).collect();
             let is_free =
-                |service: &mut Service| service.dependencies.iter().all(|on| !names.contains(&on.service));
+                |service: &mut Service| service.dependencies.iter().all(|dep| !names.contains(&dep.service));
             sorted.extend(waiting.extract_if(.., is_free));
             if waiting.len() == names.len() {
                 self.report_cycle(&waiting);

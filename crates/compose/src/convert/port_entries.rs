@@ -41,7 +41,7 @@ fn read_route(item: &Node) -> KeyResult<(u16, u16)> {
 
 impl Service {
     /// Keeps each port in `listed` open that a route leads to. `listed` has the dynamic ports of the key `ports`.
-    pub(super) fn mark_open(&mut self, listed: &[u16]) {
+    pub(super) fn mark_routed_ports_open(&mut self, listed: &[u16]) {
         let first = self.manifest.lrp.ports.first().copied();
         let sites = declared::read(HOSTS, &json!(self.entries()).to_string()).into_iter().flatten();
         let site_ports = sites.filter(|site| site.redirect.is_none()).filter_map(|site| site.port.or(first));
@@ -52,7 +52,8 @@ impl Service {
         }
     }
 
-    /// Removes the marks of [`Self::mark_open`]. A cluster before version 7 closes no port, and would refuse them.
+    /// Removes the marks of [`Self::mark_routed_ports_open`]. A cluster before version 7 closes no port, and would
+    /// refuse them.
     pub(crate) fn remove_open_marks(&mut self) {
         let mut entries = self.entries();
         let count = entries.len();

@@ -3,8 +3,8 @@
 use capstan_client::PathOptions;
 
 use super::{
-    Converter, Project, Secret, Service, mounts, needs_version_5, no_effect, secret_prefix, unsupported,
-    values, waits_for_version_5,
+    Converter, Project, Secret, Service, mounts, needs_version_5, no_effect, no_effect_before_version_5,
+    secret_prefix, unsupported, values,
 };
 use crate::{
     finding::KeyResult,
@@ -15,14 +15,14 @@ const SECRETS_DIR: &str = "/run/secrets/";
 
 impl<'a> Converter<'a> {
     /// The declaration of a volume, network, secret or config.
-    pub(super) fn declared(&self, kind: &str, key: &str, user: &Node) -> KeyResult<&'a Node> {
+    pub(super) fn declaration(&self, kind: &str, key: &str, user: &Node) -> KeyResult<&'a Node> {
         self.root.get(kind).and_then(|all| all.entry(key)).ok_or_else(|| {
             user.at.error(format!("{key} is not declared"), format!("add {key} to {kind} at the top level"))
         })
     }
 
     /// The name that a declaration gives, and whether the stack only uses what exists under that name.
-    pub(super) fn given_name(&self, declared: &Node) -> KeyResult<(Option<String>, bool)> {
+    pub(super) fn name_and_external_flag(&self, declared: &Node) -> KeyResult<(Option<String>, bool)> {
         let external = declared.get("external");
         // The old form is `external: {name: …}`.
         let old_name = external.and_then(|external| external.get("name"));
@@ -33,11 +33,11 @@ impl<'a> Converter<'a> {
     }
 
     pub(super) fn secrets(&self, node: &Node, service: &mut Service, project: &mut Project) {
-        self.each(self.items_of(node, "secrets"), |item| {
+        self.read_each(self.items_of(node, "secrets"), |item| {
             let (key, target) = self.reference(item, &["uid", "gid", "mode"])?;
-            let declared = self.declared("secrets", key, item)?;
-            self.only(declared, &["file", "environment", "external", "name"])?;
-            let (name, value) = match self.given_name(declared)? {
+            let declared = self.declaration("secrets", key, item)?;
+            self.reject_other_keys(declared, &["file", "environment", "external", "name"])?;
+            let (name, value) = match self.name_and_external_flag(declared)? {
                 (Some(name), true) => (name, None),
                 _ => (format!("{}{key}", secret_prefix(self.name)), Some(self.content(declared)?)),
             };
@@ -65,10 +65,10 @@ impl<'a> Converter<'a> {
     }
 
     pub(super) fn configs(&self, node: &Node, service: &mut Service) {
-        self.each(self.items_of(node, "configs"), |item| {
+        self.read_each(self.items_of(node, "configs"), |item| {
             let (key, target) = self.reference(item, &["uid", "gid"])?;
-            let declared = self.declared("configs", key, item)?;
-            self.only(declared, &["file", "environment", "content", "name"])?;
+            let declared = self.declaration("configs", key, item)?;
+            self.reject_other_keys(declared, &["file", "environment", "content", "name"])?;
             let path = format!("/{}", target.unwrap_or(key).trim_start_matches('/'));
             let file_name = declared.get("file").and_then(|file| file.text().ok());
             let local = file_name.and_then(|name| self.loader.disk.entry(&self.loader.path(name)).ok());
@@ -94,8 +94,8 @@ impl<'a> Converter<'a> {
         if let Value::Text(key) = &item.value {
             return Ok((key, None));
         }
-        self.fields(item, |key, field| match key {
-            _ if self.is_classic && newer_keys.contains(&key) => Err(waits_for_version_5(field)),
+        self.read_fields(item, |key, field| match key {
+            _ if self.is_classic && newer_keys.contains(&key) => Err(no_effect_before_version_5(field)),
             "source" | "target" | "mode" | "uid" | "gid" => Ok(()),
             _ => Err(unsupported(field)),
         })?;

@@ -44,7 +44,7 @@ impl Converter<'_> {
     /// Reads all keys but those that concern other services too.
     pub(super) fn read_service(&self, node: &Node, service: &mut Service) -> KeyResult {
         let mut container = Container::default();
-        self.fields(node, |key, field| {
+        self.read_fields(node, |key, field| {
             let LrpManifest { lrp, own } = &mut service.manifest.base;
             match key {
                 "ports" if service.is_task => {
@@ -59,7 +59,7 @@ impl Converter<'_> {
                 "build" | "platform" if node.get("build").is_some() => {}
                 "pull_policy" if node.get("build").is_some() && forbids_pull(node) => {}
                 "pull_policy" => return Err(field.at.note("has no effect; up --pull reads the tags again")),
-                "ports" => self.each(field.items()?, |item| {
+                "ports" => self.read_each(field.items()?, |item| {
                     for port in self.ports(item)? {
                         match port {
                             Port::Fixed(port) => push_new(&mut lrp.publish, port),
@@ -97,7 +97,7 @@ impl Converter<'_> {
             Ok(())
         })?;
         if service.manifest.extras.max_restarts == Some(0) && !self.is_classic {
-            // A revert would run the earlier version again.
+            // The service must never restart, so a failed update must not revert: that would run the old version again.
             service.manifest.own.update.get_or_insert_default().on_failure = Some("stop".to_owned());
         }
         if !container.hostname.is_empty() {
@@ -115,7 +115,7 @@ impl Converter<'_> {
     /// Reads the `x-capstan` of a service.
     fn service_extension(&self, extension: &Node, service: &mut Service) -> KeyResult {
         super::check_one_pin(extension)?;
-        self.fields(extension, |key, field| {
+        self.read_fields(extension, |key, field| {
             match key {
                 "node" | "cell" if field.text()? == "any" => service.pin = Pin::Any,
                 "node" | "cell" => service.pin = Pin::Cell(field.string()?),
@@ -130,25 +130,25 @@ impl Converter<'_> {
     fn extra_key(&self, field: &Node, extras: &mut Extras) -> KeyResult {
         match field.name.as_str() {
             _ if self.is_classic => return Err(needs_version_5(field)),
-            "extra_hosts" => self.each(field.items()?, |item| {
+            "extra_hosts" => self.read_each(field.items()?, |item| {
                 let (name, address) =
                     item.text()?.split_once(['=', ':']).ok_or_else(|| item.must_be("NAME=ADDRESS"))?;
                 let addresses = extras.extra_hosts.entry(name.trim().to_lowercase()).or_default();
                 push_new(addresses, address.trim_matches(['[', ']', ' ']).to_owned());
                 Ok(())
             }),
-            "dns" => self.each(field.items()?.iter().filter(|item| item.text() != Ok("")), |item| {
+            "dns" => self.read_each(field.items()?.iter().filter(|item| item.text() != Ok("")), |item| {
                 push_new(&mut extras.dns, item.text()?.parse().map_err(|_| item.must_be("an IP address"))?);
                 Ok(())
             }),
             "dns_search" => extras.dns_search = field.strings()?,
             "dns_opt" => extras.dns_options = field.strings()?,
             "group_add" => extras.group_add = field.strings()?,
-            "sysctls" => self.each(field.entries()?, |entry| {
+            "sysctls" => self.read_each(field.entries()?, |entry| {
                 extras.sysctls.insert(entry.name.clone(), entry.string()?);
                 Ok(())
             }),
-            "devices" => self.each(field.items()?, |item| self.device(item, extras)),
+            "devices" => self.read_each(field.items()?, |item| self.device(item, extras)),
             // `networks` reads the others.
             _ => {}
         }
@@ -160,7 +160,7 @@ impl Converter<'_> {
             text.split(':').collect()
         } else {
             let keys = ["source", "target", "permissions"];
-            self.only(item, &keys)?;
+            self.reject_other_keys(item, &keys)?;
             item.required("source")?;
             keys.iter().filter_map(|key| item.get(key)).map(Node::text).collect::<KeyResult<_>>()?
         };
@@ -212,11 +212,11 @@ impl Converter<'_> {
             }
             "ipc" | "cgroup" | "runtime"
                 if matches!(field.text()?, "private" | "shareable" | "runc" | "crun") => {}
-            "ulimits" => self.each(field.entries()?, |limit| {
+            "ulimits" => self.read_each(field.entries()?, |limit| {
                 container.ulimits.insert(limit.name.clone(), self.ulimit(limit)?);
                 Ok(())
             }),
-            "security_opt" => self.each(field.items()?, |option| {
+            "security_opt" => self.read_each(field.items()?, |option| {
                 container.no_new_privileges = match option.text()?.replace('=', ":").as_str() {
                     "no-new-privileges" | "no-new-privileges:true" => true,
                     "no-new-privileges:false" => false,
@@ -242,7 +242,7 @@ impl Converter<'_> {
         if let Value::Text(_) = limit.value {
             return limit.number().map(|both| Ulimit { soft: both, hard: both });
         }
-        self.only(limit, &["soft", "hard"])?;
+        self.reject_other_keys(limit, &["soft", "hard"])?;
         Ok(Ulimit { soft: limit.required("soft")?.number()?, hard: limit.required("hard")?.number()? })
     }
 
@@ -250,12 +250,12 @@ impl Converter<'_> {
     /// the stack, or is unset.
     fn environment(&self, service: &Node) -> Vec<EnvironmentVariable> {
         let mut variables = Variables::new();
-        self.each(self.items_of(service, "env_file"), |item| {
+        self.read_each(self.items_of(service, "env_file"), |item| {
             let mut path = item;
             let mut is_required = true;
             let mut raw = false;
             if let Value::Mapping(_) = item.value {
-                self.only(item, &["path", "required", "format"])?;
+                self.reject_other_keys(item, &["path", "required", "format"])?;
                 path = item.required("path")?;
                 is_required = item.get("required").map_or(Ok(true), Node::flag)?;
                 if let Some(format) = item.get("format") {
@@ -271,7 +271,7 @@ impl Converter<'_> {
             }
             Ok(())
         });
-        self.each(self.entries_of(service, "environment"), |entry| {
+        self.read_each(self.entries_of(service, "environment"), |entry| {
             if entry.name.is_empty() {
                 return Err(entry.at.error("must be NAME=VALUE or NAME", "quote the item if it has a colon"));
             }
@@ -288,10 +288,10 @@ impl Converter<'_> {
 
     /// Reads `healthcheck`. Returns `None` if the check of the image stays in effect.
     fn health(&self, node: &Node) -> KeyResult<Option<Health>> {
-        // The default of compose files. Those of `timeout` and `retries` equal Capstan's.
+        // 30s is the default interval of compose files. Their defaults for `timeout` and `retries` equal Capstan's.
         let mut health = Health { every: Some("30s".to_owned()), ..Health::default() };
         let mut is_off = false;
-        self.fields(node, |key, field| {
+        self.read_fields(node, |key, field| {
             match key {
                 "disable" => is_off |= field.flag()?,
                 "test" => health.command = Some(health_command(field)?),
@@ -301,7 +301,7 @@ impl Converter<'_> {
                 "interval" => health.every = Some(duration(field)?),
                 "timeout" => health.timeout = Some(duration(field)?),
                 "retries" => health.retries = Some(field.number()?),
-                // `update_keys` makes it a part of the deadline.
+                // Only validated here. `update_keys` adds it to the deadline of an update.
                 "start_period" => drop(duration(field)?),
                 "start_interval" => return Err(no_effect(field)),
                 _ => return Err(unsupported(field)),

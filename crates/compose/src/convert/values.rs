@@ -49,7 +49,7 @@ impl Converter<'_> {
             published = parts.next().unwrap_or_default();
             address = parts.next().unwrap_or_default();
         } else {
-            self.fields(node, |key, field| {
+            self.read_fields(node, |key, field| {
                 match key {
                     "host_ip" => address = field.text()?,
                     "published" => published = field.text()?,

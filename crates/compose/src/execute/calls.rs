@@ -12,12 +12,12 @@ use capstan_model::processes::compose::run::Progress;
 
 use super::{Execution, watch::Watch};
 use crate::{
-    Error, Event, Observer,
+    ANY_VERSION, Error, Event, NEWEST_ONLY, Observer,
     convert::host_paths,
     deployed::{self, activity},
     due::Activity,
     output,
-    record::or_default,
+    record::ignore_not_found,
 };
 
 impl Execution<'_> {
@@ -62,7 +62,7 @@ impl Execution<'_> {
     ) -> Result<u32, Error> {
         let mut manifest = manifest.clone();
         if step.gives_up_volume {
-            // Its earlier version would write beside the new writer.
+            // Turn reverts off: the earlier version would write to the volume that another service takes over.
             manifest.own.update.get_or_insert_default().on_failure = Some("stop".to_owned());
         }
         if expected.is_none() {
@@ -91,13 +91,13 @@ impl Execution<'_> {
         manifest: &Extended<LrpManifest>,
     ) -> Result<Option<u32>, Error> {
         let update =
-            self.client.lrp_versions(&step.guid, Some(1)).await.map(|versions| Some(versions.update));
-        let Some(update) = or_default(update)? else { return Ok(None) };
+            self.client.lrp_versions(&step.guid, NEWEST_ONLY).await.map(|versions| Some(versions.update));
+        let Some(update) = ignore_not_found(update)? else { return Ok(None) };
         let failed = update.failed.map(|failed| failed.version);
         if step.version.is_some_and(|planned| planned == update.version || Some(planned) == failed) {
             return Ok(Some(update.version));
         }
-        let effect = self.client.plan_extended_lrp(manifest, None).await?;
+        let effect = self.client.plan_extended_lrp(manifest, ANY_VERSION).await?;
         if effect.replaces == Some(effect.version) {
             return Ok(effect.replaces);
         }
@@ -117,7 +117,8 @@ impl Execution<'_> {
     }
 
     async fn put(&self, manifest: &Extended<LrpManifest>, if_version: Option<u32>) -> Result<u32, Error> {
-        let origin = self.request.map(|id| (id, None));
+        let no_job = None;
+        let origin = self.request.map(|id| (id, no_job));
         let (applied, _) = self.client.apply_extended_lrp(manifest, if_version, origin).await?;
         Ok(applied.version)
     }
@@ -126,7 +127,7 @@ impl Execution<'_> {
     async fn resume(&self, step: &ReleaseStep, progress: &mut Progress) -> Result<(u32, bool), Error> {
         let mut was_stopped = false;
         let mut instances = None;
-        let started = deployed::change(self.client, &step.guid, |marker, count| {
+        let started = deployed::edit_lrp(self.client, &step.guid, |marker, count| {
             was_stopped = *count == 0;
             let count_before_stop = marker.stopped.take();
             let resumed = if was_stopped { count_before_stop } else { None };
@@ -138,14 +139,14 @@ impl Execution<'_> {
             progress.change(&step.service).instances = count.try_into().ok();
         }
         let has_ended = activity(&self.client.explain_lrp(&step.guid).await?.records) != Activity::Runs;
-        let version = self.client.lrp_versions(&step.guid, Some(1)).await?.update.version;
-        let is_idle = was_stopped || step.instances == Some(0);
+        let version = self.client.lrp_versions(&step.guid, NEWEST_ONLY).await?.update.version;
+        let was_or_will_be_stopped = was_stopped || step.instances == Some(0);
         let wants_restart = step.action == ReleaseAction::Restart || has_ended;
-        Ok((version, wants_restart && !is_idle))
+        Ok((version, wants_restart && !was_or_will_be_stopped))
     }
 
     /// Shows what the output of a new version says about its start.
-    pub(super) async fn review(
+    pub(super) async fn report_start_warnings(
         &self,
         step: &ReleaseStep,
         manifest: &Extended<LrpManifest>,
@@ -160,7 +161,7 @@ impl Execution<'_> {
                 observer.status(format!("{service}: {line}"));
             }
         }
-        // A database whose setup has failed halfway skips the rest at its next start.
+        // Warn even after a recovery: a database whose setup crashed halfway skips the rest of it at its next start.
         if let Some(record) = &watch.recovered {
             observer.warn(format!("{service} runs, but has crashed first: {}", record.crash_reason));
             for line in output::before_crash(self.client, guid, record.index).await {

@@ -14,7 +14,7 @@ use crate::{
 };
 
 impl Execution<'_> {
-    /// Lets the next starts overwrite the conflicts, after a copy of each volume that no writer disturbs.
+    /// Stops the other writers of each volume with conflicts, backs it up, and lets the next start overwrite them.
     pub(super) async fn replace_data(
         &self,
         progress: &mut Progress,
@@ -60,11 +60,11 @@ impl Execution<'_> {
         let mut conflicts = Vec::new();
         for risk in self.risks(&step.service, &step.copies, survey) {
             if !inspector.can_compare(&risk) {
-                // Before cluster version 6, only the output tells.
+                // Before cluster version 6 a cell cannot compare, so look for the warning in the instance's output.
                 let version = progress.version(&step.service).unwrap_or_default();
-                return Ok(output::skipped_copy(self.client, &step.guid, version).await);
+                return Ok(output::find_skipped_copy_warning(self.client, &step.guid, version).await);
             }
-            conflicts.extend(inspector.compare(&risk, None).await?.conflicts);
+            conflicts.extend(inspector.compare(&risk).await?.conflicts);
         }
         if conflicts.is_empty() {
             return Ok(None);
@@ -87,6 +87,6 @@ impl Execution<'_> {
     }
 
     fn inspector<'a>(&'a self, survey: &'a Survey) -> Inspector<'a> {
-        Inspector { client: self.client, survey, wait_max: self.patience() }
+        Inspector { client: self.client, survey, wait_max: self.stop_and_copy_timeout() }
     }
 }

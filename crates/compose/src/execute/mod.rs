@@ -24,7 +24,7 @@ use capstan_model::{
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    Error, Observer, deployed,
+    ALL_SERVICES, Error, Observer, deployed,
     record::{self, ExistingData},
 };
 
@@ -63,16 +63,15 @@ impl Execution<'_> {
 
     /// Updates the record, checks that no other command has interfered, and removes the services that leave.
     async fn finish(&self, progress: &mut Progress, observer: &mut dyn Observer) -> Result<(), Error> {
-        let lrps = deployed::named(self.client, self.stack, &[]).await?;
+        let lrps = deployed::named(self.client, self.stack, ALL_SERVICES).await?;
         let existing = ExistingData::read(self.client).await?;
-        // After a removal, no LRP says whose its volumes are.
-        let adopted = self.edit_record(observer, |shown| {
-            record::adopt(&mut shown.record, &lrps, &existing);
-            shown
-                .record
-                .tasks
-                .retain(|name, _| !shown.running.contains_key(name) || self.plan.removals.contains(name));
-            self.check_services(shown, progress)
+        // Record the volumes before the removals below, because afterwards no LRP names their owner.
+        let adopted = self.edit_record(observer, |stack_state| {
+            record::adopt(&mut stack_state.record, &lrps, &existing);
+            stack_state.record.tasks.retain(|name, _| {
+                !stack_state.running.contains_key(name) || self.plan.removals.contains(name)
+            });
+            self.check_services(stack_state, progress)
         });
         adopted.await?.transpose()?;
         let removed = lrps.into_iter().filter(|lrp| self.plan.removals.contains(&lrp.marker.service));
@@ -81,11 +80,11 @@ impl Execution<'_> {
     }
 
     /// Fails if another command has replaced, stopped or removed a service after its step had ended.
-    fn check_services(&self, shown: &ComposeProject, progress: &Progress) -> Result<(), Error> {
+    fn check_services(&self, stack_state: &ComposeProject, progress: &Progress) -> Result<(), Error> {
         for (name, change) in &progress.changes {
             let Some(version) = change.version else { continue };
-            let was_stopped = shown.stopped.contains(name) && change.instances > Some(0);
-            let what = match shown.running.get(name) {
+            let was_stopped = stack_state.stopped.contains(name) && change.instances > Some(0);
+            let what = match stack_state.running.get(name) {
                 None => "it was removed",
                 Some(now) if now.version != version => "it has replaced your version",
                 Some(now) if was_stopped && now.instances.is_some() => "it was stopped",
@@ -122,7 +121,7 @@ impl Execution<'_> {
     }
 
     /// The time limit of each stop and each copy.
-    fn patience(&self) -> Duration {
+    fn stop_and_copy_timeout(&self) -> Duration {
         Duration::from_secs(self.plan.wait_secs)
     }
 }
@@ -171,7 +170,7 @@ impl Pace {
         Self { began: Instant::now(), round_began: Instant::now() }
     }
 
-    /// It pauses for at least as long as the last round of calls has taken.
+    /// Sleeps until the next poll, for at least as long as the last round of calls has taken.
     pub(crate) async fn pause(&mut self) {
         let pause = (self.began.elapsed() / Self::SHARE).max(self.round_began.elapsed());
         sleep(pause.clamp(Self::PAUSE_MIN, Self::PAUSE_MAX)).await;

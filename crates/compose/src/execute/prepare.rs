@@ -17,10 +17,10 @@ use capstan_model::{
 
 use super::{Execution, duration};
 use crate::{
-    Error, Event, Observer,
+    ALL_SERVICES, Error, Event, NEWEST_ONLY, Observer,
     deployed::{self, DeployedLrp},
-    handover::written,
-    record::or_default,
+    handover::writable_volumes,
+    record::ignore_not_found,
 };
 
 impl Execution<'_> {
@@ -31,12 +31,14 @@ impl Execution<'_> {
         observer: &mut dyn Observer,
     ) -> Result<(), Error> {
         let Self { client, plan, .. } = self;
-        let lrps = deployed::named(client, self.stack, &[]).await?;
+        let lrps = deployed::named(client, self.stack, ALL_SERVICES).await?;
         let is_stale = |task: &String| plan.stale_tasks.contains(task);
         for deployed in lrps.iter().filter(|it| it.marker.tasks.keys().any(is_stale)) {
-            or_default(
-                deployed::change(client, &deployed.lrp.process_guid, |marker, _| marker.forget(is_stale))
-                    .await,
+            ignore_not_found(
+                deployed::edit_lrp(client, &deployed.lrp.process_guid, |marker, _| {
+                    marker.mark_tasks_due(is_stale);
+                })
+                .await,
             )?;
         }
 
@@ -68,22 +70,22 @@ impl Execution<'_> {
         observer: &mut dyn Observer,
     ) -> Result<(), Error> {
         while !lrps.is_empty() {
-            let wave = deployed::next_to_stop(&mut lrps);
+            let wave = deployed::take_next_stop_wave(&mut lrps);
             let mut awaited = Vec::new();
             for DeployedLrp { marker, lrp, .. } in &wave {
                 let name = &marker.service;
                 let grace = self.grace_period(&lrp.process_guid).await?;
                 let is_taken_over =
-                    self.gives_up_volume(name) || !written(lrp).is_disjoint(&self.wanted_volumes());
+                    self.gives_up_volume(name) || !writable_volumes(lrp).is_disjoint(&self.wanted_volumes());
                 if lrp.instances > 0 {
                     observer.status(format!("stopping {name}"));
                 }
                 if removes || lrp.everywhere.is_some() {
                     progress.change(name).is_removed = true;
-                    or_default(self.client.remove_lrp(&lrp.process_guid).await)?;
+                    ignore_not_found(self.client.remove_lrp(&lrp.process_guid).await)?;
                 } else {
                     progress.change(name).instances = Some(0);
-                    self.retire(name, &lrp.process_guid).await?;
+                    self.scale_to_zero(name, &lrp.process_guid).await?;
                 }
                 awaited.push((name, &lrp.process_guid, grace, is_taken_over && !removes));
             }
@@ -97,23 +99,24 @@ impl Execution<'_> {
 
     /// The time that the stop rules of an LRP give its processes to end.
     async fn grace_period(&self, guid: &str) -> Result<Duration, Error> {
-        let versions = or_default(self.client.lrp_versions(guid, Some(1)).await.map(|it| it.versions))?;
+        let versions =
+            ignore_not_found(self.client.lrp_versions(guid, NEWEST_ONLY).await.map(|it| it.versions))?;
         let rules = versions.into_iter().find_map(|version| version.manifest.own.stop).unwrap_or_default();
         Ok([rules.after, rules.within].iter().flatten().filter_map(|text| duration(text)).sum())
     }
 
     /// Scales an LRP to zero. Unlike `compose stop`, it keeps no instance count, so `compose start` cannot start the
     /// LRP beside a new writer.
-    async fn retire(&self, name: &str, guid: &str) -> Result<(), Error> {
-        let leaves = self.plan.stops.contains(name);
-        let retired = deployed::change_with_routes(self.client, guid, |marker, count, routes| {
+    async fn scale_to_zero(&self, name: &str, guid: &str) -> Result<(), Error> {
+        let leaves_stack = self.plan.stops.contains(name);
+        let scaled = deployed::edit_lrp_with_routes(self.client, guid, |marker, count, routes| {
             marker.stopped = None;
             *count = 0;
-            if leaves {
+            if leaves_stack {
                 routes.remove(HOSTS);
             }
         });
-        Ok(or_default(retired.await)?)
+        Ok(ignore_not_found(scaled.await)?)
     }
 
     /// Waits for the writers that an interrupted command has stopped or removed. They may not have ended yet.
@@ -124,11 +127,11 @@ impl Execution<'_> {
     ) -> Result<(), Error> {
         let is_new_writer = |name: &str, volume: &str| {
             let present = lrps.iter().find(|it| it.marker.service == name && !it.is_stopped());
-            present.is_none_or(|it| !written(&it.lrp).contains(volume))
+            present.is_none_or(|it| !writable_volumes(&it.lrp).contains(volume))
         };
         let mut taken = Vec::new();
         for (name, manifest) in self.manifests {
-            for volume in written(&manifest.lrp) {
+            for volume in writable_volumes(&manifest.lrp) {
                 if is_new_writer(name, volume) {
                     taken.push((name, volume));
                 }
@@ -138,14 +141,14 @@ impl Execution<'_> {
             return Ok(());
         }
         let gives_up_volume = |it: &&DeployedLrp| {
-            taken
-                .iter()
-                .any(|(taker, volume)| **taker != it.marker.service && written(&it.lrp).contains(volume))
+            taken.iter().any(|(taker, volume)| {
+                **taker != it.marker.service && writable_volumes(&it.lrp).contains(volume)
+            })
         };
         let stopped = lrps.iter().filter(|it| it.is_stopped()).filter(gives_up_volume);
         let mut awaited =
             BTreeMap::from_iter(stopped.map(|it| (it.lrp.process_guid.clone(), it.marker.service.clone())));
-        let removed = deployed::of_removed_lrps(self.client, self.stack).await?;
+        let removed = deployed::instances_of_removed_lrps(self.client, self.stack).await?;
         if awaited.is_empty() && removed.is_empty() {
             return Ok(());
         }
@@ -160,7 +163,7 @@ impl Execution<'_> {
     }
 
     fn wanted_volumes(&self) -> BTreeSet<&str> {
-        self.manifests.values().flat_map(|manifest| written(&manifest.lrp)).collect()
+        self.manifests.values().flat_map(|manifest| writable_volumes(&manifest.lrp)).collect()
     }
 
     /// The cells on which the services of the plan write to volumes and host paths.
@@ -168,7 +171,7 @@ impl Execution<'_> {
         let wanted = self.wanted_volumes();
         let volumes =
             self.client.volumes().await?.into_iter().filter(|volume| wanted.contains(&*volume.name));
-        let writers = self.manifests.values().filter(|manifest| !written(&manifest.lrp).is_empty());
+        let writers = self.manifests.values().filter(|manifest| !writable_volumes(&manifest.lrp).is_empty());
         Ok(volumes
             .map(|volume| volume.cell)
             .chain(writers.map(|manifest| manifest.lrp.cell.clone()))
@@ -185,13 +188,13 @@ impl Execution<'_> {
         cells: &BTreeSet<String>,
         observer: &mut dyn Observer,
     ) -> Result<(), Error> {
-        let limit = self.patience().saturating_add(grace);
+        let limit = self.stop_and_copy_timeout().saturating_add(grace);
         let mut poller = Poller::new(limit);
         let mut reason = "no node responds".to_owned();
         while poller.tick().await {
             let Some(instances) = poller.read(self.client.instances_of(guid)).await? else { continue };
             // Servers before cluster version 7 lack this route.
-            let read_nodes = async { or_default(self.client.stopping(StopSubject::Lrp(guid)).await) };
+            let read_nodes = async { ignore_not_found(self.client.stopping(StopSubject::Lrp(guid)).await) };
             let Some(nodes) = poller.read(read_nodes).await? else { continue };
             let is_unreachable = |node: &&StoppingWork| {
                 matches!(node.contact, NodeContact::Unreachable | NodeContact::Down)
@@ -213,14 +216,14 @@ impl Execution<'_> {
             }
             let text = format!("{name}: {reason}");
             observer.event(Event::Waiting(text.clone()));
-            observer.obstacle(0, self.plan.steps.len(), self.slow(name, text));
+            observer.report_obstacle(0, self.plan.steps.len(), self.slow_failure(name, text));
         }
         let text = format!("{name} has not stopped within {}: {reason}", humantime::format_duration(limit));
-        Err(Error::Release(self.slow(name, text)))
+        Err(Error::Release(self.slow_failure(name, text)))
     }
 
     /// Builds the failure that describes a wait for a service, or a missed deadline.
-    pub(super) fn slow(&self, service: &str, text: String) -> ReleaseFailure {
+    pub(super) fn slow_failure(&self, service: &str, text: String) -> ReleaseFailure {
         let next = format!("capstan compose -p {} logs {service}", self.stack);
         ReleaseFailure::new(ReleaseFailureKind::Slow, text, next).of(service)
     }

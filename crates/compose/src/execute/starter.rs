@@ -41,7 +41,7 @@ impl Execution<'_> {
         let ended = tokio::time::timeout(self.wait_max, starter.start_all(observer)).await;
         let ended = ended.unwrap_or_else(|_| Err(Error::of_timeout(self.wait_max, &starter.obstacle)));
         observer.event(Event::Idle);
-        // After a transient error, the next attempt reports what follows.
+        // After a transient error, skip the summary below: the next attempt reports it.
         if ended.as_ref().is_err_and(Error::is_transient) {
             return ended;
         }
@@ -51,7 +51,7 @@ impl Execution<'_> {
             match starter.watches.get(&*step.service) {
                 None => not_applied.push(&*step.service),
                 Some(_) if step.action == ReleaseAction::Keep => {}
-                Some(watch) => self.review(step, manifest, watch, observer).await,
+                Some(watch) => self.report_start_warnings(step, manifest, watch, observer).await,
             }
         }
         if !not_applied.is_empty() {
@@ -81,7 +81,7 @@ impl<'a> Starter<'a> {
             if self.watches.values().all(Watch::is_over) {
                 return self.first_crash().map_or(Ok(()), |crash| Err(Error::Release(crash)));
             }
-            self.show(observer);
+            self.report_waits(observer);
             pace.pause().await;
         }
     }
@@ -94,7 +94,7 @@ impl<'a> Starter<'a> {
                 continue;
             }
             if !self.has_begun(step) {
-                if self.steps[..index].iter().any(|other| self.holds_up(other, step)) {
+                if self.steps[..index].iter().any(|other| self.blocks(other, step)) {
                     continue;
                 }
                 self.check_dependencies(step)?;
@@ -115,7 +115,7 @@ impl<'a> Starter<'a> {
                 match version {
                     Ok(_) if step.action == ReleaseAction::Await => {}
                     Ok(version) => drop(self.watches.insert(&step.service, Watch::new(step, version))),
-                    Err(error) => drop(first_error.get_or_insert(error.of_service(&step.service))),
+                    Err(error) => drop(first_error.get_or_insert(error.attributed_to(&step.service))),
                 }
             }
             if let Some(error) = first_error {
@@ -132,7 +132,7 @@ impl<'a> Starter<'a> {
             *progress.change(&step.service) = *change;
         }
         let version = match step.action {
-            ReleaseAction::Run | ReleaseAction::Skip | ReleaseAction::Await => Ok(0),
+            ReleaseAction::Run | ReleaseAction::Skip | ReleaseAction::Await => Ok(Watch::NO_VERSION),
             _ => self.execution.begin(step, &mut progress).await,
         };
         (version, progress)
@@ -149,7 +149,7 @@ impl<'a> Starter<'a> {
                 Err(error) if error.is_unavailable() && self.execution.is_local() => {
                     observer.event(Event::Unreachable);
                 }
-                polled => polled.map_err(|error| error.of_service(&step.service))?,
+                polled => polled.map_err(|error| error.attributed_to(&step.service))?,
             }
         }
         Ok(())
@@ -160,16 +160,20 @@ impl<'a> Starter<'a> {
     }
 
     /// Whether `dependant` must still wait for `other` to reach a start condition.
-    fn holds_up(&self, other: &ReleaseStep, dependant: &ReleaseStep) -> bool {
+    fn blocks(&self, other: &ReleaseStep, dependant: &ReleaseStep) -> bool {
         let Some(condition) = dependant.after.get(&other.service) else { return false };
         capstan_model::mutant!("dependencies-ignored", return false);
         let watch = self.watches.get(&*other.service);
-        let is_early = dependant.action == ReleaseAction::Run && watch.is_some_and(Watch::is_warming_up);
-        let least =
-            if other.is_classic || is_early { StartCondition::Healthy } else { StartCondition::Started };
-        let required = least.max(*condition);
+        let task_awaits_warm_up =
+            dependant.action == ReleaseAction::Run && watch.is_some_and(Watch::is_warming_up);
+        let minimum = if other.is_classic || task_awaits_warm_up {
+            StartCondition::Healthy
+        } else {
+            StartCondition::Started
+        };
+        let required = minimum.max(*condition);
         let mut reached = watch.and_then(|watch| watch.reached);
-        if watch.is_some_and(Watch::is_late) {
+        if watch.is_some_and(Watch::is_crashed_or_slow) {
             reached = reached.max(Some(StartCondition::HealthyIfPossible));
         }
         reached < Some(required)
@@ -185,7 +189,7 @@ impl<'a> Starter<'a> {
         let Some((exited, _)) = exited else { return Ok(()) };
         let text = format!("{exited} must be healthy for {}, but has exited with 0", step.service);
         Err(Error::refused(text, format!("capstan compose -p {} logs {exited}", self.execution.stack))
-            .of_service(exited))
+            .attributed_to(exited))
     }
 
     async fn poll(&mut self, step: &ReleaseStep, observer: &mut dyn Observer) -> Result<(), Error> {
@@ -193,13 +197,14 @@ impl<'a> Starter<'a> {
         if self.watches.get(name).is_none_or(Watch::is_over) {
             return Ok(());
         }
-        let is_quiet =
+        let starts_nothing =
             |other: &ReleaseStep| matches!(other.action, ReleaseAction::Skip | ReleaseAction::Keep);
-        let is_alone = self.steps.iter().all(|other| other.service == name || is_quiet(other));
-        let is_slow = |watch: &Watch| watch.reached < Some(StartCondition::Healthy) && watch.crash.is_none();
+        let is_alone = self.steps.iter().all(|other| other.service == name || starts_nothing(other));
+        let is_starting =
+            |watch: &Watch| watch.reached < Some(StartCondition::Healthy) && watch.crash.is_none();
         let mut independent = self.steps.iter().filter(|other| !other.after.contains_key(name));
         let is_other_starting =
-            independent.any(|other| self.watches.get(&*other.service).is_some_and(is_slow));
+            independent.any(|other| self.watches.get(&*other.service).is_some_and(is_starting));
 
         let Some(watch) = self.watches.get_mut(name) else { return Ok(()) };
         match step.action {
@@ -220,26 +225,26 @@ impl<'a> Starter<'a> {
     }
 
     /// Reports what each unfinished step waits for, and updates the main obstacle of the release.
-    fn show(&mut self, observer: &mut dyn Observer) {
+    fn report_waits(&mut self, observer: &mut dyn Observer) {
         let mut waits = Vec::new();
         for step in self.steps {
             let Some(watch) = self.watches.get(&*step.service).filter(|watch| !watch.is_over()) else {
                 continue;
             };
             let is_waiter = |other: &&ReleaseStep| {
-                !self.watches.contains_key(&*other.service) && self.holds_up(step, other)
+                !self.watches.contains_key(&*other.service) && self.blocks(step, other)
             };
             let waiter =
                 self.steps.iter().find(is_waiter).map(|other| format!("{} waits for ", other.service));
             let reason = format!("{}{}: {}", waiter.unwrap_or_default(), step.service, watch.reason);
             observer.event(Event::Waiting(reason.clone()));
-            waits.push((watch.reached, self.execution.slow(&step.service, escape::line(&reason))));
+            waits.push((watch.reached, self.execution.slow_failure(&step.service, escape::line(&reason))));
         }
         let ready = self.watches.len().saturating_sub(waits.len());
         let slowest = waits.into_iter().min_by_key(|(reached, _)| *reached).map(|(_, wait)| wait);
         if let Some(obstacle) = self.first_crash().or(slowest) {
             self.obstacle = obstacle;
         }
-        observer.obstacle(ready, self.steps.len(), self.obstacle.clone());
+        observer.report_obstacle(ready, self.steps.len(), self.obstacle.clone());
     }
 }

@@ -11,7 +11,9 @@ use capstan_client::{
 use capstan_model::processes::compose::run::{Progress, TaskRun};
 
 use super::{Execution, watch::Watch};
-use crate::{Error, Event, Observer, convert::as_task, deployed, output, record::or_default};
+use crate::{
+    ANY_VERSION, Error, Event, Observer, convert::as_task, deployed, output, record::ignore_not_found,
+};
 
 impl Execution<'_> {
     /// Advances the step of a task: starts the task, checks whether it has ended, and records its result.
@@ -32,7 +34,7 @@ impl Execution<'_> {
             return self.wait_for_task(step, watch, progress);
         };
         let mut run = ComposeTask::default();
-        match (or_default(self.client.task(guid).await.map(Some))?, recorded) {
+        match (ignore_not_found(self.client.task(guid).await.map(Some))?, recorded) {
             (Some(task), _) if deployed::has_ended(&task) => {
                 run = self.read_run(service, &task, watch, observer).await;
             }
@@ -50,7 +52,7 @@ impl Execution<'_> {
         progress.tasks.insert(service.clone(), end);
         if let Some(reason) = run.failure {
             let mut text = format!("{service} has failed: {}", escape::line(&reason));
-            let query = LogQuery { since: run.output_since, ..last_lines::query(None) };
+            let query = LogQuery { since: run.output_since, ..last_lines::query(ANY_VERSION) };
             last_lines::append(&mut text, self.client.task_logs(guid, query)).await;
             return Err(Error::refused(text, format!("capstan compose -p {} logs {service}", self.stack)));
         }
@@ -69,7 +71,7 @@ impl Execution<'_> {
         let deadline = humantime::format_duration(watch.deadline);
         let text =
             format!("{} has not ended within {deadline} (healthy_within), and keeps running", step.service);
-        Err(Error::Release(self.slow(&step.service, text)))
+        Err(Error::Release(self.slow_failure(&step.service, text)))
     }
 
     /// Starts the task of a step. Returns `false` while another task of this service runs. If an earlier command has
@@ -85,7 +87,7 @@ impl Execution<'_> {
             Some((_, earlier)) if !deployed::has_ended(&earlier) => {
                 return Ok(earlier.manifest.annotation == task.annotation);
             }
-            Some(_) => or_default(self.client.delete_task(guid).await)?,
+            Some(_) => ignore_not_found(self.client.delete_task(guid).await)?,
             None => {}
         }
         match self.client.create_extended_task(&task).await {
@@ -100,7 +102,7 @@ impl Execution<'_> {
         }
     }
 
-    /// Passes the output of an ended task on, and notes where it stays.
+    /// Sends the output of an ended task to the observer. Returns its result, with the cell and start time of its log.
     async fn read_run(
         &self,
         service: &str,
@@ -113,8 +115,8 @@ impl Execution<'_> {
         run.rootfs.clone_from(&task.manifest.rootfs);
         run.cell_id.clone_from(if task.cell_id.is_empty() { &watch.cell_id } else { &task.cell_id });
         run.failure = task.failed.then(|| format!("{:.500}", task.failure_reason));
-        output::until_complete(self.client, guid).await;
-        let query = output::of_last_run(self.client, guid).await;
+        output::wait_for_last_line(self.client, guid).await;
+        let query = output::query_for_last_run(self.client, guid).await;
         let read = output::for_each(self.client.task_logs(guid, query), |line| {
             run.output_since.get_or_insert(line.at);
             if line.text.starts_with(VolumeComparison::NOT_COPIED) {
@@ -122,7 +124,7 @@ impl Execution<'_> {
             }
             observer.event(Event::TaskOutput { service: service.to_owned(), text: line.text });
         });
-        if let Err(error) = or_default(read.await) {
+        if let Err(error) = ignore_not_found(read.await) {
             observer.warn(format!("cannot read the output of {service}: {error}"));
         }
         run
@@ -138,8 +140,8 @@ impl Execution<'_> {
     ) -> Result<(), Error> {
         let mut complete = run.clone();
         complete.rootfs = self.manifest(step).map(|manifest| manifest.lrp.rootfs.clone()).unwrap_or_default();
-        let recorded = self.edit_record(observer, |shown| {
-            let known = shown.record.tasks.entry(step.service.clone()).or_default();
+        let recorded = self.edit_record(observer, |stack_state| {
+            let known = stack_state.record.tasks.entry(step.service.clone()).or_default();
             let is_recorded =
                 run.rootfs.is_empty() && known.rootfs == complete.rootfs && known.failure == run.failure;
             if !is_recorded {

@@ -13,10 +13,10 @@ use serde_json::json;
 
 use super::{Execution, Manifests, Pace, watch::Watch};
 use crate::{
-    Error, Event, Observer,
+    Error, Event, NEWEST_ONLY, Observer,
     deployed::{self, Marker},
-    handover::{self, Writers, written},
-    record::or_default,
+    handover::{self, Writers, writable_volumes},
+    record::ignore_not_found,
 };
 
 /// A service as a release has found it.
@@ -42,7 +42,7 @@ impl FailedRelease<'_> {
         observer: &mut dyn Observer,
     ) -> Result<(), Error> {
         if !progress.has_begun {
-            self.settle(observer).await?;
+            self.wait_for_data_writers(observer).await?;
         }
         if self.before.is_empty() {
             observer.note("there is no good release to return to, so the new services stop");
@@ -52,7 +52,7 @@ impl FailedRelease<'_> {
     }
 
     /// Waits for running tasks and for starting writers, until their deadlines. Each may be converting data.
-    async fn settle(&self, observer: &mut dyn Observer) -> Result<(), Error> {
+    async fn wait_for_data_writers(&self, observer: &mut dyn Observer) -> Result<(), Error> {
         capstan_model::mutant!("undo-does-not-wait", return Ok(()));
         let steps = self.execution.plan.steps.iter().filter(|step| step.service != self.failure.service);
         let mut waits = Vec::from_iter(steps.filter_map(|step| Some((step, self.watch_of(step)?))));
@@ -63,7 +63,7 @@ impl FailedRelease<'_> {
                 if self.is_busy(step, &mut watch).await? {
                     let text = format!("the undo waits for {}: {}", step.service, watch.reason);
                     observer.event(Event::Waiting(text.clone()));
-                    observer.obstacle(0, 0, self.execution.slow(&step.service, text));
+                    observer.report_obstacle(0, 0, self.execution.slow_failure(&step.service, text));
                     busy.push((step, watch));
                 }
             }
@@ -78,7 +78,7 @@ impl FailedRelease<'_> {
     /// Returns a watch if the undo must wait for this step: a started task, or a changed service that keeps data.
     fn watch_of(&self, step: &ReleaseStep) -> Option<Watch> {
         if self.deployed.tasks.get(&step.service) == Some(&TaskRun::Started) {
-            return Some(Watch::new(step, 0));
+            return Some(Watch::new(step, Watch::NO_VERSION));
         }
         if step.action == ReleaseAction::Keep {
             return None;
@@ -92,7 +92,7 @@ impl FailedRelease<'_> {
     async fn is_busy(&self, step: &ReleaseStep, watch: &mut Watch) -> Result<bool, Error> {
         if step.action == ReleaseAction::Run {
             "it runs as a task".clone_into(&mut watch.reason);
-            let task = or_default(self.execution.client.task(&step.guid).await.map(Some))?;
+            let task = ignore_not_found(self.execution.client.task(&step.guid).await.map(Some))?;
             return Ok(task.is_some_and(|task| !deployed::has_ended(&task)) && !watch.is_overdue());
         }
         let is_alone = true;
@@ -119,9 +119,10 @@ impl FailedRelease<'_> {
             let before = self.before.get(name);
             let step = self.execution.plan.steps.iter().find(|step| step.service == *name);
             let Some(guid) = before.map(|it| &it.guid).or(step.map(|it| &it.guid)) else { continue };
-            let present = or_default(self.execution.client.lrp_versions(guid, Some(1)).await.map(Some))?;
-            let is_under_way = progress.changes.contains_key(name);
-            if !is_under_way && !is_own_work(change, before, present.as_ref()) {
+            let present =
+                ignore_not_found(self.execution.client.lrp_versions(guid, NEWEST_ONLY).await.map(Some))?;
+            let has_undo_begun = progress.changes.contains_key(name);
+            if !has_undo_begun && !is_unchanged_since_release(change, before, present.as_ref()) {
                 observer.warn(format!("{name} stays as it is, because another command has changed it"));
                 if let Some(newest) = present.and_then(|it| it.versions.into_iter().next()) {
                     left_alone.push((name, newest.manifest));
@@ -131,7 +132,7 @@ impl FailedRelease<'_> {
             versions.insert(name, present.as_ref().map(|it| it.update.version));
             match before {
                 Some(before) => {
-                    restored.extend(restored_manifest(change, before, present.as_ref(), is_under_way));
+                    restored.extend(restored_manifest(change, before, present.as_ref(), has_undo_begun));
                 }
                 None => drop(plan.stops.insert(name.clone())),
             }
@@ -139,30 +140,39 @@ impl FailedRelease<'_> {
 
         let mut manifests = Manifests::new();
         for (marker, manifest) in deployed::in_start_order(restored) {
-            let mut step =
-                super::step(&marker.service, ReleaseAction::Start, &manifest, self.execution.patience());
+            let mut step = super::step(
+                &marker.service,
+                ReleaseAction::Start,
+                &manifest,
+                self.execution.stop_and_copy_timeout(),
+            );
             step.version = versions.get(&marker.service).copied().flatten();
             step.after = marker.conditions();
             plan.steps.push(step);
             manifests.insert(marker.service, manifest);
         }
         for (name, manifest) in &left_alone {
-            self.check_no_rival(name, manifest, &manifests)?;
+            self.check_no_writer_conflict(name, manifest, &manifests)?;
         }
-        self.mark_givers(&mut plan, &manifests);
+        self.mark_volume_handovers(&mut plan, &manifests);
         Ok((plan, manifests))
     }
 
     /// Fails if a restored service would start beside one that stays, and has taken its volume over.
-    fn check_no_rival(&self, name: &str, stays: &LrpManifest, restored: &Manifests) -> Result<(), Error> {
-        let earlier = self.before.get(name).map(|it| written(&it.manifest.lrp)).unwrap_or_default();
-        let taken = &written(&stays.lrp) - &earlier;
+    fn check_no_writer_conflict(
+        &self,
+        name: &str,
+        stays: &LrpManifest,
+        restored: &Manifests,
+    ) -> Result<(), Error> {
+        let earlier = self.before.get(name).map(|it| writable_volumes(&it.manifest.lrp)).unwrap_or_default();
+        let taken = &writable_volumes(&stays.lrp) - &earlier;
         let runs = |manifest: &LrpManifest| manifest.own.instances != Some(0);
         if !runs(stays) {
             return Ok(());
         }
         for (other, manifest) in restored {
-            if runs(manifest) && !written(&manifest.lrp).is_disjoint(&taken) {
+            if runs(manifest) && !writable_volumes(&manifest.lrp).is_disjoint(&taken) {
                 return Err(Error::overtaken(name, &format!("it keeps the volume that {other} needs")));
             }
         }
@@ -170,13 +180,13 @@ impl FailedRelease<'_> {
     }
 
     /// Sets `gives_up_volume` on each step whose service leaves a volume to another one in the undo.
-    fn mark_givers(&self, plan: &mut ReleasePlan, restored: &Manifests) {
+    fn mark_volume_handovers(&self, plan: &mut ReleasePlan, restored: &Manifests) {
         fn writers<'a>(
             manifests: impl Iterator<Item = (&'a String, &'a Extended<LrpManifest>)>,
         ) -> Writers<'a> {
             let volumes = |it: &'a Extended<LrpManifest>| match it.own.instances {
                 Some(0) => BTreeSet::new(),
-                _ => written(&it.lrp),
+                _ => writable_volumes(&it.lrp),
             };
             manifests.map(|(name, manifest)| (&**name, volumes(manifest))).collect()
         }
@@ -195,7 +205,7 @@ impl FailedRelease<'_> {
 }
 
 /// Whether an LRP is as the release has left it, or as the cluster has reverted it since.
-fn is_own_work(
+fn is_unchanged_since_release(
     change: &ServiceChange,
     before: Option<&EarlierService>,
     present: Option<&LrpVersions>,
@@ -212,18 +222,18 @@ fn restored_manifest(
     change: &ServiceChange,
     before: &EarlierService,
     present: Option<&LrpVersions>,
-    is_under_way: bool,
+    has_undo_begun: bool,
 ) -> Option<Extended<LrpManifest>> {
     let mut manifest = before.manifest.clone();
-    // The fields that belong to no version have their present values in all of them.
+    // Any version will do here: the unversioned fields, such as `instances`, have their current values in all.
     let Some(now) = present.and_then(|it| it.versions.first()).map(|it| &it.manifest) else {
         return Some(manifest);
     };
     let mut marker = Marker::of(&manifest.lrp.annotation)?;
-    marker.keep_state_of(Marker::of(&now.lrp.annotation).as_ref());
+    marker.copy_runtime_state_from(Marker::of(&now.lrp.annotation).as_ref());
     manifest.lrp.annotation = marker.annotation();
     let was_scaled = now.own.instances != change.instances.map(i64::from);
-    if was_scaled && !is_under_way {
+    if was_scaled && !has_undo_begun {
         manifest.own.instances = now.own.instances;
     }
 
@@ -231,6 +241,6 @@ fn restored_manifest(
         json!([it.own.instances, it.own.update, it.own.stop, it.lrp.routes, it.lrp.annotation])
     };
     let has_new_version = change.version.is_some_and(|version| version != before.version);
-    let differs = is_under_way || has_new_version || unversioned(&manifest) != unversioned(now);
+    let differs = has_undo_begun || has_new_version || unversioned(&manifest) != unversioned(now);
     differs.then_some(manifest)
 }

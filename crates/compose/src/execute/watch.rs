@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use super::Execution;
 use crate::{
-    Error,
+    Error, NEWEST_ONLY,
     deployed::{activity, has_given_up},
     due::Activity,
     output::find_in_stderr,
@@ -66,6 +66,9 @@ pub(crate) struct Watch {
 }
 
 impl Watch {
+    /// The `version` for a step that deploys no LRP.
+    pub(crate) const NO_VERSION: u32 = 0;
+
     /// Starts to watch a step. The deadline counts from now, so a new leader grants the whole time again, as it does
     /// for updates.
     pub(crate) fn new(step: &ReleaseStep, version: u32) -> Self {
@@ -100,8 +103,8 @@ impl Watch {
         !self.has_ended && self.starts_since.is_some_and(|since| since.elapsed() < WARM_UP_MAX)
     }
 
-    /// Whether a dependant that does not require it should wait no longer.
-    pub(crate) fn is_late(&self) -> bool {
+    /// Whether it has crashed or started so slowly that dependants with `required: false` stop waiting for it.
+    pub(crate) fn is_crashed_or_slow(&self) -> bool {
         self.crash.is_some() || self.starts_since.is_some_and(|since| since.elapsed() > CRASHES_FOR_MAX)
     }
 
@@ -135,7 +138,7 @@ impl Watch {
             return Ok(());
         }
         match failure {
-            Some(DeploymentFailure::Replaced) => return Err(replaced(client, step, update).await?),
+            Some(DeploymentFailure::Replaced) => return Err(overtaken_error(client, step, update).await?),
             Some(failure) => {
                 let described = describe(execution, step, &deployment, version).await;
                 if !self.tolerate(failure, records, is_alone) {
@@ -152,7 +155,7 @@ impl Watch {
         if records.iter().any(|record| !record.placement_error.is_empty()) {
             check_pin(execution, step).await?;
         }
-        let reason = self.explain(client, step, update, records).await;
+        let reason = self.wait_reason(client, step, update, records).await;
         let is_overdue = self.misses_deadline(update, records, reason != self.reason);
         self.reason = reason;
         if !is_overdue {
@@ -164,7 +167,7 @@ impl Watch {
             step.service,
             escape::line(&self.reason)
         );
-        Err(Error::Release(self.crash.take().unwrap_or_else(|| execution.slow(&step.service, text))))
+        Err(Error::Release(self.crash.take().unwrap_or_else(|| execution.slow_failure(&step.service, text))))
     }
 
     /// Whether the release continues despite a failure. Unlike a single LRP, a service may crash for a while, because
@@ -199,7 +202,7 @@ impl Watch {
         }
         self.healthy_max = self.healthy_max.max(update.updated);
         self.is_preparing = is_preparing;
-        let patience = if is_preparing {
+        let time_limit = if is_preparing {
             self.deadline.max(Rules::default().within())
         } else if update.updated >= update.instances {
             self.deadline.saturating_add(CRASHES_FOR_MAX)
@@ -207,12 +210,12 @@ impl Watch {
             self.deadline
         };
         capstan_model::mutant!("first-start-has-no-deadline", return false);
-        !self.has_ended && self.progress_at.elapsed() > patience
+        !self.has_ended && self.progress_at.elapsed() > time_limit
     }
 
     /// Returns the reason why the service is not ready. It also counts the service as started once its health check has
     /// failed or is slow.
-    async fn explain(
+    async fn wait_reason(
         &mut self,
         client: &Client,
         step: &ReleaseStep,
@@ -234,12 +237,13 @@ impl Watch {
             return format!("{}/{} {}", step.service, pending.index, words::pull_progress(pull));
         }
         if pending.state == ActualLrpState::Claimed {
-            let reason = |line: OutputLine| match line.event_or_inferred() {
+            let check_failure = |line: OutputLine| match line.event_or_inferred() {
                 Some(OutputEvent::CheckFailed { reason }) => Some(reason),
                 _ => None,
             };
-            let failed =
-                find_in_stderr(reason, client, &step.guid, pending.index, Some(self.version)).await.pop();
+            let failed = find_in_stderr(check_failure, client, &step.guid, pending.index, Some(self.version))
+                .await
+                .pop();
             let is_slow = self.starts_since.get_or_insert_with(Instant::now).elapsed() > START_MAX;
             if failed.is_some() || is_slow {
                 self.reached = Some(StartCondition::Started);
@@ -286,8 +290,8 @@ async fn check_pin(execution: &Execution<'_>, step: &ReleaseStep) -> Result<(), 
 
 /// Builds the error for a step whose version another command has replaced. `Err` means that the lookup of the author
 /// has failed.
-async fn replaced(client: &Client, step: &ReleaseStep, update: &LrpUpdate) -> Result<Error, Error> {
-    let versions = client.lrp_versions(&step.guid, Some(1)).await?.versions;
+async fn overtaken_error(client: &Client, step: &ReleaseStep, update: &LrpUpdate) -> Result<Error, Error> {
+    let versions = client.lrp_versions(&step.guid, NEWEST_ONLY).await?.versions;
     let winner = versions.iter().find(|it| it.version == update.version && !it.by.is_empty());
     let winner = winner.map_or_else(|| "it".to_owned(), |it| escape::line(&it.by));
     Ok(Error::overtaken(&step.service, &format!("{winner} has replaced your version")))

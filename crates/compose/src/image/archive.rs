@@ -62,7 +62,7 @@ impl<R: Read + Seek> ImageArchive<R> {
         let mut files = BTreeMap::new();
         let mut links = Vec::new();
         for entry in tar.entries_with_seek()? {
-            // The error would quote binary data.
+            // Replace the error of `tar`, which would quote binary data.
             let entry = entry.map_err(|_| io::Error::other("it is damaged, or no tar archive"))?;
             let path = joined(Path::new("/"), &entry.path()?);
             match entry.link_name()? {
@@ -83,7 +83,7 @@ impl<R: Read + Seek> ImageArchive<R> {
     fn parts(&mut self) -> io::Result<(String, Vec<String>)> {
         let has = |name: &str| self.files.contains_key(Path::new(name));
         if has("/manifest.json") || !has("/index.json") {
-            let image = only(&self.json("manifest.json")?)?;
+            let image = single_image(&self.json("manifest.json")?)?;
             return Ok((text(&image["Config"]), list(&image["Layers"]).iter().map(text).collect()));
         }
         let blob = |descriptor: &Value| format!("blobs/{}", text(&descriptor["digest"]).replace(':', "/"));
@@ -91,7 +91,7 @@ impl<R: Read + Seek> ImageArchive<R> {
         // buildx puts a second index around an image and its attestation.
         for _ in 0..2 {
             if let Some(manifests) = manifest.get("manifests") {
-                manifest = self.json(&blob(&only(manifests)?))?;
+                manifest = self.json(&blob(&single_image(manifests)?))?;
             }
         }
         Ok((blob(&manifest["config"]), list(&manifest["layers"]).iter().map(blob).collect()))
@@ -117,7 +117,7 @@ impl<R: Read + Seek> ImageArchive<R> {
 }
 
 /// Returns the only image of a list, and fails if there are more or none. Attestations do not count.
-fn only(images: &Value) -> io::Result<Value> {
+fn single_image(images: &Value) -> io::Result<Value> {
     match &Vec::from_iter(list(images).iter().filter(|image| image["platform"]["os"] != "unknown"))[..] {
         [image] => Ok((*image).clone()),
         all => Err(io::Error::other(format!("it has {} images or platforms, and must have one", all.len()))),

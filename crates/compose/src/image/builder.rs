@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{Error, Observer};
 
-/// A client hangs while the virtual machine of its engine does.
+/// The timeout for probing a builder. Its command hangs if the virtual machine of its engine hangs.
 const PROBE_TIME: Duration = Duration::from_secs(30);
 
 /// The local program that builds and exports images.

@@ -19,7 +19,7 @@ impl Loader<'_> {
     pub(super) fn merged(&mut self, files: Vec<Node>, dir: &Path, depth: usize) -> KeyResult<Node> {
         let mut root = Node::default();
         for mut file in files {
-            self.prepare(&mut file, dir);
+            self.interpolate_and_rebase(&mut file, dir);
             let written = file.clone();
             for service in file.children_of("services") {
                 *service = self.extended(mem::take(service), &written, dir, 0)?;
@@ -35,7 +35,7 @@ impl Loader<'_> {
     /// Loads the files of one item of `include`. An included file has its own directory, and its own defaults for
     /// variables.
     fn included(&mut self, item: &Node, dir: &Path, depth: usize) -> KeyResult<Node> {
-        check(item, &["path", "project_directory", "env_file"], depth)?;
+        check_keys_and_depth(item, &["path", "project_directory", "env_file"], depth)?;
         let paths_in = |node: Option<&Node>| -> KeyResult<Vec<PathBuf>> {
             let written = node.map(Node::strings).transpose()?.unwrap_or_default();
             Ok(written.iter().map(|path| joined(dir, Path::new(path))).collect())
@@ -54,13 +54,13 @@ impl Loader<'_> {
                 inner_variables.iter().map(|(name, value)| name.len() + value.len()).sum(),
                 &item.at,
             )?;
-            self.included.insert(self.shown(path), inner_variables.clone());
+            self.included.insert(self.display_path(path), inner_variables.clone());
         }
         root.remove("name");
         for build in root.children_of("services").filter_map(|service| service.entry_mut("build")) {
             if matches!(build.value, Value::Mapping(_)) && build.get("context").is_none() {
-                let context = build.with("context", Value::Text(dir.display().to_string()));
-                build.merge(build.with("build", Value::Mapping(vec![context])));
+                let context = build.with_same_location("context", Value::Text(dir.display().to_string()));
+                build.merge(build.with_same_location("build", Value::Mapping(vec![context])));
             }
         }
         Ok(root)
@@ -71,7 +71,7 @@ impl Loader<'_> {
         let Some(extends) = service.remove("extends").filter(|node| !node.is_null()) else {
             return Ok(service);
         };
-        check(&extends, &["service", "file"], depth)?;
+        check_keys_and_depth(&extends, &["service", "file"], depth)?;
         let name = extends.text().or_else(|_| extends.required("service")?.text())?;
         let (path, mut other);
         let (file, dir) = match extends.get("file") {
@@ -80,7 +80,7 @@ impl Loader<'_> {
                 path = joined(dir, Path::new(written.text()?));
                 other = self.import(&path, &written.at)?;
                 let dir = path.parent().unwrap_or(dir);
-                self.prepare(&mut other, dir);
+                self.interpolate_and_rebase(&mut other, dir);
                 (&other, dir)
             }
         };
@@ -96,7 +96,7 @@ impl Loader<'_> {
 
     fn import(&mut self, path: &Path, named: &KeyLocation) -> KeyResult<Node> {
         let text = self.read_text(path, named)?;
-        let file = Node::parse(&self.shown(path), &text)?;
+        let file = Node::parse(&self.display_path(path), &text)?;
         self.charge(text.len() + file.bytes(), named).map(|()| file)
     }
 
@@ -108,18 +108,18 @@ impl Loader<'_> {
     }
 
     /// Interpolates a file, and lets its relative paths begin at the stack's directory instead of `dir`.
-    fn prepare(&self, file: &mut Node, dir: &Path) {
+    fn interpolate_and_rebase(&self, file: &mut Node, dir: &Path) {
         self.interpolate(file);
         file.normalize();
         if dir == self.dir {
             return;
         }
-        let shared =
+        let common_depth =
             self.dir.components().zip(dir.components()).take_while(|(own, other)| own == other).count();
-        let up = iter::repeat_n(Component::ParentDir, self.dir.components().count() - shared);
+        let up = iter::repeat_n(Component::ParentDir, self.dir.components().count() - common_depth);
         let prefix: PathBuf =
-            iter::once(Component::CurDir).chain(up).chain(dir.components().skip(shared)).collect();
-        // The path is the item itself, or this key of it.
+            iter::once(Component::CurDir).chain(up).chain(dir.components().skip(common_depth)).collect();
+        // Prefixes a relative path. It is the item itself in the short syntax, and its field `key` in the long one.
         let rebase = |item: &mut Node, key: &str| {
             let node = if item.text().is_ok() { Some(item) } else { item.entry_mut(key) };
             if let Some(Value::Text(path)) = node.map(|node| &mut node.value)
@@ -158,7 +158,7 @@ impl Loader<'_> {
 }
 
 /// Fails if an `include` or `extends` is nested too deeply, or has other keys than `keys`.
-fn check(node: &Node, keys: &[&str], depth: usize) -> KeyResult {
+fn check_keys_and_depth(node: &Node, keys: &[&str], depth: usize) -> KeyResult {
     if depth >= DEPTH_MAX {
         let text = format!("leads back to itself, or through more than {DEPTH_MAX} others");
         return Err(node.at.error(text, "remove one link of the chain"));

@@ -109,17 +109,17 @@ impl<'a> Loader<'a> {
     pub(crate) fn load(&mut self, selection: &Selection) -> Option<Document> {
         self.existing.clone_from(&selection.existing);
         self.is_step = selection.step.is_some();
-        let paths = self.findings.keep(self.choose_files(selection))?;
+        let paths = self.findings.ok_or_record(self.choose_files(selection))?;
         let parse = |path: &PathBuf| {
-            let file = self.shown(path);
+            let file = self.display_path(path);
             let text = self.read_text(path, &KeyLocation::of_file(&file, 0));
-            self.findings.keep(text.and_then(|text| Node::parse(&file, &text)))
+            self.findings.ok_or_record(text.and_then(|text| Node::parse(&file, &text)))
         };
         let files: Vec<Option<Node>> = paths.iter().map(parse).collect();
         let files: Vec<Node> = files.into_iter().collect::<Option<_>>()?;
-        let name = self.findings.keep(self.project_name(selection, &files))?;
+        let name = self.findings.ok_or_record(self.project_name(selection, &files))?;
         self.variables.insert(PROJECT_NAME.to_owned(), name.clone());
-        let mut root = self.findings.keep(self.merged(files, &self.dir.clone(), 0))?;
+        let mut root = self.findings.ok_or_record(self.merged(files, &self.dir.clone(), 0))?;
         volumes_from::resolve(&mut root, self.findings);
         let mut profiles = selection.profiles.clone();
         if profiles.is_empty()
@@ -206,7 +206,12 @@ impl<'a> Loader<'a> {
         let mut variables = Variables::new();
         for path in env_files {
             let is_raw = false;
-            self.read_variables(&path, &KeyLocation::of_file(&self.shown(&path), 0), is_raw, &mut variables)?;
+            self.read_variables(
+                &path,
+                &KeyLocation::of_file(&self.display_path(&path), 0),
+                is_raw,
+                &mut variables,
+            )?;
         }
         variables.append(&mut self.variables);
         self.variables = variables;
@@ -277,7 +282,7 @@ impl<'a> Loader<'a> {
     }
 
     /// A path for messages.
-    pub(crate) fn shown(&self, path: &Path) -> String {
+    pub(crate) fn display_path(&self, path: &Path) -> String {
         let below = path.strip_prefix(&self.working_dir).ok().filter(|below| *below != Path::new(""));
         below.unwrap_or(path).display().to_string()
     }
@@ -285,14 +290,15 @@ impl<'a> Loader<'a> {
     pub(crate) fn read(&self, path: &Path, named: &KeyLocation) -> KeyResult<Vec<u8>> {
         self.disk.read(path).map_err(|error| {
             named.error(
-                format!("cannot read {}: {error}", self.shown(path)),
+                format!("cannot read {}: {error}", self.display_path(path)),
                 "create the file, or correct its path",
             )
         })
     }
 
     fn read_text(&self, path: &Path, named: &KeyLocation) -> KeyResult<String> {
-        text_file::decode(&self.read(path, named)?).map_err(|error| node::malformed(&self.shown(path), error))
+        text_file::decode(&self.read(path, named)?)
+            .map_err(|error| node::malformed(&self.display_path(path), error))
     }
 }
 

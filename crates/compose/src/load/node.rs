@@ -132,7 +132,7 @@ impl Node {
     }
 
     /// Another node with the same origin.
-    pub(crate) fn with(&self, name: &str, value: Value) -> Self {
+    pub(crate) fn with_same_location(&self, name: &str, value: Value) -> Self {
         Self { name: name.to_owned(), value, at: self.at.clone(), replaces: false }
     }
 
@@ -164,10 +164,10 @@ impl Node {
                     Value::Mapping(items.into_iter().map(Self::into_entry).collect())
                 }
                 value @ Value::Text(_) if LISTS.contains(&&*key.name) => {
-                    Value::List(vec![key.with("", value)])
+                    Value::List(vec![key.with_same_location("", value)])
                 }
                 value @ Value::Text(_) if key.name == "build" => {
-                    Value::Mapping(vec![key.with("context", value)])
+                    Value::Mapping(vec![key.with_same_location("context", value)])
                 }
                 Value::Mapping(hosts) if key.name == "extra_hosts" => {
                     Value::List(hosts.iter().flat_map(Self::as_items).collect())
@@ -180,7 +180,7 @@ impl Node {
     /// `NAME=VALUE` for each of the values of an entry.
     fn as_items(&self) -> Vec<Self> {
         let name: String = self.name.chars().take(NAME_CHARS_MAX).collect();
-        let item = |value: &String| self.with("", Value::Text(format!("{name}={value}")));
+        let item = |value: &String| self.with_same_location("", Value::Text(format!("{name}={value}")));
         self.strings().map_or_else(|_| vec![self.clone()], |values| values.iter().map(item).collect())
     }
 

@@ -25,7 +25,7 @@ pub(crate) struct StepFiles {
 }
 
 impl StepFiles {
-    /// `Some(true)` if the stack has used a relative path, or one below it.
+    /// The filter for packing the step's files: `Some(true)` if the stack has read `path` or something below it.
     pub(crate) fn select(&self, path: &Path) -> Option<bool> {
         let used = self.used();
         let path = self.top.join(path);
@@ -70,7 +70,7 @@ impl StepFiles {
 impl Disk for StepFiles {
     fn entry(&self, path: &Path) -> io::Result<Entry> {
         Ok(match LocalDisk.entry(&self.resolve(path)?)? {
-            Entry::File { mode } => Entry::File { mode: usual(mode) },
+            Entry::File { mode } => Entry::File { mode: with_group_access_for_others(mode) },
             other => other,
         })
     }
@@ -85,12 +85,14 @@ impl Disk for StepFiles {
     }
 
     fn access(&self, path: &Path) -> Option<(u32, u32, u32)> {
-        LocalDisk.access(&self.resolve(path).ok()?).map(|(uid, gid, mode)| (uid, gid, usual(mode)))
+        LocalDisk
+            .access(&self.resolve(path).ok()?)
+            .map(|(uid, gid, mode)| (uid, gid, with_group_access_for_others(mode)))
     }
 }
 
 /// Gives others the read and execute permissions of the group. Steps run with the umask 027, but their checkouts must
 /// give the same manifests as those of people.
-fn usual(mode: u32) -> u32 {
+fn with_group_access_for_others(mode: u32) -> u32 {
     mode | ((mode >> 3) & 0o5)
 }

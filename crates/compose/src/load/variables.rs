@@ -57,7 +57,7 @@ impl Interpolation<'_> {
             None => (rest, value),
         };
         match (operation.split_at_checked(1), value) {
-            // A checkout often lacks `.env`, and nobody reads the notes of a step.
+            // In a step an unset variable is an error: a checkout often lacks `.env`, and nobody would read a note.
             (None, None) if rest.is_empty() && self.loader.is_step => {
                 let next = format!("{}, or write ${{{name}:-}}", self.loader.how_to_set("it"));
                 Err(self.at.error(format!("{name} is not set"), next))
@@ -66,8 +66,8 @@ impl Interpolation<'_> {
                 self.loader.findings.add(self.at.note(format!("{name} is not set, so it counts as empty")));
                 Ok(String::new())
             }
-            (None, Some(value)) if rest.is_empty() => self.charged(value),
-            (Some(("-" | "?", _)), Some(value)) => self.charged(value),
+            (None, Some(value)) if rest.is_empty() => self.copy_within_budget(value),
+            (Some(("-" | "?", _)), Some(value)) => self.copy_within_budget(value),
             (Some(("-", other)), None) | (Some(("+", other)), Some(_)) => self.expand(other, depth + 1),
             (Some(("+", _)), None) => Ok(String::new()),
             (Some(("?", message)), None) => {
@@ -81,7 +81,7 @@ impl Interpolation<'_> {
     }
 
     /// Copies a value, and deducts its length from the budget for expansions.
-    fn charged(&self, value: &str) -> KeyResult<String> {
+    fn copy_within_budget(&self, value: &str) -> KeyResult<String> {
         let left = self.loader.expansion_left.get().checked_sub(value.len());
         let too_large = || self.at.error("the variables expand to more than 8 MiB", "use shorter values");
         self.loader.expansion_left.set(left.ok_or_else(too_large)?);
@@ -120,7 +120,7 @@ impl Loader<'_> {
                 earlier: &Variables::new(),
                 at: &node.at,
             };
-            *text = self.findings.keep(interpolation.expand(text, 0)).unwrap_or_default();
+            *text = self.findings.ok_or_record(interpolation.expand(text, 0)).unwrap_or_default();
         }
         for child in node.children_mut().iter_mut() {
             self.interpolate(child);
@@ -135,7 +135,7 @@ impl Loader<'_> {
         raw: bool,
         into: &mut Variables,
     ) -> KeyResult {
-        let file = self.shown(path);
+        let file = self.display_path(path);
         let text = self.read_text(path, named)?.replace("\r\n", "\n");
         let mut rest = text.as_str();
         let mut line = 1;
@@ -149,7 +149,7 @@ impl Loader<'_> {
             let interpolation =
                 Interpolation { loader: self, variables: self.variables_at(named), earlier: into, at: &at };
             let value = match template {
-                Some(template) => self.findings.keep(interpolation.expand(&template, 0)),
+                Some(template) => self.findings.ok_or_record(interpolation.expand(&template, 0)),
                 None => self.variables_at(named).get(name).cloned(),
             };
             if let Some(value) = value {

@@ -11,10 +11,10 @@ pub(super) fn resolve(root: &mut Node, findings: &Findings) {
     for service in root.children_of("services").take(crate::convert::SERVICES_MAX) {
         let Some(sources) = service.get("volumes_from") else { continue };
         findings.add(sources.at.note("shares what the file mounts there, but no VOLUME of an image"));
-        let Some(mounts) = findings.keep(mounts_of(sources, &all)) else { continue };
-        let mut volumes = sources.with("volumes", Value::List(mounts));
+        let Some(mounts) = findings.ok_or_record(mounts_of(sources, &all)) else { continue };
+        let mut volumes = sources.with_same_location("volumes", Value::List(mounts));
         volumes.merge(service.remove("volumes").unwrap_or_default());
-        service.merge(service.with("", Value::Mapping(vec![volumes])));
+        service.merge(service.with_same_location("", Value::Mapping(vec![volumes])));
     }
 }
 
@@ -44,7 +44,9 @@ fn mounts_of(sources: &Node, services: &Node) -> KeyResult<Vec<Node>> {
                 _ if mode == "rw" => {}
                 Value::Text(text) if text.matches(':').count() > 1 => text.push_str(",ro"),
                 Value::Text(text) => text.push_str(":ro"),
-                Value::Mapping(keys) => keys.push(item.with("read_only", Value::Text("true".to_owned()))),
+                Value::Mapping(keys) => {
+                    keys.push(item.with_same_location("read_only", Value::Text("true".to_owned())));
+                }
                 Value::Null | Value::List(_) => {}
             }
             mounts.push(mount);

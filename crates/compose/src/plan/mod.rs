@@ -43,7 +43,7 @@ pub(crate) struct LoadedStack<'a> {
     /// The services that the options select.
     selected: BTreeSet<String>,
     /// Whether the cluster knows only the manifests of 0.3.0.
-    is_old: bool,
+    is_before_v5: bool,
 }
 
 /// The second stage: the changes that `up` or `rollback` would make.
@@ -75,23 +75,23 @@ impl<'a> LoadedStack<'a> {
         client: &Client,
         observer: &mut dyn Observer,
     ) -> Result<Self, Error> {
-        // Errors in the files come before those of the cluster.
-        let is_old = client.cluster_status().await.map(|status| status.version < Some(versions::V5));
-        let existing = if matches!(is_old, Ok(false)) {
+        // A failure of this call is returned only further down, so that errors in the files are reported first.
+        let is_before_v5 = client.cluster_status().await.map(|status| status.version < Some(versions::V5));
+        let existing = if matches!(is_before_v5, Ok(false)) {
             ExistingData::read(client).await?
         } else {
             ExistingData::default()
         };
         let selection = Selection { named: options.services.clone(), existing, ..selection.clone() };
-        let mut project = files::read_project(&selection, matches!(is_old, Ok(true)), observer)?;
+        let mut project = files::read_project(&selection, matches!(is_before_v5, Ok(true)), observer)?;
         let selected = options.select(&mut project)?;
-        let is_old = is_old?;
-        if !is_old {
+        let is_before_v5 = is_before_v5?;
+        if !is_before_v5 {
             let services =
                 project.services.iter().filter(|service| selected.contains(&service.name)).collect();
             ownership::check(&project, services, client, observer).await?;
         }
-        Ok(Self { options, selection, project, selected, is_old })
+        Ok(Self { options, selection, project, selected, is_before_v5 })
     }
 
     /// Builds the images, and reports all that only the cluster can find.
@@ -114,7 +114,7 @@ impl<'a> LoadedStack<'a> {
         let classic = self.classic_form(&survey)?;
         let mut project = self.project;
         let one_network = classic::keep_network(&mut project, &classic);
-        keep_needed(&mut project, &mut placement, &selected);
+        drop_unused_volumes_and_secrets(&mut project, &mut placement, &selected);
         let orphans = orphans(&project, &survey);
         let kept = if options.remove_orphans { &[][..] } else { &orphans[..] };
 
@@ -129,15 +129,15 @@ impl<'a> LoadedStack<'a> {
             needs_room: true,
             digests: if options.pull { BTreeMap::new() } else { digests(&survey.lrps) },
         };
-        // The cluster would only repeat the errors about cells and volumes.
+        // After an error about a cell or a volume, plan no service: the cluster would only repeat that error.
         let is_planned = |service: &&mut Service| selected.contains(&service.name) && !findings.has_errors();
         let mut services = Vec::from_iter(project.services.iter_mut().filter(is_planned));
         let uploads = options.images.prepare(&mut services, options.pull, &survey, client, observer).await?;
-        let (effects, mut facts) = examine(planner, services, &classic, options, &findings).await?;
+        let (effects, mut facts) = plan_services(planner, services, &classic, options, &findings).await?;
         for own in facts.values_mut() {
             own.marker.one_network = one_network;
         }
-        // An orphan may explain an error: it keeps its fixed ports.
+        // Mention the orphans before any error, because the fixed ports that they still hold may have caused it.
         for orphan in kept {
             let service = escape::line(&orphan.marker.service);
             let state = if orphan.is_stopped() { "is stopped, and" } else { "still runs, but" };
@@ -145,8 +145,8 @@ impl<'a> LoadedStack<'a> {
                 .note(format!("{service} {state} is no service of the file; --remove-orphans removes it"));
         }
         findings.report(observer)?;
-        if !self.is_old {
-            classic::explain(&project, one_network, observer);
+        if !self.is_before_v5 {
+            classic::report_classic_services(&project, one_network, observer);
         }
 
         let mut plan = ProjectPlan {
@@ -157,7 +157,7 @@ impl<'a> LoadedStack<'a> {
         if options.remove_orphans {
             for orphan in &orphans {
                 let is_removed = true;
-                plan.add_leaver(orphan, is_removed);
+                plan.plan_stop_or_removal(orphan, is_removed);
             }
         }
         plan.orphans = orphans;
@@ -171,7 +171,7 @@ impl<'a> LoadedStack<'a> {
             let has_classic_parts = lrp.is_classic || lrp.marker.one_network;
             has_classic_parts && self.options.demand(&lrp.marker.service) != Demand::Recreated
         };
-        if self.is_old || !survey.lrps.iter().any(is_carried_over) {
+        if self.is_before_v5 || !survey.lrps.iter().any(is_carried_over) {
             return Ok(Project::default());
         }
         let mut classic = files::classic_project(&self.selection)?;
@@ -207,21 +207,21 @@ impl ProjectPlan {
 
     /// Plans the stop of a deployed service, and with `is_removed` its removal. A global service cannot stop, so it is
     /// always removed. That happens first if it has ports or routes that others may need.
-    fn add_leaver(&mut self, leaver: &DeployedLrp, is_removed: bool) {
-        let lrp = &leaver.lrp;
+    fn plan_stop_or_removal(&mut self, outgoing: &DeployedLrp, is_removed: bool) {
+        let lrp = &outgoing.lrp;
         let is_global = lrp.everywhere.is_some();
         if !is_global || !lrp.publish.is_empty() || !lrp.routes.is_empty() {
-            self.stops.insert(leaver.marker.service.clone());
+            self.stops.insert(outgoing.marker.service.clone());
         }
         if is_global || is_removed {
-            self.removals.insert(leaver.marker.service.clone());
+            self.removals.insert(outgoing.marker.service.clone());
         }
     }
 
     /// Decides the action of each service, given the current revisions of the secrets.
     pub(crate) fn decide(&mut self, secrets: &[SecretEntry]) {
         self.decisions = due::decide(&mut self.project.services, &self.facts, secrets);
-        // A new marker is not a change that the user asked for.
+        // Give both sides of each diff the new marker, so that it does not show up as a change by the user.
         for service in &self.project.services {
             let Some(effect) = self.effects.get_mut(&service.name) else { continue };
             for manifest in effect.before.iter_mut().chain([&mut effect.after]) {
@@ -238,7 +238,7 @@ impl ProjectPlan {
     }
 
     /// The LRPs whose containers end.
-    pub(crate) fn replaced(&self) -> Vec<DeployedLrp> {
+    pub(crate) fn lrps_to_replace(&self) -> Vec<DeployedLrp> {
         let is_replaced = |name: &String| {
             let action = self.decisions.actions.get(name);
             action.is_some_and(|it| *it != ServiceAction::Keep)
@@ -258,7 +258,11 @@ impl ProjectPlan {
 }
 
 /// Leaves out the new volumes and the secrets that no selected service uses.
-fn keep_needed(project: &mut Project, placement: &mut Placement, selected: &BTreeSet<String>) {
+fn drop_unused_volumes_and_secrets(
+    project: &mut Project,
+    placement: &mut Placement,
+    selected: &BTreeSet<String>,
+) {
     let mut used_volumes = BTreeSet::new();
     let mut used_secrets = BTreeSet::new();
     for service in project.services.iter().filter(|service| selected.contains(&service.name)) {
@@ -277,7 +281,7 @@ fn orphans(project: &Project, survey: &Survey) -> Vec<DeployedLrp> {
 }
 
 /// Completes the manifests, and returns their effects and the facts for [`due::decide`].
-async fn examine(
+async fn plan_services(
     mut planner: Planner<'_>,
     mut services: Vec<&mut Service>,
     classic: &Project,
@@ -287,14 +291,14 @@ async fn examine(
     let survey = planner.survey;
     let mut effects = BTreeMap::new();
     let mut facts = BTreeMap::new();
-    // A task keeps the form of 0.3.0 while one of its dependants does.
+    // Tasks come last, because a task keeps the form of 0.3.0 while one of its dependants does.
     services.sort_by_key(|service| service.is_task);
     let mut classic_tasks = BTreeSet::new();
     for service in services {
         let name = service.name.clone();
         let deployed = survey.lrp(service.guid());
         let demand = options.demand(&name);
-        let is_prepared = demand == Demand::Prepared;
+        let is_run_target = demand == Demand::Prepared;
         let was_classic = deployed.map_or(classic_tasks.contains(&name), |lrp| lrp.is_classic);
         let may_stay_classic = was_classic && demand != Demand::Recreated;
         let has_same_image = |other: &Service| other.manifest.lrp.rootfs == service.manifest.lrp.rootfs;
@@ -304,8 +308,11 @@ async fn examine(
             }
             _ => None,
         };
-        let planned =
-            if is_prepared { planner.complete(service).await } else { planner.add(service, classic).await };
+        let planned = if is_run_target {
+            planner.resolve_and_plan(service).await
+        } else {
+            planner.add(service, classic).await
+        };
         let effect = match planned {
             Err(error) if error.is_refusal() => {
                 findings.add(service.at.error(error.to_string(), error.next_step()));
@@ -315,20 +322,20 @@ async fn examine(
         };
         let changes = effect.replaces != Some(effect.version);
         effects.insert(name.clone(), effect);
-        if changes && !service.is_task && !is_prepared && service.stored_marker.is_none() {
+        if changes && !service.is_task && !is_run_target && service.stored_marker.is_none() {
             note_image_volumes(service, findings);
         }
         let marker = deployed.map(|lrp| lrp.marker.clone()).unwrap_or_default();
         if service.manifest.extras.is_empty() {
             classic_tasks.extend(marker.tasks.keys().cloned());
         }
-        let is_wanted = service.manifest.own.instances != Some(0);
+        let wants_instances = service.manifest.own.instances != Some(0);
         let is_used = |name: &String| {
             survey.volumes.iter().any(|volume| volume.name == *name && volume.state != VolumeState::New)
         };
-        let has_new_volume = is_wanted && !service.volumes().all(is_used);
+        let has_new_volume = wants_instances && !service.volumes().all(is_used);
         let activity = match survey.records.get(service.guid()) {
-            Some(records) if is_wanted => activity(records),
+            Some(records) if wants_instances => activity(records),
             _ => Activity::Runs,
         };
         facts.insert(name, ServiceFacts { marker, changes, demand, has_new_volume, activity });

@@ -51,7 +51,7 @@ impl UpOptions {
         }
     }
 
-    /// The selected services that `no_recreate` leaves alone: deployed ones, and tasks that have had their turn.
+    /// The selected services that `no_recreate` leaves alone: deployed ones, and tasks that have already run.
     pub(crate) fn untouched(
         &self,
         project: &Project,
@@ -67,15 +67,15 @@ impl UpOptions {
         for service in project.services.iter().rev() {
             let name = &service.name;
             let untouched_services = project.services.iter().filter(|other| untouched.contains(&other.name));
-            let is_awaited =
-                untouched_services.flat_map(|other| &other.dependencies).any(|on| on.service == *name);
+            let has_untouched_dependant =
+                untouched_services.flat_map(|other| &other.dependencies).any(|dep| dep.service == *name);
             let has_succeeded = survey.record.tasks.get(name).is_some_and(|task| task.failure.is_none());
             let mut dependencies =
-                service.dependencies.iter().filter_map(|on| project.service(&on.service).ok());
-            let has_run = has_succeeded && dependencies.all(|on| on.is_task || is_deployed(on));
-            let is_known = survey.lrps.iter().any(|lrp| lrp.marker.tasks.contains_key(name));
-            let had_its_turn = service.is_task && (is_awaited || has_run || is_known);
-            if is_deployed(service) || had_its_turn {
+                service.dependencies.iter().filter_map(|dep| project.service(&dep.service).ok());
+            let has_run = has_succeeded && dependencies.all(|dep| dep.is_task || is_deployed(dep));
+            let is_in_marker = survey.lrps.iter().any(|lrp| lrp.marker.tasks.contains_key(name));
+            let is_finished_task = service.is_task && (has_untouched_dependant || has_run || is_in_marker);
+            if is_deployed(service) || is_finished_task {
                 untouched.insert(name.clone());
             }
         }
@@ -93,7 +93,7 @@ impl UpOptions {
             if self.services.is_empty() {
                 selected.insert(service.name.clone());
             } else if !self.no_deps && selected.contains(&service.name) {
-                selected.extend(service.dependencies.iter().map(|on| on.service.clone()));
+                selected.extend(service.dependencies.iter().map(|dep| dep.service.clone()));
             }
             if let Some((name, count)) = self.scale.iter().rfind(|(name, _)| *name == service.name) {
                 if service.is_task {

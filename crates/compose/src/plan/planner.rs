@@ -9,7 +9,7 @@ use capstan_client::{
 };
 
 use crate::{
-    Error,
+    ANY_VERSION, Error,
     convert::{Service, fixed_ports},
     deployed::DeployedLrp,
     place::Placement,
@@ -37,7 +37,7 @@ pub(crate) fn without_digest(rootfs: &str) -> Option<String> {
 pub(crate) async fn read_tag(client: &Client, service: &Service) -> Result<String, CallError> {
     let DesiredLrpCreate { process_guid, domain, rootfs, everywhere, .. } = service.manifest.lrp.clone();
     let lrp = DesiredLrpCreate { process_guid, domain, rootfs, everywhere, ..DesiredLrpCreate::default() };
-    Ok(client.plan_lrp(&LrpManifest { lrp, own: OwnMembers::default() }, None).await?.after.lrp.rootfs)
+    Ok(client.plan_lrp(&LrpManifest { lrp, own: OwnMembers::default() }, ANY_VERSION).await?.after.lrp.rootfs)
 }
 
 /// Resolves the image tags of services, and asks the cluster for the effect of their manifests.
@@ -49,7 +49,8 @@ pub(crate) struct Planner<'a> {
     /// The orphans that stay.
     pub(crate) kept: &'a [DeployedLrp],
     pub(crate) pull: bool,
-    /// Whether a service without a cell is an error. A rollback cannot be corrected, and its leavers make room.
+    /// Whether a service without a cell is an error. It is not in a rollback, whose manifests are fixed, and whose
+    /// outgoing services make room.
     pub(crate) needs_room: bool,
     /// Services with one tag get one digest, so that a migration fits its application.
     pub(crate) digests: BTreeMap<String, String>,
@@ -65,10 +66,10 @@ impl Planner<'_> {
     ) -> Result<LrpPlan, Error> {
         let mut fallback = None;
         if let Some(mut classic) = classic {
-            match self.complete(&mut classic).await {
+            match self.resolve_and_plan(&mut classic).await {
                 Ok(effect) if classic.is_task || effect.replaces == Some(effect.version) => {
                     *service = classic;
-                    return self.with_room(service, effect);
+                    return self.require_placement(service, effect);
                 }
                 Ok(effect) if effect.unplaced.is_none() => fallback = Some((classic, effect)),
                 Ok(_) => {}
@@ -76,18 +77,18 @@ impl Planner<'_> {
                 Err(failure) => return Err(failure),
             }
         }
-        let effect = self.complete(service).await?;
+        let effect = self.resolve_and_plan(service).await?;
         if effect.unplaced.is_some()
             && let Some((classic, classic_effect)) = fallback
         {
             *service = classic;
-            return self.with_room(service, classic_effect);
+            return self.require_placement(service, classic_effect);
         }
-        self.with_room(service, effect)
+        self.require_placement(service, effect)
     }
 
     /// Returns `effect`, but fails if an instance that needs a cell finds none.
-    fn with_room(&self, service: &Service, effect: LrpPlan) -> Result<LrpPlan, Error> {
+    fn require_placement(&self, service: &Service, effect: LrpPlan) -> Result<LrpPlan, Error> {
         if let Some(index) = effect.unplaced
             && self.needs_room
             && !service.is_task
@@ -101,7 +102,7 @@ impl Planner<'_> {
     }
 
     /// Resolves the image of a service to a digest, and returns the effect of its manifest.
-    pub(crate) async fn complete(&mut self, service: &mut Service) -> Result<LrpPlan, Error> {
+    pub(crate) async fn resolve_and_plan(&mut self, service: &mut Service) -> Result<LrpPlan, Error> {
         let tag = service.manifest.lrp.rootfs.clone();
         if self.pull && !self.digests.contains_key(&tag) {
             self.digests.insert(tag.clone(), read_tag(self.client, service).await?);
@@ -138,7 +139,7 @@ impl Planner<'_> {
         if is_partial {
             probe.extras.paths.clear();
         }
-        let mut plan = self.client.plan_extended_lrp(&probe, None).await?;
+        let mut plan = self.client.plan_extended_lrp(&probe, ANY_VERSION).await?;
         if let Some(other) = plan.before.as_ref().filter(|before| before.lrp.domain != real.domain) {
             let text = format!("the LRP {} exists in the domain {}", service.guid(), other.lrp.domain);
             return Err(Error::refused(text, "rename the service, or the stack with -p"));

@@ -36,12 +36,12 @@ pub async fn preview(
     observer: &mut dyn Observer,
 ) -> Result<Preview, Error> {
     let plan = LoadedStack::load(options, selection, client, observer).await?.plan(client, observer).await?;
-    classic::warn_of_loss(client, &plan.replaced(), observer).await?;
+    classic::warn_of_loss(client, &plan.lrps_to_replace(), observer).await?;
     for risk in plan.hidden_parts() {
         observer.warn(plan.describe_hidden(&risk));
     }
-    for rival in plan.rivals() {
-        observer.warn(rival.to_string());
+    for conflict in plan.writer_conflicts() {
+        observer.warn(conflict.to_string());
     }
     let ProjectPlan { project, placement, effects, survey, orphans, .. } = &plan;
     let services = plan.actions().map(|(service, action)| PlannedService {
@@ -55,7 +55,7 @@ pub async fn preview(
         new_volumes: placement
             .new_volumes
             .iter()
-            .map(|(name, cell)| (name.clone(), (cell.clone(), survey.name_of(cell))))
+            .map(|(name, cell)| (name.clone(), (cell.clone(), survey.machine_name(cell))))
             .collect(),
         secrets: project
             .secrets

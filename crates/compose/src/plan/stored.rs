@@ -13,9 +13,9 @@ use capstan_model::{
 use futures::{StreamExt, TryStreamExt, stream};
 use serde_json::value::RawValue;
 
-use super::{ProjectPlan, UpOptions, examine, planner::Planner};
+use super::{ProjectPlan, UpOptions, plan_services, planner::Planner};
 use crate::{
-    CALLS_AT_ONCE, Error, Observer,
+    CALLS_AT_ONCE, DEFAULT_LIMIT, Error, Observer,
     convert::{Project, Service, Volume},
     deployed::{self, Marker},
     finding::{Findings, KeyLocation},
@@ -40,7 +40,7 @@ impl ProjectPlan {
         let mut services = deployed::in_start_order(manifests);
         for (marker, manifest) in &mut services {
             replace_removed_pin(&marker.service, manifest, &survey, observer);
-            marker.keep_state_of(survey.lrp(&manifest.lrp.process_guid).map(|it| &it.marker));
+            marker.copy_runtime_state_from(survey.lrp(&manifest.lrp.process_guid).map(|it| &it.marker));
         }
         let project = project_of(stack, &format!("release {}", release.number), services, &[], &survey);
         Self::of_stored(project, survey, client, observer).await
@@ -80,16 +80,17 @@ impl ProjectPlan {
         };
         let services = if findings.has_errors() { Vec::new() } else { project.services.iter_mut().collect() };
         let (effects, facts) =
-            examine(planner, services, &Project::default(), &UpOptions::default(), &findings).await?;
+            plan_services(planner, services, &Project::default(), &UpOptions::default(), &findings).await?;
         findings.report(observer)?;
 
         let stays = |name| project.service(name).is_ok_and(|it| it.manifest.own.instances != Some(0));
-        let leavers = survey.lrps.iter().filter(|lrp| !stays(&lrp.marker.service) && !lrp.is_idle());
-        let leavers = Vec::from_iter(leavers.cloned());
+        let outgoing_lrps =
+            survey.lrps.iter().filter(|lrp| !stays(&lrp.marker.service) && !lrp.is_scaled_to_zero());
+        let outgoing_lrps = Vec::from_iter(outgoing_lrps.cloned());
         let mut plan = Self::new(project, placement, survey, effects, facts);
-        for leaver in &leavers {
+        for outgoing in &outgoing_lrps {
             let is_removed = false;
-            plan.add_leaver(leaver, is_removed);
+            plan.plan_stop_or_removal(outgoing, is_removed);
         }
         plan.decide(&[]);
         Ok(plan)
@@ -128,7 +129,7 @@ async fn read_manifest(
         valid.is_ok_and(|it| fingerprint(&it.definition, it.health.as_ref()) == service.fingerprint)
     };
     let guid = &service.process_guid;
-    let versions = client.lrp_versions(guid, None).await?.versions;
+    let versions = client.lrp_versions(guid, DEFAULT_LIMIT).await?.versions;
     let mut manifest = versions.iter().map(LrpVersion::extended).find(is_wanted).ok_or_else(|| {
         Error::refused(
             format!("the manifest of {guid} is no longer kept"),
@@ -156,7 +157,8 @@ fn project_of(
     let mut project = Project { name: stack.to_owned(), ..Project::default() };
     for (mut marker, mut manifest) in services {
         let present = survey.lrp(&manifest.lrp.process_guid);
-        // `compose stop` belongs to no release. A service that it had stopped then stays as it is now.
+        // `compose stop` is not part of a release. If it had stopped the service in this manifest, the service keeps
+        // its current state: running with the count from before the stop, or stopped.
         let count_before_stop = marker.stopped.take();
         let stopped = if manifest.own.instances == Some(0) { count_before_stop } else { None };
         let is_running = present.is_some_and(|it| !it.is_stopped());

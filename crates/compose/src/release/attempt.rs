@@ -36,9 +36,9 @@ pub struct Attempt {
 }
 
 /// Collects the log and the status of an attempt between two reports.
-pub struct Journal(RefCell<News>);
+pub struct Journal(RefCell<JournalState>);
 
-struct News {
+struct JournalState {
     lines: Vec<ReleaseLine>,
     status: ReleaseStatus,
     has_new_status: bool,
@@ -47,7 +47,7 @@ struct News {
 }
 
 /// Writes to a journal. Nobody can answer a new question there.
-struct Scribe<'a> {
+struct JournalObserver<'a> {
     journal: &'a Journal,
     /// Whether the caller has accepted the warnings of a rollback, which name all volumes that it hides.
     may_hide: bool,
@@ -76,7 +76,7 @@ impl Attempt {
         // An undo repeats many lines of the deployment, which must not be dropped as duplicates.
         let is_new_stage = self.run.stage == ReleaseStage::Undoing && !self.run.progress.has_begun;
         let recent = if is_new_stage { Vec::new() } else { self.release.lines().to_vec() };
-        Journal(RefCell::new(News {
+        Journal(RefCell::new(JournalState {
             lines: Vec::new(),
             status: ReleaseStatus::default(),
             has_new_status: false,
@@ -86,7 +86,7 @@ impl Attempt {
 
     /// Executes the present stage of the release to its end. `client` must have the identity of this attempt.
     pub async fn execute(&self, client: &Client, journal: &Journal) -> Result<(), Error> {
-        let observer = &mut Scribe { journal, may_hide: !self.run.accepted.is_empty() };
+        let observer = &mut JournalObserver { journal, may_hide: !self.run.accepted.is_empty() };
         let entry = self.release.entry();
         if self.is_restored {
             let text = "the cluster was restored from a backup that was taken during this release";
@@ -171,7 +171,7 @@ impl Journal {
     }
 }
 
-impl Observer for Scribe<'_> {
+impl Observer for JournalObserver<'_> {
     fn event(&mut self, event: Event) {
         if let Event::Steps(status) = event {
             let news = &mut *self.journal.0.borrow_mut();

@@ -26,7 +26,7 @@ pub(super) struct Follower<'a> {
 
 /// Why a follower has stopped.
 #[derive(PartialEq, Eq)]
-enum Stop {
+enum StopReason {
     Ended,
     Interrupted,
     TimedOut,
@@ -39,16 +39,16 @@ pub async fn wait(
     client: &Client,
     observer: &mut dyn Observer,
 ) -> Result<(), Error> {
-    let shown = client.compose_project(stack).await?;
-    let newest = shown.record.releases.last().map(|last| last.number);
+    let stack_state = client.compose_project(stack).await?;
+    let newest = stack_state.record.releases.last().map(|last| last.number);
     let newest =
         newest.ok_or_else(|| Error::refused(format!("{stack} has no releases"), "capstan compose up"))?;
-    if shown.running_release.is_none() {
+    if stack_state.running_release.is_none() {
         observer.note(format!("no release of {stack} is running; this is the log of release {newest}"));
     }
     let mut follower = Follower::new(client, stack, newest);
     let stop = follower.follow(wait_max, &mut no_signals(), observer).await?;
-    follower.end(&stop, wait_max, observer)
+    follower.to_result(&stop, wait_max, observer)
 }
 
 /// `compose cancel`: ends the running release as SIGTERM would, and waits for its undo.
@@ -63,13 +63,14 @@ pub async fn cancel(
         return Ok(());
     };
     let mut follower = Follower::new(client, stack, number);
-    follower.progress.next_line = client.release_progress(stack, number, u64::MAX).await?.next_line;
+    let after_last_line = u64::MAX;
+    follower.progress.next_line = client.release_progress(stack, number, after_last_line).await?.next_line;
     follower.cancel(String::new()).await?;
     let stop = follower.follow(wait_max, &mut no_signals(), observer).await?;
     let ReleaseProgress { result, undo, .. } = &follower.progress;
     let is_undone = undo.as_ref().is_none_or(|undo| undo.failure.is_none());
-    match follower.end(&stop, wait_max, observer) {
-        Err(_) if stop == Stop::Ended && is_undone => Ok(()),
+    match follower.to_result(&stop, wait_max, observer) {
+        Err(_) if stop == StopReason::Ended && is_undone => Ok(()),
         Ok(()) if *result == ReleaseResult::Succeeded => Err(Error::refused(
             format!("release {number} had succeeded before it could be cancelled"),
             format!("capstan compose -p {stack} rollback"),
@@ -96,28 +97,28 @@ impl<'a> Follower<'a> {
         let mut stop = self.follow(wait_max, signals, observer).await?;
         let timeout = self.timeout(wait_max);
         let reason = match stop {
-            Stop::Ended => return self.end(&stop, wait_max, observer),
-            Stop::Interrupted => "the command was interrupted".to_owned(),
-            Stop::TimedOut if is_atomic => timeout.to_string(),
-            Stop::TimedOut => {
+            StopReason::Ended => return self.to_result(&stop, wait_max, observer),
+            StopReason::Interrupted => "the command was interrupted".to_owned(),
+            StopReason::TimedOut if is_atomic => timeout.to_string(),
+            StopReason::TimedOut => {
                 if let Err(error) = self.client.abandon_release(self.stack, self.progress.number).await {
                     observer.warn(format!("the next up will wait for this release: {error}"));
                 }
-                return self.end(&stop, wait_max, observer);
+                return self.to_result(&stop, wait_max, observer);
             }
         };
         match self.cancel(reason).await {
             Ok(()) => stop = self.follow(wait_max, signals, observer).await?,
             Err(error) => observer.warn(format!("cannot cancel the release: {error}")),
         }
-        // The cluster keeps only the first line of the reason.
+        // If the timeout has cancelled the release, restore its full message: the cluster keeps only the first line.
         if let Some(failure) = &mut self.progress.failure
             && failure.kind == ReleaseFailureKind::Cancelled
             && timeout.to_string().starts_with(&failure.message)
         {
             *failure = timeout.to_failure();
         }
-        self.end(&stop, wait_max, observer)
+        self.to_result(&stop, wait_max, observer)
     }
 
     async fn cancel(&self, reason: String) -> Result<(), Error> {
@@ -131,12 +132,12 @@ impl<'a> Follower<'a> {
         wait_max: Duration,
         signals: &mut Signals,
         observer: &mut dyn Observer,
-    ) -> Result<Stop, Error> {
+    ) -> Result<StopReason, Error> {
         let stop = tokio::select! {
             biased;
-            ended = self.until_end(observer) => ended.map(|()| Stop::Ended),
-            Some(()) = signals.next() => Ok(Stop::Interrupted),
-            () = sleep(wait_max) => Ok(Stop::TimedOut),
+            ended = self.until_end(observer) => ended.map(|()| StopReason::Ended),
+            Some(()) = signals.next() => Ok(StopReason::Interrupted),
+            () = sleep(wait_max) => Ok(StopReason::TimedOut),
         };
         observer.event(Event::Idle);
         stop
@@ -154,7 +155,8 @@ impl<'a> Follower<'a> {
                 Err(error) => return Err(error.into()),
                 Ok(progress) => {
                     self.show(progress, observer).await;
-                    if self.progress.stage.is_none() {
+                    let has_ended = self.progress.stage.is_none();
+                    if has_ended {
                         return Ok(());
                     }
                 }
@@ -190,7 +192,7 @@ impl<'a> Follower<'a> {
         let read = output::for_each(self.client.task_logs(&guid, query), |line| {
             observer.event(Event::TaskOutput { service: service.to_owned(), text: line.text });
         });
-        if let Err(error) = record::or_default(read.await) {
+        if let Err(error) = record::ignore_not_found(read.await) {
             observer.warn(format!("cannot read the output of {service}: {error}"));
         }
     }
@@ -206,12 +208,17 @@ impl<'a> Follower<'a> {
     }
 
     /// Turns the reason why following has stopped into the result of the command.
-    fn end(&self, stop: &Stop, wait_max: Duration, observer: &mut dyn Observer) -> Result<(), Error> {
+    fn to_result(
+        &self,
+        stop: &StopReason,
+        wait_max: Duration,
+        observer: &mut dyn Observer,
+    ) -> Result<(), Error> {
         let Self { stack, progress, .. } = self;
         let reason = match stop {
-            Stop::Ended => return conclude(stack, progress, observer),
-            Stop::Interrupted => "the command was interrupted".to_owned(),
-            Stop::TimedOut => self.timeout(wait_max).to_string(),
+            StopReason::Ended => return report_result(stack, progress, observer),
+            StopReason::Interrupted => "the command was interrupted".to_owned(),
+            StopReason::TimedOut => self.timeout(wait_max).to_string(),
         };
         let (verb, next_step) = match &progress.failure {
             Some(_) => ("undoes", format!("capstan compose -p {stack} wait")),
@@ -221,7 +228,8 @@ impl<'a> Follower<'a> {
             ),
         };
         let text = format!("{reason}\n  the cluster {verb} release {}", progress.number);
-        let keeps_crashing = *stop == Stop::TimedOut && matches!(self.timeout(wait_max), Error::Release(_));
+        let keeps_crashing =
+            *stop == StopReason::TimedOut && matches!(self.timeout(wait_max), Error::Release(_));
         Err(if keeps_crashing { Error::refused(text, next_step) } else { Error::timed_out(text, next_step) })
     }
 }
@@ -230,11 +238,12 @@ impl<'a> Follower<'a> {
 pub(super) fn announce_failure(stack: &str, progress: &ReleaseProgress, observer: &mut dyn Observer) {
     let Some(failure) = &progress.failure else { return };
     let ReleaseProgress { number, changed, stopped, unchanged, .. } = progress;
-    let stopped = if stopped.is_empty() { String::new() } else { format!("; stopped: {}", listed(stopped)) };
+    let stopped =
+        if stopped.is_empty() { String::new() } else { format!("; stopped: {}", comma_separated(stopped)) };
     observer.status(format!(
         "{stack}: release {number} has failed; new: {}{stopped}; as before: {}",
-        listed(changed),
-        listed(unchanged)
+        comma_separated(changed),
+        comma_separated(unchanged)
     ));
     if progress.atomic && failure.kind != ReleaseFailureKind::Overtaken {
         observer.status(format!("{stack}: undoing release {number}: {}", failure.headline()));
@@ -242,7 +251,7 @@ pub(super) fn announce_failure(stack: &str, progress: &ReleaseProgress, observer
 }
 
 /// The result of a release that has ended. After a failure it says how to continue, and how to go back.
-pub(super) fn conclude(
+pub(super) fn report_result(
     stack: &str,
     progress: &ReleaseProgress,
     observer: &mut dyn Observer,
@@ -270,8 +279,8 @@ pub(super) fn conclude(
             observer.status(format!("another {command} deploys the rest"));
         }
         let has_changes = !progress.changed.is_empty() || !progress.stopped.is_empty();
-        let is_mixed = has_changes && progress.rollback_to.is_none();
-        if is_mixed
+        let is_partly_deployed = has_changes && progress.rollback_to.is_none();
+        if is_partly_deployed
             && failure.kind != ReleaseFailureKind::Overtaken
             && let Some(good) = progress.previous
         {
@@ -297,7 +306,7 @@ pub(super) fn conclude(
     Err(Error::Release(failure.clone()))
 }
 
-pub(crate) fn listed(names: &BTreeSet<String>) -> String {
+pub(crate) fn comma_separated(names: &BTreeSet<String>) -> String {
     if names.is_empty() {
         "none".to_owned()
     } else {

@@ -14,7 +14,7 @@ use futures::StreamExt;
 
 use super::{follow, prepared::PreparedRelease};
 use crate::{
-    Error, Observer, Signals,
+    DEFAULT_LIMIT, Error, Observer, Signals,
     execute::{
         Execution,
         undo::{EarlierService, FailedRelease},
@@ -32,7 +32,7 @@ struct Entry<'a> {
 }
 
 impl PreparedRelease {
-    pub(super) async fn run_here(
+    pub(super) async fn execute_locally(
         &self,
         options: &UpOptions,
         signals: &mut Signals,
@@ -61,7 +61,7 @@ impl PreparedRelease {
         let result = unless_interrupted(execution.run(&mut deployed, observer), signals).await;
         let Some(entry) = entry else {
             if result.is_ok() && !options.only_prepares {
-                note_request(&execution).await?;
+                link_request_to_newest_release(&execution).await?;
             }
             return result;
         };
@@ -82,7 +82,7 @@ impl PreparedRelease {
             let failed = FailedRelease { execution, deployed: &deployed, failure, before: &before };
             progress.undo = Some(entry.undo(&failed, signals, observer).await?);
         }
-        let concluded = follow::conclude(&self.stack, &progress, observer);
+        let concluded = follow::report_result(&self.stack, &progress, observer);
         // After a timeout without an undo, the outcome is still unknown.
         if progress.undo.is_none() { result.and(concluded) } else { concluded }
     }
@@ -95,18 +95,18 @@ impl<'a> Entry<'a> {
         entry: ComposeRelease,
         is_atomic: bool,
     ) -> Result<Option<Self>, Error> {
-        let begun = record::update(execution.client, execution.stack, execution.request, |shown| {
-            if entry.rollback_to.is_none() && shown.has_unknown_release(is_atomic) {
+        let begun = record::update(execution.client, execution.stack, execution.request, |stack_state| {
+            if entry.rollback_to.is_none() && stack_state.has_unknown_release(is_atomic) {
                 let mut found_running = ComposeRelease::default();
                 found_running.describe(ComposeRelease::FOUND_RUNNING, "");
                 found_running.result = ReleaseResult::Succeeded;
-                found_running.services.clone_from(&shown.running);
-                shown.record.add_release(found_running);
+                found_running.services.clone_from(&stack_state.running);
+                stack_state.record.add_release(found_running);
             }
             let mut entry = entry.clone();
             entry.request = execution.request.map(str::to_owned);
-            entry.services.clone_from(&shown.running);
-            Self { execution, number: shown.record.add_release(entry), before: shown.clone() }
+            entry.services.clone_from(&stack_state.running);
+            Self { execution, number: stack_state.record.add_release(entry), before: stack_state.clone() }
         });
         Ok(begun.await?)
     }
@@ -115,7 +115,7 @@ impl<'a> Entry<'a> {
         let mut earlier_services = BTreeMap::new();
         for (name, service) in &self.before.running {
             let guid = service.process_guid.clone();
-            let versions = self.execution.client.lrp_versions(&guid, None).await?.versions;
+            let versions = self.execution.client.lrp_versions(&guid, DEFAULT_LIMIT).await?.versions;
             if let Some(version) = versions.iter().find(|it| it.version == service.version) {
                 earlier_services.insert(
                     name.clone(),
@@ -134,21 +134,21 @@ impl<'a> Entry<'a> {
         progress.result = if error.is_some() { ReleaseResult::Failed } else { ReleaseResult::Succeeded };
         progress.failure = error.map(Error::to_failure);
         progress.previous = self.before.record.good_before(self.number).map(|good| good.number);
-        let ended = record::update(client, stack, request, |shown| {
+        let ended = record::update(client, stack, request, |stack_state| {
             let is_old = |name: &String| {
                 self.before
                     .running
                     .get(name)
-                    .is_some_and(|old| old.fingerprint == shown.running[name].fingerprint)
+                    .is_some_and(|old| old.fingerprint == stack_state.running[name].fingerprint)
             };
-            (progress.unchanged, progress.changed) = shown.running.keys().cloned().partition(is_old);
-            for entry in shown.record.releases.iter_mut().filter(|entry| entry.number == self.number) {
+            (progress.unchanged, progress.changed) = stack_state.running.keys().cloned().partition(is_old);
+            for entry in stack_state.record.releases.iter_mut().filter(|entry| entry.number == self.number) {
                 progress.rollback_to = entry.rollback_to;
                 entry.result = progress.result;
-                entry.services.clone_from(&shown.running);
+                entry.services.clone_from(&stack_state.running);
                 entry.tasks = deployed.tasks.keys().cloned().collect();
             }
-            shown.record.releases.last().is_some_and(|last| last.number == self.number)
+            stack_state.record.releases.last().is_some_and(|last| last.number == self.number)
         });
         let is_newest = ended.await?.unwrap_or_default();
         if !is_newest && let Some(failure) = &mut progress.failure {
@@ -206,10 +206,10 @@ async fn unless_interrupted(
 }
 
 /// Links the newest release to a request that has found it deployed.
-async fn note_request(execution: &Execution<'_>) -> Result<(), Error> {
+async fn link_request_to_newest_release(execution: &Execution<'_>) -> Result<(), Error> {
     let Some(request) = execution.request else { return Ok(()) };
-    let noted = record::update(execution.client, execution.stack, Some(request), |shown| {
-        if let Some(newest) = shown.record.releases.last_mut() {
+    let noted = record::update(execution.client, execution.stack, Some(request), |stack_state| {
+        if let Some(newest) = stack_state.record.releases.last_mut() {
             newest.request = Some(request.to_owned());
         }
     });

@@ -9,7 +9,7 @@ use capstan_client::{
 use capstan_model::processes::compose::LOCK_LIFETIME;
 use tokio::time::{sleep, timeout};
 
-use crate::{Error, Event, Observer, deployed, handover, record};
+use crate::{ALL_SERVICES, Error, Event, NO_REQUEST, Observer, deployed, handover, record};
 
 /// The lock expires by itself, so its release is not worth a long wait.
 const UNLOCK_TIME_MAX: Duration = Duration::from_secs(2);
@@ -101,7 +101,7 @@ impl<'a> StackLock<'a> {
         let result = tokio::select! {
             biased;
             result = work => result,
-            Err(lost) = self.keep() => Err(lost),
+            Err(lost) = self.renew_until_lost() => Err(lost),
         };
         let _ = timeout(UNLOCK_TIME_MAX, self.client.unlock_stack(self.stack, ticket)).await;
         result
@@ -113,13 +113,13 @@ impl<'a> StackLock<'a> {
         let mut renewal = cluster::StackLock::default();
         renewal.renews = true;
         self.client
-            .lock_stack(self.stack, ticket, &renewal, None)
+            .lock_stack(self.stack, ticket, &renewal, NO_REQUEST)
             .await
-            .map_err(|error| explain(error, self.stack))
+            .map_err(|error| explain_lock_loss(error, self.stack))
     }
 
     /// Renews the lock periodically. It returns only with the error that another command has taken the stack.
-    async fn keep(&self) -> Result<Infallible, Error> {
+    async fn renew_until_lost(&self) -> Result<Infallible, Error> {
         // Two commands that both stop services do not disturb each other, so only a release ends such a command.
         let only_stops = matches!(self.operation, StackOperation::Stop | StackOperation::Down);
         let newest = if only_stops { self.newest_release().await } else { None };
@@ -135,13 +135,13 @@ impl<'a> StackLock<'a> {
     }
 
     async fn newest_release(&self) -> Option<u32> {
-        let shown = record::read(self.client, self.stack).await.ok()?;
-        shown.record.releases.last().map(|last| last.number)
+        let stack_state = record::read(self.client, self.stack).await.ok()?;
+        stack_state.record.releases.last().map(|last| last.number)
     }
 }
 
-/// Words the loss of a lock for the user of a command.
-pub(super) fn explain(error: CallError, stack: &str) -> Error {
+/// Turns the error `lock_lost` into a message for the user. Other errors stay as they are.
+pub(super) fn explain_lock_loss(error: CallError, stack: &str) -> Error {
     if error.code() != Some("lock_lost") {
         return error.into();
     }
@@ -151,14 +151,15 @@ pub(super) fn explain(error: CallError, stack: &str) -> Error {
 
 /// The running release, if its caller has given up and it waits for nothing that may be converting data.
 async fn abandoned_release(client: &Client, stack: &str) -> Result<Option<u32>, Error> {
-    let shown = record::read(client, stack).await?;
-    let Some(number) = shown.running_release else { return Ok(None) };
-    let progress = client.release_progress(stack, number, u64::MAX).await?;
+    let stack_state = record::read(client, stack).await?;
+    let Some(number) = stack_state.running_release else { return Ok(None) };
+    let after_last_line = u64::MAX;
+    let progress = client.release_progress(stack, number, after_last_line).await?;
     if !progress.abandoned || progress.stage == Some(ReleaseStage::Undoing) {
         return Ok(None);
     }
-    let lrps = deployed::named(client, stack, &[]).await?;
-    let mut starting = lrps.iter().filter(|it| shown.unready.contains(&it.marker.service));
+    let lrps = deployed::named(client, stack, ALL_SERVICES).await?;
+    let mut starting = lrps.iter().filter(|it| stack_state.unready.contains(&it.marker.service));
     let has_starting_writer = starting.any(|it| handover::keeps_data(&it.lrp, &it.extras));
     let has_running_task =
         deployed::tasks(client, stack).await?.iter().any(|(_, task)| !deployed::has_ended(task));

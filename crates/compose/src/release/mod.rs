@@ -45,7 +45,7 @@ impl PreparedRelease {
             let number = self.upload(ticket, options, lock.client).await?;
             return Ok(Submitted::Running(number));
         }
-        Box::pin(self.run_here(options, signals, lock.client, observer)).await?;
+        Box::pin(self.execute_locally(options, signals, lock.client, observer)).await?;
         Ok(Submitted::Done)
     }
 
@@ -71,7 +71,7 @@ impl PreparedRelease {
         stream::iter(uploads).buffer_unordered(CALLS_AT_ONCE).try_collect::<()>().await?;
         let submitted =
             client.submit_release(&self.stack, ticket, &submission, options.request.as_deref()).await;
-        Ok(submitted.map_err(|error| lock::explain(error, &self.stack))?.number)
+        Ok(submitted.map_err(|error| lock::explain_lock_loss(error, &self.stack))?.number)
     }
 }
 

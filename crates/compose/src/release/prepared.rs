@@ -48,11 +48,12 @@ impl ApprovedPlan {
         let Self { mut plan, conflicts, copies } = self;
         // A killed command must leave no volume without an owner, so the record claims them before they exist.
         let existing = ExistingData::read(client).await?;
-        let declared = record::update(client, &plan.project.name, options.request.as_deref(), |shown| {
-            plan.declare(&mut shown.record, &existing);
-        });
+        let declared =
+            record::update(client, &plan.project.name, options.request.as_deref(), |stack_state| {
+                plan.add_to_record(&mut stack_state.record, &existing);
+            });
         match declared.await {
-            // A rollback must work nevertheless. Any other release is refused later.
+            // A full state is only a warning here, because a rollback must still work. Other releases fail later.
             Err(error) if error.code() == Some("state_full") => {
                 observer.warn(format!("cannot update the record of the stack: {error}"));
             }
@@ -92,7 +93,8 @@ impl ApprovedPlan {
                 .collect(),
             commit: plan.project.commit.clone(),
             rollback_to: None,
-            is_release: !options.only_prepares && (!changed_secrets.is_empty() || plan.has_news(options)),
+            is_release: !options.only_prepares
+                && (!changed_secrets.is_empty() || plan.needs_new_release(options)),
             changed_secrets,
         };
         Ok((release, plan.project))
@@ -101,7 +103,7 @@ impl ApprovedPlan {
 
 impl ProjectPlan {
     /// Adds the volumes and services of the plan to the record, and drops the kept builds that it replaces.
-    fn declare(&self, record: &mut ComposeRecord, existing: &ExistingData) {
+    fn add_to_record(&self, record: &mut ComposeRecord, existing: &ExistingData) {
         record::adopt(record, &self.survey.lrps, existing);
         for service in self.project.services.iter().filter(|service| self.effects.contains_key(&service.name))
         {
@@ -127,7 +129,7 @@ impl ProjectPlan {
         client: &Client,
         observer: &mut dyn Observer,
     ) -> Result<BTreeSet<String>, Error> {
-        let confirmed = self.replaced();
+        let confirmed = self.lrps_to_replace();
         let stored = plan::stored_secrets(&self.project, client).await?;
         for (name, secret) in &self.project.secrets {
             let stays = options.no_recreate && stored.iter().any(|it| it.name == *name);
@@ -137,7 +139,7 @@ impl ProjectPlan {
         }
         let now = plan::stored_secrets(&self.project, client).await?;
         self.decide(&now);
-        let mut unconfirmed = self.replaced();
+        let mut unconfirmed = self.lrps_to_replace();
         let is_confirmed = |service: &str| confirmed.iter().any(|lrp| lrp.marker.service == service);
         unconfirmed.retain(|lrp| !is_confirmed(&lrp.marker.service));
         classic::confirm_loss(client, &unconfirmed, observer).await?;
@@ -163,7 +165,7 @@ impl ProjectPlan {
             observer.status(format!(
                 "{}: pinned to {}: {}",
                 self.project.name,
-                self.survey.name_of(cell),
+                self.survey.machine_name(cell),
                 services.join(", ")
             ));
         }
@@ -174,7 +176,7 @@ impl ProjectPlan {
     }
 
     fn steps(&self, options: &UpOptions) -> Result<Vec<ReleaseStep>, Error> {
-        let givers = self.givers();
+        let givers = self.services_giving_up_volumes();
         let step = |service: &Service, action| {
             let mut step = execute::step(&service.name, action, &service.manifest, options.wait_max);
             step.after = service.conditions();
@@ -206,7 +208,7 @@ impl ProjectPlan {
             }
             steps.push(step);
         }
-        // The command of `run` waits only as its service would.
+        // `run` does not start its service, but waits for that service's dependencies.
         if options.only_prepares {
             for name in &options.services {
                 steps.push(step(self.project.service(name)?, ReleaseAction::Await));
@@ -216,16 +218,16 @@ impl ProjectPlan {
     }
 
     /// Whether the stack will differ from its newest release, or that has not succeeded.
-    fn has_news(&self, options: &UpOptions) -> bool {
-        let shown = &self.survey.shown;
-        let Some(newest) = shown.record.releases.last() else { return true };
-        let is_unsettled = newest.result != ReleaseResult::Succeeded && options.services.is_empty();
-        let has_leavers = !self.stops.is_empty() || !self.removals.is_empty();
+    fn needs_new_release(&self, options: &UpOptions) -> bool {
+        let stack_state = &self.survey.stack_state;
+        let Some(newest) = stack_state.record.releases.last() else { return true };
+        let retries_failed_release = newest.result != ReleaseResult::Succeeded && options.services.is_empty();
+        let stops_services = !self.stops.is_empty() || !self.removals.is_empty();
         let is_renewed = |(service, action): (&Service, &ServiceAction)| {
             *action == ServiceAction::Renew || self.has_new_rules(service)
         };
 
-        let mut running = shown.running.clone();
+        let mut running = stack_state.running.clone();
         for (name, service) in &mut running {
             if self.untouched.contains(name)
                 && let Some((_, count)) = options.scale.iter().rfind(|(other, _)| other == name)
@@ -241,8 +243,8 @@ impl ProjectPlan {
             }
             service.hosts = effect.after.lrp.routes.get(HOSTS).map(|json| json.get().to_owned());
         }
-        is_unsettled
-            || has_leavers
+        retries_failed_release
+            || stops_services
             || self.actions().any(is_renewed)
             || !newest.differences(&running).is_empty()
     }

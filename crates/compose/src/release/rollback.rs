@@ -7,7 +7,7 @@ use capstan_client::{
     cluster::{ComposeRelease, RollbackPlan, StackOperation},
 };
 
-use super::{follow::listed, lock::StackLock, prepared::PreparedRelease};
+use super::{follow::comma_separated, lock::StackLock, prepared::PreparedRelease};
 use crate::{
     Error, Observer, deployed, handover,
     plan::{ProjectPlan, UpOptions},
@@ -44,8 +44,9 @@ pub async fn rollback(
     client.compose_project(stack).await?;
     let planned = PlannedRollback::new(stack, to, client, observer).await?;
     planned.announce(client, observer).await?;
-    // The lock ends a running release, so the question comes first.
-    planned.confirm(&[], observer)?;
+    // Ask before taking the lock, because taking it ends a running release, even if the user then declines.
+    let none_accepted: &[String] = &[];
+    planned.confirm(none_accepted, observer)?;
 
     let request = options.request.as_deref();
     let lock =
@@ -77,7 +78,8 @@ pub(super) async fn plan_on_leader(
     };
     let planned = PlannedRollback::new(stack, entry.rollback_to, client, observer).await?;
     planned.confirm(accepted, observer)?;
-    let release = planned.prepare(options, None, client, observer).await?;
+    let no_lock_to_renew = None;
+    let release = planned.prepare(options, no_lock_to_renew, client, observer).await?;
     release.upload(ticket, options, client).await.map(drop)
 }
 
@@ -90,7 +92,7 @@ impl PlannedRollback {
     ) -> Result<Self, Error> {
         let survey = Survey::read(client, stack, &ExistingData::read(client).await?).await?;
         let history = format!("capstan compose -p {stack} history");
-        let to = to.or(survey.shown.rollback_target());
+        let to = to.or(survey.stack_state.rollback_target());
         let to = to.ok_or_else(|| {
             Error::refused(format!("{stack} has no earlier release that has succeeded"), &history)
         })?;
@@ -98,13 +100,13 @@ impl PlannedRollback {
             Error::refused(format!("cannot roll {stack} back to release {to}: {reason}"), &history)
         };
 
-        let record = &survey.shown.record;
+        let record = &survey.stack_state.record;
         let Some(release) = record.release(to).cloned() else {
             let has_existed = to > 0 && record.releases.iter().any(|release| release.number > to);
             let reason = if has_existed { "it is no longer kept" } else { "there is no such release" };
             return Err(refused(reason));
         };
-        let Some(effect) = survey.shown.rollbacks.iter().find(|plan| plan.to == to).cloned() else {
+        let Some(effect) = survey.stack_state.rollbacks.iter().find(|plan| plan.to == to).cloned() else {
             return Err(refused("it has not succeeded"));
         };
         if !effect.obstacles.is_empty() {
@@ -118,20 +120,26 @@ impl PlannedRollback {
     async fn announce(&self, client: &Client, observer: &mut dyn Observer) -> Result<(), Error> {
         let stack = &self.plan.project.name;
         let RollbackPlan { to, changes, stops, migrations, secrets, .. } = &self.effect;
-        observer.status(format!("{stack}: back to release {to}; services that change: {}", listed(changes)));
+        observer.status(format!(
+            "{stack}: back to release {to}; services that change: {}",
+            comma_separated(changes)
+        ));
         if !stops.is_empty() {
-            observer.note(format!("these services are not in release {to}, so they stop: {}", listed(stops)));
+            observer.note(format!(
+                "these services are not in release {to}, so they stop: {}",
+                comma_separated(stops)
+            ));
         }
         if !migrations.is_empty() {
             observer.warn(format!(
                 "a rollback does not undo the tasks that have run since: {}",
-                listed(migrations)
+                comma_separated(migrations)
             ));
         }
         if !secrets.is_empty() {
             observer.warn(format!(
                 "no rollback restores a secret, and these have changed since: {}; up sets an old value again",
-                listed(secrets)
+                comma_separated(secrets)
             ));
         }
         for (task, _) in
@@ -139,8 +147,8 @@ impl PlannedRollback {
         {
             observer.warn(format!("{task} still runs, and the rollback does not wait for it"));
         }
-        let unready = &self.plan.survey.shown.unready;
-        for lrp in self.plan.replaced().iter().filter(|lrp| unready.contains(&lrp.marker.service)) {
+        let unready = &self.plan.survey.stack_state.unready;
+        for lrp in self.plan.lrps_to_replace().iter().filter(|lrp| unready.contains(&lrp.marker.service)) {
             if handover::keeps_data(&lrp.lrp, &lrp.extras) {
                 observer.warn(format!(
                     "{} is not ready, and may still be converting its data",

@@ -16,12 +16,12 @@ use capstan_client::{
 
 pub use self::{copy::volume_name, place::place};
 use crate::{
-    Error, Observer, control,
+    ANY_VERSION, Error, NO_REQUEST, Observer, control,
     convert::secret_prefix,
     deployed::{self, DeployedLrp, Marker},
     down,
     plan::{ProjectPlan, UpOptions},
-    record::{self, ExistingData, or_default},
+    record::{self, ExistingData, ignore_not_found},
     release::{lock::StackLock, prepared::PreparedRelease},
     survey::Survey,
 };
@@ -50,7 +50,7 @@ pub fn start_order(manifests: Vec<Extended<LrpManifest>>) -> Vec<String> {
 pub async fn stop(guids: &[String], client: &Client, observer: &mut dyn Observer) -> Result<(), Error> {
     let mut services = Vec::new();
     for guid in guids {
-        let Some(lrp) = or_default(client.desired_lrp(guid).await.map(Some))? else { continue };
+        let Some(lrp) = ignore_not_found(client.desired_lrp(guid).await.map(Some))? else { continue };
         match Marker::of(&lrp.manifest.annotation) {
             Some(marker) => services.push(DeployedLrp {
                 marker,
@@ -69,23 +69,23 @@ pub async fn stop(guids: &[String], client: &Client, observer: &mut dyn Observer
 
 /// Undoes [`stop`] for one LRP, unless somebody has given it instances meanwhile.
 pub async fn resume(guid: &str, count: u32, client: &Client) -> Result<(), Error> {
-    let Some(lrp) = or_default(client.desired_lrp(guid).await.map(Some))? else { return Ok(()) };
+    let Some(lrp) = ignore_not_found(client.desired_lrp(guid).await.map(Some))? else { return Ok(()) };
     if lrp.manifest.instances > 0 {
         return Ok(());
     }
     if Marker::of(&lrp.manifest.annotation).is_none() {
         return scale(guid, count, client).await;
     }
-    let started = deployed::change(client, guid, |marker, instances| {
+    let started = deployed::edit_lrp(client, guid, |marker, instances| {
         marker.stopped = None;
         *instances = count.into();
     });
-    Ok(or_default(started.await)?)
+    Ok(ignore_not_found(started.await)?)
 }
 
 async fn scale(guid: &str, count: u32, client: &Client) -> Result<(), Error> {
     let update = DesiredLrpUpdate { instances: Some(count.into()), ..DesiredLrpUpdate::default() };
-    Ok(or_default(client.update_lrp(guid, &update).await)?)
+    Ok(ignore_not_found(client.update_lrp(guid, &update).await)?)
 }
 
 /// Returns a copy without named volumes and secrets, which the cluster can plan although those may be missing.
@@ -111,8 +111,8 @@ impl StackBackup {
     pub async fn check(&self, stack: &str, client: &Client) -> Result<(), Error> {
         for manifest in &self.manifests {
             let guid = &manifest.lrp.process_guid;
-            let planned = client.plan_extended_lrp(&without_data(manifest), None).await;
-            let existing = planned.map_err(|error| Error::from(error).of_service(guid))?.before;
+            let planned = client.plan_extended_lrp(&without_data(manifest), ANY_VERSION).await;
+            let existing = planned.map_err(|error| Error::from(error).attributed_to(guid))?.before;
             if let Some(other) = existing.filter(|existing| existing.lrp.domain != stack) {
                 let text = format!("the LRP {guid} exists in the domain {}", other.lrp.domain);
                 return Err(Error::refused(
@@ -121,11 +121,11 @@ impl StackBackup {
                 ));
             }
         }
-        let claimed = record::update(client, stack, None, |shown| {
+        let claimed = record::update(client, stack, NO_REQUEST, |stack_state| {
             for (name, volume) in
                 self.record.volumes.iter().filter(|(_, it)| it.kind != ComposeVolumeKind::Instance)
             {
-                shown.record.volumes.entry(name.clone()).or_insert_with(|| volume.clone());
+                stack_state.record.volumes.entry(name.clone()).or_insert_with(|| volume.clone());
             }
         });
         claimed.await.map(drop).map_err(Error::from)
@@ -178,15 +178,15 @@ impl StackBackup {
             client,
             stack,
             StackOperation::Restore,
-            None,
+            NO_REQUEST,
             WAIT_MAX,
             observer,
         )
         .await?;
         let submit = async {
-            let restored = record::update(client, stack, None, |shown| {
-                shown.record.tasks.clone_from(&self.record.tasks);
-                shown.record.services.extend(self.record.services.clone());
+            let restored = record::update(client, stack, NO_REQUEST, |stack_state| {
+                stack_state.record.tasks.clone_from(&self.record.tasks);
+                stack_state.record.services.extend(self.record.services.clone());
             });
             restored.await?;
             let survey = Survey::read(client, stack, &ExistingData::read(client).await?).await?;

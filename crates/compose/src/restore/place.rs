@@ -8,7 +8,7 @@ use capstan_client::{
 };
 
 use super::{StackBackup, volumes_of, without_data};
-use crate::{Error, Observer, survey::Survey};
+use crate::{ANY_VERSION, Error, Observer, survey::Survey};
 
 /// So many cells are tried for services that have no place yet.
 const CANDIDATES_MAX: usize = 8;
@@ -48,12 +48,12 @@ pub async fn place(
     let needs_fixed_cell = |manifest: &&Extended<LrpManifest>| {
         !manifest.lrp.cell.is_empty() || volumes_of(manifest).any(|it| wanted.contains_key(it))
     };
-    let homeless =
+    let unplaced =
         Vec::from_iter(manifests.iter().filter(needs_fixed_cell).filter(|it| cell_of(it, &cells).is_none()));
-    let needs_home = !homeless.is_empty() || wanted.keys().any(|name| !cells.contains_key(name));
+    let needs_home = !unplaced.is_empty() || wanted.keys().any(|name| !cells.contains_key(name));
     let earlier = wanted.values().flatten().next().cloned();
     let home = match chosen.or(earlier) {
-        None if needs_home => Some(emptiest(&survey, &homeless, client).await?),
+        None if needs_home => Some(emptiest(&survey, &unplaced, client).await?),
         home => home,
     };
     if let Some(home) = &home {
@@ -67,7 +67,7 @@ pub async fn place(
             let guid = &manifest.lrp.process_guid;
             observer.note(format!(
                 "{guid} moves to {}; if x-capstan.node names its old node, change that",
-                survey.name_of(&cell)
+                survey.machine_name(&cell)
             ));
             manifest.lrp.cell = cell;
         }
@@ -89,9 +89,9 @@ async fn emptiest(
         for service in services {
             let mut probe = without_data(service);
             probe.lrp.cell.clone_from(&cell.cell_id);
-            match client.plan_extended_lrp(&probe, None).await.map_err(Error::from) {
+            match client.plan_extended_lrp(&probe, ANY_VERSION).await.map_err(Error::from) {
                 Ok(plan) if plan.unplaced.is_some() => continue 'cells,
-                // Its image may be lost yet. The restore checks the manifest later.
+                // A refusal does not rule the cell out: the image may not be restored yet. A later check follows.
                 Err(error) if !error.is_refusal() => return Err(error),
                 _ => {}
             }

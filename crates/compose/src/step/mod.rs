@@ -24,7 +24,7 @@ use tokio::runtime::Runtime;
 
 use self::log::StepLog;
 use crate::{
-    Error, Observer, certificates,
+    ALL_SERVICES, Error, Observer, certificates,
     convert::Project,
     deployed::{self, DeployedLrp},
     files,
@@ -135,12 +135,12 @@ impl ComposeStep {
         let selection = self.selection(&files);
         let is_classic = false;
         files::converted(files::local_loader(&selection, &findings)?, &selection, is_classic);
-        // The server prints the notes.
+        // Report only if there are errors. Otherwise the server prints the notes when it deploys.
         if findings.has_errors() {
             let has_consent = false;
             findings.report(&mut StepLog::new(log, has_consent))?;
         }
-        // The node has another user. No third one can enter the directory of the archive.
+        // The archive is world-readable because the node runs as another user. Nobody else can enter its directory.
         let mut draft = DraftFile::create(archive.with_extension("part"), 0o644, &[])?.ignore_umask()?;
         let mut select = |path: &Path| files.select(path);
         if let Ok((_, Some(error))) | Err(error) = Packer::pack(&files.top, &[], &mut select, &mut draft.file)
@@ -172,7 +172,9 @@ impl ComposeStep {
             }
             let tasks = deployed::tasks(client, &self.project).await?;
             let mut urls = BTreeMap::from_iter(tasks.into_iter().map(|(name, _)| (name, Vec::new())));
-            for DeployedLrp { marker, lrp, .. } in deployed::named(client, &self.project, &[]).await? {
+            for DeployedLrp { marker, lrp, .. } in
+                deployed::named(client, &self.project, ALL_SERVICES).await?
+            {
                 let routes = client.explain_lrp(&lrp.process_guid).await?.routes;
                 for problem in routes.iter().filter_map(|route| route.problem.as_ref()) {
                     observer.warn(format!("{}: {problem}", marker.service));
@@ -202,7 +204,7 @@ impl ComposeStep {
 
     fn options(&self) -> UpOptions {
         let wait_secs = match self.wait_secs {
-            // The timeout ends the process, so a rollback needs a part of it.
+            // The step's timeout ends the process, so leave half of it for the rollback.
             Some(secs) if self.atomic => secs / 2,
             Some(secs) => secs,
             None => WAIT_SECS,

@@ -23,7 +23,7 @@ const ENTRIES_MAX: usize = 200_000;
 const SPARE_BYTES: usize = 8 * 1024;
 /// Ends the name of a volume that was created around older ones, and has nothing at their paths. Without it, the
 /// nested volumes are from 0.3.0, where each had data of its own.
-const REST: &str = ".rest";
+const REST_SUFFIX: &str = ".rest";
 
 /// The names of volumes, by local directory.
 pub(super) type DirVolumes = BTreeMap<PathBuf, String>;
@@ -40,7 +40,7 @@ pub(crate) struct LocalVolumes {
 impl LocalVolumes {
     /// Returns the volumes that the mount at `target` may use. Only a service with a single instance can share one of
     /// `others`. A deployed copy stays a copy if that volume is a leftover of an old release, which nothing uses.
-    pub(super) fn seen_by(&self, service: &Service, target: &str, loader: &Loader<'_>) -> DirVolumes {
+    pub(super) fn usable_by(&self, service: &Service, target: &str, loader: &Loader<'_>) -> DirVolumes {
         let is_copy = loader.existing.copies.contains(&(service.guid().to_owned(), target.to_owned()));
         let is_single =
             !service.has_replicas() && service.manifest.lrp.selector.is_empty() && service.pin != Pin::Any;
@@ -62,14 +62,14 @@ impl Converter<'_> {
         mounted: &BTreeSet<PathBuf>,
     ) -> LocalVolumes {
         if self.is_classic {
-            let written = writable.iter().map(|dir| (dir.clone(), self.dir_volume(dir))).collect();
+            let written = writable.iter().map(|dir| (dir.clone(), self.volume_name_for_dir(dir))).collect();
             return LocalVolumes { written, ..LocalVolumes::default() };
         }
         let mut others = self.existing_volumes(mounted);
         for dir in writable {
             if !dir.ancestors().any(|outer| others.contains_key(outer)) {
-                let suffix = if others.keys().any(|inner| inner.starts_with(dir)) { REST } else { "" };
-                others.insert(dir.clone(), self.dir_volume(dir) + suffix);
+                let suffix = if others.keys().any(|inner| inner.starts_with(dir)) { REST_SUFFIX } else { "" };
+                others.insert(dir.clone(), self.volume_name_for_dir(dir) + suffix);
             }
         }
         let written =
@@ -83,18 +83,18 @@ impl Converter<'_> {
         let is_mounted = |dir: &PathBuf| mounted.iter().any(|path| path.starts_with(dir));
         let mut volumes = DirVolumes::new();
         for (name, source) in existing.directories.get(self.name).into_iter().flatten() {
-            // A file in another directory of the checkout has more or fewer `..` in the same path.
             let mut dir = joined(top, source.as_ref());
-            let end = source.trim_start_matches("../");
-            if !is_mounted(&dir) && !end.is_empty() {
-                let mut candidates = top.ancestors().map(|above| above.join(end));
+            let path_tail = source.trim_start_matches("../");
+            // `source` may be relative to a compose file in another directory, so try it with other numbers of `..`.
+            if !is_mounted(&dir) && !path_tail.is_empty() {
+                let mut candidates = top.ancestors().map(|above| above.join(path_tail));
                 dir = candidates.find(|moved| is_mounted(moved) && !top.starts_with(moved)).unwrap_or(dir);
             }
             volumes.insert(dir, name.clone());
         }
         let ancestors = mounted.iter().flat_map(|path| path.ancestors());
         for dir in ancestors.filter(|dir| mounted.contains(*dir) || dir.starts_with(top)) {
-            let names = [self.dir_volume(dir), self.dir_volume(dir) + REST];
+            let names = [self.volume_name_for_dir(dir), self.volume_name_for_dir(dir) + REST_SUFFIX];
             if let Some(name) = names.into_iter().find(|name| existing.volumes.contains(name))
                 && !self.loader.is_file(dir)
             {
@@ -106,7 +106,7 @@ impl Converter<'_> {
     }
 
     /// A local path relative to the stack's directory, which is the same in every checkout.
-    fn source_of(&self, dir: &Path) -> String {
+    fn relative_to_stack_dir(&self, dir: &Path) -> String {
         for (levels_up, top) in self.loader.dir.ancestors().enumerate() {
             if let Ok(below) = dir.strip_prefix(top) {
                 return "../".repeat(levels_up) + &below.to_string_lossy();
@@ -115,7 +115,7 @@ impl Converter<'_> {
         String::new()
     }
 
-    fn dir_volume(&self, dir: &Path) -> String {
+    fn volume_name_for_dir(&self, dir: &Path) -> String {
         let home = self.loader.variables.get("HOME").and_then(|home| dir.strip_prefix(home).ok());
         let short = dir.strip_prefix(&self.loader.dir).ok().or(home).unwrap_or(dir);
         format!("{}-dir-{}", self.name, slug(&short.to_string_lossy())).trim_end_matches('-').to_owned()
@@ -148,7 +148,7 @@ impl LocalMount<'_> {
         let loader = self.converter.loader;
         let writable = self.writable;
         let MountItem { target, read_only, .. } = self.item;
-        let shown = loader.shown(path);
+        let shown = loader.display_path(path);
         let is_missing =
             may_be_missing && loader.disk.entry(path).is_err_and(|e| e.kind() == io::ErrorKind::NotFound);
         if !is_missing {
@@ -166,7 +166,7 @@ impl LocalMount<'_> {
         let is_writable_dir = !read_only && !is_file;
         let outer = outer.filter(|outer| *outer == path || is_writable_dir || self.may_share(outer));
         if let Some(outer) = outer {
-            let name = self.volume(outer, path, target)?;
+            let name = self.mount_volume(outer, path, target)?;
             let verb = if outer == path { "becomes" } else { "is in" };
             self.note(format!("{shown} {verb} the volume {name}; nothing is copied back"));
         } else if is_file {
@@ -186,10 +186,10 @@ impl LocalMount<'_> {
         for inner in writable.keys().filter(|inner| *inner != path) {
             let Ok(rest) = inner.strip_prefix(path) else { continue };
             let target = format!("{target}/{}", rest.display());
-            if outer.is_some_and(|outer| !writable[outer].ends_with(REST)) {
-                self.note(format!("is separate from the volume of {}", loader.shown(inner)));
+            if outer.is_some_and(|outer| !writable[outer].ends_with(REST_SUFFIX)) {
+                self.note(format!("is separate from the volume of {}", loader.display_path(inner)));
             } else if !self.is_hidden(&target) && self.may_share(inner) {
-                let name = self.volume(inner, inner, &target)?;
+                let name = self.mount_volume(inner, inner, &target)?;
                 self.note(format!("{target} is the volume {name}"));
             }
         }
@@ -215,16 +215,16 @@ impl LocalMount<'_> {
         let is_single = own.instances <= Some(1) && lrp.everywhere.is_none() && lrp.selector.is_empty();
         let may_share = is_single && !self.converter.is_classic;
         if !may_share {
-            self.note(format!("is separate from the volume of {}", self.converter.loader.shown(dir)));
+            self.note(format!("is separate from the volume of {}", self.converter.loader.display_path(dir)));
         }
         may_share
     }
 
     /// Mounts `path`, which is at or below the writable directory `dir`. Returns the name of the volume.
-    fn volume(&mut self, dir: &Path, path: &Path, target: &str) -> KeyResult<String> {
+    fn mount_volume(&mut self, dir: &Path, path: &Path, target: &str) -> KeyResult<String> {
         let loader = self.converter.loader;
         let node = self.item.node;
-        // The name of its volume would contain the absolute path, which differs for each try of the step.
+        // Outside the stack's directory the volume's name has the absolute path, which differs for each try of a step.
         if loader.is_step && !dir.starts_with(&loader.dir) {
             return Err(node.at.error("is outside the stack's directory", "use a named volume, or add :ro"));
         }
@@ -236,7 +236,7 @@ impl LocalMount<'_> {
             ..Mount::default()
         };
         let volume = Volume {
-            source: self.converter.source_of(dir),
+            source: self.converter.relative_to_stack_dir(dir),
             kind: VolumeKind::Directory,
             backup: None,
             at: node.at.clone(),
@@ -259,19 +259,19 @@ impl LocalMount<'_> {
         let before = self.service.manifest.clone();
         let mut entries = Vec::new();
         self.walk(path, String::new(), &mut entries)?;
-        if self.inline(&entries)? {
+        if self.try_inline(&entries)? {
             let is_private = |mode: u32| mode & 0o044 == 0;
             for entry in entries.iter().filter(|entry| entry.file_mode.is_some_and(is_private)) {
                 self.note(format!(
                     "{} is private, but the role read shows it; use secrets",
-                    loader.shown(&entry.path)
+                    loader.display_path(&entry.path)
                 ));
             }
             return Ok(());
         }
         self.service.manifest = before;
         if self.converter.is_classic {
-            let text = format!("{} does not fit into the 256 KiB of a manifest", loader.shown(path));
+            let text = format!("{} does not fit into the 256 KiB of a manifest", loader.display_path(path));
             return Err(self
                 .item
                 .node
@@ -280,7 +280,7 @@ impl LocalMount<'_> {
         }
         self.note(format!(
             "{} does not fit into the manifest, so up uploads it as an image",
-            loader.shown(path)
+            loader.display_path(path)
         ));
         let options = self.service.options(target);
         options.clone_from(&entries[0].options);
@@ -290,7 +290,7 @@ impl LocalMount<'_> {
     }
 
     /// Puts the entries into the manifest, and returns whether they fit.
-    fn inline(&mut self, entries: &[LocalEntry]) -> KeyResult<bool> {
+    fn try_inline(&mut self, entries: &[LocalEntry]) -> KeyResult<bool> {
         let is_classic = self.converter.is_classic;
         let mut total = 0;
         for LocalEntry { path, below, file_mode, options } in entries {
@@ -365,7 +365,7 @@ impl LocalMount<'_> {
     }
 
     fn unreadable(&self, path: &Path, error: &io::Error) -> Finding {
-        let text = format!("cannot read {}: {error}", self.converter.loader.shown(path));
+        let text = format!("cannot read {}: {error}", self.converter.loader.display_path(path));
         self.item.node.at.error(text, "create it, or correct its path")
     }
 
