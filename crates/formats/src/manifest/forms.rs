@@ -24,11 +24,11 @@ pub fn lrp_fields() -> Vec<&'static str> {
 /// # Errors
 /// Names the first field that is unknown, has the wrong type, or contradicts another.
 pub fn lrp(tree: &Tree) -> Result<DesiredLrpCreate, ParseError> {
-    expanded(tree, &[], ShortForms::expand_lrp)
+    read_with_short_forms(tree, &[], ShortForms::expand_lrp)
 }
 
 pub fn task(tree: &Tree) -> Result<Extended<TaskCreate>, ParseError> {
-    let task = expanded(tree, member_names::<Extras>(), ShortForms::expand_task)?;
+    let task = read_with_short_forms(tree, member_names::<Extras>(), ShortForms::expand_task)?;
     let read = [member_names::<ShortForms>(), member_names::<TaskCreate>()].concat();
     Ok(Extended::new(task, value::read(tree, &read)?))
 }
@@ -36,14 +36,14 @@ pub fn task(tree: &Tree) -> Result<Extended<TaskCreate>, ParseError> {
 pub fn versioned_lrp(tree: &Tree) -> Result<Extended<LrpManifest>, ParseError> {
     let own_fields = member_names::<OwnMembers>();
     let extra_fields = member_names::<Extras>();
-    let lrp = expanded(tree, &[own_fields, extra_fields].concat(), ShortForms::expand_lrp)?;
+    let lrp = read_with_short_forms(tree, &[own_fields, extra_fields].concat(), ShortForms::expand_lrp)?;
     let known = lrp_fields();
     let own = value::read(tree, &known)?;
     Ok(Extended::new(LrpManifest { lrp, own }, value::read(tree, &known)?))
 }
 
 /// Reads a manifest as `T`, and applies its short forms with `expand`. `others` are the fields that other types read.
-fn expanded<T: DeserializeOwned>(
+fn read_with_short_forms<T: DeserializeOwned>(
     tree: &Tree,
     others: &[&str],
     expand: fn(ShortForms, &mut T) -> Result<(), InvalidShortForm>,
@@ -75,7 +75,7 @@ fn expanded<T: DeserializeOwned>(
 /// of a manifest, but does not know the file.
 pub fn named(tree: &Tree, message: &str) -> Vec<(String, Position)> {
     let mut found = Vec::new();
-    search(tree, "", message, &mut found);
+    collect_named_fields(tree, "", message, &mut found);
     // The cluster gets the long form, so in its messages these are ordinary words.
     found.retain(|(path, _)| !matches!(path.as_str(), "name" | "run" | "user"));
     found
@@ -91,7 +91,7 @@ pub fn as_written(tree: &Tree, message: &str) -> String {
     written
 }
 
-fn search(tree: &Tree, path: &str, message: &str, found: &mut Vec<(String, Position)>) {
+fn collect_named_fields(tree: &Tree, path: &str, message: &str, found: &mut Vec<(String, Position)>) {
     match &tree.value {
         Value::Mapping(members) => {
             for (name, member) in members {
@@ -100,12 +100,12 @@ fn search(tree: &Tree, path: &str, message: &str, found: &mut Vec<(String, Posit
                 if has_name(message, long_form(&path)) {
                     found.push((path.clone(), name.at));
                 }
-                search(member, &path, message, found);
+                collect_named_fields(member, &path, message, found);
             }
         }
         Value::List(items) => {
             for (index, item) in items.iter().enumerate() {
-                search(item, &format!("{path}[{index}]"), message, found);
+                collect_named_fields(item, &format!("{path}[{index}]"), message, found);
             }
         }
         Value::Null | Value::Bool(_) | Value::Count(_) | Value::Number(_) | Value::Text(_) => {}

@@ -72,7 +72,7 @@ impl Error for ParseError {
 }
 
 impl<'a> Node<'a> {
-    fn wrong(self, wanted: &str) -> ParseError {
+    fn type_error(self, wanted: &str) -> ParseError {
         let Self { tree, path, .. } = self;
         let reason = match &tree.value {
             Value::Null => format!("{path} has no value; it must be {wanted}"),
@@ -82,7 +82,7 @@ impl<'a> Node<'a> {
     }
 
     fn string(self) -> Result<&'a str, ParseError> {
-        self.tree.literal().ok_or_else(|| self.wrong("a string; an empty one is \"\""))
+        self.tree.literal().ok_or_else(|| self.type_error("a string; an empty one is \"\""))
     }
 
     fn whole_number(self, least: i128, most: i128) -> Result<i128, ParseError> {
@@ -94,7 +94,7 @@ impl<'a> Node<'a> {
                 (0, 0x1_0000_0000..) => "a whole number, 0 or more".to_owned(),
                 _ => format!("a whole number from {least} to {most}"),
             };
-            self.wrong(&wanted)
+            self.type_error(&wanted)
         })
     }
 
@@ -105,7 +105,7 @@ impl<'a> Node<'a> {
                 Some(known) => format!("a mapping with keys such as {}", known.join(", ")),
                 None => "a mapping".to_owned(),
             };
-            return Err(self.wrong(&wanted));
+            return Err(self.type_error(&wanted));
         };
         let is_known = |name: &Text| match known {
             Some(known) => known.iter().chain(self.others).any(|field| *field == name.value),
@@ -147,7 +147,7 @@ impl<'de> Deserializer<'de> for Node<'_> {
     }
 
     fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ParseError> {
-        visitor.visit_bool(self.tree.flag().ok_or_else(|| self.wrong("true or false"))?)
+        visitor.visit_bool(self.tree.flag().ok_or_else(|| self.type_error("true or false"))?)
     }
 
     fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ParseError> {
@@ -172,7 +172,7 @@ impl<'de> Deserializer<'de> for Node<'_> {
             Value::Mapping(_) if self.path.is_env() => {
                 visitor.visit_seq(Items { parent: self, rest: [].iter().enumerate() })
             }
-            _ => Err(self.wrong("a list")),
+            _ => Err(self.type_error("a list")),
         }
     }
 
@@ -209,7 +209,7 @@ impl<'de> Deserializer<'de> for Node<'_> {
             Value::Null => visitor.visit_unit(),
             Value::List(_) => self.deserialize_seq(visitor),
             Value::Mapping(_) => self.deserialize_map(visitor),
-            _ if self.path.is_env() => Err(self.wrong("a mapping such as {NAME: value}")),
+            _ if self.path.is_env() => Err(self.type_error("a mapping such as {NAME: value}")),
             _ => self.deserialize_str(visitor),
         };
         read.map_err(|wrong| ParseError { at: wrong.at.or(Some(self.tree.at)), ..wrong })

@@ -20,12 +20,13 @@ use crate::yaml::Text;
 /// Builds a sequence that passed the static checks. Its nodes are in an order that their dependencies allow.
 pub(super) fn build(sequence: &ParsedSequence, order: &[NamedNode<'_>]) -> Sequence {
     let body = &sequence.body;
-    let places: BTreeMap<&str, usize> =
-        order.iter().enumerate().map(|(place, (name, _))| (name.value.as_str(), place)).collect();
-    let mut nodes: Vec<Node> = order.iter().map(|(name, node)| build_node(name, node, &places)).collect();
-    for place in 0..nodes.len() {
-        for dep in nodes[place].deps.clone() {
-            nodes[dep].dependents.push(place);
+    let index_by_name: BTreeMap<&str, usize> =
+        order.iter().enumerate().map(|(index, (name, _))| (name.value.as_str(), index)).collect();
+    let mut nodes: Vec<Node> =
+        order.iter().map(|(name, node)| build_node(name, node, &index_by_name)).collect();
+    for index in 0..nodes.len() {
+        for dep in nodes[index].deps.clone() {
+            nodes[dep].dependents.push(index);
         }
     }
     setters::record(&mut nodes);
@@ -79,7 +80,7 @@ fn build_rule(entry: &grammar::AclEntry) -> AclRule {
     }
 }
 
-fn build_node(name: &Text, node: &grammar::Node, places: &BTreeMap<&str, usize>) -> Node {
+fn build_node(name: &Text, node: &grammar::Node, index_by_name: &BTreeMap<&str, usize>) -> Node {
     let rename =
         |from: &Text, to: &Text| Rename { from: from.value.as_str().into(), to: to.value.as_str().into() };
     let passed_arg = |arg: &grammar::NodeArg| {
@@ -93,7 +94,7 @@ fn build_node(name: &Text, node: &grammar::Node, places: &BTreeMap<&str, usize>)
     let retry = node.retry.as_ref().map_or(0, |retry| retry.value);
     let written_wait = node.retry_wait.as_ref().and_then(timing_checks::wait);
     let default_wait = if retry > 0 { Some(Wait::zero()) } else { None };
-    let deps: BTreeSet<usize> = deps(node).map(|(dep, _)| places[dep]).collect();
+    let deps: BTreeSet<usize> = deps(node).map(|(dep, _)| index_by_name[dep]).collect();
     Node {
         name: name.value.as_str().into(),
         work: build_work(node),

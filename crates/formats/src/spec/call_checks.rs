@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     NOOP, Position, Rule,
-    checks::declared,
+    checks::declared_args,
     decode::{List, items},
     did_you_mean,
     finding::SequenceFindings,
     grammar::{Arg, Category, Node},
     nearest,
-    node_checks::passed,
+    node_checks::passed_args,
     parse::{Callee, ParsedSequence, ParsedSpecs},
     words::{invalid, null, quoted},
 };
@@ -25,7 +25,7 @@ pub(super) fn check(node: &Node, parsed: &ParsedSpecs, findings: &mut SequenceFi
             let Some(kind) = node.kind.as_ref().filter(|kind| !kind.value.is_empty()) else { return };
             match parsed.callee(&kind.value) {
                 // Only a branch may name a sequence that no file defines.
-                Callee::Noop | Callee::Unknown => unknown("type", kind, parsed, findings),
+                Callee::Noop | Callee::Unknown => report_unknown_sequence("type", kind, parsed, findings),
                 callee => callees.push((kind, callee)),
             }
         }
@@ -34,7 +34,7 @@ pub(super) fn check(node: &Node, parsed: &ParsedSpecs, findings: &mut SequenceFi
                 match target.as_ref().filter(|target| !target.value.is_empty()) {
                     None => findings.error(Rule::N3, value.at, null("eq", "the name of a sequence")),
                     Some(target) => match parsed.callee(&target.value) {
-                        Callee::Unknown => unknown("eq", target, parsed, findings),
+                        Callee::Unknown => report_unknown_sequence("eq", target, parsed, findings),
                         callee => callees.push((target, callee)),
                     },
                 }
@@ -47,7 +47,12 @@ pub(super) fn check(node: &Node, parsed: &ParsedSpecs, findings: &mut SequenceFi
 }
 
 /// Reports that `field` names a sequence that does not exist, and suggests a similar name.
-fn unknown(field: &str, name: &Text, parsed: &ParsedSpecs, findings: &mut SequenceFindings<'_>) {
+fn report_unknown_sequence(
+    field: &str,
+    name: &Text,
+    parsed: &ParsedSpecs,
+    findings: &mut SequenceFindings<'_>,
+) {
     let built_in = if field == "eq" { Some(NOOP) } else { None };
     let known = parsed.sequences.keys().map(|name| &**name).chain(built_in);
     let near = did_you_mean(&name.value, known);
@@ -57,7 +62,7 @@ fn unknown(field: &str, name: &Text, parsed: &ParsedSpecs, findings: &mut Sequen
 
 /// N14: each callee gets the args it requires.
 fn check_required(node: &Node, callees: &[(&Text, Callee<'_>)], findings: &mut SequenceFindings<'_>) {
-    let passed: BTreeSet<&str> = passed(node).map(|(name, _)| name).collect();
+    let passed: BTreeSet<&str> = passed_args(node).map(|(name, _)| name).collect();
     let mut checked = BTreeSet::new();
     for (name, callee) in callees.iter().filter_map(|(name, callee)| Some((name, callee.defined()?))) {
         if !checked.insert(&callee.name) {
@@ -67,8 +72,9 @@ fn check_required(node: &Node, callees: &[(&Text, Callee<'_>)], findings: &mut S
         for arg in names(required).filter(|arg| !passed.contains(arg)) {
             let message = format!("required arg '{arg}' of sequence '{}' is not among 'args'", name.value);
             // Suggests an arg with a similar name, unless the callee takes that one too.
-            let strays = passed.iter().copied().filter(|passed| !takes(callee, passed));
-            let near = nearest(arg, strays).map_or_else(String::new, |near| format!("; '{near}' is"));
+            let unexpected_args = passed.iter().copied().filter(|passed| !declares_arg(callee, passed));
+            let near =
+                nearest(arg, unexpected_args).map_or_else(String::new, |near| format!("; '{near}' is"));
             findings.error(Rule::N14, name.at, message + &near);
         }
     }
@@ -79,7 +85,7 @@ fn check_extra(node: &Node, callees: &[(&Text, Callee<'_>)], findings: &mut Sequ
     let mut taken = BTreeSet::new();
     for (_, callee) in callees {
         match callee {
-            Callee::Defined(sequence) if knows_args(sequence) => {
+            Callee::Defined(sequence) if has_known_args(sequence) => {
                 let args = sequence.body.args.as_ref();
                 taken.extend(names(args.and_then(|args| args.required.as_ref())));
                 taken.extend(names(args.and_then(|args| args.optional.as_ref())));
@@ -92,7 +98,7 @@ fn check_extra(node: &Node, callees: &[(&Text, Callee<'_>)], findings: &mut Sequ
         return;
     }
     let called: BTreeSet<&str> = callees.iter().map(|(name, _)| name.value.as_str()).collect();
-    let passed: BTreeMap<&str, Position> = passed(node).collect();
+    let passed: BTreeMap<&str, Position> = passed_args(node).collect();
     for (arg, at) in passed.into_iter().filter(|(arg, _)| !taken.contains(arg)) {
         let near = did_you_mean(arg, taken.iter().copied());
         let message = format!(
@@ -103,13 +109,13 @@ fn check_extra(node: &Node, callees: &[(&Text, Callee<'_>)], findings: &mut Sequ
     }
 }
 
-fn takes(callee: &ParsedSequence, arg: &str) -> bool {
-    declared(&callee.body).any(|declared| declared == arg)
+fn declares_arg(callee: &ParsedSequence, arg: &str) -> bool {
+    declared_args(&callee.body).any(|declared| declared == arg)
 }
 
 /// Whether every arg of a sequence was read and has a name.
-fn knows_args(sequence: &ParsedSequence) -> bool {
-    if !sequence.is_whole {
+fn has_known_args(sequence: &ParsedSequence) -> bool {
+    if !sequence.fits_grammar {
         return false;
     }
     let Some(args) = &sequence.body.args else { return true };
@@ -127,7 +133,7 @@ impl<'a> Callee<'a> {
     /// The sequence, if all of it was read.
     fn defined(self) -> Option<&'a ParsedSequence> {
         match self {
-            Self::Defined(sequence) if sequence.is_whole => Some(sequence),
+            Self::Defined(sequence) if sequence.fits_grammar => Some(sequence),
             Self::Defined(_) | Self::Noop | Self::Lost | Self::Unknown => None,
         }
     }

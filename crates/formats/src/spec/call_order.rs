@@ -18,11 +18,11 @@ use crate::yaml::Text;
 pub(super) fn callees_first<'a>(parsed: &'a ParsedSpecs, findings: &mut Findings) -> Vec<&'a ParsedSequence> {
     let mut callers: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     let mut unsorted_callees: BTreeMap<&str, usize> = BTreeMap::new();
-    for (name, sequence) in parsed.sequences.iter().filter(|(_, sequence)| sequence.is_whole) {
+    for (name, sequence) in parsed.sequences.iter().filter(|(_, sequence)| sequence.fits_grammar) {
         let called: BTreeSet<&str> = nodes(&sequence.body)
             .flat_map(|(_, node)| callees(node))
             .map(|called| called.value.as_str())
-            .filter(|called| parsed.sequences.get(*called).is_some_and(|called| called.is_whole))
+            .filter(|called| parsed.sequences.get(*called).is_some_and(|called| called.fits_grammar))
             .collect();
         unsorted_callees.insert(name, called.len());
         for callee in called {
@@ -43,7 +43,7 @@ pub(super) fn callees_first<'a>(parsed: &'a ParsedSpecs, findings: &mut Findings
             }
         }
     }
-    // Each of them gets this list, so all names would need quadratic memory.
+    // `quote` shortens the list. Each of these sequences repeats it, so the full list would need quadratic memory.
     let cycle = quote(&unsorted_callees.keys().copied().collect::<Vec<_>>().join(", "));
     for name in unsorted_callees.keys() {
         let sequence = &parsed.sequences[*name];

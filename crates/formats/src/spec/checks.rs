@@ -18,7 +18,7 @@ use crate::yaml::{MarkedValue, Text};
 /// Checks every sequence that fits the grammar by itself, and every node. Returns those that passed.
 pub(super) fn check<'a>(parsed: &'a ParsedSpecs, findings: &mut Findings) -> BTreeSet<&'a str> {
     let mut passed = BTreeSet::new();
-    for sequence in parsed.sequences.values().filter(|sequence| sequence.is_whole) {
+    for sequence in parsed.sequences.values().filter(|sequence| sequence.fits_grammar) {
         let mut findings = findings.of(sequence);
         let body = &sequence.body;
         check_args(body.args.as_ref(), &mut findings);
@@ -145,7 +145,7 @@ fn check_operations(entry: &AclEntry, admin: bool, at: Position, findings: &mut 
 /// S12, a warning: two nodes set the same arg, or one sets a declared arg.
 fn check_sets_unique<'a>(body: &'a Sequence, findings: &mut SequenceFindings<'a>) {
     let mut setters: BTreeMap<&str, String> =
-        declared(body).map(|arg| (arg, "declared by the sequence".to_owned())).collect();
+        declared_args(body).map(|arg| (arg, "declared by the sequence".to_owned())).collect();
     for (node, fields) in body.nodes.iter().flat_map(|nodes| &nodes.0) {
         findings.at_node(&node.value);
         let mut set_by_node = BTreeSet::new();
@@ -169,7 +169,7 @@ pub(super) fn set_name(set: &NodeSet) -> Option<&Text> {
 }
 
 /// The names of all args that a sequence declares.
-pub(super) fn declared(body: &Sequence) -> impl Iterator<Item = &str> {
+pub(super) fn declared_args(body: &Sequence) -> impl Iterator<Item = &str> {
     body.args
         .iter()
         .flat_map(|args| [&args.required, &args.optional, &args.fixed])

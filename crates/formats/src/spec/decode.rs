@@ -78,7 +78,7 @@ impl SpecReader {
     }
 
     /// Records a value of the wrong type.
-    pub(super) fn wrong(&mut self, tree: &Tree, field: &str, expected: &str) {
+    pub(super) fn report_wrong_type(&mut self, tree: &Tree, field: &str, expected: &str) {
         let found = tree.describe();
         self.note(
             Level::Error,
@@ -88,15 +88,21 @@ impl SpecReader {
     }
 
     /// Records a problem if a scalar could not be `read`.
-    fn or_wrong<T>(&mut self, read: Option<T>, tree: &Tree, field: &str, expected: &str) -> Option<T> {
+    fn or_report_wrong_type<T>(
+        &mut self,
+        read: Option<T>,
+        tree: &Tree,
+        field: &str,
+        expected: &str,
+    ) -> Option<T> {
         if read.is_none() {
-            self.wrong(tree, field, expected);
+            self.report_wrong_type(tree, field, expected);
         }
         read
     }
 
     /// Records an unknown key.
-    pub(super) fn unknown(&mut self, key: &Text, known: &[&str]) {
+    pub(super) fn report_unknown_key(&mut self, key: &Text, known: &[&str]) {
         // `arg` instead of `args` is a typo, even if another mapping has a field `arg`.
         let near = nearest(&key.value, known.iter().copied());
         let is_typo = near.is_some_and(|near| strsim::damerau_levenshtein(near, &key.value) == 1);
@@ -111,13 +117,13 @@ impl SpecReader {
     /// The entries of a mapping, with the last value of each key. Earlier ones are recorded as problems.
     pub(super) fn mapping<'t>(&mut self, tree: &'t Tree, field: &str) -> Option<Vec<(&'t Text, &'t Tree)>> {
         let Value::Mapping(entries) = &tree.value else {
-            self.wrong(tree, field, "a mapping");
+            self.report_wrong_type(tree, field, "a mapping");
             return None;
         };
-        let mut places = BTreeMap::new();
+        let mut index_by_key = BTreeMap::new();
         let mut last: Vec<Option<(&Text, &Tree)>> = Vec::with_capacity(entries.len());
         for (key, value) in entries {
-            if let Some(earlier) = places.insert(key.value.as_str(), last.len()) {
+            if let Some(earlier) = index_by_key.insert(key.value.as_str(), last.len()) {
                 self.repeated(key.at, &key.value);
                 last[earlier] = None;
             }
@@ -142,13 +148,13 @@ impl Decode for String {
             let message = format!("the curly quotes in field '{field}' belong to its text; write \" or '");
             reader.note(Level::Warning, tree.at, message);
         }
-        reader.or_wrong(tree.literal(), tree, field, "text").map(str::to_owned)
+        reader.or_report_wrong_type(tree.literal(), tree, field, "text").map(str::to_owned)
     }
 }
 
 impl Decode for bool {
     fn decode(tree: &Tree, field: &str, reader: &mut SpecReader) -> Option<Self> {
-        reader.or_wrong(tree.flag(), tree, field, "true or false")
+        reader.or_report_wrong_type(tree.flag(), tree, field, "true or false")
     }
 }
 
@@ -170,7 +176,7 @@ impl Decode for u32 {
             let message = format!("{number} in field '{field}' counts as {count}");
             reader.note(Level::Warning, tree.at, message);
         }
-        reader.or_wrong(count, tree, field, &format!("a whole number from 0 to {}", Self::MAX))
+        reader.or_report_wrong_type(count, tree, field, &format!("a whole number from 0 to {}", Self::MAX))
     }
 }
 
@@ -189,13 +195,13 @@ impl<T: Decode> Decode for MarkedValue<T> {
 impl<T: Decode> Decode for Vec<MarkedValue<Option<T>>> {
     fn decode(tree: &Tree, field: &str, reader: &mut SpecReader) -> Option<Self> {
         let Value::List(list) = &tree.value else {
-            reader.wrong(tree, field, "a list");
+            reader.report_wrong_type(tree, field, "a list");
             return None;
         };
         let item = |item: &Tree| match (T::MAIN_FIELD, item.literal()) {
             (Some(main), Some(name)) => {
                 let expected = format!("a mapping; write '- {main}: {}'", quote(name));
-                reader.wrong(item, field, &expected);
+                reader.report_wrong_type(item, field, &expected);
                 MarkedValue { value: None, at: item.at }
             }
             _ => MarkedValue { value: reader.optional(item, field), at: item.at },
@@ -255,7 +261,7 @@ macro_rules! mapping {
                 for (key, value) in reader.mapping(tree, field)? {
                     match key.value.as_str() {
                         $( $key => fields.$field = reader.optional(value, $key), )*
-                        _ => reader.unknown(key, Self::FIELDS),
+                        _ => reader.report_unknown_key(key, Self::FIELDS),
                     }
                 }
                 Some(fields)

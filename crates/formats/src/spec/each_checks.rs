@@ -8,7 +8,7 @@ use super::{
     finding::SequenceFindings,
     grammar::{self, Node},
     graph_checks::GraphResults,
-    node_checks::expected,
+    node_checks::expected_args,
     words::{duplicated, invalid, null},
 };
 
@@ -48,7 +48,7 @@ pub(super) fn check(node: &Node, findings: &mut SequenceFindings<'_>) {
             Some(_) => {}
         }
     }
-    let listed: BTreeSet<&str> = expected(node).map(|name| name.value.as_str()).collect();
+    let listed: BTreeSet<&str> = expected_args(node).map(|name| name.value.as_str()).collect();
     let given: BTreeSet<&str> = items(node.args.as_ref())
         .filter_map(|arg| arg.given.as_ref().or(arg.expected.as_ref()))
         .map(|given| given.value.as_str())

@@ -116,7 +116,7 @@ impl Decode for Ops {
                 Some(Self::Listed(ops.collect()))
             }
             _ => {
-                reader.wrong(tree, field, "a list of operations, or 'admin'");
+                reader.report_wrong_type(tree, field, "a list of operations, or 'admin'");
                 None
             }
         }

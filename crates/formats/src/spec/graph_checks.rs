@@ -48,11 +48,11 @@ fn check_sequence<'a>(
 ) -> Option<Sequence> {
     let order = order_nodes(&sequence.body, findings)?;
     let mut built = build::build(sequence, &order);
-    let declared = checks::declared(&sequence.body).collect();
+    let declared = checks::declared_args(&sequence.body).collect();
     let inputs = Inputs { declared, setters: setters::by_arg(&built.nodes), built: &built };
-    for (place, (name, node)) in order.iter().enumerate() {
+    for (index, (name, node)) in order.iter().enumerate() {
         findings.at_node(&name.value);
-        check_inputs(place, node, &inputs, findings);
+        check_inputs(index, node, &inputs, findings);
         check_outputs(node, checked, findings);
         retry_checks::check(node, checked, findings);
     }
@@ -69,20 +69,20 @@ struct Inputs<'a> {
 }
 
 impl Inputs<'_> {
-    /// Whether an arg is declared, or set by an ancestor of the node at this place.
-    fn has(&self, place: usize, arg: &str) -> bool {
-        self.declared.contains(arg) || self.built.nodes[place].setters.contains_key(arg)
+    /// Whether an arg is declared, or set by an ancestor of the node at this index.
+    fn has(&self, index: usize, arg: &str) -> bool {
+        self.declared.contains(arg) || self.built.nodes[index].setters.contains_key(arg)
     }
 
-    /// A suggestion for a missing arg of the node at this place.
-    fn help(&self, place: usize, arg: &str) -> String {
+    /// A suggestion for a missing arg of the node at this index.
+    fn hint_for_missing(&self, index: usize, arg: &str) -> String {
         /// Each node of a long chain may lack an arg, so only the nearest ancestors are searched for names.
         const ANCESTORS_MAX: usize = 100;
         let nodes = &self.built.nodes;
-        if let Some(setter) = self.setters.get(arg).into_iter().flatten().find(|setter| **setter != place) {
+        if let Some(setter) = self.setters.get(arg).into_iter().flatten().find(|setter| **setter != index) {
             return format!("; node {} sets it, but is not before this one: see 'deps'", nodes[*setter].name);
         }
-        let ancestors = self.built.ancestors(&nodes[place]).take(ANCESTORS_MAX);
+        let ancestors = self.built.ancestors(&nodes[index]).take(ANCESTORS_MAX);
         let set = ancestors.flat_map(|ancestor| &nodes[ancestor].sets).map(|set| &*set.to);
         did_you_mean(arg, self.declared.iter().copied().chain(set))
     }
@@ -90,14 +90,14 @@ impl Inputs<'_> {
 
 /// G1 and G2: every arg that a node uses is declared, or set by an ancestor.
 fn check_inputs(
-    place: usize,
+    index: usize,
     node: &grammar::Node,
     inputs: &Inputs<'_>,
     findings: &mut SequenceFindings<'_>,
 ) {
-    if let Some(condition) = node.condition.as_ref().filter(|arg| !inputs.has(place, &arg.value)) {
+    if let Some(condition) = node.condition.as_ref().filter(|arg| !inputs.has(index, &arg.value)) {
         let arg = &condition.value;
-        let help = inputs.help(place, &condition.value);
+        let help = inputs.hint_for_missing(index, &condition.value);
         let message = format!("'if: {arg}': job arg {arg} is not set{help}");
         findings.error(Rule::G1, condition.at, message);
     }
@@ -105,11 +105,11 @@ fn check_inputs(
     let given = items(node.args.as_ref()).filter_map(|arg| arg.given.as_ref().or(arg.expected.as_ref()));
     let given = given.map(|arg| (arg.value.as_str(), arg.at));
     let mut unset: BTreeMap<&str, Position> = BTreeMap::new();
-    for (arg, at) in lists.chain(given).filter(|(arg, _)| !inputs.has(place, arg)) {
+    for (arg, at) in lists.chain(given).filter(|(arg, _)| !inputs.has(index, arg)) {
         unset.entry(arg).or_insert(at);
     }
     for (arg, at) in unset {
-        let help = inputs.help(place, arg);
+        let help = inputs.hint_for_missing(index, arg);
         let message = format!("expected job args to be set by some previous node: {arg}{help}");
         findings.error(Rule::G2, at, message);
     }
@@ -136,11 +136,11 @@ fn check_outputs(node: &grammar::Node, checked: &GraphResults, findings: &mut Se
     }
     for arg in items(node.sets.as_ref()).filter_map(|set| set.arg.as_ref()) {
         let sets_it =
-            |callee: &Option<&Sequence>| callee.is_some_and(|it| sets(it).any(|set| set == arg.value));
+            |callee: &Option<&Sequence>| callee.is_some_and(|it| args_at_end(it).any(|set| set == arg.value));
         let without: BTreeSet<&str> =
             known.iter().filter(|(_, callee)| !sets_it(callee)).map(|(name, _)| *name).collect();
         if !without.is_empty() {
-            let set = known.iter().filter_map(|(_, callee)| *callee).flat_map(sets);
+            let set = known.iter().filter_map(|(_, callee)| *callee).flat_map(args_at_end);
             let near = did_you_mean(&arg.value, set.filter(|set| *set != arg.value));
             let message = format!(
                 "did not set job args declared in 'sets': {} is not set by {}{near}",
@@ -153,7 +153,7 @@ fn check_outputs(node: &grammar::Node, checked: &GraphResults, findings: &mut Se
 }
 
 /// All args at the end of a sequence: its own, and those that its nodes set.
-fn sets(sequence: &Sequence) -> impl Iterator<Item = &str> {
+fn args_at_end(sequence: &Sequence) -> impl Iterator<Item = &str> {
     let own = sequence.args.iter().map(|arg| &*arg.name);
     own.chain(sequence.nodes.iter().flat_map(|node| &node.sets).map(|set| &*set.to))
 }

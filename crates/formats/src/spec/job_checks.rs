@@ -13,7 +13,7 @@ use super::{
     finding::{Findings, SequenceFindings},
     grammar::{Category, Node},
     nearest,
-    node_checks::passed,
+    node_checks::passed_args,
     node_order::nodes,
     parse::ParsedSpecs,
     words::invalid,
@@ -64,7 +64,7 @@ impl JobSignature {
 
 /// Checks the job nodes of every sequence that fits the grammar.
 pub(super) fn check(parsed: &ParsedSpecs, jobs: &JobTypes, findings: &mut Findings) {
-    for sequence in parsed.sequences.values().filter(|sequence| sequence.is_whole) {
+    for sequence in parsed.sequences.values().filter(|sequence| sequence.fits_grammar) {
         let mut findings = findings.of(sequence);
         for (name, node) in nodes(&sequence.body).filter(|(_, node)| node.category() == Some(Category::Job)) {
             findings.at_node(&name.value);
@@ -110,10 +110,11 @@ impl OtherTypes {
 /// J2: the job gets the args that its type needs.
 fn check_args(node: &Node, needed: &[Arc<str>], findings: &mut SequenceFindings<'_>) {
     let Some(kind) = &node.kind else { return };
-    let given: BTreeSet<&str> = passed(node).map(|(name, _)| name).collect();
+    let given: BTreeSet<&str> = passed_args(node).map(|(name, _)| name).collect();
     for arg in needed.iter().filter(|arg| !given.contains(&***arg)) {
-        let strays = given.iter().copied().filter(|given| needed.iter().all(|needed| **needed != **given));
-        let near = nearest(arg, strays).map_or_else(String::new, |near| format!("; '{near}' is"));
+        let unexpected_args =
+            given.iter().copied().filter(|given| needed.iter().all(|needed| **needed != **given));
+        let near = nearest(arg, unexpected_args).map_or_else(String::new, |near| format!("; '{near}' is"));
         let message =
             format!("arg '{arg}', which job type '{}' needs, is not among 'args'{near}", kind.value);
         findings.error(Rule::J2, kind.at, message);
@@ -124,7 +125,7 @@ fn check_args(node: &Node, needed: &[Arc<str>], findings: &mut SequenceFindings<
 /// created; a warning if the type may set the arg, but does not promise to.
 fn check_sets(node: &Node, set: &[Arc<str>], sets_more: bool, findings: &mut SequenceFindings<'_>) {
     let Some(kind) = &node.kind else { return };
-    let given: BTreeSet<&str> = passed(node).map(|(name, _)| name).collect();
+    let given: BTreeSet<&str> = passed_args(node).map(|(name, _)| name).collect();
     for arg in items(node.sets.as_ref()).filter_map(|set| set.arg.as_ref()) {
         if given.contains(arg.value.as_str()) || set.iter().any(|set| **set == *arg.value) {
             continue;

@@ -19,7 +19,7 @@ pub(super) fn check(
     (jobs, source): (&JobTypes, SpecSource<'_>),
     findings: &mut Findings,
 ) {
-    let knows_all = !matches!(source, SpecSource::AdHoc(_));
+    let knows_all_request_types = !matches!(source, SpecSource::AdHoc(_));
     let level_for = |name: &str| {
         if source == SpecSource::Alone && !parsed.may_define(name) {
             Level::Warning
@@ -33,7 +33,7 @@ pub(super) fn check(
     }
     let requests = || built.values().filter(|sequence| sequence.is_request).map(|sequence| &*sequence.name);
     let unknown = |name: &str| {
-        let is_missing = knows_all && !parsed.may_define(name);
+        let is_missing = knows_all_request_types && !parsed.may_define(name);
         is_missing.then(|| format!("there is no request type '{name}'{}", did_you_mean(name, requests())))
     };
     let mut locks = BTreeMap::new();
@@ -51,13 +51,13 @@ pub(super) fn check(
         };
         for call in &mentions.requests {
             let problems = match built.get(&call.called) {
-                _ if knows_all && leads_to(&calls, &call.called, &call.from) => {
+                _ if knows_all_request_types && is_reachable(&calls, &call.called, &call.from) => {
                     vec![format!(
                         "'{}' would start itself through '{}'; remove one of the steps",
                         call.from, call.called
                     )]
                 }
-                Some(called) if knows_all => wrong_args(call, called),
+                Some(called) if knows_all_request_types => request_call_problems(call, called),
                 _ => unknown(&call.called).into_iter().collect(),
             };
             for problem in problems {
@@ -70,7 +70,7 @@ pub(super) fn check(
             }
         }
         for call in &mentions.job_types {
-            for (rule, problem) in wrong_job(call, jobs) {
+            for (rule, problem) in job_call_problems(call, jobs) {
                 add(Level::Error, rule, call.at, problem);
             }
         }
@@ -86,7 +86,7 @@ pub(super) fn check(
 }
 
 /// Whether `to` is `from`, or can be reached from it through `calls`.
-fn leads_to(calls: &BTreeMap<&str, BTreeSet<&str>>, from: &str, to: &str) -> bool {
+fn is_reachable(calls: &BTreeMap<&str, BTreeSet<&str>>, from: &str, to: &str) -> bool {
     let mut seen = BTreeSet::new();
     let mut pending = vec![from];
     while let Some(name) = pending.pop() {
@@ -97,7 +97,7 @@ fn leads_to(calls: &BTreeMap<&str, BTreeSet<&str>>, from: &str, to: &str) -> boo
     seen.contains(to)
 }
 
-fn wrong_args(call: &Call, called: &Sequence) -> Vec<String> {
+fn request_call_problems(call: &Call, called: &Sequence) -> Vec<String> {
     if !called.is_request {
         return vec![format!("'{}' is not a request; give it 'request: true'", call.called)];
     }
@@ -117,7 +117,7 @@ fn wrong_args(call: &Call, called: &Sequence) -> Vec<String> {
     problems
 }
 
-fn wrong_job(call: &Call, jobs: &JobTypes) -> Vec<(Rule, String)> {
+fn job_call_problems(call: &Call, jobs: &JobTypes) -> Vec<(Rule, String)> {
     let name = &call.called;
     match jobs.known.get(name) {
         Some(JobSignature::Described { args, .. }) => {

@@ -160,12 +160,12 @@ fn check_retry(node: &Node, findings: &mut SequenceFindings<'_>) {
 }
 
 /// The names under which a node gets args: those in `args`, and the elements of `each`.
-pub(super) fn passed(node: &Node) -> impl Iterator<Item = (&str, Position)> {
+pub(super) fn passed_args(node: &Node) -> impl Iterator<Item = (&str, Position)> {
     let elements = each_checks::entries(node).map(|entry| (entry.element, entry.at));
-    expected(node).map(|name| (name.value.as_str(), name.at)).chain(elements)
+    expected_args(node).map(|name| (name.value.as_str(), name.at)).chain(elements)
 }
 
 /// The names under which a node gets the args in `args`.
-pub(super) fn expected(node: &Node) -> impl Iterator<Item = &Text> {
+pub(super) fn expected_args(node: &Node) -> impl Iterator<Item = &Text> {
     items(node.args.as_ref()).filter_map(|arg| arg.expected.as_ref())
 }

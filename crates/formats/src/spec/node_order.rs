@@ -33,41 +33,43 @@ pub(super) fn order_nodes<'a>(
     let nodes: Vec<_> = nodes(body).collect();
     let known_deps =
         |(_, node): &NamedNode<'_>| deps(node).filter_map(|(dep, _)| names.get(dep).copied()).collect();
-    let before: Vec<Vec<usize>> = nodes.iter().map(known_deps).collect();
-    let mut after = vec![Vec::new(); nodes.len()];
-    for (place, deps) in before.iter().enumerate() {
+    let predecessors: Vec<Vec<usize>> = nodes.iter().map(known_deps).collect();
+    let mut successors = vec![Vec::new(); nodes.len()];
+    for (index, deps) in predecessors.iter().enumerate() {
         for dep in deps {
-            after[*dep].push(place);
+            successors[*dep].push(index);
         }
     }
-    let order = sorted(&before, &after);
+    let order = topological_order(&predecessors, &successors);
     if order.len() == nodes.len() {
         if !findings.is_clean() {
             return None;
         }
-        return Some(order.into_iter().map(|place| nodes[place]).collect());
+        return Some(order.into_iter().map(|index| nodes[index]).collect());
     }
     // Nodes in a cycle or between two cycles can be sorted from neither end.
-    let outside: BTreeSet<usize> = order.into_iter().chain(sorted(&after, &before)).collect();
+    let outside: BTreeSet<usize> =
+        order.into_iter().chain(topological_order(&successors, &predecessors)).collect();
     let cycle: Vec<&Text> =
-        (0..nodes.len()).filter(|place| !outside.contains(place)).map(|place| nodes[place].0).collect();
+        (0..nodes.len()).filter(|index| !outside.contains(index)).map(|index| nodes[index].0).collect();
     let names: Vec<&str> = cycle.iter().map(|name| name.value.as_str()).collect();
     let message = format!("cyclical dependencies found amongst: [{}]", names.join(" "));
     findings.error(Rule::G4, cycle[0].at, message);
     None
 }
 
-/// Sorts the positions of nodes topologically, and otherwise ascending. `before` and `after` have the direct
-/// predecessors and successors of each node. Nodes in or behind a cycle are left out.
-fn sorted(before: &[Vec<usize>], after: &[Vec<usize>]) -> Vec<usize> {
-    let mut awaited: Vec<usize> = before.iter().map(Vec::len).collect();
-    let mut ready: BTreeSet<usize> = (0..before.len()).filter(|place| awaited[*place] == 0).collect();
+/// Sorts the positions of nodes topologically, and otherwise ascending. Both slices have the direct
+/// neighbours of each node. Nodes in or behind a cycle are left out.
+fn topological_order(predecessors: &[Vec<usize>], successors: &[Vec<usize>]) -> Vec<usize> {
+    let mut unsorted_predecessors: Vec<usize> = predecessors.iter().map(Vec::len).collect();
+    let mut ready: BTreeSet<usize> =
+        (0..predecessors.len()).filter(|index| unsorted_predecessors[*index] == 0).collect();
     let mut order = Vec::new();
-    while let Some(place) = ready.pop_first() {
-        order.push(place);
-        for next in &after[place] {
-            awaited[*next] -= 1;
-            if awaited[*next] == 0 {
+    while let Some(index) = ready.pop_first() {
+        order.push(index);
+        for next in &successors[index] {
+            unsorted_predecessors[*next] -= 1;
+            if unsorted_predecessors[*next] == 0 {
                 ready.insert(*next);
             }
         }

@@ -52,7 +52,7 @@ pub(super) struct ParsedSequence {
     /// The part that could be read.
     pub(super) body: Sequence,
     /// Whether the whole sequence fits the grammar. Otherwise later checks skip it.
-    pub(super) is_whole: bool,
+    pub(super) fits_grammar: bool,
     pub(super) options: SequenceOptions,
 }
 
@@ -257,7 +257,7 @@ fn read_sequences(tree: &Tree, file: &Arc<str>, parsed: &mut ParsedSpecs, reader
     for (name, tree) in sequences(tree, reader) {
         let at = name.at;
         let name = Arc::<str>::from(name.value.as_str());
-        // Specs that an older release accepted keep their meaning.
+        // In specs that an older release accepted, a sequence wins over a steps file of the same name, as it did then.
         if parsed.strict_level == Level::Warning {
             parsed.steps.remove(&name);
         }
@@ -271,12 +271,13 @@ fn read_sequences(tree: &Tree, file: &Arc<str>, parsed: &mut ParsedSpecs, reader
         if matches!(tree.value, Value::Null) {
             reader.note(Level::Error, at, format!("sequence '{name}' is empty"));
         }
-        let is_whole = reader.errors == errors_before;
+        let fits_grammar = reader.errors == errors_before;
         let options = sequence_options::read(reader, &name, tree, &body);
         reader.sequence = None;
-        parsed
-            .sequences
-            .insert(name.clone(), ParsedSequence { name, file: file.clone(), at, body, is_whole, options });
+        parsed.sequences.insert(
+            name.clone(),
+            ParsedSequence { name, file: file.clone(), at, body, fits_grammar, options },
+        );
     }
 }
 
@@ -292,7 +293,10 @@ fn sequences<'t>(file: &'t Tree, reader: &mut SpecReader) -> Vec<(&'t yaml::Text
             let message = "unknown field 'jobs' is ignored; write 'steps', a mapping from names to steps";
             reader.note(Level::Warning, key.at, message.to_owned());
         } else if key.value != FIELD {
-            reader.unknown(key, if file.get(FIELD).is_some() { &[FIELD] } else { &[FIELD, "steps"] });
+            reader.report_unknown_key(
+                key,
+                if file.get(FIELD).is_some() { &[FIELD] } else { &[FIELD, "steps"] },
+            );
         } else if !matches!(value.value, Value::Null) {
             found = reader.mapping(value, FIELD).unwrap_or_default();
         }

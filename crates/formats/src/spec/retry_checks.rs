@@ -12,7 +12,7 @@ use super::{
 pub(super) fn check(node: &grammar::Node, checked: &GraphResults, findings: &mut SequenceFindings<'_>) {
     let Some(outer) = node.retry.as_ref().filter(|retry| retry.value > 0) else { return };
     let called = callees(node).filter_map(|name| checked.get(name.value.as_str())?.as_ref());
-    if let Some((inside, inner)) = retried(called.collect(), checked) {
+    if let Some((inside, inner)) = find_retried_call(called.collect(), checked) {
         let message = format!(
             "'retry: {}' encloses 'retry: {}' of node {} in sequence '{}': a failure there leads to up to {} tries",
             outer.value,
@@ -26,7 +26,7 @@ pub(super) fn check(node: &grammar::Node, checked: &GraphResults, findings: &mut
 }
 
 /// A node that retries a sequence, in these sequences or in those they call.
-fn retried<'a>(
+fn find_retried_call<'a>(
     mut pending: Vec<&'a Sequence>,
     checked: &'a GraphResults,
 ) -> Option<(&'a Sequence, &'a Node)> {

@@ -13,9 +13,9 @@ use super::{Node, NodeWork};
 /// The positions of the nodes that set each arg, ascending.
 pub(super) fn by_arg(nodes: &[Node]) -> BTreeMap<Arc<str>, Vec<usize>> {
     let mut setters = BTreeMap::<_, Vec<_>>::new();
-    for (place, node) in nodes.iter().enumerate() {
+    for (index, node) in nodes.iter().enumerate() {
         for set in &node.sets {
-            setters.entry(set.to.clone()).or_default().push(place);
+            setters.entry(set.to.clone()).or_default().push(index);
         }
     }
     setters
@@ -26,23 +26,23 @@ pub(super) fn record(nodes: &mut [Node]) {
     let by_arg = by_arg(nodes);
     // All nodes from this position up to the present one are its ancestors.
     let mut chain_start = 0;
-    for place in 0..nodes.len() {
-        let node = &nodes[place];
-        if node.deps.last().is_none_or(|dep| dep + 1 != place) {
-            chain_start = place;
+    for index in 0..nodes.len() {
+        let node = &nodes[index];
+        if node.deps.last().is_none_or(|dep| dep + 1 != index) {
+            chain_start = index;
         }
         let condition =
             if let NodeWork::Conditional(condition) = &node.work { Some(&condition.arg) } else { None };
         let used = node.args.iter().chain(&node.each).map(|arg| &arg.from).chain(condition);
         let found = used.filter_map(|arg| {
             let setters = by_arg.get(arg)?;
-            let earlier = &setters[..setters.partition_point(|setter| *setter < place)];
+            let earlier = &setters[..setters.partition_point(|setter| *setter < index)];
             let last = *earlier.last()?;
             let setter = if last >= chain_start { last } else { search(nodes, node, arg, earlier)? };
             Some((arg.clone(), setter))
         });
         let found = found.collect();
-        nodes[place].setters = found;
+        nodes[index].setters = found;
     }
 }
 
@@ -50,13 +50,13 @@ pub(super) fn record(nodes: &mut [Node]) {
 fn search(nodes: &[Node], node: &Node, arg: &str, setters: &[usize]) -> Option<usize> {
     let mut pending: BTreeSet<usize> = node.deps.iter().copied().collect();
     loop {
-        let place = pending.pop_last().filter(|place| *place >= setters[0])?;
-        if setters.binary_search(&place).is_ok() {
-            return Some(place);
+        let index = pending.pop_last().filter(|index| *index >= setters[0])?;
+        if setters.binary_search(&index).is_ok() {
+            return Some(index);
         }
-        match nodes[place].setters.get(arg) {
+        match nodes[index].setters.get(arg) {
             Some(setter) => pending.extend([setter]),
-            None => pending.extend(&nodes[place].deps),
+            None => pending.extend(&nodes[index].deps),
         }
     }
 }

@@ -116,7 +116,7 @@ impl StepsReader<'_> {
             let arg = if key == "expected_status" { "expectedStatus" } else { key };
             let Some(tree) = fields.get(key) else { continue };
             let value = self.data(tree, key, visible);
-            // In lines of text, a value with a line break would add a header.
+            // Headers must be a mapping: in a single string, a value with a line break could inject a header.
             if key == "headers" && !matches!(value, Data::Mapping(_)) {
                 self.reader.unexpected(tree, key, "a mapping such as {Accept: text/plain}");
             }

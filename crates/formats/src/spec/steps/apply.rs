@@ -23,9 +23,9 @@ impl StepsReader<'_> {
         let manifest = match (&tree.value, tree.get("file")) {
             (Value::Mapping(_), None) => {
                 self.data(tree, "apply", visible);
-                if let Some(reason) = wrong_field(tree) {
+                if let Some(reason) = check_field_names(tree) {
                     self.reader.fail(Rule::P1, tree.at, format!("'apply': {reason}"));
-                } else if let Some(ParseError { at: Some(at), reason }) = wrong_value(tree.clone()) {
+                } else if let Some(ParseError { at: Some(at), reason }) = find_invalid_value(tree.clone()) {
                     self.reject_if_new(Rule::P1, at, format!("'apply': {reason}"));
                 }
                 Some(tree.clone())
@@ -43,16 +43,16 @@ impl StepsReader<'_> {
     /// Reads the manifest that `file` names, applies the overrides in `set`, and checks the result.
     fn changed_manifest(&mut self, file: &Tree, set: Option<&Tree>, visible: &NamesInScope) -> Option<Tree> {
         // `in_file` has only the positions in the manifest's file, and `tree` only those in the spec.
-        let mut trees = self.manifest(file).map(|in_file| (outside(&in_file), in_file));
+        let mut trees = self.manifest(file).map(|in_file| (without_positions(&in_file), in_file));
         let changes = set.map(|set| self.reader.entries(set, "set", "{instances: 3}"));
         for (path, value) in changes.into_iter().flatten() {
-            // This checks its keys and expressions.
+            // Called only to report errors in the keys and expressions of the value.
             self.data(value, &path.value, visible);
             let Some((tree, in_file)) = &mut trees else { continue };
             let reason = if path.value.split('.').count() > PARTS_MAX {
                 format!("it has more than {PARTS_MAX} parts")
             } else if let Err(error) = manifest::set(tree, &path.value, value.clone())
-                .and_then(|()| manifest::set(in_file, &path.value, outside(value)))
+                .and_then(|()| manifest::set(in_file, &path.value, without_positions(value)))
             {
                 error.to_string()
             } else {
@@ -61,7 +61,7 @@ impl StepsReader<'_> {
             self.reader.fail(Rule::P7, path.at, format!("cannot set '{}': {reason}", quote(&path.value)));
         }
         let (tree, in_file) = trees?;
-        match (wrong_value(in_file), set) {
+        match (find_invalid_value(in_file), set) {
             (Some(error), Some(set)) if error.at == Some(OUTSIDE) => {
                 self.reject_if_new(Rule::P7, set.at, format!("'set': {}", error.reason));
             }
@@ -89,7 +89,7 @@ impl StepsReader<'_> {
                 reader.data(&tree, "the manifest", None);
                 let problem =
                     reader.problems.pop().map(|last| format!("line {}: {}", last.at.line, last.message));
-                let Some(reason) = problem.or_else(|| wrong_field(&tree)) else {
+                let Some(reason) = problem.or_else(|| check_field_names(&tree)) else {
                     if let Some(error) = tags.first().map(manifest::dropped_tag) {
                         self.reject_if_new(Rule::P7, file.at, format!("'{}': {error}", quote(&name)));
                     }
@@ -103,7 +103,7 @@ impl StepsReader<'_> {
     }
 }
 
-fn outside(tree: &Tree) -> Tree {
+fn without_positions(tree: &Tree) -> Tree {
     let mut copy = tree.clone();
     copy.mark_as_outside();
     copy
@@ -111,7 +111,7 @@ fn outside(tree: &Tree) -> Tree {
 
 /// Reads a manifest as its job will, but without the fields that expressions set. The error for a missing field has
 /// no position, and does not count.
-fn wrong_value(mut tree: Tree) -> Option<ParseError> {
+fn find_invalid_value(mut tree: Tree) -> Option<ParseError> {
     keep_constants(&mut tree);
     manifest::forms::versioned_lrp(&tree).err().filter(|error| error.at.is_some())
 }
@@ -130,7 +130,7 @@ fn keep_constants(tree: &mut Tree) -> bool {
 }
 
 /// Checks the names of the top-level fields.
-fn wrong_field(tree: &Tree) -> Option<String> {
+fn check_field_names(tree: &Tree) -> Option<String> {
     let known = manifest::forms::lrp_fields();
     let names: Vec<&str> = tree.fields().map(|(name, _)| name).collect();
     if names.contains(&"services") {
@@ -149,7 +149,7 @@ fn to_data(tree: &Tree, path: &Path<'_>) -> Data {
     let string = |text: &str| Data::Literal(JsonText::string(text));
     let fields = tree.fields().map(|(key, value)| (key, to_data(value, &Path::Member(path, key))));
     match &tree.value {
-        // The args of a job have sorted keys, but variables keep their order on all paths.
+        // The args of a job have sorted keys, so an unsorted `env` becomes a list, which keeps its order.
         Value::Mapping(_) if path.is_env() && !tree.fields().map(|(name, _)| name).is_sorted() => {
             let variable = |(name, value)| vec![("name".into(), string(name)), ("value".into(), value)];
             Data::List(fields.map(variable).map(Data::Mapping).collect())
