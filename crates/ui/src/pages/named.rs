@@ -40,7 +40,7 @@ impl ListLayout {
         let Self { title, id, columns, none, same } = self;
         let field = find(&format!("/ui/{id}"), "name", &shown.name, "Find: a part of a name");
         let rows = shown.first.iter().map(row).map(|(name, cells)| {
-            // Names may have other characters than an id.
+            // Hash the name, because it may have characters that an HTML id must not have.
             let id = format!("n-{:016x}", xxh3_64(name.as_bytes()));
             Row::new(&id, html! { tr id=(id) { (cells) } })
         });

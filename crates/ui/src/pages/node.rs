@@ -23,7 +23,7 @@ use super::{
         seen::{ObservedNode, cannot_drain, restarts},
     },
     events,
-    process::{instances::state, moment},
+    process::{instances::state, time_from_nanos},
     requests::{ListedRequest, table},
     usage,
 };
@@ -94,7 +94,7 @@ pub fn page(shown: &Node) -> Page {
 }
 
 /// The first facts below the title.
-fn identity(shown: &Node) -> Vec<Markup> {
+fn identity_facts(shown: &Node) -> Vec<Markup> {
     let Node { machine, host, .. } = shown;
     let labels = words::labels(&machine.labels, machine.reserved);
     let mut facts = vec![html! { a href="/ui/cluster" { "All nodes" } }, html! { (machine.kind.name()) }];
@@ -114,7 +114,7 @@ fn top(shown: &Node, seen: &ObservedNode<'_>, title: &str) -> Markup {
         None => seen.actions(),
         Some(refused) => cannot_drain(refused),
     };
-    let mut facts = identity(shown);
+    let mut facts = identity_facts(shown);
     facts.extend(seen.known.map(|known| html! { "callers use " (known.http) }));
     let peers = seen.known.map(|known| &known.address).or(seen.member.map(|member| &member.address));
     facts.extend(peers.map(|address| html! { "other nodes use " (address) }));
@@ -137,7 +137,7 @@ fn problems(shown: &Node, seen: &ObservedNode<'_>) -> Markup {
     let rest = html! { @if seen.is_drained() { a.go href="/ui/cluster#drains" { "What is left here" } } };
     html! {
         @if let Some(cell) = restarting {
-            (problem(StatusStyle::Again, "restarts", restart_now(cell), None, html! {}))
+            (problem(StatusStyle::Again, "restarts", restart_effect(cell), None, html! {}))
         } @else if let Some(error) = seen.error() {
             (failure(&format!("Node {} does not respond: {error}", seen.name())))
         }
@@ -149,7 +149,7 @@ fn problems(shown: &Node, seen: &ObservedNode<'_>) -> Markup {
 }
 
 /// The effect of a restart on the work of the node.
-fn restart_now(cell: &CellStatus) -> Markup {
+fn restart_effect(cell: &CellStatus) -> Markup {
     let work = [count(cell.instances, "instance"), count(cell.tasks, "task")].join(" and ");
     html! {
         "This node restarts. Its " (work) " continue. If it does not return soon, the cluster "
@@ -240,7 +240,7 @@ fn instance_row(instance: &HostedInstance, now: UtcTime) -> Row {
                     " " small.dim { "no other node: " (instance.replacement_error) }
                 }
             }
-            td data-name="Since" { (since(moment(instance.since), now)) }
+            td data-name="Since" { (since(time_from_nanos(instance.since), now)) }
             td data-name="Memory" {
                 @if let Some(usage) = instance.usage { (size(memory_mib(usage.memory_bytes))) }
             }

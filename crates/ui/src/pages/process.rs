@@ -148,7 +148,7 @@ fn top(shown: &Process) -> Markup {
         let state = badge(StatusStyle::Stopped, "Deleted");
         return head(guid, state, html! {}, &[html! { "Its last instances stop." }]);
     };
-    let running = running(shown);
+    let running = count_running(shown);
     let wanted = desired.instances();
     let style = if running == wanted as usize {
         StatusStyle::Good
@@ -162,7 +162,7 @@ fn top(shown: &Process) -> Markup {
 }
 
 /// The number of desired indices with a running instance.
-fn running(shown: &Process) -> usize {
+fn count_running(shown: &Process) -> usize {
     let records = shown.explanation.records.iter();
     let running =
         records.filter(|record| record.state == ActualLrpState::Running && shown.is_desired(record));
@@ -188,7 +188,7 @@ enum Move {
 }
 
 /// The indices with two instances.
-fn moving(shown: &Process) -> BTreeMap<u32, Move> {
+fn moving_indices(shown: &Process) -> BTreeMap<u32, Move> {
     let by_index = shown.explanation.records.chunk_by(|one, next| one.index == next.index);
     let moving = by_index.filter_map(|records| {
         let new = records.first()?;
@@ -219,7 +219,7 @@ fn actions(shown: &Process, wanted: u32) -> Markup {
     let ask = format!("Delete {guid}? All its instances stop, and nothing starts it again.");
     let delete = Action {
         method: "DELETE",
-        // The button "Scale" shows the reason for all, if there is one.
+        // An empty reason only disables the button: "Scale" shows the real one. With `everywhere` there is no "Scale".
         refused: shown
             .refused
             .clone()
@@ -229,13 +229,13 @@ fn actions(shown: &Process, wanted: u32) -> Markup {
     };
     html! {
         @if !shown.is_everywhere() { (scale.button()) }
-        @if let Some(restart) = restart(shown, wanted) { (restart.button()) }
+        @if let Some(restart) = restart_action(shown, wanted) { (restart.button()) }
         (delete.button())
     }
 }
 
 /// Returns the button that replaces all instances; `None` if there are none, or an update replaces them anyway.
-fn restart(shown: &Process, wanted: u32) -> Option<Action> {
+fn restart_action(shown: &Process, wanted: u32) -> Option<Action> {
     let LrpExplanation { process_guid: guid, update, .. } = &shown.explanation;
     let is_updating = update.as_ref().is_some_and(|update| update.stage != UpdateStage::Complete);
     if !shown.can_restart || is_updating || wanted == 0 {
@@ -266,7 +266,7 @@ fn facts(shown: &Process, desired: &DesiredLrp) -> Vec<Markup> {
         .routes
         .iter()
         .filter(|(name, _)| !is_shown_as_url(name))
-        .map(|(name, value)| route(name, value.get()));
+        .map(|(name, value)| route_label(name, value.get()));
     let routes: Vec<String> = routes.collect();
     let has_image = matches!(Image::from_rootfs(&lrp.rootfs), Some(Ok(_)));
     let version_link = match update {
@@ -308,7 +308,7 @@ fn placement(desired: &ExplainedDesire) -> Option<Markup> {
 }
 
 /// The host names of a route, as routers of Cloud Foundry read it. Other routes are shown as they are.
-fn route(name: &str, json: &str) -> String {
+fn route_label(name: &str, json: &str) -> String {
     let value: Value = serde_json::from_str(json).unwrap_or_default();
     let entries = value.as_array().into_iter().flatten();
     let names = entries.filter_map(|entry| entry["hostnames"].as_array()).flatten();
@@ -333,6 +333,6 @@ fn commands(shown: &Process) -> Markup {
 }
 
 /// Times of LRPs are Unix nanoseconds.
-pub(super) fn moment(unix_nanos: i64) -> UtcTime {
+pub(super) fn time_from_nanos(unix_nanos: i64) -> UtcTime {
     UtcTime::from_unix_nanos(u64::try_from(unix_nanos).unwrap_or_default())
 }

@@ -151,12 +151,12 @@ fn top(shown: &Processes) -> Markup {
         html! { @if shown.tasks > 0 { a.go href="/ui/tasks" { (count(shown.tasks as u64, "task")) } } };
     html! {
         (head("Processes", state, tasks, &[]))
-        div.choices { (filter.choices("/ui/processes")) (create()) }
+        div.choices { (filter.choices("/ui/processes")) (create_menu()) }
     }
 }
 
 /// Manifests are files, so only the command line creates processes.
-fn create() -> Markup {
+fn create_menu() -> Markup {
     html! {
         details.menu id="create" {
             summary { "Create" }
@@ -185,7 +185,7 @@ fn problems(shown: &Processes) -> Block {
 
 fn list(shown: &Processes) -> Block {
     if shown.list.is_empty() {
-        return Block::new("processes", nothing(&shown.filter));
+        return Block::new("processes", empty_state(&shown.filter));
     }
     let is_above =
         |lrp: &LrpSummary| shown.problems.iter().any(|above| above.process_guid == lrp.process_guid);
@@ -280,7 +280,7 @@ fn row(shown: &Processes, prefix: &str, lrp: &LrpSummary, after: Markup) -> Row 
             }
             td {
                 (problem)
-                // The text is about one instance.
+                // `problem` describes only one instance, so add the counts if several have problems.
                 @if unplaced + crashed > 1 {
                     small.dim {
                         @if *unplaced > 0 { " · " (unplaced) " without a node" }
@@ -293,7 +293,7 @@ fn row(shown: &Processes, prefix: &str, lrp: &LrpSummary, after: Markup) -> Row 
     Row::new(id, markup)
 }
 
-fn nothing(filter: &Filter) -> Markup {
+fn empty_state(filter: &Filter) -> Markup {
     let what = match filter {
         Filter { after: Some(_), .. } => "There are no more processes.",
         Filter { only_problems: true, .. } => "No process has a problem.",

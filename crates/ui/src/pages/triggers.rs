@@ -41,15 +41,15 @@ pub fn page(shown: &NameMatches<ListedTrigger>, now: UtcTime) -> Page {
         let cells = html! {
             td { b { (name) } }
             td { code { (entry.when) } }
-            td { (next(entry, now)) }
-            td { (last(entry)) (deliveries(entry)) }
+            td { (next_run(entry, now)) }
+            td { (last_run(entry)) (deliveries(entry)) }
             td { div.actions { (buttons(listed, &name)) } }
         };
         (name, cells)
     })
 }
 
-fn next(entry: &TriggerEntry, now: UtcTime) -> Markup {
+fn next_run(entry: &TriggerEntry, now: UtcTime) -> Markup {
     html! {
         @if let Some(pause) = &entry.paused {
             (icon(StatusStyle::Again, "paused")) " paused" @if !pause.by.is_empty() { " by " (pause.by) }
@@ -61,7 +61,7 @@ fn next(entry: &TriggerEntry, now: UtcTime) -> Markup {
 }
 
 /// The last request, after the starts that were missed since then.
-fn last(entry: &TriggerEntry) -> Markup {
+fn last_run(entry: &TriggerEntry) -> Markup {
     let started_at = entry.last.as_ref().map(|last| last.created_at);
     html! {
         @if let Some(missed) = entry.missed.as_ref().filter(|missed| started_at <= Some(missed.at)) {

@@ -54,7 +54,7 @@ pub(super) fn sentence(update: &LrpUpdate, now: UtcTime) -> Markup {
 /// Why a version failed, and why the update does not continue by itself. Each has a line.
 fn reasons(update: &LrpUpdate) -> Option<String> {
     let failed = failure(update).map(|failed| &*failed.reason);
-    // The sentence already says why this stage does not continue.
+    // For `Waiting`, `sentence` already says that the update waits for a promotion.
     let waits = if update.stage == UpdateStage::Waiting { "" } else { update.waits_for.as_str() };
     let mut reasons = vec![failed.unwrap_or_default(), waits];
     reasons.retain(|text| !text.is_empty());

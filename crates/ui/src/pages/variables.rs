@@ -50,7 +50,7 @@ pub struct Variable {
 pub fn page(shown: &Variables) -> Page {
     let variables = &shown.list.variables;
     let list = if variables.is_empty() {
-        Block::new("variables", nothing(shown))
+        Block::new("variables", empty_state(shown))
     } else {
         Block::list("variables", variables.iter().map(row).collect(), |rows| {
             html! {
@@ -63,7 +63,7 @@ pub fn page(shown: &Variables) -> Page {
             }
         })
     };
-    let blocks = vec![Block::new("top", top(shown)), list, Block::new("others", others(shown))];
+    let blocks = vec![Block::new("top", top(shown)), list, Block::new("others", footer(shown))];
     Page { title: "Variables".to_owned(), section: Section::More, blocks }
 }
 
@@ -84,20 +84,20 @@ fn top(shown: &Variables) -> Markup {
 }
 
 fn row(entry: &VariableEntry) -> Row {
-    // Names may have other characters than an id.
+    // Hash the name, because it may have characters that an HTML id must not have.
     let id = format!("v-{:016x}", xxh3_64(entry.name.as_bytes()));
     let markup = html! {
         tr id=(id) {
             td { a href={ "/ui/variables?name=" (encoded(&entry.name)) } { (entry.name) } }
             td.number { (size(entry.size)) }
             td.number.wide { (entry.revision) }
-            td { (value(&entry.name)) }
+            td { (show_value_button(&entry.name)) }
         }
     };
     Row::new(id, markup)
 }
 
-fn nothing(shown: &Variables) -> Markup {
+fn empty_state(shown: &Variables) -> Markup {
     if shown.prefix.is_empty() && shown.after.is_empty() {
         return empty(
             "Variables are named values that jobs and programs share. There is none yet.",
@@ -110,7 +110,7 @@ fn nothing(shown: &Variables) -> Markup {
     }
 }
 
-fn others(shown: &Variables) -> Markup {
+fn footer(shown: &Variables) -> Markup {
     let Variables { prefix, list, .. } = shown;
     let same = if prefix.is_empty() {
         "capstan variable ls".to_owned()
@@ -138,14 +138,14 @@ pub fn variable_page(shown: &Variable) -> Page {
     let content = match entry {
         Err(message) => html! { (head(name, html! {}, html! {}, &[all])) (failure(message)) },
         Ok(None) => html! {
-            (head(name, html! {}, set(name, None, refused), &[all, html! { "does not exist" }]))
+            (head(name, html! {}, set_button(name, None, refused), &[all, html! { "does not exist" }]))
             (command(&format!("capstan variable put {} VALUE", quoted(name))))
         },
         Ok(Some(entry)) => {
             let buttons = html! {
-                (value(name))
-                (set(name, Some(entry.revision), refused))
-                (delete(entry, refused))
+                (show_value_button(name))
+                (set_button(name, Some(entry.revision), refused))
+                (delete_button(entry, refused))
             };
             let facts = [all, html! { (size(entry.size)) }, html! { "revision " (entry.revision) }];
             html! {
@@ -176,14 +176,14 @@ fn path(name: &str) -> String {
 }
 
 /// The button that shows the value. No page contains it.
-fn value(name: &str) -> Markup {
+fn show_value_button(name: &str) -> Markup {
     let show = Action::post("Show value", path(name), String::new());
     Action { method: "GET", ask: None, shows: Some(""), ..show }.button()
 }
 
 /// Renders the button that sets the variable, if its revision is still the one on the page. `revision` is `None`
 /// if the variable does not exist.
-fn set(name: &str, revision: Option<u64>, refused: Option<&String>) -> Markup {
+fn set_button(name: &str, revision: Option<u64>, refused: Option<&String>) -> Markup {
     let (label, question) = match revision {
         Some(_) => ("Change", format!("Replace the value of {name}?")),
         None => ("Create", format!("Create {name}?")),
@@ -193,7 +193,7 @@ fn set(name: &str, revision: Option<u64>, refused: Option<&String>) -> Markup {
     Action {
         method: "PUT",
         fields: vec![field],
-        seen: Some(tag(revision)),
+        seen: Some(etag(revision)),
         refused: refused.cloned(),
         is_main: revision.is_none(),
         ..Action::post(label, path(name), question)
@@ -201,11 +201,11 @@ fn set(name: &str, revision: Option<u64>, refused: Option<&String>) -> Markup {
     .button()
 }
 
-fn delete(entry: &VariableEntry, refused: Option<&String>) -> Markup {
+fn delete_button(entry: &VariableEntry, refused: Option<&String>) -> Markup {
     let VariableEntry { name, revision, .. } = entry;
     Action {
         method: "DELETE",
-        seen: Some(tag(Some(*revision))),
+        seen: Some(etag(Some(*revision))),
         refused: refused.cloned(),
         then: Some("/ui/variables".to_owned()),
         ..Action::post("Delete", path(name), format!("Delete {name}? Its value is lost."))
@@ -214,6 +214,6 @@ fn delete(entry: &VariableEntry, refused: Option<&String>) -> Markup {
 }
 
 /// Returns the entity tag of a revision, or `*` for a variable that does not exist.
-fn tag(revision: Option<u64>) -> String {
+fn etag(revision: Option<u64>) -> String {
     revision.map_or_else(|| "*".to_owned(), |revision| format!("\"{revision}\""))
 }

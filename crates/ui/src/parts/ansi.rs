@@ -52,9 +52,9 @@ impl TextStyle {
                 Some(39) => self.colour = None,
                 Some(code @ (38 | 48 | 58)) => {
                     let colour = if parameter.contains(':') {
-                        extended(&mut values.filter(|value| !value.is_empty()))
+                        nearest_basic_colour(&mut values.filter(|value| !value.is_empty()))
                     } else {
-                        extended(&mut parameters)
+                        nearest_basic_colour(&mut parameters)
                     };
                     if code == 38 {
                         self.colour = colour.and_then(|colour| COLOURS[colour]);
@@ -72,7 +72,7 @@ fn number(parameter: &str) -> Option<u8> {
 }
 
 /// The nearest basic colour to `5;N`, from the palette of xterm, or to `2;R;G;B`.
-fn extended<'a>(values: &mut impl Iterator<Item = &'a str>) -> Option<usize> {
+fn nearest_basic_colour<'a>(values: &mut impl Iterator<Item = &'a str>) -> Option<usize> {
     let mut next = || values.next().and_then(number);
     let rgb = match next()? {
         2 => [next()?, next()?, next()?],
@@ -95,7 +95,7 @@ pub(super) fn pieces(text: &str) -> Vec<(TextStyle, String)> {
     let mut chars = text.chars().peekable();
     while let Some(c) = chars.next() {
         if c == ESCAPE {
-            sequence(&mut chars, &mut style);
+            consume_escape_sequence(&mut chars, &mut style);
         } else if !c.is_control() || matches!(c, '\t' | '\n') {
             match pieces.last_mut() {
                 Some((last, piece)) if *last == style => piece.push(c),
@@ -107,7 +107,7 @@ pub(super) fn pieces(text: &str) -> Vec<(TextStyle, String)> {
 }
 
 /// Reads the sequence after an escape character.
-fn sequence(chars: &mut Peekable<Chars<'_>>, style: &mut TextStyle) {
+fn consume_escape_sequence(chars: &mut Peekable<Chars<'_>>, style: &mut TextStyle) {
     let is_final = |c: &char| ('0'..='~').contains(c);
     if chars.next_if_eq(&'[').is_some() {
         let parameters: String = std::iter::from_fn(|| chars.next_if(|c| (' '..='?').contains(c))).collect();
@@ -116,7 +116,7 @@ fn sequence(chars: &mut Peekable<Chars<'_>>, style: &mut TextStyle) {
             style.select(&parameters);
         }
     } else if chars.next_if(|c| matches!(c, ']' | 'P' | 'X' | '^' | '_')).is_some() {
-        // A string, such as the title of a window. The bell or sequence that ends it is dropped in its turn.
+        // A string, such as the title of a window. `pieces` drops the bell or sequence that ends it.
         while chars.next_if(|c| !matches!(*c, ESCAPE | BELL | '\n')).is_some() {}
     } else {
         while chars.next_if(|c| (' '..='/').contains(c)).is_some() {}

@@ -15,7 +15,7 @@ pub fn bar(parts: &[(StatusStyle, u64)], total: u64, label: &str) -> Markup {
     html! {
         svg.bar viewBox={ "0 0 " (WIDTH) " 6" } preserveAspectRatio="none" role="img" aria-label=(label) {
             title { (label) }
-            @for (style, from, width) in placed(parts, total) {
+            @for (style, from, width) in lay_out(parts, total) {
                 rect class=(style.class()) x=(from) width=(width) height="6" {}
             }
         }
@@ -23,14 +23,14 @@ pub fn bar(parts: &[(StatusStyle, u64)], total: u64, label: &str) -> Markup {
 }
 
 /// Where each part begins, and its width.
-fn placed(parts: &[(StatusStyle, u64)], total: u64) -> Vec<(StatusStyle, u64, u64)> {
+fn lay_out(parts: &[(StatusStyle, u64)], total: u64) -> Vec<(StatusStyle, u64, u64)> {
     let total = total.max(1);
     let mut widths: Vec<(StatusStyle, u64)> = parts
         .iter()
         .filter(|(_, number)| *number > 0)
         .map(|(style, number)| (*style, (number.saturating_mul(WIDTH) / total).max(PART_WIDTH_MIN)))
         .collect();
-    // The longest part makes room for those that became visible.
+    // Widening parts to `PART_WIDTH_MIN` may overflow the bar. Take the excess from the longest part.
     let excess = widths.iter().map(|(_, width)| width).sum::<u64>().saturating_sub(WIDTH);
     if let Some((_, longest)) = widths.iter_mut().max_by_key(|(_, width)| *width) {
         *longest = longest.saturating_sub(excess);
@@ -67,7 +67,7 @@ mod tests {
             (&[(Bad, 1), (Good, 99_999)], 100_000, &[(Bad, 0, 6), (Good, 6, 994)]),
         ];
         for (parts, total, expected) in cases {
-            assert_eq!(placed(parts, total), expected, "{parts:?} of {total}");
+            assert_eq!(lay_out(parts, total), expected, "{parts:?} of {total}");
         }
     }
 }

@@ -84,13 +84,13 @@ pub fn coloured(text: &str) -> Markup {
     html! {
         @for (style, piece) in ansi::pieces(text) {
             @let classes = style.classes();
-            @if classes.is_empty() { (linked(&piece)) } @else { span class=(classes) { (linked(&piece)) } }
+            @if classes.is_empty() { (linkify(&piece)) } @else { span class=(classes) { (linkify(&piece)) } }
         }
     }
 }
 
 /// The text, with links where it has the address of a web page.
-fn linked(text: &str) -> Markup {
+fn linkify(text: &str) -> Markup {
     const OTHER_CHARS: [char; 6] = ['"', '\'', '<', '>', '`', '|'];
     let mut pieces = Vec::new();
     let mut read = 0;
@@ -142,11 +142,11 @@ mod tests {
                 || text.to_owned(),
                 |(before, address, after)| format!("{before}{}{after}", link(address)),
             );
-            assert_eq!(linked(text).0, expected);
+            assert_eq!(linkify(text).0, expected);
         }
-        assert_eq!(linked("javascript:alert(1)").0, "javascript:alert(1)");
+        assert_eq!(linkify("javascript:alert(1)").0, "javascript:alert(1)");
         assert_eq!(
-            linked("http://a.example/\"><b>").0,
+            linkify("http://a.example/\"><b>").0,
             format!("{}&quot;&gt;&lt;b&gt;", link("http://a.example/"))
         );
     }

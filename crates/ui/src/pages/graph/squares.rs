@@ -107,7 +107,7 @@ impl Elements<'_> {
         let mut shared = BTreeMap::<StatusStyle, String>::new();
         let mut linked = Vec::new();
         let mut column = 0;
-        // A dashed line draws neighbours of the same colour.
+        // Adjacent squares of one colour, without their own links, are drawn as one line whose dashes are the squares.
         let share_line =
             |one: &Square<'_>, next: &Square<'_>| !one.has_link && !next.has_link && one.style == next.style;
         for run in squares.chunk_by(share_line) {
@@ -122,7 +122,7 @@ impl Elements<'_> {
             }
             column += run.len();
         }
-        // The key Tab goes only to squares that need a person.
+        // `tabindex="-1"` makes the Tab key skip all squares except those that failed or need approval.
         html! {
             @if !shared.is_empty() {
                 a href=((self.link)(job_of(steps, squares[0].style))) tabindex="-1" {

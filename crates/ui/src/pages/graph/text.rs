@@ -10,7 +10,7 @@ pub(super) const SMALL: i64 = 11;
 
 /// The width of a string in pixels.
 pub(super) fn width(text: &str, size: i64) -> i64 {
-    text.chars().map(hundredths).sum::<i64>() * size / 100
+    text.chars().map(char_width_percent).sum::<i64>() * size / 100
 }
 
 /// Shortens a string to `width_max` pixels, including an ellipsis. A string that fits stays as it is.
@@ -18,10 +18,10 @@ pub(super) fn cut(text: &str, size: i64, width_max: i64) -> Cow<'_, str> {
     if width(text, size) <= width_max {
         return Cow::Borrowed(text);
     }
-    let mut left = width_max * 100 / size - hundredths('…');
+    let mut left = width_max * 100 / size - char_width_percent('…');
     let mut end = text.len();
     for (at, char) in text.char_indices() {
-        left -= hundredths(char);
+        left -= char_width_percent(char);
         if left < 0 {
             end = at;
             break;
@@ -31,7 +31,7 @@ pub(super) fn cut(text: &str, size: i64, width_max: i64) -> Cow<'_, str> {
 }
 
 /// The width of a character in hundredths of the size.
-fn hundredths(char: char) -> i64 {
+fn char_width_percent(char: char) -> i64 {
     match char {
         'f' | 'i' | 'j' | 'l' | 'r' | 't' | 'I' | ' ' | '-' | '.' | ',' | ':' | ';' | '\'' | '/' | '('
         | ')' | '·' => 45,

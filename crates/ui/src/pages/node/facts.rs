@@ -22,10 +22,10 @@ use crate::{
 type Fact = (&'static str, Markup);
 
 pub(super) fn facts(seen: &ObservedNode<'_>, now: UtcTime) -> Markup {
-    let mut facts = known(seen);
+    let mut facts = facts_from_peers(seen);
     if let Some(status) = seen.status {
-        facts.extend(log(status, seen));
-        facts.extend(status.diagnosis.iter().flat_map(|machine| of_machine(machine, now)));
+        facts.extend(raft_log_facts(status, seen));
+        facts.extend(status.diagnosis.iter().flat_map(|machine| machine_facts(machine, now)));
     }
     html! {
         dl.sizes { @for (name, fact) in facts { div { dt { (name) } dd { (fact) } } } }
@@ -33,7 +33,7 @@ pub(super) fn facts(seen: &ObservedNode<'_>, now: UtcTime) -> Markup {
 }
 
 /// The facts that other nodes know about the node.
-fn known(seen: &ObservedNode<'_>) -> Vec<Fact> {
+fn facts_from_peers(seen: &ObservedNode<'_>) -> Vec<Fact> {
     let mut facts = Vec::new();
     let mut add = |name, text: String| {
         if !text.is_empty() {
@@ -50,7 +50,7 @@ fn known(seen: &ObservedNode<'_>) -> Vec<Fact> {
     facts
 }
 
-fn log(status: &ClusterStatus, seen: &ObservedNode<'_>) -> Vec<Fact> {
+fn raft_log_facts(status: &ClusterStatus, seen: &ObservedNode<'_>) -> Vec<Fact> {
     let mut facts = vec![
         ("Role", html! { (status.state) ", term " (status.term) }),
         ("Last log entry", html! { (number(status.last_log)) }),
@@ -67,7 +67,7 @@ fn log(status: &ClusterStatus, seen: &ObservedNode<'_>) -> Vec<Fact> {
     facts
 }
 
-fn of_machine(machine: &Diagnosis, now: UtcTime) -> Vec<Fact> {
+fn machine_facts(machine: &Diagnosis, now: UtcTime) -> Vec<Fact> {
     let mut facts = Vec::new();
     if let Some(disk) = &machine.disk {
         let room = html! {

@@ -3,7 +3,7 @@
 use capstan_types::cluster::{Machine, MachineState};
 use maud::{Markup, html};
 
-use super::{Node, restart_now};
+use super::{Node, restart_effect};
 use crate::{
     pages::{
         amounts::count,
@@ -27,7 +27,7 @@ pub(super) fn top(shown: &Node, title: &str) -> Markup {
         }
         (None, _) => html! {},
     };
-    let mut facts = super::identity(shown);
+    let mut facts = super::identity_facts(shown);
     let address = &shown.host.address;
     if !address.is_empty() {
         facts.push(html! { "address " (address) });
@@ -39,6 +39,6 @@ pub(super) fn top(shown: &Node, title: &str) -> Markup {
 pub(super) fn problems(shown: &Node) -> Markup {
     let restarting = shown.cell.as_ref().map(|cell| &cell.status).filter(|cell| restarts(cell));
     html! {
-        @if let Some(cell) = restarting { (problem(StatusStyle::Again, "restarts", restart_now(cell), None, html! {})) }
+        @if let Some(cell) = restarting { (problem(StatusStyle::Again, "restarts", restart_effect(cell), None, html! {})) }
     }
 }

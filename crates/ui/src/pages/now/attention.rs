@@ -10,7 +10,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{
     Approval, ListedUpdate,
-    cards::{LrpCard, UpdateCard, deploy},
+    cards::{LrpCard, UpdateCard, failed_deploy},
     dismiss::{self, FailureKey, card},
 };
 use crate::pages::compose::belonging;
@@ -88,9 +88,9 @@ pub(super) fn update(UpdateCard { listed, requests }: &UpdateCard<'_>, now: UtcT
         @if !keys.is_empty() { (dismiss::button()) }
     };
     // The deploy job has copied the last lines of the instance, so they remain if the cell is gone.
-    let copied = requests.first().and_then(|request| deploy(request)?.lines()).unwrap_or_default();
+    let copied = requests.first().and_then(|request| failed_deploy(request)?.lines()).unwrap_or_default();
     let evidence = updates::evidence(update, if last_lines.is_empty() { copied } else { last_lines });
-    card(Some(&id_of("u", guid)), &keys, problem(style, word, headline, evidence.as_deref(), actions))
+    card(Some(&notice_id("u", guid)), &keys, problem(style, word, headline, evidence.as_deref(), actions))
 }
 
 pub(super) fn failure(listed: &ListedRequest, may_retry: bool, now: UtcTime) -> Markup {
@@ -110,7 +110,7 @@ pub(super) fn failure(listed: &ListedRequest, may_retry: bool, now: UtcTime) -> 
         @if let Some(job) = failure.and_then(|failure| failure.job.as_ref()) {
             a.go href={ (address) "?job=" (job.id) "&try=" (job.try_no) "#job" } data-key="l" { "Output" }
         }
-        @if let Some(deploy) = deploy(listed) { (deploy.link()) }
+        @if let Some(deploy) = failed_deploy(listed) { (deploy.link()) }
         @if may_retry { a.go href={ (address) "?view=retry" } { "Retry…" } }
         (dismiss::button())
     };
@@ -140,7 +140,8 @@ pub(super) fn lrp(LrpCard { listed, requests }: &LrpCard<'_>) -> Markup {
             (deployed_by(requests))
         }
     };
-    let last_lines = requests.first().and_then(|request| deploy(request)).and_then(FailedDeploy::lines);
+    let last_lines =
+        requests.first().and_then(|request| failed_deploy(request)).and_then(FailedDeploy::lines);
     let evidence = last_lines.map_or_else(|| reason.clone(), |lines| format!("{reason}\n\n{lines}"));
     let actions = html! {
         @if *unplaced == 0 {
@@ -152,7 +153,7 @@ pub(super) fn lrp(LrpCard { listed, requests }: &LrpCard<'_>) -> Markup {
     let mut keys = vec![FailureKey::of_lrp(listed)];
     keys.extend(requests.iter().copied().map(FailureKey::of_request));
     let evidence = Some(&*evidence).filter(|evidence| !evidence.is_empty());
-    card(Some(&id_of("p", guid)), &keys, problem(style, word, headline, evidence, actions))
+    card(Some(&notice_id("p", guid)), &keys, problem(style, word, headline, evidence, actions))
 }
 
 pub(super) fn trigger(entry: &TriggerEntry, now: UtcTime) -> Markup {
@@ -168,7 +169,7 @@ pub(super) fn trigger(entry: &TriggerEntry, now: UtcTime) -> Markup {
         }
     };
     let notice = problem(style, word, headline, None, dismiss::button());
-    card(Some(&id_of("t", &name)), &[FailureKey::of_trigger(entry)], notice)
+    card(Some(&notice_id("t", &name)), &[FailureKey::of_trigger(entry)], notice)
 }
 
 pub(crate) fn runs(lrp: &LrpSummary) -> Markup {
@@ -187,7 +188,7 @@ fn deployed_by(requests: &[&ListedRequest]) -> Markup {
 }
 
 /// The id of the notice about a process or a trigger, whose name may have any characters.
-fn id_of(prefix: &str, guid: &str) -> String {
+fn notice_id(prefix: &str, guid: &str) -> String {
     format!("{prefix}-{:016x}", xxh3_64(guid.as_bytes()))
 }
 

@@ -43,15 +43,15 @@ impl<'a> Cards<'a> {
 
     /// Removes the requests that failed to deploy this version of a process from `self.failed`, and returns them.
     fn take_requests(&mut self, guid: &str, version: u32) -> Vec<&'a ListedRequest> {
-        let has_deployed = |request: &mut &ListedRequest| {
-            let Some(deploy) = deploy(request) else { return false };
+        let is_deploy_of_version = |request: &mut &ListedRequest| {
+            let Some(deploy) = failed_deploy(request) else { return false };
             let instance = &deploy.instance;
             instance.guid == guid && instance.version.is_none_or(|deployed| deployed == version)
         };
-        self.failed.extract_if(.., has_deployed).collect()
+        self.failed.extract_if(.., is_deploy_of_version).collect()
     }
 }
 
-pub(super) fn deploy(request: &ListedRequest) -> Option<&FailedDeploy> {
+pub(super) fn failed_deploy(request: &ListedRequest) -> Option<&FailedDeploy> {
     request.failure.as_ref()?.deploy.as_ref()
 }

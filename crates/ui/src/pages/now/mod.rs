@@ -127,7 +127,7 @@ impl<T> CountedList<T> {
 
 pub fn page(shown: &Now) -> Page {
     let Now { approvals, updates, failed, lrps, triggers, findings, now, .. } = shown;
-    let (stopping, other): (Vec<&Finding>, Vec<&Finding>) =
+    let (outages, minor): (Vec<&Finding>, Vec<&Finding>) =
         findings.iter().partition(|finding| is_outage(finding));
     let cards = Cards::of(shown);
     // These failed requests appear on the card of their process, and do not count separately.
@@ -141,9 +141,9 @@ pub fn page(shown: &Now) -> Page {
         Block::new("top", top(total)),
         Block::new(
             "stopping",
-            html! { @for finding in stopping { (attention::finding(finding, StatusStyle::Bad)) } },
+            html! { @for finding in outages { (attention::finding(finding, StatusStyle::Bad)) } },
         ),
-        Block::new("findings", html! { @for finding in other { (attention::minor_finding(finding)) } }),
+        Block::new("findings", html! { @for finding in minor { (attention::minor_finding(finding)) } }),
         Block::new(
             "approvals",
             html! {

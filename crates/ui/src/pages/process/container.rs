@@ -64,7 +64,7 @@ pub(super) fn problems(shown: &Process) -> Markup {
     pulls.sort_by_key(|(cell_id, _)| *cell_id);
     pulls.dedup();
     html! {
-        @if let Some(stranded) = stranded(shown) { (stranded) }
+        @if let Some(stranded) = stranded_notice(shown) { (stranded) }
         @for (cell_id, pull) in pulls {
             @if let Some(error) = &pull.error {
                 @let headline = html! {
@@ -78,7 +78,7 @@ pub(super) fn problems(shown: &Process) -> Markup {
 }
 
 /// Returns a notice if the process is pinned to a cell that takes no work.
-fn stranded(shown: &Process) -> Option<Markup> {
+fn stranded_notice(shown: &Process) -> Option<Markup> {
     let desired = shown.explanation.desired.as_ref().filter(|desired| desired.instances > 0)?;
     let cell_id = desired.pinned_to.as_deref()?;
     let cell = shown.cells.iter().find(|cell| cell.cell_id == cell_id);

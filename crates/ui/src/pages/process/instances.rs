@@ -6,7 +6,9 @@ use capstan_types::{
 };
 use maud::{Markup, html};
 
-use super::{Move, Process, container::progress, indices_around, moment, moving, past::lane};
+use super::{
+    Move, Process, container::progress, indices_around, moving_indices, past::lane, time_from_nanos,
+};
 use crate::{
     page::{Block, Row},
     pages::{
@@ -20,7 +22,7 @@ pub(super) fn block(shown: &Process) -> Block {
     let LrpExplanation { process_guid: guid, records, .. } = &shown.explanation;
     let indices = indices_around(shown.index);
     let on_page = records.iter().filter(|record| indices.contains(&record.index));
-    let moving = moving(shown);
+    let moving = moving_indices(shown);
     let rows: Vec<Row> =
         on_page.map(|record| row(shown, record, moving.get(&record.index).copied())).collect();
     if rows.is_empty() {
@@ -60,7 +62,7 @@ pub(super) fn block(shown: &Process) -> Block {
                     tbody id="instances-rows" { (rows) }
                 }
             }
-            (others(shown))
+            (pagination(shown))
         }
     })
 }
@@ -100,7 +102,7 @@ fn row(shown: &Process, record: &ExplainedRecord, moves: Option<Move>) -> Row {
         None => (StatusStyle::Bad, "has no node"),
     };
     let crashes = shown.past.crashes(record);
-    let of_others = shown.past.all_crashes(index) - crashes;
+    let crashes_of_other_versions = shown.past.all_crashes(index) - crashes;
     let markup = html! {
         tr id=(id) {
             td {
@@ -114,8 +116,8 @@ fn row(shown: &Process, record: &ExplainedRecord, moves: Option<Move>) -> Row {
             @if let Some(update) = &shown.explanation.update {
                 td.usual[record.version == update.version] data-name="Version" { (record.version) }
             }
-            td data-name="Node" { (place(shown, record)) }
-            td data-name="Since" { (times(shown, record)) }
+            td data-name="Node" { (node_and_ports(shown, record)) }
+            td data-name="Since" { (time_in_state(shown, record)) }
             td data-name="Memory" { @if let Some(usage) = &record.usage { (memory(shown, usage)) } }
             td data-name="CPU time" {
                 @if let Some(usage) = &record.usage { (counted(usage.cpu_ms)) }
@@ -123,10 +125,12 @@ fn row(shown: &Process, record: &ExplainedRecord, moves: Option<Move>) -> Row {
             td.usual[crashes == 0] data-name="Crashes" {
                 (crashes)
                 @if !record.crash_reason.is_empty() { " " small.dim { (record.crash_reason) } }
-                @if of_others > 0 { " " small { a href="#crashes" { "+" (of_others) " in other versions" } } }
+                @if crashes_of_other_versions > 0 {
+                    " " small { a href="#crashes" { "+" (crashes_of_other_versions) " in other versions" } }
+                }
             }
             td.day data-name="Last 24 hours" { (lane(&shown.past, record, shown.now)) }
-            td { @if shown.refused.is_none() && !record.evacuating { (stop(shown, record)) } }
+            td { @if shown.refused.is_none() && !record.evacuating { (stop_button(shown, record)) } }
         }
     };
     Row::new(id, markup)
@@ -146,7 +150,7 @@ pub(crate) fn state(state: ActualLrpState, evacuating: bool, stopping: bool) -> 
 }
 
 /// Where an instance runs, and how others reach it.
-fn place(shown: &Process, record: &ExplainedRecord) -> Markup {
+fn node_and_ports(shown: &Process, record: &ExplainedRecord) -> Markup {
     let Some(cell_id) = &record.cell_id else { return html! {} };
     let is_same_instance =
         |actual: &&ActualLrp| actual.index == record.index && actual.evacuating == record.evacuating;
@@ -163,13 +167,13 @@ fn place(shown: &Process, record: &ExplainedRecord) -> Markup {
 }
 
 /// Says how long an instance has been in its state, and when a crashed one starts again.
-fn times(shown: &Process, record: &ExplainedRecord) -> Markup {
-    let began = moment(record.since);
+fn time_in_state(shown: &Process, record: &ExplainedRecord) -> Markup {
+    let began = time_from_nanos(record.since);
     let now = shown.now;
     match record.state {
         ActualLrpState::Crashed => html! {
             (since(began, now))
-            @if let Some(at) = record.restart_at { ", starts again in " (until(moment(at), now)) }
+            @if let Some(at) = record.restart_at { ", starts again in " (until(time_from_nanos(at), now)) }
             @else { ", does not start again" }
         },
         ActualLrpState::Unclaimed => since(shown.past.down_since(record.index).unwrap_or(began), now),
@@ -185,24 +189,24 @@ fn memory(shown: &Process, usage: &InstanceUse) -> Markup {
     }
 }
 
-fn stop(shown: &Process, record: &ExplainedRecord) -> Markup {
+fn stop_button(shown: &Process, record: &ExplainedRecord) -> Markup {
     let guid = &shown.explanation.process_guid;
     let index = record.index;
     let has_instance = matches!(record.state, ActualLrpState::Claimed | ActualLrpState::Running);
     if record.stopping || !shown.is_desired(record) || !has_instance {
         return html! {};
     }
-    replace("Stop", guid, index, format!("Stop {guid}/{index}? Another instance takes its place."))
+    replace_button("Stop", guid, index, format!("Stop {guid}/{index}? Another instance takes its place."))
 }
 
 /// A button that ends the present instance of an index, and starts another one.
-pub(super) fn replace(label: &str, guid: &str, index: u32, ask: String) -> Markup {
+pub(super) fn replace_button(label: &str, guid: &str, index: u32, ask: String) -> Markup {
     let path = format!("/v1/actual_lrps/{guid}/index/{index}");
     Action { method: "DELETE", ..Action::post(label, path, ask) }.button()
 }
 
 /// Links to the instances that are not on this page.
-fn others(shown: &Process) -> Markup {
+fn pagination(shown: &Process) -> Markup {
     let all = || shown.explanation.records.iter().map(|record| record.index);
     let indices = indices_around(shown.index);
     let last = all().next_back().unwrap_or(0);

@@ -69,11 +69,11 @@ pub(super) fn block(shown: &Process) -> Block {
         let path = format!("/v1/actual_lrps/{guid}/index/{index}/logs");
         (format!("out-{index}"), address(&path, &[("version", version.as_str()), grep]))
     };
-    output_with_search(&id, &lines, tools(shown), Some(&raw), end(shown, lines.is_empty()))
+    output_with_search(&id, &lines, toolbar(shown), Some(&raw), footer(shown, lines.is_empty()))
 }
 
 /// The heading, the way to all instances, and the search field.
-fn tools(shown: &Process) -> Markup {
+fn toolbar(shown: &Process) -> Markup {
     let guid = &shown.explanation.process_guid;
     let index = shown.index;
     let output = &shown.output;
@@ -148,7 +148,7 @@ fn lines(shown: &Process) -> Vec<Line> {
 }
 
 /// What is missing, and whether more lines will come.
-fn end(shown: &Process, is_empty: bool) -> Markup {
+fn footer(shown: &Process, is_empty: bool) -> Markup {
     let output = &shown.output;
     let is_shown = |record: &&ExplainedRecord| {
         record.index == shown.index && output.version.is_none_or(|version| record.version == version)
@@ -164,12 +164,12 @@ fn end(shown: &Process, is_empty: bool) -> Markup {
             @else if output.version.is_some() { "No output of this version is left. " }
             @else { "Nothing was written yet. " }
         }
-        @if output.is_merged { "New lines appear here." } @else { (next(record)) }
+        @if output.is_merged { "New lines appear here." } @else { (follow_hint(record)) }
     }
 }
 
 /// Says whether more output of this instance will come.
-fn next(record: Option<&ExplainedRecord>) -> &'static str {
+fn follow_hint(record: Option<&ExplainedRecord>) -> &'static str {
     match record.map(|record| record.state) {
         None => "This instance is gone. Nothing more will come.",
         Some(ActualLrpState::Running | ActualLrpState::Claimed) => "New lines appear here.",

@@ -75,7 +75,7 @@ impl InstanceHistory {
 pub(super) fn lane(past: &InstanceHistory, record: &ExplainedRecord, now: UtcTime) -> Markup {
     let scale = Scale::until(now);
     let known = scale.place(past.known_since);
-    let (runs, crashes) = drawn(past, record, &scale);
+    let (runs, crashes) = uptimes_and_crashes(past, record, &scale);
     let words = match past.crashes(record) {
         0 => "No crash in the last 24 hours".to_owned(),
         crashes => format!("{} in the last 24 hours", count(crashes as u64, "crash")),
@@ -113,7 +113,7 @@ fn secs(time: UtcTime) -> u64 {
 }
 
 /// The beginning and the end of each time in which the instance ran, and the places of its crashes.
-fn drawn(
+fn uptimes_and_crashes(
     past: &InstanceHistory,
     record: &ExplainedRecord,
     scale: &Scale,
@@ -132,7 +132,7 @@ fn drawn(
             InstanceStep::Healthy => running_since = running_since.or(Some(place)),
             InstanceStep::Crashed { .. } | InstanceStep::Ended => {
                 if let Some(from) = running_since.take() {
-                    // Even a short time is visible.
+                    // At least one unit wide, so that a short run is visible.
                     runs.push((from, place.max(from + 1)));
                 }
                 let is_crash = news.step != InstanceStep::Ended;
@@ -173,7 +173,7 @@ mod tests {
     fn a_lane_shows_when_an_instance_ran_and_crashed() {
         let crash = || InstanceStep::Crashed { reason: String::new() };
         let draw = |past: &InstanceHistory, state| {
-            let (runs, crashes) = drawn(past, &record(1, state), &Scale::until(at(1_440)));
+            let (runs, crashes) = uptimes_and_crashes(past, &record(1, state), &Scale::until(at(1_440)));
             (runs, crashes.into_iter().collect::<Vec<_>>())
         };
         let running = ActualLrpState::Running;

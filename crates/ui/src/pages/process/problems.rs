@@ -5,7 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use capstan_types::{cluster::ExplainedRecord, receptor::ActualLrpState};
 use maud::{Markup, html};
 
-use super::{CrashingInstance, Move, Process, container, instances::replace, moment, moving, versions};
+use super::{
+    CrashingInstance, Move, Process, container, instances::replace_button, moving_indices, time_from_nanos,
+    versions,
+};
 use crate::{
     pages::updates,
     parts::{StatusStyle, problem, since, until},
@@ -13,16 +16,16 @@ use crate::{
 
 pub(super) fn problems(shown: &Process) -> Markup {
     let records = shown.explanation.records.iter();
-    let moving = moving(shown);
-    // Indices without any instance come first.
+    let moving = moving_indices(shown);
+    // Grouped by move and reason. `None` sorts first, so indices without any instance precede the moving ones.
     let mut unplaced: BTreeMap<(Option<Move>, &str), Vec<&ExplainedRecord>> = BTreeMap::new();
     for record in records.filter(|record| !record.placement_error.is_empty()) {
         let kind = (moving.get(&record.index).copied(), &*record.placement_error);
         unplaced.entry(kind).or_default().push(record);
     }
     let more = shown.crashing_count.saturating_sub(shown.crashing.len());
-    // The same lines are on the page only once.
     let has_failed = shown.explanation.update.as_ref().and_then(updates::failure).is_some();
+    // Skip the output of a crashing instance if it is empty, or already on the page.
     let mut shown_lines = BTreeSet::from([""]);
     if has_failed {
         shown_lines.insert(shown.failed_lines.as_str());
@@ -30,17 +33,22 @@ pub(super) fn problems(shown: &Process) -> Markup {
     html! {
         (versions::notice(shown))
         (container::problems(shown))
-        @for ((moves, reason), records) in unplaced { (without_cell(shown, moves, reason, &records)) }
+        @for ((moves, reason), records) in unplaced { (unplaced_notice(shown, moves, reason, &records)) }
         @for CrashingInstance { index, last_lines } in &shown.crashing {
             @let are_new = shown_lines.insert(last_lines.as_str());
-            (crashes(shown, *index, are_new.then_some(last_lines.as_str())))
+            (crash_loop_notice(shown, *index, are_new.then_some(last_lines.as_str())))
         }
         @if more > 0 { p.dim { (more) " more instances crash again and again." } }
     }
 }
 
 /// The indices that found no cell for the same reason. If they are moving, their instances still run.
-fn without_cell(shown: &Process, moves: Option<Move>, reason: &str, records: &[&ExplainedRecord]) -> Markup {
+fn unplaced_notice(
+    shown: &Process,
+    moves: Option<Move>,
+    reason: &str,
+    records: &[&ExplainedRecord],
+) -> Markup {
     let guid = &shown.explanation.process_guid;
     let [first, others @ ..] = records else { return html! {} };
     let wait = i64::try_from(shown.again_after.as_nanos()).unwrap_or(i64::MAX);
@@ -63,7 +71,7 @@ fn without_cell(shown: &Process, moves: Option<Move>, reason: &str, records: &[&
         ": " (reason) ". "
         @if let Some(again_at) = again_at {
             "Capstan tries again when a node gets more room, and at the latest in "
-            (until(moment(again_at), shown.now)) "."
+            (until(time_from_nanos(again_at), shown.now)) "."
         }
         @if moves == Some(Move::Update) {
             " With " code { "order: stop-first" } " under " code { "update" } ", it needs no extra room."
@@ -72,7 +80,7 @@ fn without_cell(shown: &Process, moves: Option<Move>, reason: &str, records: &[&
     problem(style, one, headline, None, html! { a.go href="#room" { "Show the nodes" } })
 }
 
-fn crashes(shown: &Process, index: u32, last_lines: Option<&str>) -> Markup {
+fn crash_loop_notice(shown: &Process, index: u32, last_lines: Option<&str>) -> Markup {
     let guid = &shown.explanation.process_guid;
     let now = shown.now;
     let mut records = shown.explanation.records.iter();
@@ -81,10 +89,10 @@ fn crashes(shown: &Process, index: u32, last_lines: Option<&str>) -> Markup {
     };
     let (style, then) = match (record.state, record.restart_at) {
         (ActualLrpState::Running, _) => {
-            (StatusStyle::Again, html! { "Runs again for " (since(moment(record.since), now)) "." })
+            (StatusStyle::Again, html! { "Runs again for " (since(time_from_nanos(record.since), now)) "." })
         }
         (ActualLrpState::Crashed, Some(at)) => {
-            (StatusStyle::Bad, html! { "Starts again in " (until(moment(at), now)) "." })
+            (StatusStyle::Bad, html! { "Starts again in " (until(time_from_nanos(at), now)) "." })
         }
         (ActualLrpState::Crashed, None) => (StatusStyle::Bad, html! { "Does not start again by itself." }),
         _ => (StatusStyle::Bad, html! { "Starts again now." }),
@@ -98,7 +106,7 @@ fn crashes(shown: &Process, index: u32, last_lines: Option<&str>) -> Markup {
     let ask = format!("Start {guid}/{index} now? Its crashes are counted from 0 again.");
     let actions = html! {
         a.go href={ "?index=" (index) "#output" } data-key="l" { "Output" }
-        @if may_start_now { (replace("Start now", guid, index, ask)) }
+        @if may_start_now { (replace_button("Start now", guid, index, ask)) }
     };
     problem(style, "crashes", headline, last_lines, actions)
 }

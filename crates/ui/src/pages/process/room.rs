@@ -20,7 +20,7 @@ pub(super) fn room(shown: &Process) -> Markup {
     let (Some(desired), Some(one_more)) = (&shown.explanation.desired, &shown.explanation.one_more) else {
         return html! {};
     };
-    let outcome = outcome(desired, one_more);
+    let outcome = placement_headline(desired, one_more);
     html! {
         @if one_more.cells.is_empty() {
             h2 { (outcome) }
@@ -53,7 +53,7 @@ fn cells(shown: &Process, desired: &ExplainedDesire, one_more: &OneMore) -> Mark
     }
 }
 
-fn outcome(desired: &ExplainedDesire, one_more: &OneMore) -> String {
+fn placement_headline(desired: &ExplainedDesire, one_more: &OneMore) -> String {
     match &one_more.cell_id {
         Some(cell_id) => {
             let winner = one_more.cells.iter().find(|cell| cell.cell_id == *cell_id);
@@ -98,7 +98,7 @@ fn reason(desired: &ExplainedDesire, verdict: &CellVerdict, cell: Option<&CellSt
     match verdict.verdict {
         Verdict::Fits => "enough".to_owned(),
         Verdict::Full => {
-            let lacks = verdict.lacks.iter().map(|resource| lack(resource, desired, cell));
+            let lacks = verdict.lacks.iter().map(|resource| describe_shortage(resource, desired, cell));
             lacks.collect::<Vec<_>>().join("; ")
         }
         Verdict::Rootfs if Image::from_rootfs(&desired.rootfs).is_some() => "runs no images".to_owned(),
@@ -114,7 +114,7 @@ fn reason(desired: &ExplainedDesire, verdict: &CellVerdict, cell: Option<&CellSt
     }
 }
 
-fn lack(resource: &str, desired: &ExplainedDesire, cell: Option<&CellStatus>) -> String {
+fn describe_shortage(resource: &str, desired: &ExplainedDesire, cell: Option<&CellStatus>) -> String {
     let Some(CellStatus { capacity, used, .. }) = cell else { return format!("too little {resource}") };
     let short = |total: u64, used: u64, needed: u32| {
         format!("{resource}: {} free, {} needed", size(total.saturating_sub(used)), size(needed.into()))

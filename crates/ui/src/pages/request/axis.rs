@@ -60,10 +60,10 @@ impl Axis {
         let newest = tries.last()?.started_at;
         let after = |moment| ms_between(start, moment);
         let last_end = tries.iter().filter_map(|tried| tried.finished_at).max().map_or(0, after);
-        // The clocks of the nodes differ a little.
+        // The clocks of the nodes differ a little, so a try may seem to start or end after the end of the axis.
         let passed = after(finished_at.unwrap_or(now)).max(last_end).max(after(newest) + 1);
         let working = tries.iter().filter(|tried| !waiting.contains(&*tried.job));
-        let busy = union(working.map(|tried| {
+        let busy = merge_overlapping(working.map(|tried| {
             let from = after(tried.started_at);
             (from, tried.finished_at.map_or(passed, after).max(from + 1))
         }));
@@ -71,10 +71,10 @@ impl Axis {
         let folded: u64 = folds.iter().map(|(from, to)| to - from).sum();
         let (now, end) = match finished_at {
             Some(_) => (passed, passed),
-            None => rounded(passed, passed.saturating_sub(folded)),
+            None => rounded_now_and_end(passed, passed.saturating_sub(folded)),
         };
         let end = match folds.last_mut() {
-            // Nothing runs now.
+            // The last fold reaches the present, because nothing runs now. The axis ends with that fold.
             Some((from, to)) if *to == passed => {
                 *to = now.max(*from + 1);
                 *to
@@ -127,7 +127,7 @@ impl Axis {
                     line x1=(percent(x)) x2=(percent(x)) y1="0" y2="100%" {}
                     @if piece.is_folded {
                         text.fold x=(percent(x)) dx="4" y="14" {
-                            // A time that grows would change the head of the table again and again.
+                            // Omit the length of a fold that still grows: it would change with every update.
                             @if !self.is_live || piece.to < self.now { (duration(piece.to - piece.from)) " " }
                             "idle"
                         }
@@ -153,14 +153,14 @@ fn percent(x: u64) -> String {
 
 /// Returns the time that has `passed` twice: rounded down for the bars of running jobs, and rounded up for the end of
 /// the axis. The steps grow with `unfolded`, the time outside of folds, so both results rarely change.
-fn rounded(passed: u64, unfolded: u64) -> (u64, u64) {
+fn rounded_now_and_end(passed: u64, unfolded: u64) -> (u64, u64) {
     let step = (unfolded.next_power_of_two() / 16).max(2_000);
     let tick = step / 4;
     (passed / tick * tick, passed.div_ceil(step) * step)
 }
 
 /// Joins stretches that touch. They are ordered by start.
-fn union(stretches: impl Iterator<Item = TimeRange>) -> Vec<TimeRange> {
+fn merge_overlapping(stretches: impl Iterator<Item = TimeRange>) -> Vec<TimeRange> {
     let mut joined: Vec<TimeRange> = Vec::new();
     for (from, to) in stretches {
         match joined.last_mut() {

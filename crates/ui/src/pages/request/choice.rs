@@ -9,7 +9,7 @@ use capstan_types::cluster::OutlineItem;
 
 use super::{
     address::Address,
-    steps::{self, asks, has_failed, is_group, is_list},
+    steps::{self, has_failed, is_group, is_list, needs_approval},
 };
 
 /// The most elements of a list that a page shows at first.
@@ -75,17 +75,19 @@ impl<'a> Choice<'a> {
             path.extend(located.groups.iter().copied().map(id));
             path.insert(id(located.job));
         }
-        let part = address.within.as_deref().and_then(|within| part(items, within, address.from));
+        let part = address.within.as_deref().and_then(|within| empty_range_at(items, within, address.from));
         let first: Vec<NumberedItem<'a>> = match part {
             Some(part) => {
                 let steps = part.group.map_or(items, |group| group.items.as_slice());
                 steps.iter().enumerate().skip(part.from).take(PART_MAX).collect()
             }
-            None => fitting(items, false, &path),
+            None => visible_steps(items, false, &path),
         };
         let mut open = match &address.open {
             Some(open) => groups_among(items, open),
-            None => usual(&first, part.is_some_and(|part| part.group.is_some_and(is_list)), &path),
+            None => {
+                default_open_groups(&first, part.is_some_and(|part| part.group.is_some_and(is_list)), &path)
+            }
         };
         if let Some(located) = &located {
             open.extend(located.groups.iter().copied().map(id));
@@ -122,7 +124,7 @@ impl<'a> Choice<'a> {
         let number = group.is_some_and(is_list).then_some(at + 1);
         self.lines.push(Line::Step { item, number, level });
         if is_group(item) && self.open.contains(id(item)) {
-            let inside = fitting(&item.items, is_list(item), &self.path);
+            let inside = visible_steps(&item.items, is_list(item), &self.path);
             self.add(Some(item), &inside, item.items.len(), level + 1);
         }
     }
@@ -147,18 +149,18 @@ fn id(item: &OutlineItem) -> &str {
 
 /// Returns the still empty range that begins at step `from` of the group `within`; `None` if there is no such group.
 /// An empty `within` stands for the request itself.
-fn part<'a>(items: &'a [OutlineItem], within: &str, from: usize) -> Option<StepRange<'a>> {
-    let group = if within.is_empty() { None } else { Some(group(items, within)?) };
+fn empty_range_at<'a>(items: &'a [OutlineItem], within: &str, from: usize) -> Option<StepRange<'a>> {
+    let group = if within.is_empty() { None } else { Some(find_group(items, within)?) };
     let total = group.map_or(items.len(), |group| group.items.len());
     let from = if from < total { from } else { 0 };
     Some(StepRange { group, from, to: from, total })
 }
 
-fn group<'a>(items: &'a [OutlineItem], id: &str) -> Option<&'a OutlineItem> {
+fn find_group<'a>(items: &'a [OutlineItem], id: &str) -> Option<&'a OutlineItem> {
     items
         .iter()
         .filter(|item| is_group(item))
-        .find_map(|item| if item.id == id { Some(item) } else { group(&item.items, id) })
+        .find_map(|item| if item.id == id { Some(item) } else { find_group(&item.items, id) })
 }
 
 /// The ids that belong to groups.
@@ -178,7 +180,7 @@ fn groups_among<'a>(items: &'a [OutlineItem], ids: &BTreeSet<String>) -> BTreeSe
 
 /// The steps of a group that a page shows. Of too many, those that need a person and the open one come first.
 /// The others are around the first one that is not complete.
-fn fitting<'a>(items: &'a [OutlineItem], is_list: bool, path: &HashSet<&str>) -> Vec<NumberedItem<'a>> {
+fn visible_steps<'a>(items: &'a [OutlineItem], is_list: bool, path: &HashSet<&str>) -> Vec<NumberedItem<'a>> {
     let max = if is_list { ELEMENTS_MAX } else { USUAL_ROWS_MAX };
     let all = items.iter().enumerate();
     if items.len() <= max {
@@ -186,7 +188,7 @@ fn fitting<'a>(items: &'a [OutlineItem], is_list: bool, path: &HashSet<&str>) ->
     }
     let is_open = |item: &OutlineItem| path.contains(id(item));
     let (mut chosen, rest): (Vec<_>, Vec<_>) =
-        all.partition(|(_, item)| is_open(item) || has_failed(item) || asks(item));
+        all.partition(|(_, item)| is_open(item) || has_failed(item) || needs_approval(item));
     if chosen.len() > max {
         chosen.sort_by_key(|(_, item)| !is_open(item));
         chosen.truncate(max);
@@ -221,7 +223,11 @@ enum Urgency {
 }
 
 /// The groups that are open at first: the most urgent ones, as long as the page stays short.
-fn usual<'a>(first: &[NumberedItem<'a>], is_list: bool, path: &HashSet<&str>) -> BTreeSet<&'a str> {
+fn default_open_groups<'a>(
+    first: &[NumberedItem<'a>],
+    is_list: bool,
+    path: &HashSet<&str>,
+) -> BTreeSet<&'a str> {
     let mut open = BTreeSet::new();
     let mut room = USUAL_ROWS_MAX.saturating_sub(first.len());
     let mut waiting = bundles(first, is_list, path);
@@ -233,13 +239,13 @@ fn usual<'a>(first: &[NumberedItem<'a>], is_list: bool, path: &HashSet<&str>) ->
         room -= bundle.rows;
         for group in bundle.groups {
             open.insert(id(group));
-            waiting.extend(bundles(&fitting_in(group, path), steps::is_list(group), path));
+            waiting.extend(bundles(&visible_steps_of(group, path), steps::is_list(group), path));
         }
     }
 }
 
-fn fitting_in<'a>(group: &'a OutlineItem, path: &HashSet<&str>) -> Vec<NumberedItem<'a>> {
-    fitting(&group.items, is_list(group), path)
+fn visible_steps_of<'a>(group: &'a OutlineItem, path: &HashSet<&str>) -> Vec<NumberedItem<'a>> {
+    visible_steps(&group.items, is_list(group), path)
 }
 
 /// The groups among some steps. The elements of a list look alike, so those without a problem open together
@@ -250,7 +256,7 @@ fn bundles<'a>(steps: &[NumberedItem<'a>], is_list: bool, path: &HashSet<&str>) 
         groups.partition(|group| !is_list || urgency(group) == Urgency::Problem);
     let bundle = |groups: Vec<&'a OutlineItem>, urgency: Urgency| {
         let rows = |group: &&OutlineItem| {
-            let shown = fitting_in(group, path).len();
+            let shown = visible_steps_of(group, path).len();
             let has_more_row = shown < group.items.len();
             shown + usize::from(has_more_row)
         };
@@ -265,7 +271,7 @@ fn bundles<'a>(steps: &[NumberedItem<'a>], is_list: bool, path: &HashSet<&str>) 
 }
 
 fn urgency(group: &OutlineItem) -> Urgency {
-    if has_failed(group) || asks(group) {
+    if has_failed(group) || needs_approval(group) {
         Urgency::Problem
     } else if group.state == "RUNNING" {
         Urgency::Running

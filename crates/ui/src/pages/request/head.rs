@@ -74,21 +74,22 @@ pub(super) fn state(shown: &RequestView) -> (StatusStyle, String) {
 fn actions(shown: &RequestView, address: &Address) -> Markup {
     let request = &shown.request;
     if !is_over(request) {
-        let stop = if is_ending(shown) { force_stop(shown) } else { stop(shown) };
+        let stop = if only_finally_is_left(shown) { force_stop(shown) } else { stop(shown) };
         return html! { (pause(shown).button()) (stop.button()) };
     }
-    if shown.may_start.is_some() {
+    let is_start_refused = shown.may_start.is_some();
+    if is_start_refused {
         return html! {};
     }
     let retry = Address { view: View::Retry, ..Address::default() };
     html! {
         @if request.state != "COMPLETE" && address.view != View::Retry { a.go href=(retry) { "Retry…" } }
-        @if shown.format != SpecFormat::AdHoc { a.go href=(again(request)) { "Start again…" } }
+        @if shown.format != SpecFormat::AdHoc { a.go href=(start_again_address(request)) { "Start again…" } }
     }
 }
 
 /// The form with the args of the request.
-pub(super) fn again(request: &RequestDetail) -> String {
+pub(super) fn start_again_address(request: &RequestDetail) -> String {
     format!("/ui/start/{}?from={}", encoded(&request.kind), request.id)
 }
 
@@ -125,7 +126,7 @@ fn stop(shown: &RequestView) -> Action {
 }
 
 /// Whether only the steps of `finally` are left, which a plain stop does not end.
-fn is_ending(shown: &RequestView) -> bool {
+fn only_finally_is_left(shown: &RequestView) -> bool {
     let has_begun = shown.outline.items.last().is_some_and(|last| last.name == "finally" && last.try_no > 0);
     let is_steps_file = shown.format != SpecFormat::Sequences;
     shown.request.closing || (is_steps_file && has_begun)
@@ -144,7 +145,7 @@ fn force_stop(shown: &RequestView) -> Action {
 }
 
 /// When something started, and how long it took or has run.
-pub(super) fn ran(started: UtcTime, finished: Option<UtcTime>, now: UtcTime) -> Markup {
+pub(super) fn start_and_duration(started: UtcTime, finished: Option<UtcTime>, now: UtcTime) -> Markup {
     html! {
         "started " (at(started)) ", "
         @if finished.is_some() { "took " (took(started, finished, now)) }
@@ -157,11 +158,11 @@ fn facts(shown: &RequestView, jobs: &str) -> Vec<Markup> {
     let now = shown.now;
     let mut facts: Vec<_> = request.title.iter().map(|title| html! { b { bdi { (title) } } }).collect();
     facts.push(match request.started_at {
-        Some(started) => ran(started, request.finished_at, now),
+        Some(started) => start_and_duration(started, request.finished_at, now),
         None => html! { "created " (since(request.created_at, now)) " ago" },
     });
     facts.push(html! { (jobs) });
-    // A trigger that fires by itself is also the user.
+    // If a trigger fired by itself, the user is `trigger NAME`, which would only repeat the next fact.
     let is_trigger = request.trigger.as_ref().is_some_and(|name| request.user == format!("trigger {name}"));
     if !request.user.is_empty() && !is_trigger {
         facts.push(html! { "by " (request.user) });

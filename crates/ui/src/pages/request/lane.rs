@@ -32,14 +32,14 @@ pub(super) fn of_job(axis: &Axis, tries: &[&JobTry], style: StatusStyle, is_wait
     let mut waits = String::new();
     let mut free_from = axis.x(first.started_at);
     for tried in &tries[tries.len().saturating_sub(BARS_MAX)..] {
-        let (from, to) = ends(axis, tried);
+        let (from, to) = x_range(axis, tried);
         let style = if tried.finished_at.is_none() { style } else { StatusStyle::of_state(&tried.state) };
-        line(&mut waits, free_from, from);
-        line(bars.entry(style).or_default(), from, to.max(from + BAR_WIDTH_MIN));
+        push_line(&mut waits, free_from, from);
+        push_line(bars.entry(style).or_default(), from, to.max(from + BAR_WIDTH_MIN));
         free_from = to;
     }
     if is_waiting {
-        line(&mut waits, free_from, axis.x_now());
+        push_line(&mut waits, free_from, axis.x_now());
     }
     let drawn = html! {
         @if !waits.is_empty() { path.wait d=(waits) {} }
@@ -50,7 +50,7 @@ pub(super) fn of_job(axis: &Axis, tries: &[&JobTry], style: StatusStyle, is_wait
 
 /// The lane of a group. `tries` are those of all its jobs, in any order.
 pub(super) fn of_group(axis: &Axis, tries: &[&JobTry]) -> Markup {
-    let spans: Vec<(u64, u64)> = tries.iter().map(|tried| ends(axis, tried)).collect();
+    let spans: Vec<(u64, u64)> = tries.iter().map(|tried| x_range(axis, tried)).collect();
     let Some(from) = spans.iter().map(|(from, _)| *from).min() else { return html! {} };
     let to = spans.iter().map(|(_, to)| *to).max().unwrap_or(from);
     let failed_spans = tries.iter().zip(&spans).filter(|(tried, _)| is_failure(tried));
@@ -59,7 +59,7 @@ pub(super) fn of_group(axis: &Axis, tries: &[&JobTry]) -> Markup {
     failed.dedup_by(|next, kept| *next < *kept + MARK_DISTANCE);
     let marks: String = failed.iter().map(|x| format!("M{x} 0v{HEIGHT}")).collect();
     let drawn = html! {
-        @if let Some(load) = load(axis, tries) {
+        @if let Some(load) = concurrency_area(axis, tries) {
             path.load d=(load) {}
         } @else {
             path.span d={ "M" (from) " 10h" (to.max(from + BAR_WIDTH_MIN) - from) } {}
@@ -84,15 +84,15 @@ fn lane(tries: &[&JobTry], drawn: Markup) -> Markup {
 }
 
 /// Where a try begins and ends on the axis.
-fn ends(axis: &Axis, tried: &JobTry) -> (u64, u64) {
-    // A try at the very end is visible too.
+fn x_range(axis: &Axis, tried: &JobTry) -> (u64, u64) {
+    // Leave room for the shortest bar, so that a try at the very end of the axis is visible.
     let from = axis.x(tried.started_at).min(WIDTH - BAR_WIDTH_MIN);
     let to = tried.finished_at.map_or_else(|| axis.x_now(), |moment| axis.x(moment));
     (from, to.max(from))
 }
 
 /// Adds a horizontal line to a path, if it has a length.
-fn line(path: &mut String, from: u64, to: u64) {
+fn push_line(path: &mut String, from: u64, to: u64) {
     if to > from {
         // Writing to a String cannot fail.
         let _ = write!(path, "M{from} 10h{}", to - from);
@@ -101,12 +101,12 @@ fn line(path: &mut String, from: u64, to: u64) {
 
 /// The outline of an area as high as the number of tries that ran at a time; `None` if they ran one after the
 /// other.
-fn load(axis: &Axis, tries: &[&JobTry]) -> Option<String> {
+fn concurrency_area(axis: &Axis, tries: &[&JobTry]) -> Option<String> {
     // Each change has its time, 1 for a start or -1 for an end, and its place on the axis. So ends sort before
     // starts of the same moment.
     let mut changes: Vec<(i128, i64, u64)> = Vec::with_capacity(2 * tries.len());
     for tried in tries {
-        let (from, to) = ends(axis, tried);
+        let (from, to) = x_range(axis, tried);
         let begun = tried.started_at.unix_nanos();
         let ended = tried.finished_at.map_or(i128::MAX, |moment| moment.unix_nanos().max(begun + 1));
         changes.extend([(begun, 1, from), (ended, -1, to)]);

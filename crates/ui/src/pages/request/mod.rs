@@ -124,7 +124,7 @@ pub fn jobs_with_ends(outline: &RequestOutline) -> Vec<String> {
 
 /// The tries for [`RequestView::outputs`], in their order.
 pub fn tries_with_output<'a>(tries: &'a [JobTry], address: &Address) -> Vec<&'a JobTry> {
-    if address.view == View::Output { output::wanted(tries, address) } else { Vec::new() }
+    if address.view == View::Output { output::tries_on_page(tries, address) } else { Vec::new() }
 }
 
 pub fn page(shown: &RequestView, address: &Address) -> Page {

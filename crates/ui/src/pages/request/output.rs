@@ -30,7 +30,7 @@ const LINE_CHARS_MAX: usize = 1_000;
 type Line = (Option<UtcTime>, String, Option<StatusStyle>, bool);
 
 /// The tries whose output the page shows, in its order.
-pub(super) fn wanted<'a>(tries: &'a [JobTry], address: &Address) -> Vec<&'a JobTry> {
+pub(super) fn tries_on_page<'a>(tries: &'a [JobTry], address: &Address) -> Vec<&'a JobTry> {
     let mut tries: Vec<&JobTry> = tries.iter().collect();
     tries.sort_by_key(|tried| (tried.finished_at.is_none(), tried.finished_at, tried.started_at));
     tries.truncate(tries.len().saturating_sub(address.from));
@@ -38,11 +38,11 @@ pub(super) fn wanted<'a>(tries: &'a [JobTry], address: &Address) -> Vec<&'a JobT
 }
 
 pub(super) fn block(shown: &RequestView, address: &Address, bytes_max: usize) -> Block {
-    let tries = wanted(&shown.tries, address);
+    let tries = tries_on_page(&shown.tries, address);
     let names = names(&shown.outline.items, tries.iter().map(|tried| &*tried.job));
     let mut lines: Vec<Line> = Vec::new();
     for (tried, read) in tries.iter().zip(&shown.outputs) {
-        lines.extend(of_try(tried, names.get(&tried.job).unwrap_or(&tried.job), read));
+        lines.extend(lines_of_try(tried, names.get(&tried.job).unwrap_or(&tried.job), read));
     }
     let first = first_fitting(lines.iter().map(|(_, text, ..)| &**text), bytes_max);
     let fitting: Vec<OutputLine<'_>> = lines[first..]
@@ -65,7 +65,7 @@ pub(super) fn block(shown: &RequestView, address: &Address, bytes_max: usize) ->
 }
 
 /// The output of a try, below a line that names it. Nothing if it has written nothing and has not failed.
-fn of_try(tried: &JobTry, name: &str, read: &Result<Vec<JobOutputLine>, String>) -> Vec<Line> {
+fn lines_of_try(tried: &JobTry, name: &str, read: &Result<Vec<JobOutputLine>, String>) -> Vec<Line> {
     let written: Vec<Line> = match read {
         Ok(read) => {
             let line = |line: &JobOutputLine| {
@@ -103,7 +103,7 @@ mod tests {
         tries.extend((0..30).map(|at| tried(&format!("j{at}"), 1, "COMPLETE", at * 1_000, Some(at * 1_001))));
         let jobs = |from: usize| {
             let address = Address { from, ..Address::default() };
-            wanted(&tries, &address).iter().map(|tried| tried.job.clone()).collect::<Vec<_>>()
+            tries_on_page(&tries, &address).iter().map(|tried| tried.job.clone()).collect::<Vec<_>>()
         };
         let newest = jobs(0);
         assert_eq!(newest.len(), TRIES_MAX);
@@ -115,10 +115,10 @@ mod tests {
     #[test]
     fn a_silent_try_takes_no_line_unless_it_has_failed() {
         let complete = tried("a", 1, "COMPLETE", 0, Some(10));
-        assert!(of_try(&complete, "a", &Ok(Vec::new())).is_empty());
+        assert!(lines_of_try(&complete, "a", &Ok(Vec::new())).is_empty());
         let line = json!({ "at": null, "stream": "stderr", "text": "no route" });
         let written = Ok(vec![serde_json::from_value(line).unwrap()]);
-        let failed = of_try(&tried("a", 2, "FAIL", 0, Some(10)), "a for b", &written);
+        let failed = lines_of_try(&tried("a", 2, "FAIL", 0, Some(10)), "a for b", &written);
         let lines: Vec<(&str, Option<StatusStyle>)> =
             failed.iter().map(|(_, text, style, _)| (&**text, *style)).collect();
         let head = "── a for b, try 2 failed: exit status 1";

@@ -12,8 +12,8 @@ use super::{
     RequestView,
     address::Address,
     artifacts,
-    head::ran,
-    problems::{decisions, reason},
+    head::start_and_duration,
+    problems::{approval_buttons, reason},
     steps::{LocatedJob, find, is_failure, state_word, style, wait},
     timeline::Tries,
     try_output,
@@ -57,7 +57,7 @@ pub(super) fn blocks(
             }
             @if let Some(opened) = opened { (facts(shown, &found, opened)) }
             @if tries.is_empty() && found.job.waits.is_none() && !found.job.skipped {
-                p.dim { (never_ran(shown, id)) }
+                p.dim { (why_never_ran(shown, id)) }
             }
             (approval(shown, id))
             @if let Some(opened) = opened { (artifacts::of_try(shown, id, opened.try_no)) }
@@ -92,7 +92,7 @@ fn top(shown: &RequestView, found: &LocatedJob<'_>, address: &Address) -> Markup
 }
 
 /// Why a job without a wait has no tries.
-fn never_ran(shown: &RequestView, job: &str) -> Markup {
+fn why_never_ran(shown: &RequestView, job: &str) -> Markup {
     let is_kept = shown.request.jobs.iter().any(|state| state.id == job && state.kept);
     html! {
         @match &shown.request.retry_of {
@@ -139,7 +139,7 @@ fn facts(shown: &RequestView, found: &LocatedJob<'_>, tried: &JobTry) -> Markup 
     html! {
         p.facts {
             @if is_failure(tried) { span.bad { (state_word(&tried.state)) ": " (reason(tried)) } }
-            span { (ran(tried.started_at, tried.finished_at, shown.now)) }
+            span { (start_and_duration(tried.started_at, tried.finished_at, shown.now)) }
             @if let Some(node) = tried.node {
                 span { "on " (node_link(node, tried.node_name.as_deref())) }
             }
@@ -157,7 +157,7 @@ fn approval(shown: &RequestView, job: &str) -> Markup {
     html! {
         @if let Some(awaited) = awaited {
             p { (awaited.message) }
-            div.actions { (decisions(shown, awaited)) }
+            div.actions { (approval_buttons(shown, awaited)) }
         }
         @for decision in decided { (decision_line(&format!("Try {}", decision.try_no), decision)) }
     }

@@ -33,12 +33,12 @@ const LINE_CHARS_MAX: usize = 200;
 pub(super) fn block(shown: &RequestView, tries: &Tries<'_>, address: &Address) -> Block {
     let request = &shown.request;
     let failed = steps::failed(&shown.outline.items, NOTICES_MAX);
-    let more_failed = all_failed(shown).saturating_sub(failed.len());
+    let more_failed = count_failed_jobs(shown).saturating_sub(failed.len());
     let more_awaiting = request.awaiting.len().saturating_sub(NOTICES_MAX);
     let is_unexplained = request.state == "FAIL" && request.timed_out_at.is_none() && failed.is_empty();
     let content = html! {
-        @if !is_over(request) { (not_running(shown)) }
-        @if request.closing { (closing()) }
+        @if !is_over(request) { (not_running_notice(shown)) }
+        @if request.closing { (stopping_notice()) }
         @if let Some(at) = request.timed_out_at { (timed_out(request, at)) }
         @for awaited in request.awaiting.iter().take(NOTICES_MAX) { (approval(shown, awaited, address)) }
         @for found in &failed { (failure(shown, found, tries.of_job(&found.job.id), address)) }
@@ -62,13 +62,13 @@ pub(super) fn block(shown: &RequestView, tries: &Tries<'_>, address: &Address) -
     Block::new("problems", content)
 }
 
-fn all_failed(shown: &RequestView) -> usize {
+fn count_failed_jobs(shown: &RequestView) -> usize {
     let count = |state: &str| shown.outline.counts.get(state).copied().unwrap_or(0);
     usize::try_from(count("FAIL") + count("UNKNOWN")).unwrap_or(usize::MAX)
 }
 
 /// Why the request starts no jobs; nothing if it does.
-fn not_running(shown: &RequestView) -> Markup {
+fn not_running_notice(shown: &RequestView) -> Markup {
     let request = &shown.request;
     let now = shown.now;
     if let Some(paused) = &request.paused {
@@ -92,7 +92,7 @@ fn not_running(shown: &RequestView) -> Markup {
     problem(StatusStyle::Again, "waits for a node", headline, None, html! {})
 }
 
-fn closing() -> Markup {
+fn stopping_notice() -> Markup {
     let headline = html! { "The request is stopping. It ends after the steps of " code { "finally" } "." };
     problem(StatusStyle::Stopped, "stopping", headline, None, html! {})
 }
@@ -111,7 +111,7 @@ fn approval(shown: &RequestView, awaited: &AwaitedApproval, address: &Address) -
         @else { " asks: " (shortened(message, MESSAGE_CHARS_MAX)) }
     };
     let actions = html! {
-        (decisions(shown, awaited))
+        (approval_buttons(shown, awaited))
         small.dim {
             "waits for " (since(*begun, shown.now))
             @if let Some(deadline) = deadline {
@@ -123,7 +123,7 @@ fn approval(shown: &RequestView, awaited: &AwaitedApproval, address: &Address) -
 }
 
 /// The buttons that approve and reject a job.
-pub(super) fn decisions(shown: &RequestView, awaited: &AwaitedApproval) -> Markup {
+pub(super) fn approval_buttons(shown: &RequestView, awaited: &AwaitedApproval) -> Markup {
     let RequestDetail { id, kind, .. } = &shown.request;
     let AwaitedApproval { job_id, name, try_no, .. } = awaited;
     let refused = shown.may_start.as_deref();

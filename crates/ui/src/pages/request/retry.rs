@@ -7,7 +7,7 @@ use super::{
     RequestView, SpecFormat,
     address::Address,
     choice::Choice,
-    head::again,
+    head::start_again_address,
     steps::is_group,
     table::{Columns, StepTable, size},
 };
@@ -79,7 +79,7 @@ pub(super) fn blocks(shown: &RequestView, address: &Address) -> Vec<Block> {
         @if let Some(reason) = &shown.retry_refused {
             (failure(reason))
             @if shown.format != SpecFormat::AdHoc {
-                p { a href=(again(request)) { "Start a new request with these args" } }
+                p { a href=(start_again_address(request)) { "Start a new request with these args" } }
             }
         } @else if !has_preview {
             p { "A retry is a new request. " (effect) }

@@ -168,7 +168,7 @@ pub fn page(form: &Form, address: &Address) -> Page {
     match &form.plan {
         None => {}
         Some(Err(reason)) => blocks.push(Block::new("plan", failure(reason))),
-        Some(Ok(plan)) => blocks.extend(planned(form, &args, plan, address)),
+        Some(Ok(plan)) => blocks.extend(plan_blocks(form, &args, plan, address)),
     }
     if form.args.iter().all(is_ready) {
         let line = command_line(&form.request_type, &args);
@@ -202,6 +202,7 @@ fn is_ready(arg: &FormArg) -> bool {
 }
 
 fn fields(form: &Form) -> Markup {
+    let is_start_refused = form.may_start.is_some();
     html! {
         div.head { h1 { "Start " (form.request_type) } }
         @if !form.description.is_empty() { p.facts { (form.description) } }
@@ -214,7 +215,7 @@ fn fields(form: &Form) -> Markup {
             input type="hidden" name="plan" value="1";
             div.actions {
                 button type="submit" class=[form.plan.is_none().then_some("main")]
-                    disabled[form.may_start.is_some()] { "Show the plan" }
+                    disabled[is_start_refused] { "Show the plan" }
                 @if let Some(refused) = &form.may_start { small.refused { (refused) } }
             }
         }
@@ -301,15 +302,21 @@ impl Columns for Args {
     }
 }
 
-fn planned(form: &Form, args: &BTreeMap<&str, &Value>, plan: &PlanPreview, address: &Address) -> Vec<Block> {
-    let (items, names) = numbered(&plan.outline.items);
-    let of_jobs = plan.jobs.iter().filter_map(|(id, args)| Some((names.get(id)?.clone(), summary(args))));
+fn plan_blocks(
+    form: &Form,
+    args: &BTreeMap<&str, &Value>,
+    plan: &PlanPreview,
+    address: &Address,
+) -> Vec<Block> {
+    let (items, names) = with_stable_ids(&plan.outline.items);
+    let of_jobs =
+        plan.jobs.iter().filter_map(|(id, args)| Some((names.get(id)?.clone(), args_summary(args))));
     let columns = Args(of_jobs.collect());
     let address = Address { others: query(form), ..address.clone() };
     let content = html! {
         h2 { "Plan" }
-        p { (total(&items)) ". Nothing has started yet." }
-        div.actions { (start(form, args).button()) }
+        p { (job_count_summary(&items)) ". Nothing has started yet." }
+        div.actions { (start_action(form, args).button()) }
     };
     let choice = Choice::new(&items, &address);
     let mut blocks = vec![Block::new("plan", content)];
@@ -319,7 +326,7 @@ fn planned(form: &Form, args: &BTreeMap<&str, &Value>, plan: &PlanPreview, addre
 
 /// Gives the steps ids that stay the same when the request is planned again. Returns these steps, and each new id
 /// by its old one.
-fn numbered(items: &[OutlineItem]) -> (Vec<OutlineItem>, HashMap<String, String>) {
+fn with_stable_ids(items: &[OutlineItem]) -> (Vec<OutlineItem>, HashMap<String, String>) {
     fn rename(items: &mut [OutlineItem], names: &mut HashMap<String, String>) {
         for item in items {
             let name = format!("p{}", names.len());
@@ -335,7 +342,7 @@ fn numbered(items: &[OutlineItem]) -> (Vec<OutlineItem>, HashMap<String, String>
 }
 
 /// The number of jobs by type, such as `3 jobs: 2 shell-command, 1 approval`.
-fn total(items: &[OutlineItem]) -> String {
+fn job_count_summary(items: &[OutlineItem]) -> String {
     let mut types = BTreeMap::<&str, usize>::new();
     let mut left = items.iter().collect::<Vec<_>>();
     while let Some(item) = left.pop() {
@@ -349,12 +356,12 @@ fn total(items: &[OutlineItem]) -> String {
     format!("{}: {}", count(total as u64, "job"), types.join(", "))
 }
 
-fn summary(args: &Map<String, Value>) -> String {
+fn args_summary(args: &Map<String, Value>) -> String {
     let args: Vec<String> = args.iter().map(|(name, value)| format!("{name}={}", plain(value))).collect();
     shortened(&args.join(" "), ARGS_CHARS_MAX)
 }
 
-fn start(form: &Form, args: &BTreeMap<&str, &Value>) -> Action {
+fn start_action(form: &Form, args: &BTreeMap<&str, &Value>) -> Action {
     let with: Vec<String> = args
         .iter()
         .map(|(name, value)| format!("{name}={}", shortened(&plain(value), ASKED_CHARS_MAX)))

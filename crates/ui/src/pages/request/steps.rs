@@ -115,8 +115,8 @@ pub(super) fn is_failure(tried: &JobTry) -> bool {
 }
 
 /// Whether a job waits for an approval. Of a group, whether one of its jobs does.
-pub(super) fn asks(item: &OutlineItem) -> bool {
-    waits_for(item, WaitReason::Approval) || item.items.iter().any(asks)
+pub(super) fn needs_approval(item: &OutlineItem) -> bool {
+    waits_for(item, WaitReason::Approval) || item.items.iter().any(needs_approval)
 }
 
 fn waits_for(item: &OutlineItem, reason: WaitReason) -> bool {
@@ -140,7 +140,7 @@ pub(in crate::pages) fn style(item: &OutlineItem) -> (StatusStyle, &'static str)
     match &*item.state {
         _ if item.skipped => return (StatusStyle::Idle, "skipped"),
         "COMPLETE" | "FAIL" | "UNKNOWN" | "STOPPED" => {}
-        _ if asks(item) => return (StatusStyle::Asks, "needs approval"),
+        _ if needs_approval(item) => return (StatusStyle::Asks, "needs approval"),
         _ if waits_for(item, WaitReason::Retry) => return (StatusStyle::Again, "waits for its next try"),
         _ if item.waits.is_some() => return (StatusStyle::Idle, "waits"),
         _ => {}
@@ -186,8 +186,8 @@ pub(super) fn wait(wait: &JobWait, now: UtcTime) -> Markup {
             WaitReason::Approval => "waits for approval",
             WaitReason::Node => "waits for a node",
             WaitReason::Pause => "waits for the end of the pause",
-            WaitReason::Lock => { "waits for the lock " (held(wait)) }
-            WaitReason::Limit => { "waits for the limit of " (held(wait)) }
+            WaitReason::Lock => { "waits for the lock " (lock_with_holders(wait)) }
+            WaitReason::Limit => { "waits for the limit of " (lock_with_holders(wait)) }
             WaitReason::Start => {
                 "waits for its start time"
                 @if let Some(moment) = wait.until { ", " (at(moment)) ", in " (until(moment, now)) }
@@ -199,7 +199,7 @@ pub(super) fn wait(wait: &JobWait, now: UtcTime) -> Markup {
 }
 
 /// A lock or a limit, with links to the requests that hold it.
-fn held(wait: &JobWait) -> Markup {
+fn lock_with_holders(wait: &JobWait) -> Markup {
     html! {
         code { (wait.lock.as_deref().unwrap_or_default()) }
         @for (number, id) in wait.holders.iter().take(HOLDERS_MAX).enumerate() {

@@ -97,7 +97,7 @@ impl StepTable<'_> {
             Line::More { group, level, count } => {
                 let group = group.map_or("", |group| &*group.id);
                 let link = self.address.to_steps(group, 0);
-                more(&format!("more-{group}"), *level, &link, &format!("{count} more"))
+                more_row(&format!("more-{group}"), *level, &link, &format!("{count} more"))
             }
         }
     }
@@ -159,7 +159,7 @@ impl StepTable<'_> {
     fn next_part(&self, part: &StepRange<'_>) -> Option<Row> {
         let left = part.total - part.to;
         let link = self.part_from(part, part.to);
-        (left > 0).then(|| more("more-part", 0, &link, &format!("Next, {left} more")))
+        (left > 0).then(|| more_row("more-part", 0, &link, &format!("Next, {left} more")))
     }
 
     fn part_from(&self, part: &StepRange<'_>, from: usize) -> Address {
@@ -167,7 +167,7 @@ impl StepTable<'_> {
     }
 }
 
-fn more(id: &str, level: usize, link: &Address, text: &str) -> Row {
+fn more_row(id: &str, level: usize, link: &Address, text: &str) -> Row {
     let markup = html! {
         tr id=(id) { td class={ "l" (level.min(LEVEL_MAX)) } { a.more href=(link) { (text) } } }
     };

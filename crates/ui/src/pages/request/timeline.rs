@@ -129,7 +129,7 @@ impl Columns for Lanes<'_> {
     }
 
     fn note(&self, job: &OutlineItem) -> Markup {
-        // Most jobs wait for others. The order of the rows shows that.
+        // Omit waits for earlier jobs: most jobs have one, and the order of the rows already shows it.
         let waits = job.waits.as_ref().filter(|wait| wait.reason != WaitReason::Jobs);
         html! {
             @if job.try_no > 1 { " · " span.again { "try " (job.try_no) } }

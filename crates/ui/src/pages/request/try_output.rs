@@ -35,9 +35,11 @@ pub(super) fn block(shown: &RequestView, tried: &JobTry, address: &Address, byte
     let texts = chosen.iter().map(|(_, text)| text.as_str());
     // A search shows the first lines that fit. Otherwise the page shows the last ones.
     let fitting = if is_search {
-        &chosen[..chosen.len() - first_fitting(texts.rev(), bytes_max)]
+        let dropped_at_end = first_fitting(texts.rev(), bytes_max);
+        &chosen[..chosen.len() - dropped_at_end]
     } else {
-        &chosen[first_fitting(texts, bytes_max)..]
+        let dropped_at_start = first_fitting(texts, bytes_max);
+        &chosen[dropped_at_start..]
     };
     let lines: Vec<OutputLine<'_>> = fitting
         .iter()
@@ -52,14 +54,14 @@ pub(super) fn block(shown: &RequestView, tried: &JobTry, address: &Address, byte
     let is_cut = !is_search && read.iter().any(|line| line.is_note);
     let has_more = is_cut || read.len() >= LINES_MAX || fitting.len() < chosen.len();
     let end = match &shown.job_output {
-        Ok(_) => end(tried, address, lines.is_empty(), has_more),
+        Ok(_) => footer(tried, address, lines.is_empty(), has_more),
         Err(reason) => failure(reason),
     };
-    output_with_search(&id, &lines, tools(shown, tried, address), None, end)
+    output_with_search(&id, &lines, toolbar(shown, tried, address), None, end)
 }
 
 /// The choice of streams, the search field and the download.
-fn tools(shown: &RequestView, tried: &JobTry, address: &Address) -> Markup {
+fn toolbar(shown: &RequestView, tried: &JobTry, address: &Address) -> Markup {
     let request = &shown.request.id;
     let job = &tried.job;
     let try_no = tried.try_no;
@@ -77,7 +79,7 @@ fn tools(shown: &RequestView, tried: &JobTry, address: &Address) -> Markup {
 }
 
 /// Says which lines these are, and leads to the others.
-fn end(tried: &JobTry, address: &Address, is_empty: bool, has_more: bool) -> Markup {
+fn footer(tried: &JobTry, address: &Address, is_empty: bool, has_more: bool) -> Markup {
     let searching = |grep: Option<&str>| Address { grep: grep.map(str::to_owned), ..address.clone() };
     let with_context = Address { context: Some(CONTEXT_LINES), ..address.clone() };
     html! {

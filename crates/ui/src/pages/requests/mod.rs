@@ -99,15 +99,15 @@ pub fn page(shown: &Requests) -> Page {
         _ if !has_requests && !shown.names.first.is_empty() => vec![
             Block::new("top", top(shown, &[])),
             names::block(&shown.names),
-            Block::new("requests", html! { p { (of_type(&shown.find)) } }),
+            Block::new("requests", html! { p { (type_search_link(&shown.find)) } }),
         ],
         Err(message) => vec![Block::new(
             "top",
             html! {
                 (top(shown, &[]))
                 (failure(message))
-                @if has_no_filter(&shown.find) { p { (of_type(&shown.find)) } }
-                (filters())
+                @if has_no_filter(&shown.find) { p { (type_search_link(&shown.find)) } }
+                (filter_help())
             },
         )],
         Ok(list) => {
@@ -118,7 +118,7 @@ pub fn page(shown: &Requests) -> Page {
                 html! {}
             };
             let rows = if list.requests.is_empty() {
-                Block::new("requests", nothing(shown, list))
+                Block::new("requests", empty_state(shown, list))
             } else {
                 table("requests", &list.requests, shown.now, |table| table)
             };
@@ -165,7 +165,7 @@ fn facts(find: &str, list: &List) -> Vec<Markup> {
 }
 
 /// The explanation of the field.
-fn filters() -> Markup {
+fn filter_help() -> Markup {
     html! {
         p { "The field takes these filters. A request must match all of them." }
         table.filters {
@@ -177,24 +177,24 @@ fn filters() -> Markup {
 }
 
 /// Whether the cluster has no request at all.
-fn is_unused(shown: &Requests, list: &List) -> bool {
+fn cluster_has_no_requests(shown: &Requests, list: &List) -> bool {
     shown.find.is_empty() && list.after.is_none() && list.requests.is_empty()
 }
 
 /// In place of an empty list.
-fn nothing(shown: &Requests, list: &List) -> Markup {
+fn empty_state(shown: &Requests, list: &List) -> Markup {
     let find = &shown.find;
     if list.searched_to.is_some() {
         return empty("No request matches so far. Search older ones.", None);
     }
-    if is_unused(shown, list) {
+    if cluster_has_no_requests(shown, list) {
         return empty("No request has been started yet.", Some("capstan request start TYPE ARG=TEXT"));
     }
     let kept = format!("No request matches. Finished requests are removed after {} days.", shown.kept_days);
     html! {
         (empty(&kept, None))
         p {
-            @if has_no_filter(find) { (of_type(find)) " · " }
+            @if has_no_filter(find) { (type_search_link(find)) " · " }
             a href="/ui/requests" { "All requests" }
         }
     }
@@ -206,17 +206,17 @@ fn has_no_filter(find: &str) -> bool {
 }
 
 /// A link to the requests of this type, in case the reader typed the name of a type.
-fn of_type(find: &str) -> Markup {
+fn type_search_link(find: &str) -> Markup {
     html! { a href=(address(&format!("type:{}", search_word(find)))) { "Requests of type " (find) } }
 }
 
 fn bottom(shown: &Requests, list: &List) -> Markup {
     let find = &*shown.find;
-    if is_unused(shown, list) {
+    if cluster_has_no_requests(shown, list) {
         return html! {};
     }
     let same = match &list.after {
-        // The command takes only a whole id.
+        // The search is an id prefix, but `request show` needs a whole id. So use that of the first match.
         _ if has_no_filter(find) => {
             format!("capstan request show {}", quoted(list.requests.first().map_or(find, id)))
         }

@@ -5,7 +5,7 @@ use capstan_types::{cluster::SpecsVersion, words::version::short};
 use maud::{Markup, html};
 use similar::{ChangeTag, TextDiff};
 
-use super::{all, page_of, pushed, version_address};
+use super::{all_versions_link, page_of, push_facts, version_address};
 use crate::{
     page::{Block, Page},
     pages::text::shortened,
@@ -60,8 +60,8 @@ pub fn difference_page(shown: &Difference) -> Page {
             @if version.version == *current { " (in use)" }
         }
     };
-    let mut facts = vec![all(), html! { "from " (link(from)) " to " (link(to)) }];
-    facts.extend(pushed(to));
+    let mut facts = vec![all_versions_link(), html! { "from " (link(from)) " to " (link(to)) }];
+    facts.extend(push_facts(to));
     let title = if revert.is_some() {
         format!("Revert to {}", short(&to.version))
     } else {

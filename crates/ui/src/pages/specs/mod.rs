@@ -96,7 +96,7 @@ fn top(shown: &Specs) -> Markup {
             let mut facts = vec![html! {
                 "version " a href=(version_address(&current.version)) { code { (short(&current.version)) } }
             }];
-            facts.extend(pushed(current));
+            facts.extend(push_facts(current));
             facts
         }
         None => vec![html! { "the cluster has no specs of its own yet, and uses the files of its nodes" }],
@@ -105,12 +105,12 @@ fn top(shown: &Specs) -> Markup {
 }
 
 /// The link from the page of one version to all versions.
-fn all() -> Markup {
+fn all_versions_link() -> Markup {
     html! { a href=(PATH) { "All versions" } }
 }
 
 /// When a version was pushed, and by whom.
-fn pushed(version: &SpecsVersion) -> Vec<Markup> {
+fn push_facts(version: &SpecsVersion) -> Vec<Markup> {
     let mut facts = vec![html! { "pushed " (at(version.pushed_at)) }];
     if !version.pushed_by.is_empty() {
         facts.push(html! { "by " (version.pushed_by) });
@@ -156,8 +156,8 @@ fn findings(findings: &[SpecFinding], current: Option<&str>) -> Markup {
             @for finding in findings.iter().take(ROWS_MAX) {
                 li {
                     (icon(StatusStyle::Again, &finding.level)) " "
-                    // Files of nodes have no page.
-                    a href=[current.map(|version| place(finding, version))] {
+                    // Without a current version, the specs are local files of the nodes, which have no page to link to.
+                    a href=[current.map(|version| finding_address(finding, version))] {
                         (finding.file) @if let Some(line) = finding.line { ":" (line) }
                     }
                     " " (finding.message) " " small.dim { (finding.rule) }
@@ -170,7 +170,7 @@ fn findings(findings: &[SpecFinding], current: Option<&str>) -> Markup {
 }
 
 /// The address of the line that a finding is about.
-fn place(finding: &SpecFinding, version: &str) -> String {
+fn finding_address(finding: &SpecFinding, version: &str) -> String {
     match finding.line {
         Some(line) => version::line_address(version, &finding.file, line),
         None => address(PATH, &[("version", version), ("file", &finding.file)]),

@@ -7,7 +7,7 @@ use capstan_types::{
 };
 use maud::html;
 
-use super::{PATH, all, difference_address, page_of, pushed, version_address};
+use super::{PATH, all_versions_link, difference_address, page_of, push_facts, version_address};
 use crate::{
     page::{Block, Page},
     pages::{
@@ -61,11 +61,11 @@ pub struct SpecFile {
 /// The address of a line in a file.
 pub(super) fn line_address(version: &str, file: &str, line: u64) -> String {
     let from = line.saturating_sub(LINES_BEFORE).max(1);
-    format!("{}#L{line}", from_address(version, file, from))
+    format!("{}#L{line}", file_page_address(version, file, from))
 }
 
 /// The address of the page that begins with this line.
-fn from_address(version: &str, file: &str, line: u64) -> String {
+fn file_page_address(version: &str, file: &str, line: u64) -> String {
     let line = if line > 1 { line.to_string() } else { String::new() };
     address(PATH, &[("version", version), ("file", file), ("line", &line)])
 }
@@ -83,8 +83,8 @@ pub fn version_page(shown: &Version) -> Page {
         @if let Some(parent) = &version.parent { a.go href=(difference_address(parent, id)) { "Changes" } }
         @if !is_current && *may_revert { a.go href=(difference_address(current, id)) { "Revert…" } }
     };
-    let mut facts = vec![all()];
-    facts.extend(pushed(version));
+    let mut facts = vec![all_versions_link()];
+    facts.extend(push_facts(version));
     facts.push(html! { (count(version.file_count, "file")) ", " (size(version.bytes)) });
     let title = format!("Specs {}", short(id));
     let top = html! {
@@ -102,7 +102,7 @@ pub fn version_page(shown: &Version) -> Page {
         ul.files id="files-rows" {
             @for file in files.iter().take(FILES_MAX) {
                 li {
-                    a href=(from_address(id, &file.path, 1)) { (file.path) }
+                    a href=(file_page_address(id, &file.path, 1)) { (file.path) }
                     " " small.dim { (size(file.bytes)) }
                 }
             }
@@ -122,18 +122,19 @@ pub fn file_page(shown: &SpecFile) -> Page {
     let from = (*from).clamp(1, lines.max(1));
     let end = from + LINES_MAX;
     let version_link = html! { "version " a href=(version_address(id)) { code { (short(id)) } } };
-    let facts = [all(), version_link, html! { (count(lines, "line")) ", " (size(text.len() as u64)) }];
+    let facts =
+        [all_versions_link(), version_link, html! { (count(lines, "line")) ", " (size(text.len() as u64)) }];
     let skipped = usize::try_from(from - 1).unwrap_or(usize::MAX);
     let content = html! {
         @if from > 1 {
-            p { a href=(from_address(id, path, from.saturating_sub(LINES_MAX).max(1))) { "Lines before" } }
+            p { a href=(file_page_address(id, path, from.saturating_sub(LINES_MAX).max(1))) { "Lines before" } }
         }
         ol.code start=(from) {
             @for (line, number) in text.lines().skip(skipped).zip(from..end) {
                 li id={ "L" (number) } { (shortened(line, LINE_CHARS_MAX)) }
             }
         }
-        @if end <= lines { p { a href=(from_address(id, path, end)) { "Lines after" } } }
+        @if end <= lines { p { a href=(file_page_address(id, path, end)) { "Lines after" } } }
     };
     let same = command(&format!("capstan spec show {} --version {}", quoted(path), short(id)));
     let top = html! { (head(path, html! {}, html! {}, &facts)) };

@@ -89,7 +89,7 @@ pub fn page(shown: &Tasks) -> Page {
 
 fn list(shown: &Tasks) -> Block {
     if shown.list.is_empty() {
-        return Block::new("tasks", nothing(&shown.filter));
+        return Block::new("tasks", empty_state(&shown.filter));
     }
     Block::list("tasks", shown.list.iter().map(|task| row(task, shown.now)).collect(), |rows| {
         html! {
@@ -121,7 +121,7 @@ fn row(task: &ListedTask, now: UtcTime) -> Row {
     Row::new(id, markup)
 }
 
-fn nothing(filter: &Filter) -> Markup {
+fn empty_state(filter: &Filter) -> Markup {
     let what = match filter {
         Filter { after: Some(_), .. } => "There are no more tasks.",
         Filter { only_problems: true, .. } => "No task has failed, or waits for a node.",
