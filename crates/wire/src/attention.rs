@@ -55,7 +55,7 @@ impl Attention {
         let mut findings = doctor::fold(findings);
         for cause in &mut findings {
             let blocked = processes.extract_if(.., |lrp| cause.blocked_lrps.contains(&lrp.process_guid));
-            cause.consequences.extend(blocked.map(|lrp| consequence(&lrp)));
+            cause.consequences.extend(blocked.map(|lrp| blocked_lrp_finding(&lrp)));
         }
         updates.sort_by_key(|OpenUpdate { update, .. }| {
             Reverse((update.stage == UpdateStage::Waiting, update.failed.as_ref().map(|failed| failed.at)))
@@ -73,7 +73,7 @@ impl Attention {
     }
 }
 
-fn consequence(lrp: &LrpSummary) -> Finding {
+fn blocked_lrp_finding(lrp: &LrpSummary) -> Finding {
     let LrpSummary { process_guid: guid, running, wanted, problem: reason, .. } = lrp;
     let problem = format!("{guid} runs {running} of {}", words::count((*wanted).into(), "instance"));
     Finding::new(Problem::StrandedLrp, problem, reason, NextStep::run(format!("capstan lrp explain {guid}")))

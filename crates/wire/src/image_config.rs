@@ -75,7 +75,8 @@ impl ImageDefaults {
     /// # Errors
     /// It is not JSON, or a field has the wrong type.
     pub fn read(digest: String, blob: &[u8]) -> serde_json::Result<Self> {
-        Ok(serde_json::from_slice::<ConfigBlob>(blob)?.config.unwrap_or_default().defaults(digest))
+        let ConfigBlob { config } = serde_json::from_slice(blob)?;
+        Ok(config.unwrap_or_default().defaults(digest))
     }
 }
 

@@ -92,7 +92,7 @@ impl ShortForms {
     pub fn expand_lrp(self, lrp: &mut DesiredLrpCreate) -> Result<(), InvalidShortForm> {
         if let Some(per_node) = self.per_node {
             if lrp.per_cell.is_some() {
-                return Err(both("per_node", "per_cell"));
+                return Err(both_forms_error("per_node", "per_cell"));
             }
             lrp.per_cell = Some(per_node);
         }
@@ -155,19 +155,19 @@ impl ShortForms {
         let Self { name, image, run, user, env, node, per_node: _ } = self;
         if let Some(node) = node {
             if !long.cell.is_empty() {
-                return Err(both("node", "cell"));
+                return Err(both_forms_error("node", "cell"));
             }
             *long.cell = node;
         }
         if let Some(name) = name {
             if !long.guid.is_empty() && *long.guid != name {
-                return Err(both("name", long.guid_field));
+                return Err(both_forms_error("name", long.guid_field));
             }
             *long.guid = name;
         }
         if let Some(image) = image {
             if !long.rootfs.is_empty() {
-                return Err(both("image", "rootfs"));
+                return Err(both_forms_error("image", "rootfs"));
             }
             let parsed = image.parse::<Image>();
             let parsed = parsed.map_err(|error| {
@@ -180,7 +180,7 @@ impl ShortForms {
         long.env.extend(env.0);
 
         if run.is_some() && long.action.is_some() {
-            return Err(both("run", "action"));
+            return Err(both_forms_error("run", "action"));
         }
         if user.as_deref() == Some("") {
             return Err(invalid("user", "user is empty; name a user, or remove the field".to_owned()));
@@ -227,17 +227,17 @@ fn expand_container(
     if let Some((program, args)) = command {
         let container = container.get_or_insert_default();
         if container.entrypoint.is_some() {
-            return Err(both("run", "container.entrypoint"));
+            return Err(both_forms_error("run", "container.entrypoint"));
         }
         if container.args.is_some() {
-            return Err(both("run", "container.args"));
+            return Err(both_forms_error("run", "container.args"));
         }
         container.entrypoint = Some([program].into_iter().chain(args).collect());
     }
     if let Some(user) = user {
         let container = container.get_or_insert_default();
         if !container.user.is_empty() && container.user != user {
-            return Err(both("user", "container.user"));
+            return Err(both_forms_error("user", "container.user"));
         }
         container.user = user;
     }
@@ -274,7 +274,7 @@ fn set_default(field: &mut String, default: &str) {
 }
 
 /// Returns the error for a manifest that sets both a short field and its long form.
-fn both(short: &'static str, long: &str) -> InvalidShortForm {
+fn both_forms_error(short: &'static str, long: &str) -> InvalidShortForm {
     invalid(short, format!("{short} is short for {long}, which is set too; remove one of them"))
 }
 

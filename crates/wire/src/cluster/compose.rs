@@ -375,7 +375,7 @@ impl ComposeRelease {
 impl ComposeProject {
     /// The result of a release in a word; `running` while the cluster executes it.
     pub fn result_name(&self, release: &ComposeRelease) -> &'static str {
-        // An undo follows the release that it belongs to.
+        // The undo of `running_release` has a higher number, and counts as running too.
         let is_executed = self.running_release.is_some_and(|running| running <= release.number);
         match release.result {
             ReleaseResult::Unfinished if is_executed => "running",

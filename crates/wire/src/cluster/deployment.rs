@@ -50,10 +50,11 @@ impl Deployment {
         let is_down = records.iter().all(|record| record.state != ActualLrpState::Running);
         records.retain(|record| record.version == version && !record.stopping);
         let crashed = records.iter().find(|record| record.state == ActualLrpState::Crashed);
-        let nowhere = desired.and_then(ExplainedDesire::lack_of_machines);
-        let failure = match (update.course_of(version), nowhere) {
+        let no_machine_reason = desired.and_then(ExplainedDesire::lack_of_machines);
+        let failure = match (update.course_of(version), no_machine_reason) {
             (Course::Failed { reason }, _) => Some(DeploymentFailure::Update(reason.to_owned())),
-            // An LRP remembers one failure, so that of the revert displaces that of the version.
+            // An LRP stores only its last failure. If the revert to an older version has failed too, that failure
+            // has overwritten the one of `version`, and the update only looks replaced.
             (Course::Replaced, _) => match &update.failed {
                 Some(failed) if failed.version == update.version && failed.version < version => {
                     Some(DeploymentFailure::Update(format!("that has failed too: {}", failed.reason)))

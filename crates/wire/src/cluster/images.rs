@@ -60,7 +60,7 @@ impl ImagePush {
     /// Reads an image in the format `dir:`. `read` returns the text of a file by its name.
     pub fn read<E>(name: &str, read: impl Fn(&str) -> Result<String, E>) -> Result<Self, E> {
         let manifest = read(Self::MANIFEST_FILE)?;
-        // The cluster explains an invalid manifest.
+        // An invalid manifest is sent anyway, without a config, so that the cluster reports what is wrong.
         let parsed: serde_json::Value = serde_json::from_str(&manifest).unwrap_or_default();
         let file = parsed["config"]["digest"].as_str().and_then(crate::Image::hex_of);
         let config = file.map(read).transpose()?.unwrap_or_default();

@@ -11,13 +11,13 @@ const EXPIRES_IN: Duration = Duration::from_secs(14 * 24 * 3_600);
 pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
     let certificates = seen.diagnoses().filter_map(|(node, facts)| {
         let certificate = facts.certificate.as_ref()?;
-        expires(node, certificate, seen)
+        expiring_certificate(node, certificate, seen)
     });
     auth_off(seen)
         .into_iter()
         .chain(work_is_admin(seen))
-        .chain(unconfined(seen))
-        .chain(misspelt(seen))
+        .chain(unconfined_monitoring_tokens(seen))
+        .chain(misspelt_roles(seen))
         .chain(certificates)
         .chain(plain_http(seen))
         .collect()
@@ -25,7 +25,7 @@ pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
 
 fn auth_off(seen: &Observations<'_>) -> Option<Finding> {
     let is_off = seen.best.diagnosis.as_ref().is_some_and(|facts| !facts.auth_required);
-    (is_off && !seen.is_local()).then(|| {
+    (is_off && !seen.is_dev_cluster()).then(|| {
         Finding::new(
             Problem::AuthOff,
             "anybody who reaches a node can run programs on all of them",
@@ -37,18 +37,19 @@ fn auth_off(seen: &Observations<'_>) -> Option<Finding> {
 
 fn work_is_admin(seen: &Observations<'_>) -> Option<Finding> {
     // In a development cluster every process of the machine is an admin anyway.
-    let nodes = seen.nodes_where(|facts| facts.work_is_admin && (facts.auth_required || !seen.is_local()));
+    let nodes =
+        seen.nodes_where(|facts| facts.work_is_admin && (facts.auth_required || !seen.is_dev_cluster()));
     (!nodes.is_empty()).then(|| {
         Finding::new(
             Problem::WorkIsAdmin,
-            format!("jobs, tasks and instances can read the keys of {}", seen.named(&nodes)),
+            format!("jobs, tasks and instances can read the keys of {}", seen.node_names(&nodes)),
             "they run as the user of the node, or cell.allow_root lets them run as root",
-            NextStep::run("capstan isolate").after(format!("on {}, as root", seen.named(&nodes))),
+            NextStep::run("capstan isolate").after(format!("on {}, as root", seen.node_names(&nodes))),
         )
     })
 }
 
-fn unconfined(seen: &Observations<'_>) -> Option<Finding> {
+fn unconfined_monitoring_tokens(seen: &Observations<'_>) -> Option<Finding> {
     let count = seen.best.diagnosis.as_ref()?.unconfined_tokens;
     (count > 0).then(|| {
         Finding::new(
@@ -60,7 +61,7 @@ fn unconfined(seen: &Observations<'_>) -> Option<Finding> {
     })
 }
 
-fn misspelt(seen: &Observations<'_>) -> Option<Finding> {
+fn misspelt_roles(seen: &Observations<'_>) -> Option<Finding> {
     let tokens = &seen.best.diagnosis.as_ref()?.misspelt_tokens;
     // Each entry is `ID (ROLE)`.
     let first_id = tokens.first()?.split(' ').next()?;
@@ -72,10 +73,14 @@ fn misspelt(seen: &Observations<'_>) -> Option<Finding> {
     ))
 }
 
-fn expires(node: u64, certificate: &CertificateStatus, seen: &Observations<'_>) -> Option<Finding> {
+fn expiring_certificate(
+    node: u64,
+    certificate: &CertificateStatus,
+    seen: &Observations<'_>,
+) -> Option<Finding> {
     let CertificateStatus { file, expires_at } = certificate;
     let left = words::between(seen.now, *expires_at);
-    let named = seen.named(&[node]);
+    let named = seen.node_names(&[node]);
     let problem = match left {
         None => format!("the certificate of {named} has expired: callers refuse it"),
         Some(left) if left < EXPIRES_IN => {

@@ -8,8 +8,13 @@ pub(super) fn unexplained(seen: &Observations<'_>, found: &[Finding]) -> Vec<Fin
     for status in seen.statuses {
         let texts: Vec<&String> = match &status.diagnosis {
             Some(facts) => {
-                let is_new = |code: Problem| found.iter().all(|finding| finding.code != code);
-                facts.alarms.iter().filter(|alarm| is_new(alarm.code)).map(|alarm| &alarm.text).collect()
+                let has_no_finding = |code: Problem| found.iter().all(|finding| finding.code != code);
+                facts
+                    .alarms
+                    .iter()
+                    .filter(|alarm| has_no_finding(alarm.code))
+                    .map(|alarm| &alarm.text)
+                    .collect()
             }
             // Nodes of the first release do not report what their alarms are about.
             None => status.alarms.iter().collect(),

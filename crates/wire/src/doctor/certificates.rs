@@ -16,10 +16,11 @@ pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
 
 fn finding(certificate: &HostCertificate, now: UtcTime) -> Finding {
     let host = &certificate.host;
-    let problem = match certificate.expires_at.map(|end| words::between(now, end)) {
-        None => format!("{host} has no certificate"),
-        Some(None) => format!("the certificate of {host} has expired"),
-        Some(Some(left)) => format!("the certificate of {host} expires in {}", words::duration(left)),
+    let left = certificate.expires_at.and_then(|end| words::between(now, end));
+    let problem = match left {
+        None if certificate.expires_at.is_none() => format!("{host} has no certificate"),
+        None => format!("the certificate of {host} has expired"),
+        Some(left) => format!("the certificate of {host} expires in {}", words::duration(left)),
     };
     let retry = NextStep::run(format!("capstan ingress retry {host}"));
     let (reason, next) = match certificate.issuer {
@@ -37,7 +38,6 @@ fn finding(certificate: &HostCertificate, now: UtcTime) -> Finding {
     let wait = certificate.next_attempt_at.and_then(|at| words::between(now, at));
     let again = wait.map(|wait| format!("; next attempt in {}", words::duration(wait))).unwrap_or_default();
     let evidence = format!("{}{again}", certificate.error.as_deref().unwrap_or(reason));
-    let left = certificate.expires_at.and_then(|end| words::between(now, end));
     Finding::new(Problem::CertificateExpires, problem, evidence, next).with_facts(expiry_facts(host, left))
 }
 

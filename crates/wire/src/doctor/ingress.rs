@@ -3,15 +3,15 @@
 use super::{
     Finding, NextStep, Problem,
     seen::Observations,
-    work::{number, reason},
+    work::{count_phrase, example_reason},
 };
 use crate::cluster::{Diagnosis, Outage};
 
 pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
     let Some(facts) = &seen.best.diagnosis else { return Vec::new() };
     let routes = facts.wrong_routes.as_ref().map(|wrong| {
-        let problem = format!("the ingress leaves out {}", number(wrong, "route", "routes"));
-        Finding::new(Problem::Alarm, problem, reason(wrong), NextStep::run("capstan ingress ls"))
+        let problem = format!("the ingress leaves out {}", count_phrase(wrong, "route", "routes"));
+        Finding::new(Problem::Alarm, problem, example_reason(wrong), NextStep::run("capstan ingress ls"))
     });
     let proxy = proxy_problem(seen.diagnoses().map(|(_, facts)| facts)).map(|evidence| {
         let next = NextStep::run("capstan lrp logs capstan-ingress --all")
@@ -20,7 +20,7 @@ pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
             .caused_by(seen.blocker_of_lrp("capstan-ingress"))
     });
     let dead = dead_proxies(facts).map(|dead| {
-        // Below a lost node only the problem is shown, so it names the addresses.
+        // As a consequence of a lost node, a finding shows only its `problem`. So that must name the addresses.
         let problem = format!("{dead}, where DNS may still send visitors");
         let evidence = "these visitors get no response";
         let next = NextStep::run("capstan lrp explain capstan-ingress").after(

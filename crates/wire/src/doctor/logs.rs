@@ -17,7 +17,7 @@ pub fn log_findings(statuses: &[&ClusterStatus]) -> (Option<Finding>, Vec<Findin
     let by_node: BTreeMap<&String, &ForwardingHealth> = facts.flat_map(|facts| &facts.forwarding).collect();
     let nodes_where = |holds: fn(&ForwardingHealth) -> bool| {
         let names: Vec<&String> = by_node.iter().filter(|(_, it)| holds(it)).map(|(name, _)| *name).collect();
-        named(&names)
+        describe_nodes(&names)
     };
     let total = |amount: fn(&ForwardingHealth) -> u64| {
         by_node.values().fold(0_u64, |sum, health| sum.saturating_add(amount(health)))
@@ -62,7 +62,7 @@ pub fn log_findings(statuses: &[&ClusterStatus]) -> (Option<Finding>, Vec<Findin
     (outage, found)
 }
 
-fn named(nodes: &[&String]) -> String {
+fn describe_nodes(nodes: &[&String]) -> String {
     match nodes {
         [one] => format!("node {one}"),
         _ if nodes.len() <= NODES_NAMED => format!("nodes {}", list(nodes)),

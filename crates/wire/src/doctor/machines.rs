@@ -2,7 +2,7 @@
 
 use std::{cmp::Reverse, time::Duration};
 
-use super::{Finding, NextStep, Problem, seen::Observations, work::reason};
+use super::{Finding, NextStep, Problem, seen::Observations, work::example_reason};
 use crate::{
     cluster::{DiskSpace, MachineFacts, NextVersion, StateBudget},
     input::search::quoted,
@@ -23,15 +23,22 @@ const FSYNC_MS_MAX: u64 = 200;
 pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
     let disks = seen
         .diagnoses()
-        .filter_map(|(node, facts)| disk(seen, &seen.best.name_of(node), facts.disk.as_ref()?));
+        .filter_map(|(node, facts)| filling_disk(seen, &seen.best.name_of(node), facts.disk.as_ref()?));
     let disks = disks.chain(
-        machines(seen).flat_map(|(name, facts)| facts.disks.iter().filter_map(|it| disk(seen, name, it))),
+        machines(seen)
+            .flat_map(|(name, facts)| facts.disks.iter().filter_map(|it| filling_disk(seen, name, it))),
     );
     // A machine for development is busy with other work too, so the speed of its disk says little.
-    let slow = seen.diagnoses().filter(|(node, _)| !seen.is_local() && seen.disk_hang(*node).is_none());
+    let slow = seen.diagnoses().filter(|(node, _)| !seen.is_dev_cluster() && seen.disk_hang(*node).is_none());
     let slow = slow.filter_map(|(node, facts)| slow_disk(seen, node, facts.fsync_ms?));
-    let of_cluster = [time_ahead(seen), state_nearly_full(seen), differs(seen), bug(seen), version(seen)];
-    clocks(seen).chain(disks).chain(slow).chain(of_cluster.into_iter().flatten()).collect()
+    let of_cluster = [
+        time_ahead(seen),
+        state_nearly_full(seen),
+        diverged_state(seen),
+        commands_failed_by_bug(seen),
+        pending_version(seen),
+    ];
+    skewed_clocks(seen).chain(disks).chain(slow).chain(of_cluster.into_iter().flatten()).collect()
 }
 
 /// Problems without a code of their own.
@@ -52,7 +59,7 @@ pub(super) fn find_others(seen: &Observations<'_>) -> Vec<Finding> {
         )
     });
     let unenforced = match &seen.best.diagnosis {
-        Some(facts) if !seen.is_local() => facts.unenforced_memory.as_ref(),
+        Some(facts) if !seen.is_dev_cluster() => facts.unenforced_memory.as_ref(),
         _ => None,
     };
     let unenforced = unenforced.map(|cells| {
@@ -60,7 +67,7 @@ pub(super) fn find_others(seen: &Observations<'_>) -> Vec<Finding> {
         let problem = format!("node {}{others} cannot enforce the memory limits of instances", cells.example);
         let next = "enable the memory controller of cgroup v2 there, and run the node with the systemd \
                     units of the package";
-        Finding::new(Problem::Alarm, problem, reason(cells), next)
+        Finding::new(Problem::Alarm, problem, example_reason(cells), next)
     });
     moved.chain(unenforced).collect()
 }
@@ -120,7 +127,7 @@ fn state_nearly_full(seen: &Observations<'_>) -> Option<Finding> {
     let evidence =
         format!("{} of {}: {}", words::size(*used_bytes), words::size(*budget_bytes), largest.join(", "));
     let remedy = remedy.as_ref().map(|remedy| format!("{remedy}, or ")).unwrap_or_default();
-    let next = format!("{remedy}give {} more memory and restart it", seen.named(&[*node]));
+    let next = format!("{remedy}give {} more memory and restart it", seen.node_names(&[*node]));
     let is_full = used_bytes >= budget_bytes;
     let mut facts = vec!["the state is nearly full"];
     if is_full {
@@ -129,7 +136,7 @@ fn state_nearly_full(seen: &Observations<'_>) -> Option<Finding> {
     Some(Finding::new(Problem::StateNearlyFull, problem, evidence, next).with_facts(facts))
 }
 
-fn clocks(seen: &Observations<'_>) -> impl Iterator<Item = Finding> {
+fn skewed_clocks(seen: &Observations<'_>) -> impl Iterator<Item = Finding> {
     seen.best.nodes.iter().filter(|node| !node.lost).filter_map(move |node| {
         let name = seen.best.name_of(node.id);
         let skew_ms = node.clock_skew_ms?;
@@ -148,7 +155,7 @@ fn clocks(seen: &Observations<'_>) -> impl Iterator<Item = Finding> {
     })
 }
 
-fn disk(seen: &Observations<'_>, node: &str, disk: &DiskSpace) -> Option<Finding> {
+fn filling_disk(seen: &Observations<'_>, node: &str, disk: &DiskSpace) -> Option<Finding> {
     let DiskSpace { path, free_bytes, total_bytes, reserve_bytes, full_in_hours } = disk;
     let named = format!("node {node}");
     let (level, problem) = if free_bytes < reserve_bytes {
@@ -157,7 +164,7 @@ fn disk(seen: &Observations<'_>, node: &str, disk: &DiskSpace) -> Option<Finding
         (2, format!("the disk of {named} is nearly full"))
     } else {
         let hours = (*full_in_hours)?;
-        if hours >= FULL_IN_HOURS || seen.is_local() {
+        if hours >= FULL_IN_HOURS || seen.is_dev_cluster() {
             return None;
         }
         let left = Duration::from_secs(hours * 3_600);
@@ -193,12 +200,12 @@ fn slow_disk(seen: &Observations<'_>, node: u64, fsync_ms: u64) -> Option<Findin
     })
 }
 
-fn differs(seen: &Observations<'_>) -> Option<Finding> {
+fn diverged_state(seen: &Observations<'_>) -> Option<Finding> {
     let nodes = seen.nodes_where(|facts| facts.diverged);
     let node = seen.best.name_of(*nodes.first()?);
     Some(Finding::new(
         Problem::StateDiffers,
-        format!("the state of {} differs from that of the majority", seen.named(&nodes)),
+        format!("the state of {} differs from that of the majority", seen.node_names(&nodes)),
         "their checksums at the same log index are different",
         format!(
             "stop node {node} and empty its data directory; then capstan node invite --replaces {node}, and \
@@ -207,19 +214,19 @@ fn differs(seen: &Observations<'_>) -> Option<Finding> {
     ))
 }
 
-fn bug(seen: &Observations<'_>) -> Option<Finding> {
+fn commands_failed_by_bug(seen: &Observations<'_>) -> Option<Finding> {
     let nodes = seen.nodes_where(|facts| facts.bugs > 0);
     (!nodes.is_empty()).then(|| {
         Finding::new(
             Problem::Bug,
-            format!("a command has failed because of a bug at {}", seen.named(&nodes)),
+            format!("a command has failed because of a bug at {}", seen.node_names(&nodes)),
             "their logs have the reason, and they are not ready before their next start",
             "capstan cluster bundle support.tar.gz, for the developers; then restart these nodes in turn",
         )
     })
 }
 
-fn version(seen: &Observations<'_>) -> Option<Finding> {
+fn pending_version(seen: &Observations<'_>) -> Option<Finding> {
     let NextVersion { to, at: _, missing, held_by } = seen.best.next_version.as_ref()?;
     // A node that is down has its own finding.
     let missing: Vec<u64> = missing.iter().copied().filter(|node| seen.is_up(*node)).collect();
@@ -227,15 +234,15 @@ fn version(seen: &Observations<'_>) -> Option<Finding> {
         return Some(Finding::new(
             Problem::VersionBlocked,
             format!("the cluster cannot change to version {to}"),
-            format!("{} did not report support for it", seen.named(&missing)),
-            format!("install the new binary on {}, one node at a time", seen.named(&missing)),
+            format!("{} did not report support for it", seen.node_names(&missing)),
+            format!("install the new binary on {}, one node at a time", seen.node_names(&missing)),
         ));
     }
     (!held_by.is_empty()).then(|| {
         Finding::new(
             Problem::VersionHeld,
             format!("the cluster does not change to version {to}, although all nodes support it"),
-            format!("an operator holds it at {}", seen.named(held_by)),
+            format!("an operator holds it at {}", seen.node_names(held_by)),
             NextStep::run("capstan cluster finalize"),
         )
     })

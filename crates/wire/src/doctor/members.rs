@@ -22,19 +22,23 @@ pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
         let outage = if has_majority { no_leader(seen, &up) } else { no_majority(seen, &up, &down) };
         return [outage].into_iter().chain(hanging_disks(seen).into_values()).collect();
     }
-    let is_last_loss = up.len() == majority;
-    let stalled = seen.best.members.iter().filter_map(|member| Some((member.id, stalled(seen, member)?)));
+    let has_no_spare_voter = up.len() == majority;
+    let stalled =
+        seen.best.members.iter().filter_map(|member| Some((member.id, stalled_replication(seen, member)?)));
     let silent = seen
         .best
         .nodes
         .iter()
-        .filter_map(|node| Some((node.id, unreachable_node(seen, node, is_last_loss)?)));
+        .filter_map(|node| Some((node.id, unreachable_node(seen, node, has_no_spare_voter)?)));
     // One finding for each node. A later one replaces an earlier one, because it has the cause.
     let failed: BTreeMap<u64, Finding> = silent.chain(stalled).chain(hanging_disks(seen)).collect();
-    let unchecked = unchecked(seen, &failed);
-    let voter_advice =
-        if seen.is_local() { None } else { too_few(seen).or_else(|| even(seen)).or_else(|| one_zone(seen)) };
-    failed.into_values().chain(unchecked).chain(voter_advice).chain(blocked(seen)).collect()
+    let unchecked = unchecked_nodes(seen, &failed);
+    let voter_advice = if seen.is_dev_cluster() {
+        None
+    } else {
+        too_few_voters(seen).or_else(|| even_voters(seen)).or_else(|| voters_in_one_zone(seen))
+    };
+    failed.into_values().chain(unchecked).chain(voter_advice).chain(blocked_voters(seen)).collect()
 }
 
 /// Returns a finding for each node whose disk hangs, by node id.
@@ -55,16 +59,17 @@ fn hanging_disks(seen: &Observations<'_>) -> BTreeMap<u64, Finding> {
 }
 
 /// A member that does not get the log, although it runs or has never reported.
-fn stalled(seen: &Observations<'_>, member: &MemberStatus) -> Option<Finding> {
+fn stalled_replication(seen: &Observations<'_>, member: &MemberStatus) -> Option<Finding> {
     let MemberStatus { id, address, .. } = member;
     let evidence = member.replication_error.as_ref()?;
     let name = seen.best.name_of(*id);
     let leader = seen.best.node_id;
     let mtu = format!("that large packets (MTU) reach {}", quoted(address));
     let check = if seen.is_connected(leader, *id) {
-        format!("{}, and {mtu}", check_speed(&name))
+        format!("{}, and {mtu}", slow_link_advice(&name))
     } else {
-        seen.repair_dns(leader, *id).unwrap_or_else(|| format!("{}, and check {mtu}", open_port(&name)))
+        seen.dns_repair_advice(leader, *id)
+            .unwrap_or_else(|| format!("{}, and check {mtu}", open_port_advice(&name)))
     };
     let (problem, next) = if seen.node(*id).is_none() {
         (
@@ -72,9 +77,9 @@ fn stalled(seen: &Observations<'_>, member: &MemberStatus) -> Option<Finding> {
             NextStep::run(format!("capstan node remove {name} --lost"))
                 .after(format!("start node {name}, {check}; to give it up")),
         )
-    } else if seen.answered(*id) {
+    } else if seen.has_responded(*id) {
         (
-            format!("{} runs, but does not replicate the log", seen.named(&[*id])),
+            format!("{} runs, but does not replicate the log", seen.node_names(&[*id])),
             NextStep::run(format!("capstan node invite --replaces {name}"))
                 .after(format!("{check}; if its data directory is a copy")),
         )
@@ -84,11 +89,11 @@ fn stalled(seen: &Observations<'_>, member: &MemberStatus) -> Option<Finding> {
     Some(Finding::new(Problem::SilentNode, problem, evidence, next))
 }
 
-fn open_port(name: &str) -> String {
+fn open_port_advice(name: &str) -> String {
     format!("open the peer port (8741) between node {name} and the others")
 }
 
-fn check_speed(name: &str) -> String {
+fn slow_link_advice(name: &str) -> String {
     format!(
         "the leader has a connection to node {name}, so check the bandwidth and the packet loss of that link, the \
          load of the node"
@@ -96,13 +101,13 @@ fn check_speed(name: &str) -> String {
 }
 
 /// The nodes that did not respond, and have no other finding.
-fn unchecked(seen: &Observations<'_>, failed: &BTreeMap<u64, Finding>) -> Option<Finding> {
+fn unchecked_nodes(seen: &Observations<'_>, failed: &BTreeMap<u64, Finding>) -> Option<Finding> {
     let ids = seen.best.nodes.iter().map(|node| node.id);
-    let ids: Vec<u64> = ids.filter(|id| !seen.answered(*id) && !failed.contains_key(id)).collect();
+    let ids: Vec<u64> = ids.filter(|id| !seen.has_responded(*id) && !failed.contains_key(id)).collect();
     let first = seen.best.name_of(*ids.first()?);
     Some(Finding::new(
         Problem::UncheckedNode,
-        format!("{} could not be checked", seen.named(&ids)),
+        format!("{} could not be checked", seen.node_names(&ids)),
         "a node that does not send its status may have problems that no other node shows",
         NextStep::run("capstan cluster doctor").after(format!("on node {first}")),
     ))
@@ -113,11 +118,11 @@ fn no_majority(seen: &Observations<'_>, up: &[u64], down: &[u64]) -> Finding {
     Finding::new(
         Problem::NoMajority,
         format!("no majority: {} of {all} voters are up, so the cluster takes no writes", up.len()),
-        format!("no response from {}", seen.named(down)),
+        format!("no response from {}", seen.node_names(down)),
         format!(
             "start {}; if their disks are lost for good, stop the other nodes, and run on each: \
              sudo -u capstan capstan recover --plan --data /var/lib/capstan",
-            seen.named(down)
+            seen.node_names(down)
         ),
     )
 }
@@ -126,7 +131,7 @@ fn no_leader(seen: &Observations<'_>, up: &[u64]) -> Finding {
     Finding::new(
         Problem::NoLeader,
         "no node leads, so the cluster takes no writes",
-        format!("{} respond, but no leader responds to them in term {}", seen.named(up), seen.best.term),
+        format!("{} respond, but no leader responds to them in term {}", seen.node_names(up), seen.best.term),
         advice_without_leader(seen, up),
     )
 }
@@ -134,14 +139,14 @@ fn no_leader(seen: &Observations<'_>, up: &[u64]) -> Finding {
 /// Names the first cause that the voters in `up` know.
 fn advice_without_leader(seen: &Observations<'_>, up: &[u64]) -> String {
     if let Some(node) = up.iter().find(|node| seen.disk_hang(**node).is_some()) {
-        return format!("check the storage of {}", seen.named(&[*node]));
+        return format!("check the storage of {}", seen.node_names(&[*node]));
     }
     let peers_needed = (seen.best.voters.len() / 2).max(1);
     let connected_peers = |from: u64| up.iter().filter(|to| seen.is_connected(from, **to)).count();
     if up.iter().any(|from| connected_peers(*from) >= peers_needed) {
         return format!("a majority is connected, so {RAISE_TIMEOUTS}");
     }
-    let repair = up.iter().find_map(|from| up.iter().find_map(|to| seen.repair_dns(*from, *to)));
+    let repair = up.iter().find_map(|from| up.iter().find_map(|to| seen.dns_repair_advice(*from, *to)));
     repair.unwrap_or_else(|| {
         "open the peer port (8741) between all nodes; journalctl -u capstan on a node names those that it \
          cannot reach"
@@ -149,11 +154,11 @@ fn advice_without_leader(seen: &Observations<'_>, up: &[u64]) -> String {
     })
 }
 
-/// Reports a node that has stopped reporting to the leader. `is_last_loss` is whether the loss of another voter
-/// would end the majority.
-fn unreachable_node(seen: &Observations<'_>, node: &NodeStatus, is_last_loss: bool) -> Option<Finding> {
+/// Reports a node that has stopped reporting to the leader. With `has_no_spare_voter`, the loss of another
+/// voter would end the majority.
+fn unreachable_node(seen: &Observations<'_>, node: &NodeStatus, has_no_spare_voter: bool) -> Option<Finding> {
     let id = node.id;
-    if !seen.is_led() || seen::reports(node) {
+    if !seen.has_leader_status() || seen::reports(node) {
         return None;
     }
     let name = seen.best.name_of(id);
@@ -163,7 +168,7 @@ fn unreachable_node(seen: &Observations<'_>, node: &NodeStatus, is_last_loss: bo
         None => "it has not reported to this leader".to_owned(),
     };
     let leader = seen.best.node_id;
-    if seen.answered(id) {
+    if seen.has_responded(id) {
         // A node that has not reported is not a problem yet: the leader may have begun to lead just now. It
         // declares a node lost only after a long outage.
         if silence.is_none() && !node.lost {
@@ -171,17 +176,17 @@ fn unreachable_node(seen: &Observations<'_>, node: &NodeStatus, is_last_loss: bo
         }
         let problem = format!("node {name} serves API calls, but does not reach the leader");
         let check = if seen.is_connected(leader, id) && seen.is_connected(id, leader) {
-            format!("{}, and the MTU", check_speed(&name))
+            format!("{}, and the MTU", slow_link_advice(&name))
         } else {
-            let repair = seen.repair_dns(id, leader).or_else(|| seen.repair_dns(leader, id));
-            repair.unwrap_or_else(|| open_port(&name))
+            let repair = seen.dns_repair_advice(id, leader).or_else(|| seen.dns_repair_advice(leader, id));
+            repair.unwrap_or_else(|| open_port_advice(&name))
         };
         let next = NextStep::run(format!("capstan node invite --replaces {name}"))
             .after(format!("{check}; if a copy of its data directory has run, stop both"));
         return Some(Finding::new(Problem::SilentNode, problem, evidence, next).on_node(&name));
     }
     let is_voter = seen.best.voters.contains(&id);
-    let problem = if is_voter && is_last_loss {
+    let problem = if is_voter && has_no_spare_voter {
         format!("node {name} is down, and the loss of another voter would stop the cluster")
     } else {
         format!("node {name} is down")
@@ -195,9 +200,9 @@ fn unreachable_node(seen: &Observations<'_>, node: &NodeStatus, is_last_loss: bo
         NextStep::run(format!("capstan node remove {name} --lost"))
     } else if seen.has_members() {
         let check = if seen.is_connected(leader, id) {
-            format!("{}, and the MTU", check_speed(&name))
+            format!("{}, and the MTU", slow_link_advice(&name))
         } else {
-            let repair = seen.repair_dns(leader, id);
+            let repair = seen.dns_repair_advice(leader, id);
             let check = repair.as_deref().unwrap_or("check the firewall and the MTU on its way");
             format!("if node {name} runs, {check}")
         };
@@ -218,7 +223,7 @@ fn unreachable_node(seen: &Observations<'_>, node: &NodeStatus, is_last_loss: bo
 /// A single node is no problem if its operator wants no more. If the cluster has had other nodes, it is
 /// weaker than its operator has built it. The findings about tokens and backups do not depend on this: other
 /// machines can call a single node too, and its disk has the only copy of the data.
-fn too_few(seen: &Observations<'_>) -> Option<Finding> {
+fn too_few_voters(seen: &Observations<'_>) -> Option<Finding> {
     let voters = &seen.best.voters;
     let learners = seen.best.learners.len();
     let is_one_enough = seen.best.diagnosis.as_ref().is_some_and(|facts| facts.one_voter_is_enough);
@@ -227,7 +232,7 @@ fn too_few(seen: &Observations<'_>) -> Option<Finding> {
         [only] => (
             format!(
                 "only {} votes: the cluster stops with it, and only its disk has every write",
-                seen.named(&[only])
+                seen.node_names(&[only])
             ),
             if learners == 0 {
                 NextStep::run("capstan settings set voters 1").after(
@@ -239,7 +244,7 @@ fn too_few(seen: &Observations<'_>) -> Option<Finding> {
             },
         ),
         [one, other] => (
-            format!("only {} vote: the cluster stops with either of them", seen.named(&[one, other])),
+            format!("only {} vote: the cluster stops with either of them", seen.node_names(&[one, other])),
             "capstan node invite, and the printed command on a third machine".into(),
         ),
         _ => return None,
@@ -249,7 +254,7 @@ fn too_few(seen: &Observations<'_>) -> Option<Finding> {
 }
 
 /// Reports an even number of voters, which tolerates no more failures than one voter fewer.
-fn even(seen: &Observations<'_>) -> Option<Finding> {
+fn even_voters(seen: &Observations<'_>) -> Option<Finding> {
     let voters: Vec<_> = seen.best.voters.iter().map(|id| seen.best.name_of(*id)).collect();
     let count = voters.len();
     (count >= 4 && count.is_multiple_of(2)).then(|| {
@@ -263,27 +268,27 @@ fn even(seen: &Observations<'_>) -> Option<Finding> {
 }
 
 /// All voters are in one zone, although the cluster has others.
-fn one_zone(seen: &Observations<'_>) -> Option<Finding> {
+fn voters_in_one_zone(seen: &Observations<'_>) -> Option<Finding> {
     let voters = &seen.best.voters;
     let zone_of = |id: &u64| seen.node(*id).and_then(|node| node.zone.as_deref());
     let zone = zone_of(voters.first()?)?;
     let share_zone = voters.len() > 1 && voters.iter().all(|voter| zone_of(voter) == Some(zone));
     let other =
         seen.best.nodes.iter().find_map(|node| node.zone.as_deref().filter(|other| *other != zone))?;
-    let moved = voters.iter().find(|voter| Some(**voter) != seen.best.leader_id)?;
-    let moved = seen.best.name_of(*moved);
+    let follower = voters.iter().find(|voter| Some(**voter) != seen.best.leader_id)?;
+    let follower = seen.best.name_of(*follower);
     share_zone.then(|| {
         Finding::new(
             Problem::OneZone,
             format!("all voters are in zone {zone}: the cluster stops with it"),
             format!("there are nodes in zone {other} too"),
-            format!("capstan node invite --replaces {moved}, and the printed command in another zone"),
+            format!("capstan node invite --replaces {follower}, and the printed command in another zone"),
         )
     })
 }
 
 /// Nodes that cannot vote, although the cluster needs their votes.
-fn blocked(seen: &Observations<'_>) -> impl Iterator<Item = Finding> {
+fn blocked_voters(seen: &Observations<'_>) -> impl Iterator<Item = Finding> {
     seen.best.members.iter().filter(|member| member.is_blocked).map(move |member| {
         let name = seen.best.name_of(member.id);
         let reason = member.no_vote_reason.as_deref().unwrap_or("it is not fit");

@@ -273,7 +273,7 @@ pub fn findings(statuses: &[&ClusterStatus], now: UtcTime) -> Vec<Finding> {
     let checks = [members::find, workers::find, machines::find, access::find, work::find];
     let mut found: Vec<Finding> = checks.into_iter().flat_map(|find| find(&seen)).collect();
     found.extend(alarms::unexplained(&seen, &found));
-    // These share their codes with alarms, but explain none.
+    // The checks below come after `unexplained`, which would drop every alarm with the same code as their findings.
     found.extend(network::find(&seen));
     found.extend(certificates::find(&seen));
     found.extend(ingress::find(&seen));
@@ -303,7 +303,7 @@ pub fn warnings(statuses: &[&ClusterStatus], now: UtcTime) -> Vec<Finding> {
 
 /// The findings of a second poll whose problems the first one had found too.
 pub fn lasting(first: &[Finding], mut second: Vec<Finding>) -> Vec<Finding> {
-    // While a node fails, one of these turns into another.
+    // A failing node can cause one of these codes in the first poll and another in the second, so they count as one.
     let kind = |finding: &Finding| match finding.code {
         Problem::NoMajority | Problem::NoLeader | Problem::UncheckedNode => Problem::SilentNode,
         code => code,

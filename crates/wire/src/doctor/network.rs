@@ -22,7 +22,7 @@ impl Observations<'_> {
     }
 
     /// The advice for a server that has no connection to another one, and cannot resolve its name.
-    pub(super) fn repair_dns(&self, from: u64, to: u64) -> Option<String> {
+    pub(super) fn dns_repair_advice(&self, from: u64, to: u64) -> Option<String> {
         if self.is_connected(from, to) {
             return None;
         }
@@ -60,8 +60,8 @@ fn unresolved_names(seen: &Observations<'_>, is_remembered: bool) -> Option<Find
     }
     let (machine, example) = examples.first_key_value()?;
     let noun = if examples.len() == 1 { "node" } else { "nodes" };
-    let machines = first_of(examples.keys().copied().collect());
-    let hosts = first_of(hosts.into_iter().collect());
+    let machines = truncated_list(examples.keys().copied().collect());
+    let hosts = truncated_list(hosts.into_iter().collect());
     let effect = if is_remembered {
         "the last known addresses are in use, so a server that moves becomes unreachable"
     } else {
@@ -76,7 +76,7 @@ fn unresolved_names(seen: &Observations<'_>, is_remembered: bool) -> Option<Find
 }
 
 /// Lists the first [`LISTED_MAX`] names, and counts the others.
-fn first_of(all: Vec<&str>) -> String {
+fn truncated_list(all: Vec<&str>) -> String {
     match all.len().saturating_sub(LISTED_MAX) {
         0 => list(&all),
         more => format!("{} and {more} more", all[..LISTED_MAX].join(", ")),
@@ -89,7 +89,7 @@ fn frequent_elections(seen: &Observations<'_>) -> Option<Finding> {
         return None;
     }
     let minutes = LOST_TERMS_WINDOW.as_secs() / 60;
-    let leaders = seen.named(&seen.nodes_where(|facts| facts.lost_terms > 0));
+    let leaders = seen.node_names(&seen.nodes_where(|facts| facts.lost_terms > 0));
     Some(Finding::new(
         Problem::Alarm,
         "the servers hold frequent elections, and each one interrupts writes",

@@ -31,19 +31,19 @@ pub(super) fn is_enabled(seen: &Observations<'_>) -> bool {
 pub(super) fn not_enabled(seen: &Observations<'_>) -> Option<Finding> {
     let evidence = match health(seen)? {
         BackupHealth { unprotected_count: 0, .. } => "backups are not enabled".to_owned(),
-        health => format!("backups are not enabled, so {}", have_no_backup(health)),
+        health => format!("backups are not enabled, so {}", describe_unprotected(health)),
     };
-    Some(Finding::new(Problem::NoBackups, "no node makes backups", evidence, enable()))
+    Some(Finding::new(Problem::NoBackups, "no node makes backups", evidence, enable_advice()))
 }
 
 /// Reports volumes without a backup. Those in `backup.directory` do not count: they have only the cluster state.
 pub(super) fn unprotected_volumes(seen: &Observations<'_>) -> Option<Finding> {
     let health = health(seen)?;
-    if health.unprotected_count == 0 || seen.is_local() {
+    if health.unprotected_count == 0 || seen.is_dev_cluster() {
         return None;
     }
-    let evidence = format!("backups to a repository are not enabled, so {}", have_no_backup(health));
-    Some(Finding::new(Problem::NoBackups, "the loss of a machine would lose data", evidence, enable()))
+    let evidence = format!("backups to a repository are not enabled, so {}", describe_unprotected(health));
+    Some(Finding::new(Problem::NoBackups, "the loss of a machine would lose data", evidence, enable_advice()))
 }
 
 /// Reports servers without restic. The leader runs it, and any server may become the leader.
@@ -62,12 +62,12 @@ fn health<'a>(seen: &Observations<'a>) -> Option<&'a BackupHealth> {
     seen.best.diagnosis.as_ref()?.repository.as_ref()
 }
 
-fn have_no_backup(health: &BackupHealth) -> String {
+fn describe_unprotected(health: &BackupHealth) -> String {
     let more = if health.unprotected_count > health.unprotected.len() as u64 { " and more" } else { "" };
     let count = words::count(health.unprotected_count, "volume");
     format!("there is no backup of {count}: {}{more}", health.unprotected.join(", "))
 }
 
-fn enable() -> NextStep {
+fn enable_advice() -> NextStep {
     NextStep::run("capstan backup enable --help").after("choose a repository, such as a bucket of S3")
 }

@@ -27,7 +27,8 @@ impl<'a> Observations<'a> {
         Some(Self { statuses, best: best(statuses)?, now })
     }
 
-    pub(super) fn is_led(&self) -> bool {
+    /// Whether the leader itself has responded, so that `best` is its status.
+    pub(super) fn has_leader_status(&self) -> bool {
         self.best.state == Role::Leader
     }
 
@@ -40,7 +41,7 @@ impl<'a> Observations<'a> {
         })
     }
 
-    pub(super) fn answered(&self, node: u64) -> bool {
+    pub(super) fn has_responded(&self, node: u64) -> bool {
         self.statuses.iter().any(|status| status.node_id == node)
     }
 
@@ -53,7 +54,7 @@ impl<'a> Observations<'a> {
 
     /// Whether a node responded, or has reported to the leader a moment ago.
     pub(super) fn is_up(&self, node: u64) -> bool {
-        self.answered(node) || self.node(node).is_some_and(reports)
+        self.has_responded(node) || self.node(node).is_some_and(reports)
     }
 
     pub(super) fn node(&self, node: u64) -> Option<&'a NodeStatus> {
@@ -61,7 +62,7 @@ impl<'a> Observations<'a> {
     }
 
     /// Nodes with the names of their machines, such as `nodes db-7 and db-8`.
-    pub(super) fn named(&self, nodes: &[u64]) -> String {
+    pub(super) fn node_names(&self, nodes: &[u64]) -> String {
         let noun = if nodes.len() == 1 { "node" } else { "nodes" };
         let machine = |id: &u64| self.best.name_of(*id);
         format!("{noun} {}", list(&nodes.iter().map(machine).collect::<Vec<_>>()))
@@ -84,7 +85,7 @@ impl<'a> Observations<'a> {
 
     /// Whether all nodes run on one machine and only serve callers there. Such a cluster is for development,
     /// and needs neither backups nor tokens.
-    pub(super) fn is_local(&self) -> bool {
+    pub(super) fn is_dev_cluster(&self) -> bool {
         self.best.nodes.iter().all(|node| crate::cluster::is_loopback(&node.http))
     }
 }

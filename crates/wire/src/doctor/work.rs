@@ -15,18 +15,21 @@ const DRAINED_MAX: Duration = Duration::from_secs(24 * 3_600);
 const INTERVALS_MAX: u32 = 2;
 
 pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
-    let waiting =
-        if is_held(seen) { vec![not_released()] } else { [waiting(seen), containers::find(seen)].concat() };
+    let waiting = if is_held(seen) {
+        vec![not_released()]
+    } else {
+        [waiting_work(seen), containers::find(seen)].concat()
+    };
     [backups(seen), repository::find(seen), waiting].concat()
 }
 
 fn backups(seen: &Observations<'_>) -> Vec<Finding> {
-    let makes_some =
+    let makes_backups =
         seen.diagnoses().any(|(_, facts)| facts.backups.is_some()) || repository::is_enabled(seen);
-    // A node that did not respond may make them.
-    let all_answered = seen.best.nodes.iter().all(|node| seen.answered(node.id));
+    // A node that did not respond may make backups.
+    let all_answered = seen.best.nodes.iter().all(|node| seen.has_responded(node.id));
     let is_known = seen.diagnoses().next().is_some() && all_answered;
-    if is_known && !makes_some && !seen.is_local() {
+    if is_known && !makes_backups && !seen.is_dev_cluster() {
         if let Some(finding) = repository::not_enabled(seen) {
             return vec![finding];
         }
@@ -77,38 +80,41 @@ fn not_released() -> Finding {
     )
 }
 
-fn waiting(seen: &Observations<'_>) -> Vec<Finding> {
-    let drained = drained(seen);
+fn waiting_work(seen: &Observations<'_>) -> Vec<Finding> {
+    let drained = long_drained_nodes(seen);
     let Some(facts) = &seen.best.diagnosis else { return drained.collect() };
     let requests = facts.waiting_requests.as_ref().map(|waiting| {
         let next = match facts.drained.first() {
             Some(node) => NextStep::run(format!("capstan node undrain {}", seen.best.name_of(node.id))),
             None => "capstan node ls shows the nodes that take work; add the job type to one of them".into(),
         };
-        let problem =
-            format!("{} for a node that can run them", number(waiting, "request waits", "requests wait"));
-        Finding::new(Problem::WaitingRequests, problem, reason(waiting), next)
+        let problem = format!(
+            "{} for a node that can run them",
+            count_phrase(waiting, "request waits", "requests wait")
+        );
+        Finding::new(Problem::WaitingRequests, problem, example_reason(waiting), next)
     });
     let instances = facts.unplaced_instances.as_ref().map(|waiting| {
-        let problem = format!("{} no node", number(waiting, "instance finds", "instances find"));
+        let problem = format!("{} no node", count_phrase(waiting, "instance finds", "instances find"));
         let next = NextStep::run(format!("capstan lrp explain {}", waiting.example));
-        Finding::new(Problem::UnplacedInstances, problem, reason(waiting), next)
+        Finding::new(Problem::UnplacedInstances, problem, example_reason(waiting), next)
             .caused_by(seen.blocker_of_all(waiting))
     });
     let schedules = facts.missed_schedules.as_ref().map(|missed| {
-        let problem = format!("{} a start", number(missed, "schedule has missed", "schedules have missed"));
+        let problem =
+            format!("{} a start", count_phrase(missed, "schedule has missed", "schedules have missed"));
         let next = NextStep::run(format!("capstan trigger run {}", quoted(&missed.example)))
             .after("fix the cause, then wait for the next start or run");
-        Finding::new(Problem::MissedSchedule, problem, reason(missed), next)
+        Finding::new(Problem::MissedSchedule, problem, example_reason(missed), next)
     });
     let unmatched = facts.unmatched_requests.as_ref().map(|waiting| {
         let problem = format!(
             "{} jobs that no available machine can run",
-            number(waiting, "request has", "requests have")
+            count_phrase(waiting, "request has", "requests have")
         );
         let next = NextStep::run("capstan node ls")
             .after("start, undrain or label a machine, or the jobs fail after ten minutes; for the labels");
-        Finding::new(Problem::UnmatchedJobs, problem, reason(waiting), next)
+        Finding::new(Problem::UnmatchedJobs, problem, example_reason(waiting), next)
     });
     drained.chain(requests).chain(unmatched).chain(instances).chain(schedules).collect()
 }
@@ -127,10 +133,10 @@ pub(super) fn waits_for_operator(seen: &Observations<'_>) -> impl Iterator<Item 
     })
 }
 
-fn drained(seen: &Observations<'_>) -> impl Iterator<Item = Finding> {
+fn long_drained_nodes(seen: &Observations<'_>) -> impl Iterator<Item = Finding> {
     let drained_nodes = seen.best.diagnosis.iter().flat_map(|facts| &facts.drained);
     drained_nodes.filter_map(move |node| {
-        // Each node counts from its own start, so the longest time is right.
+        // A node that restarted during the drain reports a later `since`, so take the earliest of all nodes.
         let known =
             seen.diagnoses().flat_map(|(_, facts)| &facts.drained).filter(|known| known.id == node.id);
         let since = known.map(|known| known.since).min()?;
@@ -138,7 +144,7 @@ fn drained(seen: &Observations<'_>) -> impl Iterator<Item = Finding> {
         is_long.then(|| {
             Finding::new(
                 Problem::Drained,
-                format!("{} takes no work", seen.named(&[node.id])),
+                format!("{} takes no work", seen.node_names(&[node.id])),
                 format!("it has been drained since {}", words::when(since, seen.now)),
                 NextStep::run(format!("capstan node undrain {}", seen.best.name_of(node.id))),
             )
@@ -146,12 +152,12 @@ fn drained(seen: &Observations<'_>) -> impl Iterator<Item = Finding> {
     })
 }
 
-pub(super) fn number(waiting: &Waiting, one: &str, many: &str) -> String {
+pub(super) fn count_phrase(waiting: &Waiting, one: &str, many: &str) -> String {
     let count = waiting.count;
     if count == 1 { format!("1 {one}") } else { format!("{count} {many}") }
 }
 
-pub(super) fn reason(waiting: &Waiting) -> String {
+pub(super) fn example_reason(waiting: &Waiting) -> String {
     let one_of = if waiting.count > 1 { "for example " } else { "" };
     format!("{one_of}{}: {}", waiting.example, waiting.reason)
 }

@@ -8,7 +8,7 @@ const SERVERS_PERCENT: u64 = 80;
 
 pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
     let Some(facts) = &seen.best.diagnosis else { return Vec::new() };
-    let of_workers = facts.workers.iter().flat_map(|health| unwell(health, seen.best.workers));
+    let of_workers = facts.workers.iter().flat_map(|health| worker_findings(health, seen.best.workers));
     // A worker that has named the cause of its alarm has a finding of its own.
     let are_explained = facts.workers.as_ref().is_some_and(|WorkerHealth { alarmed, .. }| {
         let explained = alarmed.names.iter().filter(|name| facts.machines.contains_key(*name));
@@ -20,7 +20,7 @@ pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
 }
 
 /// Returns a finding for each kind of problem that workers have. `all` is the number of workers in the cluster.
-fn unwell(health: &WorkerHealth, all: u64) -> impl Iterator<Item = Finding> {
+fn worker_findings(health: &WorkerHealth, all: u64) -> impl Iterator<Item = Finding> {
     let finding = |code, workers: &WorkerCount, [one, many]: [&str; 2], next: NextStep| {
         let WorkerCount { count, names } = workers;
         let problem = format!("{count} of {all} workers {}", if *count == 1 { one } else { many });

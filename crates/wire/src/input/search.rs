@@ -27,21 +27,21 @@ impl Search {
     /// # Errors
     /// A message that names the wrong word.
     pub fn parse(text: &str, now: UtcTime) -> Result<Self, String> {
-        let words = words(text)?;
+        let words = split_words(text)?;
         if let [word] = &words[..]
             && !word.contains(':')
         {
-            return id(word);
+            return parse_id_prefix(word);
         }
         let mut filter = RequestFilter::default();
-        words.iter().try_for_each(|word| add(&mut filter, word, now))?;
+        words.iter().try_for_each(|word| add_filter(&mut filter, word, now))?;
         Ok(Self::Filter(filter))
     }
 }
 
 /// The options of `capstan request ls` that do the same as a string with filters.
 pub fn options(text: &str) -> String {
-    let words = words(text).unwrap_or_default();
+    let words = split_words(text).unwrap_or_default();
     let filters = words.iter().filter_map(|word| word.split_once(':'));
     filters.map(|(name, value)| format!(" --{}={}", quoted(name), quoted(value))).collect()
 }
@@ -103,7 +103,7 @@ pub fn parse_arg(text: &str) -> Result<(String, String), String> {
     }
 }
 
-fn id(word: &str) -> Result<Search, String> {
+fn parse_id_prefix(word: &str) -> Result<Search, String> {
     let digits = word.to_ascii_lowercase();
     if digits.len() <= ID_CHARS && digits.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'v')) {
         return Ok(Search::Id(digits));
@@ -112,15 +112,15 @@ fn id(word: &str) -> Result<Search, String> {
 }
 
 /// Adds the filter that a word names.
-fn add(filter: &mut RequestFilter, word: &str, now: UtcTime) -> Result<(), String> {
+fn add_filter(filter: &mut RequestFilter, word: &str, now: UtcTime) -> Result<(), String> {
     let (name, value) = word.split_once(':').unwrap_or(("", word));
     let moment = || when::parse(value).map(|when| when.from(now));
     let added = match name {
         _ if value.is_empty() => Err("a value must follow the colon".to_owned()),
-        "type" => set(&mut filter.kind, value.to_owned()),
-        "user" => set(&mut filter.user, value.to_owned()),
-        "since" => moment().and_then(|since| set(&mut filter.since, since)),
-        "until" => moment().and_then(|until| set(&mut filter.until, until)),
+        "type" => set_once(&mut filter.kind, value.to_owned()),
+        "user" => set_once(&mut filter.user, value.to_owned()),
+        "since" => moment().and_then(|since| set_once(&mut filter.since, since)),
+        "until" => moment().and_then(|until| set_once(&mut filter.until, until)),
         "arg" => parse_arg(value).map(|arg| filter.args.push(arg)),
         "state" => {
             let states = value.split(',').map(parse_state).collect::<Result<Vec<_>, _>>();
@@ -131,7 +131,7 @@ fn add(filter: &mut RequestFilter, word: &str, now: UtcTime) -> Result<(), Strin
     added.map_err(|reason| format!("{word}: {reason}"))
 }
 
-fn set<T>(filter: &mut Option<T>, value: T) -> Result<(), String> {
+fn set_once<T>(filter: &mut Option<T>, value: T) -> Result<(), String> {
     match filter.replace(value) {
         None => Ok(()),
         Some(_) => Err("only one filter of this name is allowed".to_owned()),
@@ -139,7 +139,7 @@ fn set<T>(filter: &mut Option<T>, value: T) -> Result<(), String> {
 }
 
 /// Splits a search at whitespace outside of quotes. It fails if a quote is not closed.
-fn words(text: &str) -> Result<Vec<String>, String> {
+fn split_words(text: &str) -> Result<Vec<String>, String> {
     let mut words = Vec::new();
     let mut word = None::<String>;
     let mut quote = None;
@@ -241,7 +241,7 @@ mod tests {
     #[test]
     fn a_quoted_text_is_one_word() {
         for text in ["plain-1.2", "", "a b", "it's", "'", "\"'\"", "$(x)", "a\nb", "</a><script>", "ä~"] {
-            assert_eq!(words(&search_word(text)), Ok(vec![text.to_owned()]), "{text}");
+            assert_eq!(split_words(&search_word(text)), Ok(vec![text.to_owned()]), "{text}");
         }
         assert_eq!(search_word("$HOME"), "'$HOME'");
         assert_eq!(search_word("it's"), r#"'it'"'"'s'"#);

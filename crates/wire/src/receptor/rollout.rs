@@ -34,7 +34,8 @@ impl Rollout {
         if lrp.everywhere.is_none() {
             return Self::of(wanted, instances);
         }
-        // These indexes have gaps, so only the number of leaving instances is known. They are CLAIMED or RUNNING.
+        // With `everywhere` the indexes are node ids, so an index does not show whether its instance is leaving.
+        // Only the number of leaving instances is known. They are CLAIMED or RUNNING.
         let all = Self::count(wanted, instances, |_| false);
         let leaving = (all.starting + all.running + all.unplaced + all.crashed).saturating_sub(wanted);
         // Subtract them from the starting instances first, and the rest from the running ones.
