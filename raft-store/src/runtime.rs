@@ -22,9 +22,9 @@ use tokio::{
 
 /// With this nice value, a thread gets about a quarter of a busy core. With a higher one, backups took longer
 /// and cost more writes.
-const PATIENT_NICE: i32 = 5;
+const LOW_PRIORITY_NICE: i32 = 5;
 
-/// The turns of [`compute`]. Each may take a core, and tens of megabytes.
+/// Limits concurrent calls of [`compute`]. Each may take a core, and tens of megabytes.
 static COMPUTATIONS: Semaphore = Semaphore::const_new(2);
 
 thread_local! {
@@ -52,6 +52,10 @@ pub fn current() -> u64 {
     CURRENT.get()
 }
 
+fn is_simulated() -> bool {
+    current() != 0
+}
+
 /// Seeds openraft's election timeouts on this thread; for the simulator.
 pub fn seed_thread(seed: u64) {
     GENERATOR.set(Some(SmallRng::seed_from_u64(seed)));
@@ -70,7 +74,7 @@ where
     F: Future + Send + 'static,
     F::Output: Send + 'static,
 {
-    if current() == 0 { tokio::spawn(future) } else { tokio::task::spawn_local(future) }
+    if is_simulated() { tokio::task::spawn_local(future) } else { tokio::spawn(future) }
 }
 
 /// Runs blocking work (hashing, copying, opening a database) on another thread, and in the simulator inline.
@@ -80,7 +84,7 @@ where
     F: FnOnce() -> T + Send + 'static,
     T: Send + 'static,
 {
-    if current() == 0 {
+    if !is_simulated() {
         tokio::task::spawn_blocking(work).await.map_err(io::Error::other)
     } else {
         tokio::task::yield_now().await;
@@ -91,13 +95,13 @@ where
 /// As [`spawn_blocking`], for work whose cost users choose, such as expressions. Few run at a time, in order. A panic
 /// continues in the caller.
 pub async fn compute<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    if current() != 0 {
+    if is_simulated() {
         tokio::task::yield_now().await;
         return work();
     }
-    let turn = COMPUTATIONS.acquire().await;
+    let permit = COMPUTATIONS.acquire().await;
     let done = tokio::task::spawn_blocking(move || {
-        let _turn = turn;
+        let _permit = permit;
         work()
     });
     result_of(done).await
@@ -129,12 +133,12 @@ where
     F: FnOnce() -> T + Send + 'static,
     T: Send + 'static,
 {
-    if current() != 0 {
+    if is_simulated() {
         return spawn_blocking(work).await;
     }
     let run = move || {
         // Linux lowers only the priority of this thread, and an unprivileged one cannot raise it again.
-        let _ = rustix::process::nice(PATIENT_NICE);
+        let _ = rustix::process::nice(LOW_PRIORITY_NICE);
         work()
     };
     // The end of the runtime waits for blocking work. So the process does not end while the thread uses a
@@ -159,11 +163,11 @@ impl TryRng for NodeRng {
     type Error = Infallible;
 
     fn try_next_u32(&mut self) -> Result<u32, Infallible> {
-        draw(Rng::next_u32, Rng::next_u32)
+        generate_random(Rng::next_u32, Rng::next_u32)
     }
 
     fn try_next_u64(&mut self) -> Result<u64, Infallible> {
-        draw(Rng::next_u64, Rng::next_u64)
+        generate_random(Rng::next_u64, Rng::next_u64)
     }
 
     fn try_fill_bytes(&mut self, target: &mut [u8]) -> Result<(), Infallible> {
@@ -175,7 +179,7 @@ impl TryRng for NodeRng {
 }
 
 /// Generates a random value with the simulator's seeded generator, or else with that of the thread.
-fn draw<T>(
+fn generate_random<T>(
     seeded: impl FnOnce(&mut SmallRng) -> T,
     from_thread: impl FnOnce(&mut rand::rngs::ThreadRng) -> T,
 ) -> Result<T, Infallible> {

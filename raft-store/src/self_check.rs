@@ -40,24 +40,24 @@ pub(crate) async fn watch_disk(shared: Arc<NodeCore>) {
 /// Notices a write or an fsync that does not return, as on a lost network disk. The other disks would commit all writes,
 /// so the cluster would seem whole until it loses a second node. This node hands leadership over, and stops its heartbeats.
 pub(crate) async fn watch_syncs(shared: Arc<NodeCore>) {
-    let mut watched = None;
+    let mut previous_oldest = None;
     // Checks are counted instead of time, because the whole process may have been paused.
-    let mut open_for = Duration::ZERO;
+    let mut pending_for = Duration::ZERO;
     loop {
         tokio::time::sleep(CHECK_EVERY).await;
-        let oldest = shared.store.meter().open_call();
-        let is_still_open = oldest.is_some() && oldest == watched;
-        open_for = if is_still_open { open_for + CHECK_EVERY } else { Duration::ZERO };
-        watched = oldest;
+        let oldest = shared.store.meter().oldest_pending_call();
+        let is_still_pending = oldest.is_some() && oldest == previous_oldest;
+        pending_for = if is_still_pending { pending_for + CHECK_EVERY } else { Duration::ZERO };
+        previous_oldest = oldest;
 
-        let hangs = open_for >= FSYNC_HANGS_AFTER;
+        let hangs = pending_for >= FSYNC_HANGS_AFTER;
         if hangs != shared.heartbeats.disk_hang().is_some() {
             capstan_model::sometimes!("a disk hangs", hangs);
             let news =
                 if hangs { "the disk hangs: this node counts as down" } else { "the disk responds again" };
             tracing::warn!("{news}");
         }
-        shared.heartbeats.set_disk_hang(hangs.then_some(open_for));
+        shared.heartbeats.set_disk_hang(hangs.then_some(pending_for));
         if hangs {
             shared.hand_over("this node's disk hangs").await;
         }

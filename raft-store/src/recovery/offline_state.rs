@@ -40,7 +40,7 @@ pub(crate) struct OfflineState<'a> {
 
 /// Applies an entry to a state. Refuses one that raises the cluster to a version that this binary does not
 /// know.
-pub(crate) fn follow(state: &mut State, entry: &LoggedEntry) -> io::Result<Vec<RowChange>> {
+pub(crate) fn apply_to_state(state: &mut State, entry: &LoggedEntry) -> io::Result<Vec<RowChange>> {
     let &LoggedEntry { index, term, entry: ref commands } = entry;
     let Some(commands) = commands else { return Ok(apply_blank(state, index, term)) };
     if let Entry::V2 { act: Act::Raise(raise), .. } = commands
@@ -53,7 +53,7 @@ pub(crate) fn follow(state: &mut State, entry: &LoggedEntry) -> io::Result<Vec<R
     Ok(apply(state, index, commands).rows)
 }
 
-/// An entry of a node's log, as [`follow`] needs it.
+/// An entry of a node's log, as [`apply_to_state`] needs it.
 pub(crate) fn logged(entry: &RaftEntry) -> io::Result<LoggedEntry> {
     let index = entry.log_id.index();
     let term = entry.log_id.committed_leader_id().term;
@@ -84,7 +84,7 @@ impl<'a> OfflineState<'a> {
 
     /// Applies the next entry.
     pub(crate) fn apply(&mut self, entry: &LoggedEntry) -> io::Result<()> {
-        let rows = follow(&mut self.state, entry)?;
+        let rows = apply_to_state(&mut self.state, entry)?;
         self.last = Some(LogId::new(entry.term.into(), entry.index));
         self.write(batch_of(rows))
     }
@@ -97,12 +97,13 @@ impl<'a> OfflineState<'a> {
         mutant!("index-not-raised", at.index = self.state.index() + 1);
         let entry = Entry::V2 { time: now, act: Act::NewCluster(Box::new(new)) };
         let applied = apply(&mut self.state, at.index(), &entry);
-        let begun = applied.events.iter().find_map(|event| match event {
+        let created_id = applied.events.iter().find_map(|event| match event {
             Event::NewCluster { cluster, .. } => Some(cluster.id),
             _ => None,
         });
-        let refused = || io::Error::new(io::ErrorKind::InvalidInput, "its node cannot have this id or key");
-        let cluster = begun.ok_or_else(refused)?;
+        let invalid_node =
+            || io::Error::new(io::ErrorKind::InvalidInput, "its node cannot have this id or key");
+        let cluster = created_id.ok_or_else(invalid_node)?;
         let mut batch = batch_of(applied.rows);
         let membership = StoredMembership::new(Some(at), Membership::new_with_defaults(vec![voters], []));
         batch.put(rows::MEMBERSHIP_KEY, rows::encode_membership(&membership));

@@ -27,7 +27,7 @@ use crate::{
     ports::{Entropy, FatalSink},
     recovery::{
         entry_log::LoggedEntry,
-        offline_state::{OfflineState, follow, logged},
+        offline_state::{OfflineState, apply_to_state, logged},
     },
     storage::{
         self, LOG, OpenError, OpenParameters, OpenStorage,
@@ -125,10 +125,10 @@ fn failed(attempted: &'static str) -> impl Fn(io::Error) -> RecoverError {
     move |source| RecoverError::Disk { attempted, source }
 }
 
-/// A failure reaches the caller as an error of its call.
-struct NoNodeRuns;
+/// During a recovery there is no running node to stop. The failed call returns its error to the caller.
+struct IgnoreFatal;
 
-impl FatalSink for NoNodeRuns {
+impl FatalSink for IgnoreFatal {
     fn fatal(&self, _reason: &str) {}
 }
 
@@ -137,7 +137,7 @@ pub async fn plan(disk: &Arc<dyn Disk>) -> Result<RecoveryPlan, RecoverError> {
     let Identity { node, cluster, .. } = known_identity(&**disk)?;
     let closed = closed::read(disk, cluster, versions::NEWEST)?.ok_or(RecoverError::NoCluster)?;
     let last_leader = last_leader::read(&**disk).map_err(failed("read `last_leader`"))?;
-    survey(node, closed, last_leader).await
+    build_plan(node, closed, last_leader).await
 }
 
 fn known_identity(disk: &dyn Disk) -> Result<Identity, RecoverError> {
@@ -165,12 +165,12 @@ pub async fn recover(
     }
     let live = opened.machine.parts().live.get();
     let kept = format!("{}.before-recover", plan.cluster.short());
-    keep(&opened, &live, &kept).map_err(failed("copy the old state"))?;
+    copy_old_data(&opened, &live, &kept).map_err(failed("copy the old state"))?;
 
     let mut cluster = ClusterId(entropy.u128());
     let generation = generation::copy(&live, |engine| {
         let mut state = OfflineState::load(engine)?;
-        each_entry(&opened.log, opened.machine.applied(), |entry| state.apply(&logged(&entry)?))?;
+        for_each_entry_after(&opened.log, opened.machine.applied(), |entry| state.apply(&logged(&entry)?))?;
         let address = address_of(state.state(), plan.node);
         let new = NewCluster { cluster, node: plan.node, key, address, is_held: false };
         cluster = state.begin_cluster(new, now)?;
@@ -188,7 +188,7 @@ async fn open(disk: &Arc<dyn Disk>) -> Result<OpenStorage, RecoverError> {
         node: identity.node,
         new_disk: identity.disk,
         newest: versions::NEWEST,
-        fatal: Arc::new(NoNodeRuns),
+        fatal: Arc::new(IgnoreFatal),
     };
     match storage::open(Arc::clone(disk), opening.clone()).await {
         // No other node is left that could replace the rows.
@@ -201,14 +201,14 @@ async fn open(disk: &Arc<dyn Disk>) -> Result<OpenStorage, RecoverError> {
 }
 
 /// Replays the log of a stopped node in memory, and summarises what a recovery would keep.
-async fn survey(
+async fn build_plan(
     node: NodeId,
     closed: ClosedStore,
     last_leader: Option<LastLeader>,
 ) -> Result<RecoveryPlan, RecoverError> {
     let last = closed.last();
     let ReplayedState { state, membership, committed, complete_until, uncommitted, uncommitted_commands } =
-        look_ahead(closed).await.map_err(failed("read the log"))?;
+        replay_log(closed).await.map_err(failed("read the log"))?;
     let (Some(cluster), Some(last)) = (state.cluster, last) else {
         return Err(RecoverError::NoCluster);
     };
@@ -220,7 +220,8 @@ async fn survey(
     if state.is_gone(node) {
         return Err(RecoverError::Removed { node });
     }
-    // This node has everything that was committed when that leader replied.
+    // If this node has reached the commit index in the leader's last heartbeat response, it has every write up to the
+    // time of that heartbeat.
     let caught_up_with =
         last_leader.filter(|leader| leader.committed.is_some_and(|index| index <= committed));
     let elsewhere = state.requests.iter().filter(|live| live.runners().any(|runner| runner != node));
@@ -259,7 +260,7 @@ struct ReplayedState {
 }
 
 /// Applies the whole log in memory.
-async fn look_ahead(closed: ClosedStore) -> io::Result<ReplayedState> {
+async fn replay_log(closed: ClosedStore) -> io::Result<ReplayedState> {
     let applied = closed.applied();
     let ClosedStore { loaded, mut log } = closed;
     let committed = match &mut log {
@@ -275,16 +276,16 @@ async fn look_ahead(closed: ClosedStore) -> io::Result<ReplayedState> {
         uncommitted_commands: 0,
     };
     if let Some(log) = &log {
-        each_entry(log, applied, |entry| replayed.take(&entry))?;
+        for_each_entry_after(log, applied, |entry| replayed.apply_entry(&entry))?;
     }
     Ok(replayed)
 }
 
 impl ReplayedState {
     /// Applies the next entry, and counts it if it is not known to be committed.
-    fn take(&mut self, entry: &RaftEntry) -> io::Result<()> {
+    fn apply_entry(&mut self, entry: &RaftEntry) -> io::Result<()> {
         let logged = logged(entry)?;
-        follow(&mut self.state, &logged)?;
+        apply_to_state(&mut self.state, &logged)?;
         if logged.index <= self.committed {
             self.complete_until = self.state.log_time();
         } else {
@@ -299,7 +300,7 @@ impl ReplayedState {
 }
 
 /// Copies log, state and identity into a directory with the form of a data directory.
-fn keep(opened: &OpenStorage, live: &Generation, directory: &str) -> io::Result<()> {
+fn copy_old_data(opened: &OpenStorage, live: &Generation, directory: &str) -> io::Result<()> {
     let disk = opened.store.disk();
     disk.remove_dir_all(directory)?;
     disk.create_dir(directory)?;
@@ -312,8 +313,8 @@ fn keep(opened: &OpenStorage, live: &Generation, directory: &str) -> io::Result<
     disk.sync_dir("")
 }
 
-/// Passes on the entries of a log after `last`.
-fn each_entry(
+/// Calls `take` for each entry after `last`, or for all entries if `last` is `None`.
+fn for_each_entry_after(
     log: &LogStore,
     last: Option<LogId>,
     mut take: impl FnMut(RaftEntry) -> io::Result<()>,

@@ -144,7 +144,7 @@ pub fn restore(
     later: Option<LaterEntries<'_>>,
     entropy: &dyn Entropy,
 ) -> Result<RestoredCluster, RestoreError> {
-    // [`lock`] checks more, but it writes to the directory.
+    // `open_and_lock_log` checks more, but writes to the directory. So it runs only after the backup is verified.
     if generation::find(&**disk).map_err(failed("find the state"))? != GenerationPointer::Nothing {
         return Err(RestoreError::NotEmpty);
     }
@@ -152,7 +152,7 @@ pub fn restore(
     backup.rewind().map_err(BackupError::Io)?;
     let backup = BackupReader::new(backup)?;
 
-    let log = lock(&**disk)?;
+    let log = open_and_lock_log(&**disk)?;
     let term = backup.header().term;
     let writer = NodeId(backup.header().node);
     save_vote(&*log, term, writer).map_err(failed("write the vote"))?;
@@ -163,7 +163,7 @@ pub fn restore(
         return Err(RestoreError::KnownKey { node });
     }
     if let Some(later) = later {
-        follow(&mut state, later)?;
+        apply_later_entries(&mut state, later)?;
     }
 
     let node = free_id(state.state())?;
@@ -182,7 +182,7 @@ pub fn restore(
 }
 
 /// Opens the log, which also locks the directory. Refuses a directory with data.
-fn lock(disk: &dyn Disk) -> Result<Arc<dyn Engine>, RestoreError> {
+fn open_and_lock_log(disk: &dyn Disk) -> Result<Arc<dyn Engine>, RestoreError> {
     let log = disk.open_engine(LOG, EngineKind::Log).map_err(|error| match error.kind() {
         io::ErrorKind::ResourceBusy => RestoreError::InUse(error),
         _ => failed("open the log")(error),
@@ -238,7 +238,7 @@ fn write_rows<R: Read>(engine: &dyn Engine, backup: BackupReader<R>) -> Result<(
 }
 
 /// Applies the entries after the backup, up to the wanted time.
-fn follow(state: &mut OfflineState<'_>, later: LaterEntries<'_>) -> Result<(), RestoreError> {
+fn apply_later_entries(state: &mut OfflineState<'_>, later: LaterEntries<'_>) -> Result<(), RestoreError> {
     let LaterEntries { until, entries } = later;
     let time = state.state().log_time();
     if time > until {

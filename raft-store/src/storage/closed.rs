@@ -4,7 +4,10 @@ use std::{io, sync::Arc};
 
 use capstan_model::ids::ClusterId;
 
-use super::{LOG, OpenError, can_replace_state, check_reached, failed, find_state, load_state, unreadable};
+use super::{
+    LOG, OpenError, can_replace_state, check_state_reaches_log, failed, find_state, load_state,
+    state_read_failed,
+};
 use crate::{
     storage::{
         engine::Disk,
@@ -35,14 +38,14 @@ impl ClosedStore {
     }
 }
 
-/// Reads a directory whose identity names this cluster. `None` if its node has done nothing yet. `newest` is
+/// Reads a directory whose identity names this cluster. `None` if its node has done nothing yet. `newest_version` is
 /// the newest cluster version that this binary knows.
 ///
 /// A state with some unreadable rows is used if no snapshot can replace it.
 pub(crate) fn read(
     disk: &Arc<dyn Disk>,
     cluster: Option<ClusterId>,
-    newest: u32,
+    newest_version: u32,
 ) -> Result<Option<ClosedStore>, OpenError> {
     let log = match disk.open_closed(LOG) {
         Ok(engine) => Some(LogStore::read_all(engine, Arc::default()).map_err(failed("read the log"))?),
@@ -56,14 +59,13 @@ pub(crate) fn read(
             None => Ok(None),
         };
     };
-    let loaded = match newest_state(disk, &log, newest, false) {
-        Err(damage) if damage.cure().is_some_and(|cure| cure.is_optional) => {
-            newest_state(disk, &log, newest, true)?
-        }
+    let load_newest = |accepts_damaged_rows| newest_state(disk, &log, newest_version, accepts_damaged_rows);
+    let loaded = match load_newest(false) {
+        Err(damage) if damage.cure().is_some_and(|cure| cure.is_optional) => load_newest(true)?,
         loaded => loaded?,
     };
     let applied = loaded.applied.map(|applied| applied.log_id);
-    check_reached(&log, applied)?;
+    check_state_reaches_log(&log, applied)?;
     let fits_state = match applied {
         Some(applied) => log.contains(applied).map_err(failed("read the log"))?,
         None => true,
@@ -75,10 +77,10 @@ pub(crate) fn read(
 fn newest_state(
     disk: &Arc<dyn Disk>,
     log: &LogStore,
-    newest: u32,
-    takes_damaged: bool,
+    newest_version: u32,
+    accepts_damaged_rows: bool,
 ) -> Result<LoadedState, OpenError> {
-    let live = live_state(disk, log, newest, takes_damaged);
+    let live = live_state(disk, log, newest_version, accepts_damaged_rows);
     let applied = match &live {
         Ok(live) => live.applied.map(|applied| applied.log_id),
         Err(OpenError::StateDamaged { .. }) => None,
@@ -90,7 +92,7 @@ fn newest_state(
     let ends_at = snapshot.as_ref().map(|snapshot| snapshot.manifest().last_log_id);
     match (live, snapshot) {
         (Err(damage), _) if !can_replace_state(ends_at, log) => Err(damage),
-        (_, Some(snapshot)) => load_snapshot(&**disk, &snapshot, newest),
+        (_, Some(snapshot)) => load_snapshot(&**disk, &snapshot, newest_version),
         (Ok(live), None) => Ok(live),
         (Err(_), None) => Ok(LoadedState::default()),
     }
@@ -100,14 +102,15 @@ fn newest_state(
 fn live_state(
     disk: &Arc<dyn Disk>,
     log: &LogStore,
-    newest: u32,
-    takes_damaged: bool,
+    newest_version: u32,
+    accepts_damaged_rows: bool,
 ) -> Result<LoadedState, OpenError> {
     let GenerationPointer::Current(number) = find_state(&**disk, log)? else {
         return Ok(LoadedState::default());
     };
-    let generation = Generation::open_closed(disk, number).map_err(unreadable(log, "open the state"))?;
-    load_state(&generation, log, newest, takes_damaged)
+    let generation =
+        Generation::open_closed(disk, number).map_err(state_read_failed(log, "open the state"))?;
+    load_state(&generation, log, newest_version, accepts_damaged_rows)
 }
 
 /// The newest snapshot that passes a check, if it ends after this entry.
@@ -116,7 +119,7 @@ fn newest_snapshot_after(
     applied: Option<LogId>,
     check: fn(&SnapshotDir) -> io::Result<()>,
 ) -> Result<Option<SnapshotDir>, OpenError> {
-    for snapshot in snapshot::of_stopped(disk).map_err(failed("open the snapshots"))? {
+    for snapshot in snapshot::list_read_only(disk).map_err(failed("open the snapshots"))? {
         if Some(snapshot.manifest().last_log_id) <= applied {
             break;
         }
@@ -129,10 +132,14 @@ fn newest_snapshot_after(
     Ok(None)
 }
 
-fn load_snapshot(disk: &dyn Disk, snapshot: &SnapshotDir, newest: u32) -> Result<LoadedState, OpenError> {
+fn load_snapshot(
+    disk: &dyn Disk,
+    snapshot: &SnapshotDir,
+    newest_version: u32,
+) -> Result<LoadedState, OpenError> {
     let engine = disk.open_closed(&snapshot.db()).map_err(failed("open the newest snapshot"))?;
-    match version::newer(&*engine, newest).map_err(failed("read the cluster version"))? {
-        Some(raised) => Err(OpenError::newer_version(raised, newest)),
+    match version::find_unsupported(&*engine, newest_version).map_err(failed("read the cluster version"))? {
+        Some(raised) => Err(OpenError::newer_version(raised, newest_version)),
         None => load(&*engine).map_err(failed("load the newest snapshot")),
     }
 }

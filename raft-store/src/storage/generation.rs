@@ -24,7 +24,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::storage::{
-    engine::{Disk, Engine, EngineKind, join, noted, replace_file},
+    engine::{Disk, Engine, EngineKind, join, read_damage_marker, replace_file},
     rows,
     snapshot::SnapshotDir,
 };
@@ -73,12 +73,12 @@ impl Generation {
     }
 
     pub(crate) fn engine(&self) -> &dyn Engine {
-        &**self.engine.as_ref().expect("it is open until it is dropped")
+        self.engine.as_deref().expect("it is open until it is dropped")
     }
 
     /// The reason why a part of its data is known to be unreadable; `None` if it is not.
     pub(crate) fn damage(&self) -> io::Result<Option<String>> {
-        noted(&*self.disk, &self.path)
+        read_damage_marker(&*self.disk, &self.path)
     }
 }
 
@@ -149,7 +149,7 @@ fn remove_others(disk: &dyn Disk, live: GenerationPointer) -> io::Result<()> {
 }
 
 /// Creates an empty database beside a damaged one. The pointer still names the damaged one.
-pub(crate) fn begin_anew(disk: &Arc<dyn Disk>) -> io::Result<Generation> {
+pub(crate) fn create_replacement(disk: &Arc<dyn Disk>) -> io::Result<Generation> {
     let numbers = disk.list(DIRECTORY)?.into_iter().filter_map(|name| name.parse::<u64>().ok());
     Generation::open(disk, numbers.max().unwrap_or(0) + 1)
 }

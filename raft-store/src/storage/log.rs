@@ -71,7 +71,7 @@ impl LogStore {
         let log = Self::read_all(engine, snapshot)?;
         log.sync().await?;
         if let Some(last) = log.last() {
-            log.shared.flushed.reported(last.index(), 0);
+            log.shared.flushed.record_flush(last.index(), 0);
         }
         #[cfg(feature = "simulation")]
         log.report_opened()?;
@@ -162,7 +162,7 @@ impl LogStore {
         batch.delete(rows::COMMITTED_KEY);
         batch.delete_range(rows::entry_key(0), rows::entries_end());
         // New entries will replace the flushed ones after `applied`.
-        self.shared.flushed.truncated(Some(applied.index()));
+        self.shared.flushed.record_truncation(Some(applied.index()));
         self.write(batch)?;
         #[cfg(feature = "simulation")]
         witness::report(&StorageChange::Restarted(witness::position(applied)));
@@ -183,7 +183,7 @@ impl LogStore {
     }
 
     fn write(&self, batch: Batch) -> io::Result<()> {
-        self.shared.meter.writing(|| self.shared.engine.write(batch))
+        self.shared.meter.track_write(|| self.shared.engine.write(batch))
     }
 
     /// Waits until everything written before is durable.
@@ -204,7 +204,7 @@ impl LogStore {
         let started = Instant::now();
         meter.sync_started();
         self.shared.engine.sync(Box::new(move |result| {
-            meter.synced(started.elapsed());
+            meter.record_sync(started.elapsed());
             done(result);
         }));
     }
@@ -274,8 +274,8 @@ impl LogStore {
             let tail = self.tail();
             let next = next.max(tail.purged.map_or(0, |purged| purged.index() + 1));
             let end = end.min(tail.last.map_or(0, |last| last.index() + 1));
-            let is_missed = buggify!("buggify: the cache of the log misses");
-            let cached_end = if is_missed { next } else { end };
+            let skips_cache = buggify!("buggify: the cache of the log misses");
+            let cached_end = if skips_cache { next } else { end };
             let cached: Vec<RaftEntry> = tail.cache.range(next, cached_end).cloned().collect();
             let uncached_end = cached.first().map_or(end, RaftEntry::index);
             (next, cached, uncached_end)

@@ -129,7 +129,8 @@ impl Store {
     /// the state is damaged too, the node stops, and its next start replaces the state.
     pub(crate) fn read_again(&self, from: &[u8], to: &[u8], limit: usize) {
         let live = self.live.get();
-        // If no other node can replace the state, this one must not stop for every backup.
+        // Known damage is not reported again. Otherwise a node that runs on a damaged state, because no other node can
+        // replace it, would stop at every backup.
         if matches!(live.damage(), Ok(None))
             && let Err(error) = live.engine().scan(from, to, limit, Direction::Forward)
             && is_damage(&error)
@@ -162,11 +163,11 @@ pub(crate) async fn open_damaged(
     open_as(disk, opening, true).await
 }
 
-/// Implements [`open`] and, with `takes_damaged`, [`open_damaged`].
+/// Implements [`open`] and, with `accepts_damaged_rows`, [`open_damaged`].
 async fn open_as(
     disk: Arc<dyn Disk>,
     opening: OpenParameters,
-    takes_damaged: bool,
+    accepts_damaged_rows: bool,
 ) -> Result<OpenStorage, OpenError> {
     let health = Health::new(opening.fatal);
     let disk: Arc<dyn Disk> = Arc::new(LatchedDisk::new(disk, health.clone()));
@@ -191,18 +192,19 @@ async fn open_as(
     if known.is_none() && !log.is_untouched() {
         return Err(OpenError::Incomplete { missing: "the file `identity`" });
     }
-    let (state, begins_anew) = match open_state(&disk, &log, opening.newest, takes_damaged) {
+    let (state, replaces_damaged_state) = match open_state(&disk, &log, opening.newest, accepts_damaged_rows)
+    {
         Err(damage @ OpenError::StateDamaged { .. }) => {
-            (begin_anew(&disk, &log, &snapshots, damage).await?, true)
+            (start_from_empty_state(&disk, &log, &snapshots, damage).await?, true)
         }
         opened => (opened?, false),
     };
     let machine = start_machine(state, &log, &snapshots, health, opening.newest).await?;
-    if begins_anew {
+    if replaces_damaged_state {
         generation::remove_replaced(&machine.parts().live.get()).map_err(failed("remove a damaged state"))?;
     }
     let had_damaged_snapshot = snapshots.remove_damaged().map_err(failed("remove a damaged snapshot"))?;
-    let was_damaged = had_damaged_snapshot || begins_anew;
+    let was_damaged = had_damaged_snapshot || replaces_damaged_state;
 
     let new = Identity { cluster: None, node: opening.node, disk: opening.new_disk, boot: 0 };
     let identity = IdentityFile::new(Arc::clone(&disk), known.unwrap_or(new));
@@ -226,16 +228,16 @@ fn open_state(
     disk: &Arc<dyn Disk>,
     log: &LogStore,
     newest: u32,
-    takes_damaged: bool,
+    accepts_damaged_rows: bool,
 ) -> Result<(Generation, LoadedState), OpenError> {
     let found = find_state(&**disk, log)?;
-    let generation = generation::open(disk, found).map_err(unreadable(log, "open the state"))?;
-    let loaded = load_state(&generation, log, newest, takes_damaged)?;
+    let generation = generation::open(disk, found).map_err(state_read_failed(log, "open the state"))?;
+    let loaded = load_state(&generation, log, newest, accepts_damaged_rows)?;
     Ok((generation, loaded))
 }
 
 fn find_state(disk: &dyn Disk, log: &LogStore) -> Result<GenerationPointer, OpenError> {
-    let found = generation::find(disk).map_err(unreadable(log, "find the state"))?;
+    let found = generation::find(disk).map_err(state_read_failed(log, "find the state"))?;
     if found == GenerationPointer::Nothing && !log.is_untouched() {
         return Err(OpenError::Incomplete { missing: "the pointer to the state" });
     }
@@ -247,20 +249,21 @@ fn load_state(
     generation: &Generation,
     log: &LogStore,
     newest: u32,
-    takes_damaged: bool,
+    accepts_damaged_rows: bool,
 ) -> Result<LoadedState, OpenError> {
     let engine = generation.engine();
-    let newer = version::newer(engine, newest).map_err(unreadable(log, "read the cluster version"))?;
+    let newer = version::find_unsupported(engine, newest)
+        .map_err(state_read_failed(log, "read the cluster version"))?;
     if let Some(raised) = newer {
         return Err(OpenError::newer_version(raised, newest));
     }
     // This comes before the other rows, because a damaged state can be replaced, and a log cannot.
-    let position = position(engine).map_err(unreadable(log, "load the state"))?;
-    check_flushed(log, position.and_then(|applied| applied.log_flushed_upto))?;
-    let loaded = load(engine).map_err(unreadable(log, "load the state"))?;
+    let position = position(engine).map_err(state_read_failed(log, "load the state"))?;
+    check_log_has_flushed_entries(log, position.and_then(|applied| applied.log_flushed_upto))?;
+    let loaded = load(engine).map_err(state_read_failed(log, "load the state"))?;
     match generation.damage().map_err(failed("read the state"))? {
-        Some(reason) if !takes_damaged => Err(OpenError::StateDamaged {
-            purged: purged(log),
+        Some(reason) if !accepts_damaged_rows => Err(OpenError::StateDamaged {
+            purged: purged_index(log),
             is_usable: true,
             source: io::Error::new(io::ErrorKind::InvalidData, reason),
         }),
@@ -270,21 +273,21 @@ fn load_state(
 
 /// Returns the error mapper for a failed read of the state. It tells damage, which a snapshot can fix, from
 /// other disk errors.
-fn unreadable(log: &LogStore, attempted: &'static str) -> impl Fn(io::Error) -> OpenError {
-    let purged = purged(log);
+fn state_read_failed(log: &LogStore, attempted: &'static str) -> impl Fn(io::Error) -> OpenError {
+    let purged = purged_index(log);
     move |source| match is_damage(&source) {
         true => OpenError::StateDamaged { purged, is_usable: false, source },
         false => OpenError::Disk { attempted, source },
     }
 }
 
-fn purged(log: &LogStore) -> u64 {
+fn purged_index(log: &LogStore) -> u64 {
     log.purged().map_or(0, |purged| purged.index())
 }
 
 /// Begins with an empty state instead of a damaged one, if the newest snapshot and the log after it have
 /// everything. [`finish_install`] then installs the snapshot. The damaged state stays until that is done.
-async fn begin_anew(
+async fn start_from_empty_state(
     disk: &Arc<dyn Disk>,
     log: &LogStore,
     snapshots: &Arc<Snapshots>,
@@ -301,7 +304,7 @@ async fn begin_anew(
     }
     capstan_model::sometimes!("a damaged state is replaced by a snapshot and the log");
     tracing::warn!(snapshot = newest.map(|newest| newest.index()), "replacing the damaged state");
-    let generation = generation::begin_anew(disk).map_err(failed("create a state"))?;
+    let generation = generation::create_replacement(disk).map_err(failed("create a state"))?;
     if newest.is_none() {
         generation::switch_to(&generation).map_err(failed("create a state"))?;
     }
@@ -348,7 +351,7 @@ async fn start_machine(
 }
 
 /// Refuses a log that has lost entries it had reported as durable.
-fn check_flushed(log: &LogStore, flushed: Option<u64>) -> Result<(), OpenError> {
+fn check_log_has_flushed_entries(log: &LogStore, flushed: Option<u64>) -> Result<(), OpenError> {
     let last = log.last().map(|last| last.index());
     match flushed {
         // A purged log ends with the last purged entry.
@@ -358,7 +361,7 @@ fn check_flushed(log: &LogStore, flushed: Option<u64>) -> Result<(), OpenError> 
 }
 
 /// Completes an installation that a crash has interrupted. Also replaces a state that is older than the
-/// newest snapshot, after a power cut or because it begins anew.
+/// newest snapshot, after a power cut or because it is the empty replacement of a damaged one.
 async fn finish_install(machine: &mut StateMachine, snapshots: &Snapshots) -> io::Result<()> {
     capstan_model::mutant!("newer-snapshot-not-installed", return Ok(()));
     while let Some(newest) = snapshots.newest()
@@ -366,7 +369,8 @@ async fn finish_install(machine: &mut StateMachine, snapshots: &Snapshots) -> io
     {
         capstan_model::sometimes!("state taken from a snapshot at the start");
         let Err(error) = machine.install(Arc::clone(&newest)).await else { break };
-        // An intact snapshot fails too, for instance if this binary does not know its cluster version.
+        // Only a damaged snapshot is skipped. An intact one can also fail to install, for instance if this binary does
+        // not know its cluster version.
         match newest.check() {
             Ok(()) => return Err(error),
             Err(damage) => snapshots.set_aside(&newest, damage)?,
@@ -385,12 +389,12 @@ async fn reconcile(
     snapshots: &Arc<Snapshots>,
 ) -> Result<(), OpenError> {
     let applied = machine.applied();
-    check_reached(log, applied)?;
+    check_state_reaches_log(log, applied)?;
     let Some(applied) = applied else { return Ok(()) };
     capstan_model::mutant!("log-behind-state-kept", return Ok(()));
     let newest = snapshots.newest().map(|newest| newest.manifest().last_log_id);
     if log.contains(applied).map_err(failed("read the log"))? {
-        // The snapshot up to which the log was purged may be damaged.
+        // If the snapshot that covered the purged entries was damaged and set aside, a new one has to cover them.
         if newest < log.purged() {
             snapshot_now(machine, snapshots).await.map_err(failed("take a snapshot of the state"))?;
         }
@@ -408,7 +412,7 @@ async fn reconcile(
 }
 
 /// Refuses a state that ends before the log begins.
-fn check_reached(log: &LogStore, applied: Option<LogId>) -> Result<(), OpenError> {
+fn check_state_reaches_log(log: &LogStore, applied: Option<LogId>) -> Result<(), OpenError> {
     match log.purged() {
         Some(purged) if applied < Some(purged) => {
             Err(OpenError::StateLost { purged: purged.index(), applied: applied.map(|id| id.index()) })

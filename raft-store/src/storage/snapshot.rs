@@ -152,7 +152,7 @@ fn number_in(name: &str) -> Option<u64> {
 }
 
 /// The complete snapshots of a stopped node, newest first. Changes nothing, and leaves damaged ones out.
-pub(crate) fn of_stopped(disk: &Arc<dyn Disk>) -> io::Result<Vec<SnapshotDir>> {
+pub(crate) fn list_read_only(disk: &Arc<dyn Disk>) -> io::Result<Vec<SnapshotDir>> {
     if !disk.exists(DIRECTORY)? {
         return Ok(Vec::new());
     }

@@ -49,8 +49,8 @@ impl Announcer {
         if buggify!("buggify: a hint is lost") {
             return;
         }
-        let is_vague = buggify!("buggify: a hint names no request");
-        let touched = Arc::new(if is_vague { ChangedRequests::All } else { touched });
+        let announces_all = buggify!("buggify: a hint names no request");
+        let touched = Arc::new(if announces_all { ChangedRequests::All } else { touched });
         if buggify!("buggify: a hint is told twice") {
             drop(self.0.send(Arc::clone(&touched)));
         }

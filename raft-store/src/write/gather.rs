@@ -7,11 +7,11 @@ use capstan_model::{buggify, sometimes};
 use tokio::sync::Notify;
 
 /// With more work than this, the CPUs have enough to do, and waiting would only delay it.
-const CROWD: usize = 32;
+const HIGH_LOAD: usize = 32;
 /// The longest time between two pieces of work that belong together. Timers of tokio are not finer.
-const PATIENCE: Duration = Duration::from_millis(1);
-/// After this many vain waits in a row, the number of skipped waits grows no more.
-const VAIN_MAX: u32 = 6;
+const ARRIVAL_GAP_MAX: Duration = Duration::from_millis(1);
+/// After this many useless waits in a row, the number of skipped waits grows no more.
+const USELESS_WAITS_MAX: u32 = 6;
 /// Polls in a row that find nothing new. After one, work often came late: 64 clients wrote 7 % less.
 const QUIET_POLLS: u32 = 2;
 /// The most polls, in case new work never ends.
@@ -25,11 +25,11 @@ pub(crate) struct BatchDelay {
     backoff: WaitBackoff,
 }
 
-/// Skips waits that are unlikely to pay off: two after a wait in vain, and up to 64 if that happens again and again.
+/// Skips waits that are unlikely to pay off: two after a useless wait, and up to 64 if that happens again and again.
 #[derive(Default)]
 pub(crate) struct WaitBackoff {
-    /// Waits in a row that were in vain.
-    vain: u32,
+    /// Consecutive waits in which the expected work did not come.
+    useless_waits: u32,
     skips_left: u32,
 }
 
@@ -45,8 +45,8 @@ impl WaitBackoff {
 
     /// Records the result of a wait. Each useless one in a row doubles the number of waits to skip.
     pub(crate) fn record(&mut self, was_useful: bool) {
-        self.vain = if was_useful { 0 } else { (self.vain + 1).min(VAIN_MAX) };
-        self.skips_left = if was_useful { 0 } else { 1 << self.vain };
+        self.useless_waits = if was_useful { 0 } else { (self.useless_waits + 1).min(USELESS_WAITS_MAX) };
+        self.skips_left = if was_useful { 0 } else { 1 << self.useless_waits };
     }
 }
 
@@ -58,8 +58,8 @@ impl BatchDelay {
     }
 
     /// Whether so much work is expected that waiting for it would only delay it.
-    pub(crate) fn is_crowd(&self) -> bool {
-        self.expected > CROWD
+    pub(crate) fn is_load_high(&self) -> bool {
+        self.expected > HIGH_LOAD
     }
 
     /// Waits until the expected work is queued, or does not come soon. `ready` is notified of new work.
@@ -67,11 +67,11 @@ impl BatchDelay {
         if buggify!("buggify: work leaves before it gathers") || queued() >= self.expected {
             return;
         }
-        if self.backoff.skips_wait() || self.is_crowd() {
-            return let_tasks_add(queued).await;
+        if self.backoff.skips_wait() || self.is_load_high() {
+            return yield_while_queue_grows(queued).await;
         }
         while queued() < self.expected {
-            if tokio::time::timeout(PATIENCE, ready.notified()).await.is_err() {
+            if tokio::time::timeout(ARRIVAL_GAP_MAX, ready.notified()).await.is_err() {
                 sometimes!("expected work does not come");
                 return self.backoff.record(false);
             }
@@ -82,7 +82,7 @@ impl BatchDelay {
 
 /// Lets other tasks run until they add nothing more to a queue. tokio runs a task that was woken before the
 /// tasks that were ready already. So without this, the first of many commands would travel alone.
-async fn let_tasks_add(queued: impl Fn() -> usize) {
+async fn yield_while_queue_grows(queued: impl Fn() -> usize) {
     let mut before = queued();
     let mut quiet = 0;
     for _ in 0..POLLS_MAX {
@@ -106,7 +106,7 @@ mod tests {
 
     /// The time before the next piece of work.
     const SOON: Duration = Duration::ZERO;
-    const LATE: Duration = PATIENCE.saturating_mul(3);
+    const LATE: Duration = ARRIVAL_GAP_MAX.saturating_mul(3);
 
     /// Waits with one piece of work, while others come. Returns their number and the time.
     async fn wait(gathering: &mut BatchDelay, pauses: &[Duration]) -> (usize, Duration) {
@@ -156,7 +156,7 @@ mod tests {
     #[tokio::test]
     async fn a_crowd_waits_for_tasks_that_are_ready() {
         let mut gathering = BatchDelay::default();
-        gathering.expect(CROWD + 1);
+        gathering.expect(HIGH_LOAD + 1);
         let queued = Cell::new(0);
         let ready = Notify::new();
         let work = async {
@@ -177,7 +177,7 @@ mod tests {
     #[tokio::test]
     async fn endless_work_does_not_hold_it_up() {
         let queued = Cell::new(0);
-        let_tasks_add(|| queued.replace(queued.get() + 1)).await;
+        yield_while_queue_grows(|| queued.replace(queued.get() + 1)).await;
         assert_eq!(queued.get(), POLLS_MAX as usize + 1);
     }
 }

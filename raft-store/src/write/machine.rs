@@ -198,7 +198,7 @@ impl StateMachine {
         });
         let changes = match &entry.payload {
             EntryPayload::Normal(data) => {
-                let commands = self.read(index, &data.0)?;
+                let commands = self.decode_entry(index, &data.0)?;
                 let before = self.state.version();
                 let done = apply(&mut self.state, index, &commands);
                 let version = self.state.version();
@@ -235,13 +235,13 @@ impl StateMachine {
     }
 
     /// Decodes an entry. Fails if it raises the cluster version above those that this binary knows.
-    fn read(&self, index: u64, bytes: &[u8]) -> io::Result<Entry> {
+    fn decode_entry(&self, index: u64, bytes: &[u8]) -> io::Result<Entry> {
         let entry: Entry = postcard::from_bytes(bytes).map_err(|error| self.undecodable(index, error))?;
         if let Entry::V2 { act: Act::Raise(raise), .. } = &entry
             && raise.to > self.parts.newest
         {
             let raised = RequiredVersion { version: raise.to, entry: index };
-            let error = version::refuse(self.generation.engine(), raised, self.parts.newest);
+            let error = version::mark_unsupported(self.generation.engine(), raised, self.parts.newest);
             return Err(self.parts.health.fail("apply", &error));
         }
         Ok(entry)
@@ -304,7 +304,7 @@ fn install(
 ) -> io::Result<(Generation, LoadedState)> {
     snapshot.check()?;
     let manifest = snapshot.manifest();
-    // The snapshot's value describes the log of the node that built it.
+    // The snapshot's own `log_flushed_upto` describes the log of the node that built it, so it is overwritten.
     let log_flushed_upto = parts.flushed.index().map(|flushed| flushed.min(manifest.last_log_id.index()));
     let applied =
         AppliedPosition { log_id: manifest.last_log_id, log_flushed_upto, checksum: manifest.checksum };
@@ -319,8 +319,8 @@ fn install(
         }
         engine.write(batch)
     })?;
-    if let Some(raised) = version::newer(generation.engine(), parts.newest)? {
-        return Err(version::refuse(current.engine(), raised, parts.newest));
+    if let Some(raised) = version::find_unsupported(generation.engine(), parts.newest)? {
+        return Err(version::mark_unsupported(current.engine(), raised, parts.newest));
     }
     let loaded = load(generation.engine())?;
     failpoint!("install: not adopted");
@@ -359,7 +359,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         while let Some(first) = entries.next().await {
             let mut batch = vec![first?];
             while batch.len() < BATCH_ENTRIES_MAX && !buggify!("buggify: entries are applied one by one") {
-                let Some(Some(next)) = entries.next().now_or_never() else { break };
+                let Some(next) = entries.next().now_or_never().flatten() else { break };
                 batch.push(next?);
             }
             if buggify!("buggify: apply is slow") {

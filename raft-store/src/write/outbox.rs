@@ -65,7 +65,7 @@ struct Inner {
     progress: VecDeque<EncodedCommand>,
     client: VecDeque<EncodedCommand>,
     /// Set if the first client command must travel alone and let the last batch carry progress instead.
-    client_gave_way: bool,
+    large_client_command_waits: bool,
     /// The commands that the last entry acknowledged here, and those that waited then.
     expected: usize,
     closed: bool,
@@ -114,7 +114,7 @@ impl Outbox {
                 waiting: BTreeMap::new(),
                 progress: VecDeque::new(),
                 client: VecDeque::new(),
-                client_gave_way: false,
+                large_client_command_waits: false,
                 expected: 0,
                 closed: false,
             }),
@@ -135,12 +135,12 @@ impl Outbox {
             self.enqueue(DecodedCommand { author, idempotency, command }, lane)?;
         self.ready.notify_one();
         tracing::debug!(parent: &tracing::debug_span!("command", %id), "proposed");
-        let waiting = Withdraw { outbox: self, seq: id.seq };
+        let guard = WithdrawOnDrop { outbox: self, seq: id.seq };
         let mut waited = deadline;
         let mut outcome = tokio::time::timeout(deadline, &mut response).await;
         // A large command travels to the leader, and from there to a quorum and back to this node.
         let travel_time = timing::transfer_max(bytes) * 2;
-        if outcome.is_err() && !travel_time.is_zero() && self.is_on_its_way(id) {
+        if outcome.is_err() && !travel_time.is_zero() && self.is_in_flight(id) {
             waited += travel_time;
             outcome = tokio::time::timeout(travel_time, response).await;
         }
@@ -152,12 +152,12 @@ impl Outbox {
                 }
                 outcome
             }
-            Err(_elapsed) => Err(waiting.give_up(id, waited)),
+            Err(_elapsed) => Err(guard.give_up(id, waited)),
         }
     }
 
     /// Whether a command was sent, and no send of it has failed.
-    fn is_on_its_way(&self, id: CommandId) -> bool {
+    fn is_in_flight(&self, id: CommandId) -> bool {
         self.lock().waiting.get(&id.seq).is_some_and(|waiting| waiting.delivery == Delivery::Sent)
     }
 
@@ -170,7 +170,7 @@ impl Outbox {
         if inner.closed {
             return Err(ProposeError::ShuttingDown);
         }
-        sealed.id.seq = if is_keyed { inner.generate_keyed() } else { inner.generate(lane)? };
+        sealed.id.seq = if is_keyed { inner.allocate_keyed_seq() } else { inner.allocate_seq(lane)? };
         let id = sealed.id;
         let bytes = sealed.bytes.len();
         let (answer, response) = oneshot::channel();
@@ -206,17 +206,18 @@ impl Outbox {
     /// Otherwise it would wait for as long as there are progress commands, and block all clients behind it.
     pub(crate) fn take_batch(&self) -> Option<Batch> {
         let mut inner = self.lock();
-        // The session then keeps its replies for longer, which is legal.
+        // A late batch reports `below: 1`, which settles nothing. The session then keeps its replies for longer.
         let is_late = buggify!("buggify: a session is settled late");
         let below = if is_late { 1 } else { inner.settled_below() };
         let inner = &mut *inner;
         let mut capacity = BatchCapacity::new();
-        let gave_way = std::mem::take(&mut inner.client_gave_way);
-        let is_clients_turn = gave_way && travels_alone(&mut inner.client, &inner.waiting);
+        let large_command_has_waited = std::mem::take(&mut inner.large_client_command_waits);
+        let is_clients_turn = large_command_has_waited && travels_alone(&mut inner.client, &inner.waiting);
         let progress =
             if is_clients_turn { vec![] } else { capacity.take(&mut inner.progress, &mut inner.waiting) };
         let client = capacity.take(&mut inner.client, &mut inner.waiting);
-        inner.client_gave_way = client.is_empty() && travels_alone(&mut inner.client, &inner.waiting);
+        inner.large_client_command_waits =
+            client.is_empty() && travels_alone(&mut inner.client, &inner.waiting);
         let settled = SettledMark { incarnation: self.incarnation, below };
         if progress.is_empty() && client.is_empty() {
             return None;
@@ -343,7 +344,7 @@ impl Outbox {
 
 impl Inner {
     /// The next number of the session, if its window has room for it.
-    fn generate(&mut self, lane: Lane) -> Result<u64, ProposeError> {
+    fn allocate_seq(&mut self, lane: Lane) -> Result<u64, ProposeError> {
         let unsettled_max = match lane {
             Lane::Client => CLIENT_WINDOW,
             Lane::Progress => UNSETTLED_MAX,
@@ -357,15 +358,15 @@ impl Inner {
 
     /// The next number of a command with a natural key. Their number is bounded by the nodes, tries and
     /// retries that report.
-    fn generate_keyed(&mut self) -> u64 {
+    fn allocate_keyed_seq(&mut self) -> u64 {
         self.next_keyed += 1;
         self.next_keyed - 1
     }
 
     fn answer(&mut self, seq: u64, outcome: Result<CommittedReply, ProposeError>) {
         if let Some(waiting) = self.waiting.remove(&seq) {
-            let was_open = outcome.is_ok() && waiting.delivery == Delivery::InDoubt;
-            sometimes!("a command that was sent in doubt turns out to be committed", was_open);
+            let was_in_doubt = outcome.is_ok() && waiting.delivery == Delivery::InDoubt;
+            sometimes!("a command that was sent in doubt turns out to be committed", was_in_doubt);
             // An error means that the caller does not wait any more.
             drop(waiting.answer.send(outcome));
         }
@@ -433,12 +434,12 @@ impl BatchCapacity {
 }
 
 /// Forgets a command when its caller stops waiting, so that it counts as settled.
-struct Withdraw<'a> {
+struct WithdrawOnDrop<'a> {
     outbox: &'a Outbox,
     seq: u64,
 }
 
-impl Withdraw<'_> {
+impl WithdrawOnDrop<'_> {
     /// Forgets the command after a timeout. The error says whether it was never sent, or may still commit.
     fn give_up(&self, id: CommandId, waited: Duration) -> ProposeError {
         let removed = self.outbox.lock().waiting.remove(&self.seq).map(|waiting| waiting.delivery);
@@ -458,7 +459,7 @@ impl Withdraw<'_> {
     }
 }
 
-impl Drop for Withdraw<'_> {
+impl Drop for WithdrawOnDrop<'_> {
     fn drop(&mut self) {
         self.outbox.lock().waiting.remove(&self.seq);
     }

@@ -79,7 +79,7 @@ struct PendingRaise {
 /// An entry on its way to a quorum.
 struct EntryInFlight {
     responses: Vec<ReplySender>,
-    /// Their number.
+    /// The number of commands in the entry.
     commands: usize,
     written_at: Instant,
 }
@@ -165,9 +165,9 @@ impl Sequencer {
         loop {
             // With few commands and quick commits, only one entry is in flight, so that later commands share the next.
             let is_slow = average_commit_time > SLOW_COMMIT;
-            let goes_ahead =
-                is_slow || gathering.is_crowd() || buggify!("buggify: entries go ahead of the others");
-            let in_flight_max = if goes_ahead { ENTRIES_IN_FLIGHT } else { 1 };
+            let uses_pipelining =
+                is_slow || gathering.is_load_high() || buggify!("buggify: entries go ahead of the others");
+            let in_flight_max = if uses_pipelining { ENTRIES_IN_FLIGHT } else { 1 };
             tokio::select! {
                 biased;
                 Some((outcome, entry)) = in_flight.next() => {
@@ -176,7 +176,7 @@ impl Sequencer {
                     average_commit_time += written_at.elapsed() / COMMITS_AVERAGED;
                     gathering.expect(commands_in_flight + self.queued());
                     commands_in_flight -= commands;
-                    let answer = settle(outcome);
+                    let answer = to_forward_result(outcome);
                     for sender in responses {
                         // An error means that the forwarding node does not wait any more.
                         let _: Result<_, _> = ReplySender::send(sender, answer.clone());
@@ -233,7 +233,9 @@ impl Sequencer {
         };
         match raising {
             Some((raising, response)) => Some((Content::Raise(raising), vec![response])),
-            None => self.gather().map(|(gathered, responses)| (Content::Commands(gathered), responses)),
+            None => {
+                self.merge_batches().map(|(gathered, responses)| (Content::Commands(gathered), responses))
+            }
         }
     }
 
@@ -241,19 +243,19 @@ impl Sequencer {
     ///
     /// Drops batches whose sender does not wait any more. The sender repeats them, and the copies would fill
     /// the queue of a node that is slow or partitioned.
-    fn gather(&self) -> Option<(EntryCommands, Vec<ReplySender>)> {
+    fn merge_batches(&self) -> Option<(EntryCommands, Vec<ReplySender>)> {
         let mut queue = self.queue.lock().expect("no holder of this lock panics");
         let mut gathered = EntryCommands::default();
         let mut responses = Vec::new();
         while let Some((batch, response)) = queue.batches.front() {
-            let is_wanted = !response.is_closed();
-            if is_wanted && !responses.is_empty() && !gathered.fits(batch) {
+            let is_sender_waiting = !response.is_closed();
+            if is_sender_waiting && !responses.is_empty() && !gathered.fits(batch) {
                 break;
             }
             let (batch, response) = queue.batches.pop_front().expect("the queue has a front");
             queue.client_commands -= batch.client.len();
-            sometimes!("batch given up before it was appended", !is_wanted);
-            if is_wanted {
+            sometimes!("batch given up before it was appended", !is_sender_waiting);
+            if is_sender_waiting {
                 gathered.add(batch);
                 responses.push(response);
                 if buggify!("buggify: one batch makes an entry") {
@@ -348,7 +350,7 @@ async fn outcome(applied: OneshotReceiverOf<TypeConfig, ClientWriteResult<TypeCo
 }
 
 /// Converts Raft's outcome of an entry to its index, or to the error for the forwarding node.
-fn settle(outcome: Outcome) -> Result<u64, ForwardError> {
+fn to_forward_result(outcome: Outcome) -> Result<u64, ForwardError> {
     if capstan_model::mutant!("dropped-entry-taken-for-refused") && outcome.is_err() {
         return Err(ForwardError::NotLeader { leader: None });
     }
@@ -398,7 +400,7 @@ mod tests {
     }
 
     fn gathered(sequencer: &Sequencer) -> EntryCommands {
-        sequencer.gather().expect("batches wait").0
+        sequencer.merge_batches().expect("batches wait").0
     }
 
     #[test]
@@ -412,7 +414,7 @@ mod tests {
         assert_eq!((sizes(&entry.progress), sizes(&entry.client)), (vec![1, 3], vec![2, 4, 5]));
         let settled: Vec<_> = entry.settled.iter().map(|s| (s.incarnation.node.0, s.below)).collect();
         assert_eq!(settled, [(1, 8), (2, 3)], "one item for each sender, with its newest value");
-        assert!(sequencer.gather().is_none());
+        assert!(sequencer.merge_batches().is_none());
     }
 
     #[test]
@@ -443,7 +445,7 @@ mod tests {
             [&[1; BATCH_COMMANDS_MAX], &[1], &[200 * kib; 5], &[200 * kib], &[LONE_COMMAND_BYTES + 1], &[1]];
         let _kept = batches.map(|sizes| submit(&sequencer, batch(1, 1, &[], sizes)));
         let entries: Vec<usize> =
-            std::iter::from_fn(|| sequencer.gather().map(|(e, _)| e.client.len())).collect();
+            std::iter::from_fn(|| sequencer.merge_batches().map(|(e, _)| e.client.len())).collect();
         assert_eq!(entries, [BATCH_COMMANDS_MAX, 6, 1, 1, 1]);
     }
 
@@ -476,7 +478,7 @@ mod tests {
     #[test]
     fn an_entry_whose_responder_was_dropped_may_have_been_appended() {
         capstan_model::mutants::assert_caught("dropped-entry-taken-for-refused", || {
-            matches!(settle(Err("dropped".to_owned())), Err(ForwardError::Unknown { .. }))
+            matches!(to_forward_result(Err("dropped".to_owned())), Err(ForwardError::Unknown { .. }))
         });
     }
 }

@@ -11,7 +11,7 @@ use crate::{ports::Clock, write::publish::Publisher};
 
 /// The longest wait of a new leader for the clocks of a majority. Nodes report to it at once, but it may
 /// refuse the heartbeats of a voter whose votes it needs.
-const MEDIAN_PATIENCE: Duration = Duration::from_secs(30);
+const MEDIAN_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// The leader's log clock, started anew in each term from the last log time applied.
 pub(crate) struct Stamper {
@@ -67,7 +67,7 @@ impl Stamper {
         };
         self.asked = Some((term, since));
         let is_recent = log_time::is_sane(log_time::clock_skew_ms(self.clock.wall(), last));
-        let has_waited_enough = now.saturating_sub(since) >= MEDIAN_PATIENCE;
+        let has_waited_enough = now.saturating_sub(since) >= MEDIAN_WAIT_MAX;
         last != Timestamp::ZERO && (is_recent || has_waited_enough)
     }
 }
@@ -98,7 +98,7 @@ mod tests {
         let old = NOW.before(Duration::from_secs(43 * 3_600));
         assert!(stamper.may_continue_from(NOW.before(Duration::from_secs(1)), 1), "a busy cluster");
         assert!(!stamper.may_continue_from(old, 2), "the cluster was off");
-        advance(MEDIAN_PATIENCE).await;
+        advance(MEDIAN_WAIT_MAX).await;
         assert!(stamper.may_continue_from(old, 2), "no majority reports");
         assert!(!stamper.may_continue_from(Timestamp::ZERO, 2), "there is no time to start from");
         assert!(!stamper.may_continue_from(old, 3), "each term waits anew");

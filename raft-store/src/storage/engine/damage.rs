@@ -1,6 +1,6 @@
-//! Notes in the directory of a state engine that a part of its data is damaged.
+//! A marker file in the directory of a state engine, which says that a part of its data is damaged.
 //!
-//! The node stops then. Its next start finds the note and replaces the state (`heal.rs`). The note vanishes
+//! The node stops then. Its next start finds the marker and replaces the state (`heal.rs`). The marker vanishes
 //! with the directory.
 
 use std::io;
@@ -16,12 +16,12 @@ pub(crate) fn is_damage(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::InvalidData
 }
 
-pub(super) fn note(disk: &dyn Disk, directory: &str, reason: &str) -> io::Result<()> {
+pub(super) fn write_marker(disk: &dyn Disk, directory: &str, reason: &str) -> io::Result<()> {
     replace_file(disk, directory, FILE, reason.as_bytes())
 }
 
-/// The reason in the note; `None` if there is no note.
-pub(crate) fn noted(disk: &dyn Disk, directory: &str) -> io::Result<Option<String>> {
+/// The reason in the marker file; `None` if there is no such file.
+pub(crate) fn read_damage_marker(disk: &dyn Disk, directory: &str) -> io::Result<Option<String>> {
     let path = join(directory, FILE);
     if !disk.exists(&path)? {
         return Ok(None);

@@ -73,26 +73,26 @@ struct LatchedEngine {
     engine: Arc<dyn Engine>,
     health: Health,
     /// `None` for the log, which no other node can replace.
-    notes: Option<Notes>,
+    marker: Option<DamageMarker>,
 }
 
-/// Notes the first damage of a state engine.
-struct Notes {
+/// The file that marks a state engine as damaged. It is written only once.
+struct DamageMarker {
     disk: Arc<dyn Disk>,
     directory: String,
-    is_noted: AtomicBool,
+    is_written: AtomicBool,
 }
 
 impl LatchedEngine {
-    /// Passes a result on. Notes it if the data is damaged.
-    fn noted<T>(&self, result: io::Result<T>) -> io::Result<T> {
-        if let (Err(error), Some(notes)) = (&result, &self.notes)
+    /// Returns `result`. If it is the first report of damaged data, writes the marker before that.
+    fn mark_if_damaged<T>(&self, result: io::Result<T>) -> io::Result<T> {
+        if let (Err(error), Some(marker)) = (&result, &self.marker)
             && damage::is_damage(error)
-            && !notes.is_noted.swap(true, Ordering::Relaxed)
+            && !marker.is_written.swap(true, Ordering::Relaxed)
         {
-            tracing::error!(directory = notes.directory, %error, "the state is damaged: a start replaces it");
-            let note = || damage::note(&*notes.disk, &notes.directory, &error.to_string());
-            self.health.write("note that the state is damaged", note)?;
+            tracing::error!(directory = marker.directory, %error, "the state is damaged: a start replaces it");
+            let write_marker = || damage::write_marker(&*marker.disk, &marker.directory, &error.to_string());
+            self.health.write("note that the state is damaged", write_marker)?;
         }
         result
     }
@@ -100,15 +100,15 @@ impl LatchedEngine {
 
 impl Engine for LatchedEngine {
     fn get(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
-        self.noted(self.engine.get(key))
+        self.mark_if_damaged(self.engine.get(key))
     }
 
     fn scan(&self, from: &[u8], to: &[u8], limit: usize, direction: Direction) -> io::Result<Vec<Row>> {
-        self.noted(self.engine.scan(from, to, limit, direction))
+        self.mark_if_damaged(self.engine.scan(from, to, limit, direction))
     }
 
     fn write(&self, batch: Batch) -> io::Result<()> {
-        self.health.write("write", || self.noted(self.engine.write(batch)))
+        self.health.write("write", || self.mark_if_damaged(self.engine.write(batch)))
     }
 
     fn sync(&self, done: SyncDone) {
@@ -126,26 +126,26 @@ impl Engine for LatchedEngine {
     }
 
     fn flush(&self) -> io::Result<()> {
-        self.health.write("flush", || self.noted(self.engine.flush()))
+        self.health.write("flush", || self.mark_if_damaged(self.engine.flush()))
     }
 
     fn checkpoint(&self, path: &str) -> io::Result<()> {
-        self.health.write("checkpoint", || self.noted(self.engine.checkpoint(path)))
+        self.health.write("checkpoint", || self.mark_if_damaged(self.engine.checkpoint(path)))
     }
 }
 
 impl Disk for LatchedDisk {
     fn open_engine(&self, path: &str, kind: EngineKind) -> io::Result<Arc<dyn Engine>> {
         let engine = self.disk.open_engine(path, kind)?;
-        let notes = match kind {
+        let marker = match kind {
             EngineKind::Log => None,
-            EngineKind::State => Some(Notes {
+            EngineKind::State => Some(DamageMarker {
                 disk: Arc::clone(&self.disk),
                 directory: path.to_owned(),
-                is_noted: AtomicBool::new(false),
+                is_written: AtomicBool::new(false),
             }),
         };
-        Ok(Arc::new(LatchedEngine { engine, health: self.health.clone(), notes }))
+        Ok(Arc::new(LatchedEngine { engine, health: self.health.clone(), marker }))
     }
 
     fn read_closed(&self, path: &str, keys: &[&[u8]]) -> io::Result<Vec<Option<Bytes>>> {

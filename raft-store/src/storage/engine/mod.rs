@@ -22,7 +22,7 @@ pub use capstan_os::Space;
 
 pub use self::rocks::RocksDisk;
 pub(crate) use self::{
-    damage::{is_damage, noted},
+    damage::{is_damage, read_damage_marker},
     latch::{Health, LatchedDisk},
 };
 

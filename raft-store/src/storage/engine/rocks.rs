@@ -134,7 +134,7 @@ impl RocksDisk {
             }
         }
         options.set_block_based_table_factory(&blocks);
-        options.set_info_logger(InfoLogger::new_callback_logger(LogLevel::Warn, report));
+        options.set_info_logger(InfoLogger::new_callback_logger(LogLevel::Warn, log_message));
         options
     }
 
@@ -159,7 +159,7 @@ impl RocksDisk {
 }
 
 /// Logs a message of RocksDB. By default, RocksDB writes its messages to files beside the data.
-fn report(level: LogLevel, message: &str) {
+fn log_message(level: LogLevel, message: &str) {
     let message = message.trim_end();
     // A reused file ends with old records, which RocksDB reports as a corruption at each start.
     let is_end_of_log = message.contains(".log: dropping ");
@@ -286,7 +286,7 @@ fn flush_until_closed(
     while let Ok(first) = queue.recv() {
         let drained: Vec<SyncDone> = std::iter::once(first).chain(queue.try_iter()).collect();
         let start = Instant::now();
-        // A failed write of the filler counts like any other.
+        // If the filler's last write failed, this sync fails with that error.
         let result = filler_result.clone().and_then(|()| db.flush_wal(true)).map_err(to_io);
         let fsync = start.elapsed();
         fsync_seconds.record(fsync);

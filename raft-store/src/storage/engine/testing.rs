@@ -49,12 +49,12 @@ pub(crate) enum Reach {
 }
 
 /// The result of one change.
-enum Fate {
+enum ChangeOutcome {
     Happens,
     Fails(Reach),
     IsLeftOut,
     /// The disk was stopped before.
-    IsTooLate,
+    DiskIsStopped,
 }
 
 impl Controls {
@@ -126,31 +126,31 @@ impl Controls {
     }
 
     /// Records a change and decides its result.
-    fn fate(&self, what: &str, path: &str) -> Fate {
+    fn record_change(&self, what: &str, path: &str) -> ChangeOutcome {
         let mut state = self.lock();
         let number = state.changes.len();
         let change = format!("{what} {path}");
-        let fate = match state.fault {
-            _ if state.stopped_from.is_some_and(|from| number >= from) => Fate::IsTooLate,
-            Some(Fault::Failing(start)) if change.starts_with(start) => Fate::Fails(Reach::Nothing),
-            Some(Fault::LeftOut(start)) if change.starts_with(start) => Fate::IsLeftOut,
-            Some(Fault::ChangeFails(at, reach)) if at == number => Fate::Fails(reach),
-            _ => Fate::Happens,
+        let outcome = match state.fault {
+            _ if state.stopped_from.is_some_and(|from| number >= from) => ChangeOutcome::DiskIsStopped,
+            Some(Fault::Failing(start)) if change.starts_with(start) => ChangeOutcome::Fails(Reach::Nothing),
+            Some(Fault::LeftOut(start)) if change.starts_with(start) => ChangeOutcome::IsLeftOut,
+            Some(Fault::ChangeFails(at, reach)) if at == number => ChangeOutcome::Fails(reach),
+            _ => ChangeOutcome::Happens,
         };
         state.changes.push(change);
-        fate
+        outcome
     }
 
     fn change(&self, what: &str, path: &str, work: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
-        match self.fate(what, path) {
-            Fate::Happens => work(),
-            Fate::IsLeftOut => Ok(()),
-            Fate::Fails(Reach::Nothing) => Err(failure()),
-            Fate::Fails(Reach::Everything) => {
+        match self.record_change(what, path) {
+            ChangeOutcome::Happens => work(),
+            ChangeOutcome::IsLeftOut => Ok(()),
+            ChangeOutcome::Fails(Reach::Nothing) => Err(failure()),
+            ChangeOutcome::Fails(Reach::Everything) => {
                 work()?;
                 Err(failure())
             }
-            Fate::IsTooLate => Err(too_late()),
+            ChangeOutcome::DiskIsStopped => Err(disk_stopped()),
         }
     }
 
@@ -183,7 +183,7 @@ fn failure() -> io::Error {
     io::Error::from_raw_os_error(5)
 }
 
-fn too_late() -> io::Error {
+fn disk_stopped() -> io::Error {
     io::Error::other("the disk was stopped")
 }
 
@@ -220,12 +220,14 @@ impl Engine for TestEngine {
     }
 
     fn sync(&self, done: SyncDone) {
-        match self.controls.fate("sync", &self.path) {
-            Fate::Happens => self.pass_on(done),
-            Fate::IsLeftOut => done(Ok(())),
-            Fate::Fails(Reach::Nothing) => done(Err(failure())),
-            Fate::Fails(Reach::Everything) => self.pass_on(Box::new(move |_| done(Err(failure())))),
-            Fate::IsTooLate => done(Err(too_late())),
+        match self.controls.record_change("sync", &self.path) {
+            ChangeOutcome::Happens => self.sync_or_hold(done),
+            ChangeOutcome::IsLeftOut => done(Ok(())),
+            ChangeOutcome::Fails(Reach::Nothing) => done(Err(failure())),
+            ChangeOutcome::Fails(Reach::Everything) => {
+                self.sync_or_hold(Box::new(move |_| done(Err(failure()))));
+            }
+            ChangeOutcome::DiskIsStopped => done(Err(disk_stopped())),
         }
     }
 
@@ -240,7 +242,7 @@ impl Engine for TestEngine {
 
 impl TestEngine {
     /// Starts a sync, or keeps it until it is released.
-    fn pass_on(&self, done: SyncDone) {
+    fn sync_or_hold(&self, done: SyncDone) {
         let mut state = self.controls.lock();
         match &mut state.held {
             Some(held) => held.push((Arc::clone(&self.engine), done)),

@@ -29,13 +29,13 @@ trait StepwiseContent: Clone + Default {
     /// Survives a crash whole or not at all.
     type Step: Clone;
 
-    fn take(&mut self, step: &Self::Step);
+    fn apply(&mut self, step: &Self::Step);
 }
 
 impl StepwiseContent for Rows {
     type Step = Batch;
 
-    fn take(&mut self, batch: &Batch) {
+    fn apply(&mut self, batch: &Batch) {
         for change in &batch.changes {
             match change {
                 Change::Put(key, value) => drop(self.insert(key.clone(), value.clone())),
@@ -52,7 +52,7 @@ type NameChanges = Vec<(String, Option<Inode>)>;
 impl StepwiseContent for Names {
     type Step = NameChanges;
 
-    fn take(&mut self, naming: &NameChanges) {
+    fn apply(&mut self, naming: &NameChanges) {
         for (name, inode) in naming {
             match inode {
                 Some(inode) => drop(self.insert(name.clone(), *inode)),
@@ -72,7 +72,7 @@ enum FileStep {
 impl StepwiseContent for Vec<u8> {
     type Step = FileStep;
 
-    fn take(&mut self, writing: &FileStep) {
+    fn apply(&mut self, writing: &FileStep) {
         match writing {
             FileStep::Empty => self.clear(),
             FileStep::Append(bytes) => self.extend_from_slice(bytes),
@@ -96,14 +96,14 @@ impl<T: StepwiseContent> Default for BufferedContent<T> {
 
 impl<T: StepwiseContent> BufferedContent<T> {
     fn change(&mut self, step: T::Step) {
-        self.visible.take(&step);
+        self.visible.apply(&step);
         self.pending.push(step);
     }
 
     /// Makes the oldest `steps` durable.
     fn sync(&mut self, steps: usize) {
         for step in self.pending.drain(..steps) {
-            self.durable.take(&step);
+            self.durable.apply(&step);
         }
     }
 
@@ -112,7 +112,7 @@ impl<T: StepwiseContent> BufferedContent<T> {
     }
 
     /// Simulates a power cut. `survivors` returns how many of the pending steps become durable.
-    fn lose(&mut self, survivors: &mut dyn FnMut(usize) -> usize) {
+    fn lose_unsynced(&mut self, survivors: &mut dyn FnMut(usize) -> usize) {
         if !self.pending.is_empty() {
             self.sync(survivors(self.pending.len()));
             self.pending.clear();
@@ -167,7 +167,7 @@ pub struct VolatileDisk {
 }
 
 impl VolatileDisk {
-    fn holding(tree: Tree) -> Self {
+    fn from_tree(tree: Tree) -> Self {
         Self { tree: Arc::new(Mutex::new(tree)), syncs: Arc::default() }
     }
 
@@ -177,19 +177,19 @@ impl VolatileDisk {
         let mut tree = self.tree().clone();
         for node in &mut tree.0 {
             match node {
-                Node::File(content) => content.lose(survivors),
+                Node::File(content) => content.lose_unsynced(survivors),
                 Node::Folder(directory) => {
-                    directory.names.lose(survivors);
+                    directory.names.lose_unsynced(survivors);
                     directory.engine.take_if(|store| store.may_vanish);
                     if let Some(store) = &mut directory.engine {
-                        store.rows.lose(survivors);
+                        store.rows.lose_unsynced(survivors);
                         store.is_open = false;
                         store.waiting.clear();
                     }
                 }
             }
         }
-        Self::holding(tree)
+        Self::from_tree(tree)
     }
 
     /// Keeps engines' syncs from ending until [`VolatileDisk::end_syncs`].
@@ -307,7 +307,7 @@ impl Disk for VolatileDisk {
         let mut tree = self.tree();
         tree.create_dir(path)?;
         if tree.directory(path)?.engine.is_none() {
-            let store = tree.checkpoint(path)?.unwrap_or_default();
+            let store = tree.load_checkpoint(path)?.unwrap_or_default();
             tree.directory(path)?.engine = Some(store);
         }
         let was_open = std::mem::replace(&mut tree.store(path)?.is_open, true);
@@ -318,7 +318,7 @@ impl Disk for VolatileDisk {
     }
 
     fn read_closed(&self, path: &str, keys: &[&[u8]]) -> io::Result<Vec<Option<Bytes>>> {
-        let store = self.tree().checkpoint(path)?.ok_or(io::ErrorKind::NotFound)?;
+        let store = self.tree().load_checkpoint(path)?.ok_or(io::ErrorKind::NotFound)?;
         Ok(keys.iter().map(|key| store.rows.visible.get(*key).cloned()).collect())
     }
 
@@ -328,12 +328,12 @@ impl Disk for VolatileDisk {
         let store = match used {
             Some(store) if store.is_open => return Err(io::ErrorKind::ResourceBusy.into()),
             Some(store) => store,
-            None => tree.checkpoint(path)?.ok_or(io::ErrorKind::NotFound)?,
+            None => tree.load_checkpoint(path)?.ok_or(io::ErrorKind::NotFound)?,
         };
         // A copy on a disk of its own, so that changes are lost.
         let mut copy = Tree::default();
         copy.directory("")?.engine = Some(store);
-        Ok(Arc::new(VolatileEngine { disk: Self::holding(copy), path: String::new() }))
+        Ok(Arc::new(VolatileEngine { disk: Self::from_tree(copy), path: String::new() }))
     }
 
     fn create_dir(&self, path: &str) -> io::Result<()> {
@@ -499,8 +499,8 @@ impl Tree {
     }
 
     /// The closed engine in a directory, read from its file of rows.
-    fn checkpoint(&mut self, path: &str) -> io::Result<Option<Store>> {
-        let is_named = self.directory(path)?.names.durable.contains_key(ROWS_FILE);
+    fn load_checkpoint(&mut self, path: &str) -> io::Result<Option<Store>> {
+        let is_name_durable = self.directory(path)?.names.durable.contains_key(ROWS_FILE);
         let rows_path = format!("{path}/{ROWS_FILE}");
         if self.find(&rows_path).is_none() {
             return Ok(None);
@@ -509,7 +509,7 @@ impl Tree {
         let rows: Vec<Row> = postcard::from_bytes(&file.visible)
             .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
         let rows: Rows = rows.into_iter().collect();
-        let may_vanish = !is_named || !file.pending.is_empty();
+        let may_vanish = !is_name_durable || !file.pending.is_empty();
         let rows = BufferedContent { visible: rows.clone(), durable: rows, pending: Vec::new() };
         Ok(Some(Store { rows, may_vanish, ..Store::default() }))
     }

@@ -33,7 +33,7 @@ impl FlushMark {
     }
 
     /// Records a flush. `truncations` is their number when the flush started.
-    pub(super) fn reported(&self, index: u64, truncations: u64) {
+    pub(super) fn record_flush(&self, index: u64, truncations: u64) {
         let mut upto = self.lock();
         if upto.truncations == truncations {
             upto.index = upto.index.max(Some(index));
@@ -41,7 +41,7 @@ impl FlushMark {
     }
 
     /// Records that the log now ends at `last`.
-    pub(super) fn truncated(&self, last: Option<u64>) {
+    pub(super) fn record_truncation(&self, last: Option<u64>) {
         let mut upto = self.lock();
         upto.truncations += 1;
         capstan_model::mutant!("flushed-not-lowered", return);
@@ -85,7 +85,7 @@ impl LogMeter {
     }
 
     /// The oldest sync that has not ended, or else the write under way.
-    pub(crate) fn open_call(&self) -> Option<DiskCall> {
+    pub(crate) fn oldest_pending_call(&self) -> Option<DiskCall> {
         let ended = self.syncs_ended.load(Ordering::Relaxed);
         if ended < self.syncs_started.load(Ordering::Relaxed) {
             return Some(DiskCall::Sync(ended));
@@ -96,7 +96,7 @@ impl LogMeter {
     }
 
     /// Runs a write. On a frozen file system it hangs before any sync does.
-    pub(super) fn writing<T>(&self, write: impl FnOnce() -> T) -> T {
+    pub(super) fn track_write<T>(&self, write: impl FnOnce() -> T) -> T {
         self.write_steps.fetch_add(1, Ordering::Relaxed);
         let result = write();
         self.write_steps.fetch_add(1, Ordering::Relaxed);
@@ -112,7 +112,7 @@ impl LogMeter {
     }
 
     /// Records an fsync. Fsyncs end one after the other, so no other call changes the average meanwhile.
-    pub(super) fn synced(&self, took: Duration) {
+    pub(super) fn record_sync(&self, took: Duration) {
         self.syncs_ended.fetch_add(1, Ordering::Relaxed);
         let took = u64::try_from(took.as_micros()).unwrap_or(u64::MAX).max(1);
         let average = match self.fsync_us.load(Ordering::Relaxed) {
@@ -130,12 +130,12 @@ mod tests {
     #[test]
     fn a_write_is_open_until_it_returns_and_hides_no_open_sync() {
         let meter = LogMeter::default();
-        let first = meter.writing(|| meter.open_call());
-        let second = meter.writing(|| meter.open_call());
+        let first = meter.track_write(|| meter.oldest_pending_call());
+        let second = meter.track_write(|| meter.oldest_pending_call());
         assert!(first.is_some() && second.is_some() && first != second);
-        assert_eq!(meter.open_call(), None);
+        assert_eq!(meter.oldest_pending_call(), None);
         meter.sync_started();
-        assert_eq!(meter.writing(|| meter.open_call()), Some(DiskCall::Sync(0)));
+        assert_eq!(meter.track_write(|| meter.oldest_pending_call()), Some(DiskCall::Sync(0)));
     }
 
     #[test]
@@ -143,12 +143,12 @@ mod tests {
         let meter = LogMeter::default();
         assert_eq!(meter.fsync_time(), None);
         let ms = Duration::from_millis;
-        meter.synced(ms(2));
+        meter.record_sync(ms(2));
         assert_eq!(meter.fsync_time(), Some(ms(2)));
-        meter.synced(ms(640));
+        meter.record_sync(ms(640));
         assert!(meter.fsync_time() < Some(ms(25)), "{:?}", meter.fsync_time());
         for _ in 0..200 {
-            meter.synced(ms(640));
+            meter.record_sync(ms(640));
         }
         assert!(meter.fsync_time() > Some(ms(600)), "{:?}", meter.fsync_time());
     }

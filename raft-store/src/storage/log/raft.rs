@@ -109,7 +109,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     /// candidate, as if the response of the quorum had not arrived. This saves one of three syncs on each node
     /// in an election.
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
-        let adds_only_the_quorum =
+        let only_marks_as_committed =
             self.tail().vote.is_some_and(|saved| saved.leader_id == vote.leader_id && !saved.committed);
         let mut batch = Batch::default();
         batch.put(rows::VOTE_KEY, rows::encode_vote(vote));
@@ -119,7 +119,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         #[cfg(feature = "simulation")]
         witness::report(&StorageChange::VoteWritten(witness::ballot(vote)));
         failpoint!("vote: not durable");
-        if !adds_only_the_quorum {
+        if !only_marks_as_committed {
             self.sync_vote().await?;
             #[cfg(feature = "simulation")]
             witness::report(&StorageChange::VoteSaved(witness::ballot(vote)));
@@ -155,7 +155,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let mut batch = Batch::default();
         let mut last = self.last();
         #[cfg(feature = "simulation")]
-        let mut shown = Vec::with_capacity(entries.len());
+        let mut witnessed_rows = Vec::with_capacity(entries.len());
         for entry in &entries {
             if let Some(last) = last
                 && last.index() + 1 != entry.index()
@@ -165,7 +165,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             let value = rows::encode_entry(entry);
             self.shared.meter.add(value.len());
             #[cfg(feature = "simulation")]
-            shown.push(witness::row(entry, value.clone()));
+            witnessed_rows.push(witness::row(entry, value.clone()));
             batch.put(rows::entry_key(entry.index()), value);
             last = Some(entry.log_id);
         }
@@ -173,7 +173,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         failpoint!("append: not written");
         self.write(batch)?;
         #[cfg(feature = "simulation")]
-        witness::report(&StorageChange::Appended(&shown));
+        witness::report(&StorageChange::Appended(&witnessed_rows));
         failpoint!("append: not durable");
         {
             let mut tail = self.tail();
@@ -187,11 +187,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         if let Some(last) = last
             && capstan_model::mutant!("flushed-noted-at-write")
         {
-            flushed.reported(last.index(), truncations);
+            flushed.record_flush(last.index(), truncations);
         }
         self.start_sync(Box::new(move |result| {
             if let (Ok(()), Some(last)) = (&result, last) {
-                flushed.reported(last.index(), truncations);
+                flushed.record_flush(last.index(), truncations);
             }
             failpoint!("append: not reported");
             callback.io_completed(result);
@@ -206,7 +206,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             return Ok(());
         }
         capstan_model::sometimes!("entries of a deposed leader truncated");
-        self.shared.flushed.truncated(last_log_id.map(|last| last.index()));
+        self.shared.flushed.record_truncation(last_log_id.map(|last| last.index()));
         let mut batch = Batch::default();
         batch.delete_range(rows::entry_key(from), rows::entries_end());
         capstan_model::mutant!("truncated-in-memory-only", batch = Batch::default());

@@ -89,7 +89,7 @@ impl Snapshots {
         let disk: &dyn Disk = &*self.disk;
         let db = join(&checkpoint.path, DB);
         let mut values = disk.read_closed(&db, &[rows::APPLIED_KEY, rows::MEMBERSHIP_KEY])?.into_iter();
-        let Some(Some(applied)) = values.next() else {
+        let Some(applied) = values.next().flatten() else {
             disk.remove_dir_all(&checkpoint.path)?;
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "nothing was applied yet"));
         };

@@ -60,7 +60,7 @@ impl Manifest {
     /// Fails if the bytes are damaged, of an unknown version, or name a file outside the snapshot's directory.
     pub(crate) fn decode(bytes: &Bytes) -> io::Result<Self> {
         let StoredManifest::V1 { last, membership, checksum, files } = rows::decode(bytes)?;
-        if let Some(file) = files.iter().find(|file| !is_plain(&file.name)) {
+        if let Some(file) = files.iter().find(|file| !is_bare_file_name(&file.name)) {
             let name = file.name.escape_debug();
             return Err(corrupt(format!("the manifest has an invalid file name: \"{name}\"")));
         }
@@ -115,12 +115,12 @@ pub(crate) fn list_files(
 ) -> io::Result<Vec<SnapshotFile>> {
     let describe = |name: String| match earlier.binary_search_by(|file| file.name.cmp(&name)) {
         Ok(place) if is_table_file(&name) => Ok(earlier[place].clone()),
-        _ => measure(disk, directory, name),
+        _ => hash_file(disk, directory, name),
     };
     disk.list(directory)?.into_iter().map(describe).collect()
 }
 
-fn measure(disk: &dyn Disk, directory: &str, name: String) -> io::Result<SnapshotFile> {
+fn hash_file(disk: &dyn Disk, directory: &str, name: String) -> io::Result<SnapshotFile> {
     let path = join(directory, &name);
     let mut hasher = Xxh3::new();
     let mut len = 0;
@@ -134,7 +134,7 @@ fn measure(disk: &dyn Disk, directory: &str, name: String) -> io::Result<Snapsho
     }
 }
 
-fn is_plain(name: &str) -> bool {
+fn is_bare_file_name(name: &str) -> bool {
     !name.is_empty() && name != "." && name != ".." && !name.contains('/')
 }
 

@@ -15,14 +15,14 @@ use crate::storage::{
 };
 
 /// The cluster version of the rows, if it is newer than `known`.
-pub(crate) fn newer(engine: &dyn Engine, known: u32) -> io::Result<Option<RequiredVersion>> {
+pub(crate) fn find_unsupported(engine: &dyn Engine, known: u32) -> io::Result<Option<RequiredVersion>> {
     let raised = engine.get(rows::RAISED_KEY)?.map(|value| rows::decode_raised(&value)).transpose()?;
     Ok(raised.filter(|raised| raised.version > known))
 }
 
 /// Marks the rows with a version that this binary does not know, and returns the error.
-pub(super) fn refuse(engine: &dyn Engine, raised: RequiredVersion, known: u32) -> io::Error {
-    // A program of the first release marks nothing.
+pub(super) fn mark_unsupported(engine: &dyn Engine, raised: RequiredVersion, known: u32) -> io::Error {
+    // A binary that knows only the first cluster version does not write the row.
     if known > versions::FIRST {
         let mut batch = Batch::default();
         batch.put(rows::RAISED_KEY, rows::encode_raised(&raised));
