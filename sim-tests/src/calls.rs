@@ -80,7 +80,7 @@ enum Outcome {
     Unknown,
 }
 
-struct Told {
+struct RecordedWrite {
     /// The idempotency key of all its copies.
     key: String,
     what: String,
@@ -95,7 +95,7 @@ pub(crate) struct Calls {
     oracle: Arc<Oracle>,
     /// The prefix of their keys.
     kind: &'static str,
-    told: Rc<RefCell<Vec<Told>>>,
+    writes: Rc<RefCell<Vec<RecordedWrite>>>,
     count: Rc<Cell<u64>>,
     /// The highest log index in any response.
     seen: Rc<Cell<u64>>,
@@ -145,7 +145,7 @@ impl Calls {
             net,
             oracle,
             kind,
-            told: Rc::default(),
+            writes: Rc::default(),
             count: Rc::default(),
             seen: Rc::default(),
             through: Vec::new(),
@@ -208,11 +208,11 @@ impl Calls {
         self.count.set(self.count.get() + 1);
         let key = format!("{}-{}", self.kind, self.count.get());
         let position = {
-            let mut told = self.told.borrow_mut();
+            let mut writes = self.writes.borrow_mut();
             let what = format!("{} {}", call.method, call.path);
             let bearer = bearer.clone();
-            told.push(Told { key: key.clone(), what, bearer, outcome: Outcome::Unknown });
-            told.len() - 1
+            writes.push(RecordedWrite { key: key.clone(), what, bearer, outcome: Outcome::Unknown });
+            writes.len() - 1
         };
         let mut is_in_doubt = false;
         for _ in 0..ATTEMPTS_MAX {
@@ -227,29 +227,29 @@ impl Calls {
                     Answer::NotDone => {}
                 }
             }
-            if let Some(response) = self.foremost(responses) {
-                self.told.borrow_mut()[position].outcome = self.outcome(call, &response, is_in_doubt);
+            if let Some(response) = self.choose_response(responses) {
+                self.writes.borrow_mut()[position].outcome = self.outcome(call, &response, is_in_doubt);
                 return Answer::Response(response);
             }
         }
         if is_in_doubt {
             return Answer::Unknown;
         }
-        self.told.borrow_mut()[position].outcome = Outcome::NotDone;
+        self.writes.borrow_mut()[position].outcome = Outcome::NotDone;
         Answer::NotDone
     }
 
     /// Chooses one of the responses to copies of one call, if possible one that only the log gives. The log
     /// responds to a key only once, so those responses must agree.
-    fn foremost(&self, responses: Vec<Response<Bytes>>) -> Option<Response<Bytes>> {
+    fn choose_response(&self, responses: Vec<Response<Bytes>>) -> Option<Response<Bytes>> {
         let statuses: Vec<StatusCode> = responses.iter().map(Response::status).collect();
-        let mut by_log = statuses.iter().filter(|status| is_by_log(**status));
-        let first = by_log.next();
-        if by_log.any(|other| Some(other) != first) {
+        let mut from_log = statuses.iter().filter(|status| comes_from_log(**status));
+        let first = from_log.next();
+        if from_log.any(|other| Some(other) != first) {
             let found = format!("copies of one call were answered {statuses:?}");
             self.oracle.violated("copies of a call have one answer", found);
         }
-        let place = statuses.iter().position(|status| is_by_log(*status)).unwrap_or(0);
+        let place = statuses.iter().position(|status| comes_from_log(*status)).unwrap_or(0);
         responses.into_iter().nth(place)
     }
 
@@ -264,7 +264,7 @@ impl Calls {
                     Outcome::Unknown
                 }
             },
-            status if is_in_doubt && !is_by_log(status) => Outcome::Unknown,
+            status if is_in_doubt && !comes_from_log(status) => Outcome::Unknown,
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Outcome::Denied,
             // The request may have ended and been deleted before the response.
             StatusCode::NOT_FOUND
@@ -309,9 +309,9 @@ impl Calls {
     /// Compares the outcomes that clients know with the commands that the log executed under their keys.
     pub(crate) fn judge(&self) {
         let window = self.oracle.committed_state().settings.idempotency_window();
-        for told in &*self.told.borrow() {
-            let executed = self.oracle.with_registers(|registers| registers.executed(&told.key).to_vec());
-            if let Err((what, found)) = agrees(told, &executed, window) {
+        for recorded in &*self.writes.borrow() {
+            let executed = self.oracle.with_registers(|registers| registers.executed(&recorded.key).to_vec());
+            if let Err((what, found)) = check_write(recorded, &executed, window) {
                 self.oracle.violated(what, found);
             }
         }
@@ -320,15 +320,15 @@ impl Calls {
 
 /// Checks a write against the log. One that succeeded is there by the index in its response, and one that failed
 /// is not. None is there twice while its key is remembered.
-fn agrees(told: &Told, executed: &[Executed], window: Duration) -> Result<(), Broken> {
-    let Told { key, what, bearer, outcome } = told;
+fn check_write(recorded: &RecordedWrite, executed: &[Executed], window: Duration) -> Result<(), Broken> {
+    let RecordedWrite { key, what, bearer, outcome } = recorded;
     let found = || format!("{what} by {bearer:?} under {key} was told as {outcome:?}, and is {executed:?}");
-    if !executed.iter().all(|it| bearer.is(it.credential)) {
+    if !executed.iter().all(|it| bearer.matches_credential(it.credential)) {
         return Err(("a write is executed in the name of who asked for it", found()));
     }
     let done: Vec<&Executed> = executed.iter().filter(|it| it.is_done).collect();
     let is_repeated = done.windows(2).any(|pair| pair[1].at.since(pair[0].at) < window);
-    let holds = match told.outcome {
+    let holds = match recorded.outcome {
         Outcome::Done(index) => done.first().is_some_and(|first| first.index <= index),
         Outcome::Refused | Outcome::Denied | Outcome::NotDone => done.is_empty(),
         Outcome::Unknown => true,
@@ -343,7 +343,7 @@ fn agrees(told: &Told, executed: &[Executed], window: Duration) -> Result<(), Br
 impl Bearer {
     /// Whether the log may store a command of this caller with this credential. The cluster's own commands
     /// have none.
-    fn is(&self, stored: Option<Credential>) -> bool {
+    fn matches_credential(&self, stored: Option<Credential>) -> bool {
         match self {
             Self::Everybody => stored.is_some(),
             Self::Nobody => stored == Some(Credential::None),
@@ -364,7 +364,7 @@ impl fmt::Debug for Bearer {
 }
 
 /// Whether only the log gives this response. Then every copy of the call gets the same one.
-fn is_by_log(status: StatusCode) -> bool {
+fn comes_from_log(status: StatusCode) -> bool {
     status.is_success() || status == StatusCode::PRECONDITION_FAILED
 }
 
@@ -383,14 +383,15 @@ mod tests {
     fn a_write_happens_as_it_was_told_and_once() {
         let window = Duration::from_secs(10);
         let holds = |outcome, executions: &[(u64, u64, bool)]| {
-            let told = Told { key: "k".into(), what: String::new(), bearer: Bearer::Nobody, outcome };
+            let recorded =
+                RecordedWrite { key: "k".into(), what: String::new(), bearer: Bearer::Nobody, outcome };
             let executed = executions.iter().map(|(index, secs, is_done)| Executed {
                 index: *index,
                 at: Timestamp(secs * 1_000_000_000),
                 is_done: *is_done,
                 credential: Some(Credential::None),
             });
-            agrees(&told, &executed.collect::<Vec<_>>(), window).is_ok()
+            check_write(&recorded, &executed.collect::<Vec<_>>(), window).is_ok()
         };
         assert!(holds(Outcome::Done(5), &[(5, 1, true)]) && holds(Outcome::Done(5), &[(4, 1, true)]));
         assert!(!holds(Outcome::Done(5), &[]) && !holds(Outcome::Done(5), &[(6, 1, true)]));
@@ -410,8 +411,17 @@ mod tests {
         let id = TokenId([1; 8]);
         let other = TokenId([2; 8]);
         let bearer = Bearer::Token { id, text: String::new() };
-        assert!(bearer.is(Some(Credential::Token(id))) && !bearer.is(Some(Credential::Token(other))));
-        assert!(!bearer.is(None) && !Bearer::Everybody.is(None), "the cluster itself asked for nothing");
-        assert!(Bearer::Nobody.is(Some(Credential::None)) && !bearer.is(Some(Credential::None)));
+        assert!(
+            bearer.matches_credential(Some(Credential::Token(id)))
+                && !bearer.matches_credential(Some(Credential::Token(other)))
+        );
+        assert!(
+            !bearer.matches_credential(None) && !Bearer::Everybody.matches_credential(None),
+            "the cluster itself asked for nothing"
+        );
+        assert!(
+            Bearer::Nobody.matches_credential(Some(Credential::None))
+                && !bearer.matches_credential(Some(Credential::None))
+        );
     }
 }

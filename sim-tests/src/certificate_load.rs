@@ -58,7 +58,7 @@ impl Issuer for SimIssuer {
                 let is_renewal = certificates.issued(&order.host).is_some();
                 if is_first && is_renewal && order.now.as_secs().is_multiple_of(2) {
                     sometimes!("the CA refuses a renewal");
-                    // Sometimes beyond the expiry.
+                    // Up to 60 s, so the retry sometimes comes after the certificate has expired.
                     let retry_after = Duration::from_secs(order.now.as_secs() % 4 * 20);
                     return Err(OrderError { reason: "try again later".to_owned(), retry_after });
                 } else if order.host == HOSTS[0] {

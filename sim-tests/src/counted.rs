@@ -66,7 +66,8 @@ pub fn run(work: Work) -> anyhow::Result<u64> {
         anyhow::Ok((nodes, count))
     };
     let done = tasks.block_on(&tokio, async { timeout(TIMEOUT, working).await });
-    let (nodes, count) = done.with_context(|| format!("the work did not end within {TIMEOUT:?}"))??;
+    let result = done.with_context(|| format!("the work did not end within {TIMEOUT:?}"))?;
+    let (nodes, count) = result?;
     // The stores close with the last tasks. Until then they need their directories.
     drop(tasks);
     drop(tokio);

@@ -27,7 +27,7 @@ pub struct Difference {
 }
 
 /// Runs a plan twice. The error has the first event that differs.
-pub fn twice(plan: &Plan) -> Result<TraceSummary, Box<Difference>> {
+pub fn run_twice(plan: &Plan) -> Result<TraceSummary, Box<Difference>> {
     let options = Options { keeps_events: true, ..Options::default() };
     let first = run_as(plan, &options);
     let second = run_as(plan, &options);
@@ -40,13 +40,13 @@ pub fn twice(plan: &Plan) -> Result<TraceSummary, Box<Difference>> {
 }
 
 /// The hash of a seed's events, from a new process of this binary. Fails if it cannot run or prints no hash.
-pub fn alone(seed: u64) -> anyhow::Result<u64> {
+pub fn hash_in_new_process(seed: u64) -> anyhow::Result<u64> {
     let program = env::current_exe().context("cannot find this program")?;
-    hash_by(&program, seed)
+    hash_from_binary(&program, seed)
 }
 
-/// As [`alone`], with another build of this binary.
-pub fn hash_by(program: &Path, seed: u64) -> anyhow::Result<u64> {
+/// As [`hash_in_new_process`], with another build of this binary.
+pub fn hash_from_binary(program: &Path, seed: u64) -> anyhow::Result<u64> {
     let output = Command::new(program)
         .args(["--print-hash", "--seed", &seed.to_string()])
         .stderr(Stdio::inherit())

@@ -155,7 +155,7 @@ impl SimDisk {
 }
 
 /// A planted bug: syncs of files and directories do nothing.
-fn keeps_no_files() -> bool {
+fn skips_file_syncs() -> bool {
     mutant!("files-never-durable")
 }
 
@@ -244,14 +244,14 @@ impl Disk for DiskHandle {
     fn sync_file(&self, path: &str) -> io::Result<()> {
         self.with(|state| {
             state.failures.sync()?;
-            if keeps_no_files() { Ok(()) } else { state.files.sync_file(path) }
+            if skips_file_syncs() { Ok(()) } else { state.files.sync_file(path) }
         })
     }
 
     fn sync_dir(&self, path: &str) -> io::Result<()> {
         self.with(|state| {
             state.failures.sync()?;
-            if keeps_no_files() { Ok(()) } else { state.files.sync_dir(path) }
+            if skips_file_syncs() { Ok(()) } else { state.files.sync_dir(path) }
         })
     }
 

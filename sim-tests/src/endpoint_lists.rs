@@ -34,7 +34,7 @@ pub(crate) fn check(calls: &Calls, guid: &str, response: &Response<Bytes>) -> Op
 /// The first difference between a list and the instances that it should have.
 fn wrong_endpoint(state: &State, guid: &str, shown: &[Endpoint]) -> Option<String> {
     let guid: ProcessGuid = guid.parse().ok()?;
-    let is_served =
+    let has_serving_copy =
         state.lrps.groups_of(&guid).any(|(_, group)| group.records().any(|(_, actual)| actual.is_serving()));
     let is_right = |endpoint: &Endpoint| {
         let key = ActualKey::new(&guid, endpoint.instance);
@@ -45,20 +45,20 @@ fn wrong_endpoint(state: &State, guid: &str, shown: &[Endpoint]) -> Option<Strin
         if has_record && state.lrps.is_desired(&key) {
             return true;
         }
-        !is_served && state.lrps.stranded(&key).is_some_and(|actual| serves(actual, endpoint))
+        !has_serving_copy && state.lrps.stranded(&key).is_some_and(|actual| serves(actual, endpoint))
     };
     if let Some(wrong) = shown.iter().find(|endpoint| !is_right(endpoint)) {
         return Some(format!("{wrong:?} is there"));
     }
     // If an index has two copies, the list may have either.
-    let alone = state.lrps.groups_of(&guid).filter(|(_, group)| group.evacuating.is_none());
+    let with_one_copy = state.lrps.groups_of(&guid).filter(|(_, group)| group.evacuating.is_none());
     let has_ports = state.lrps.desired(guid.as_str()).is_some_and(|it| !it.definition.ports.is_empty());
-    let is_due = |actual: &ActualRecord| {
+    let is_listable = |actual: &ActualRecord| {
         let has_endpoint = has_ports || !fixed_ports(actual).is_empty();
         actual.is_running() && actual.stopping().is_none() && has_endpoint
     };
-    for (key, group) in alone {
-        let must_be_shown = state.lrps.is_desired(key) && group.instance.as_deref().is_some_and(is_due);
+    for (key, group) in with_one_copy {
+        let must_be_shown = state.lrps.is_desired(key) && group.instance.as_deref().is_some_and(is_listable);
         let is_shown = shown.iter().any(|endpoint| endpoint.instance == key.index);
         if must_be_shown && !is_shown {
             return Some(format!("{key} is missing"));

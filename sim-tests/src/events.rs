@@ -93,7 +93,7 @@ impl Tailers {
     }
 
     /// The node for the next stream.
-    fn choose(&self, rng: &mut SmallRng) -> Place {
+    fn choose_node(&self, rng: &mut SmallRng) -> Place {
         let chosen = self.nodes.borrow().as_ref().map(|nodes| *nodes.choose(rng).expect("some node serves"));
         chosen.unwrap_or_else(|| self.net.any(rng))
     }
@@ -105,7 +105,7 @@ impl Tailers {
     }
 
     /// Whether all tailers follow to the end.
-    fn stays(&self) -> bool {
+    fn must_follow_to_end(&self) -> bool {
         *self.stay.borrow()
     }
 

@@ -256,7 +256,7 @@ pub(crate) fn begin(
     trace.event(0, "fault", &[number], shown.as_bytes());
     trace.tell(|| Line::context(format!("fault {number}: {planned}")));
     capstan_model::probes::reached(planned.fault.name());
-    one(
+    dispatch(
         Strike {
             world: world.clone(),
             trace: Arc::clone(trace),
@@ -268,7 +268,7 @@ pub(crate) fn begin(
     )
 }
 
-async fn one(strike: Strike, fault: Fault) {
+async fn dispatch(strike: Strike, fault: Fault) {
     match fault {
         Fault::Network(fault) => fault.carry_out(strike).await,
         Fault::Disk(fault) => fault.carry_out(strike).await,
@@ -307,7 +307,7 @@ pub fn heal_core(world: &World, rng: &mut SmallRng) -> Vec<Place> {
     if core.len() == nodes && nodes >= 5 && rng.random_bool(0.3) {
         capstan_model::sometimes!("one node is the only link between two halves");
         let bridge = core.swap_remove(rng.random_range(0..nodes));
-        world.machines.net.begin(LEFT_BROKEN, network::bridged(&core));
+        world.machines.net.begin(LEFT_BROKEN, network::split_in_halves(&core));
         world.make_peace();
         world.boot_all();
         return vec![bridge];
@@ -365,7 +365,7 @@ impl Strike {
     }
 
     /// Notes that the fault has come to this step at a node, in the trace and for the coverage.
-    fn reaches(&self, node: Place, step: &'static str) {
+    fn record_step(&self, node: Place, step: &'static str) {
         self.trace.event(0, "fault step", &[self.number, node], step.as_bytes());
         self.trace.tell(|| Line::context(format!("fault {}, at node {node}: {step}", self.number)));
         capstan_model::probes::reached(step);

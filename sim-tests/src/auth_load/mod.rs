@@ -59,7 +59,7 @@ const TOKENS_USED: usize = 8;
 /// The longest lifetime of a token that expires, in seconds.
 const LIFE_SECS_MAX: u64 = 15;
 /// The probability that a token expires.
-const ENDS_ODDS: f64 = 0.5;
+const EXPIRY_ODDS: f64 = 0.5;
 const VARIABLES: u64 = 3;
 
 /// The load of the clients that create and use tokens. With any clients at all, the cluster requires tokens.
@@ -85,7 +85,7 @@ impl AuthLoad {
 
 /// A token, as its creator received it.
 #[derive(Debug, Clone)]
-struct Known {
+struct IssuedToken {
     id: TokenId,
     /// The text after `Bearer`.
     text: String,
@@ -98,7 +98,7 @@ struct Known {
 pub(crate) struct AuthClients {
     net: Arc<Net>,
     calls: Calls,
-    tokens: Rc<RefCell<Vec<Known>>>,
+    tokens: Rc<RefCell<Vec<IssuedToken>>>,
     is_closed: Rc<Cell<bool>>,
 }
 
@@ -142,26 +142,26 @@ impl AuthClient {
     pub(crate) async fn run(mut self, think_max: Duration) {
         while !self.shared.is_closed.get() {
             tokio::time::sleep(self.rng.random_range(Duration::ZERO..=think_max)).await;
-            match (self.rng.random_range(0..54), self.choose()) {
+            match (self.rng.random_range(0..54), self.choose_token()) {
                 (0..4, _) | (_, None) => self.create().await,
                 (4..6, Some(token)) => self.revoke(&token).await,
-                (6, Some(token)) => self.race(token).await,
+                (6, Some(token)) => self.write_during_revocation(token).await,
                 (7, _) => self.change_policy().await,
                 (8, _) => self.write(&Bearer::Nobody).await,
-                (9, Some(token)) => self.pretend(&token).await,
+                (9, Some(token)) => self.write_with_wrong_secret(&token).await,
                 (10..17, Some(token)) => self.write(&token.bearer()).await,
-                (17..24, Some(token)) => self.start(&token.bearer()).await,
+                (17..24, Some(token)) => self.start_request(&token.bearer()).await,
                 (24, Some(token)) => self.sign_in(&token).await,
                 (29, _) => self.use_issuer().await,
                 (30..34, _) => self.change_project().await,
-                (34.., Some(token)) => self.try_right(&token).await,
+                (34.., Some(token)) => self.check_permission(&token).await,
                 (_, Some(token)) => self.read(&token).await,
             }
         }
     }
 
     /// One of the newest tokens, at random.
-    fn choose(&mut self) -> Option<Known> {
+    fn choose_token(&mut self) -> Option<IssuedToken> {
         let tokens = self.shared.tokens.borrow();
         let newest = &tokens[tokens.len().saturating_sub(TOKENS_USED)..];
         let index = self.rng.random_range(0..newest.len().max(1));
@@ -171,11 +171,11 @@ impl AuthClient {
     async fn create(&mut self) {
         let name = format!("caller-{}", self.rng.random_range(0..4));
         let roles = ROLES[self.rng.random_range(0..ROLES.len())];
-        let ends = self.rng.random_bool(ENDS_ODDS);
+        let expires = self.rng.random_bool(EXPIRY_ODDS);
         let create = TokenCreate {
             name,
             roles: roles.iter().map(|role| (*role).to_owned()).collect(),
-            expires_in_seconds: ends.then(|| self.rng.random_range(1..=LIFE_SECS_MAX)),
+            expires_in_seconds: expires.then(|| self.rng.random_range(1..=LIFE_SECS_MAX)),
         };
         let body = serde_json::to_string(&create).expect("wire types are plain data");
         let call = Call::new(Method::POST, TOKENS).with_body(body);
@@ -187,7 +187,7 @@ impl AuthClient {
                 let known = created.and_then(|created| {
                     let id = created.id.parse().ok()?;
                     let index = index_of(&response)?;
-                    Some(Known { id, text: created.token, index })
+                    Some(IssuedToken { id, text: created.token, index })
                 });
                 match known {
                     Some(known) => self.shared.tokens.borrow_mut().push(known),
@@ -196,14 +196,14 @@ impl AuthClient {
             }
             // A copy of this call created the token, and no response repeats the secret.
             StatusCode::CONFLICT => {}
-            // Projects come and go.
+            // A role names a project that does not exist at the moment.
             StatusCode::BAD_REQUEST
                 if String::from_utf8_lossy(response.body()).contains("capstan project ls") => {}
             _ => self.shared.calls.misunderstood("a new token", &response),
         }
     }
 
-    async fn revoke(&mut self, token: &Known) {
+    async fn revoke(&mut self, token: &IssuedToken) {
         let call = Call::new(Method::DELETE, format!("{TOKENS}/{}", token.id));
         let answer = self.shared.calls.write(&mut self.rng, &call, &Bearer::Everybody).await;
         if let Answer::Response(response) = answer
@@ -215,8 +215,8 @@ impl AuthClient {
     }
 
     /// Writes with a token through one node while another one revokes it.
-    async fn race(&mut self, token: Known) {
-        let mut other = self.shared.client(self.id + RACERS, self.rng.random());
+    async fn write_during_revocation(&mut self, token: IssuedToken) {
+        let mut other = self.shared.client(self.id + RACER_ID_OFFSET, self.rng.random());
         other.writes = self.writes;
         self.writes += 1;
         let bearer = token.bearer();
@@ -248,11 +248,11 @@ impl AuthClient {
             _ => Call::new(Method::POST, PROJECTS)
                 .with_body(json!({ "name": name, "hosts": [format!("{name}.example.com")] }).to_string()),
         };
-        self.post(&call, &Bearer::Everybody).await;
+        self.call_once(&call, &Bearer::Everybody).await;
     }
 
     /// Writes with the id of a token and a wrong secret.
-    async fn pretend(&mut self, token: &Known) {
+    async fn write_with_wrong_secret(&mut self, token: &IssuedToken) {
         let bearer = Bearer::Token { id: token.id, text: format!("{}.{}", token.id, "0".repeat(64)) };
         let Some(response) = self.put(&bearer).await else { return };
         if response.status() != StatusCode::UNAUTHORIZED {
@@ -262,16 +262,17 @@ impl AuthClient {
     }
 
     /// Reads with a token. A node that had applied the end of the token before the call must refuse it.
-    async fn read(&mut self, token: &Known) {
+    async fn read(&mut self, token: &IssuedToken) {
         let node = self.shared.calls.any_node(&mut self.rng);
         let path = READS[self.rng.random_range(0..READS.len())];
-        let is_over = self.shared.net.view_of(node).is_some_and(|view| token.is_over(&view));
+        let is_revoked_or_expired =
+            self.shared.net.view_of(node).is_some_and(|view| token.is_revoked_or_expired(&view));
         let call = Call::new(Method::GET, path);
         let answer = self.shared.calls.read_through(node, &call, &token.bearer()).await;
         let Answer::Response(response) = answer else { return };
-        self.heed("a read with a token", &response);
-        sometimes!("a client reads with a token after its end", is_over);
-        if is_over && response.status() != StatusCode::UNAUTHORIZED {
+        self.check_status("a read with a token", &response);
+        sometimes!("a client reads with a token after its end", is_revoked_or_expired);
+        if is_revoked_or_expired && response.status() != StatusCode::UNAUTHORIZED {
             let found =
                 format!("node {node} answered GET {path} with {} to token {}", response.status(), token.id);
             self.shared.calls.oracle().violated("a node refuses tokens whose end it has applied", found);
@@ -279,21 +280,23 @@ impl AuthClient {
     }
 
     /// Gets a code, and exchanges it through two nodes at once. Only one of them may open a session.
-    async fn sign_in(&mut self, token: &Known) {
+    async fn sign_in(&mut self, token: &IssuedToken) {
         let create = Call::new(Method::POST, CODES);
-        let created = self.post(&create, &token.bearer()).await;
+        let created = self.call_once(&create, &token.bearer()).await;
         let code = created.and_then(|response| serde_json::from_slice::<SessionCode>(response.body()).ok());
         let Some(SessionCode { code, .. }) = code else { return };
         let exchange = Call::new(Method::POST, SESSIONS).with_body(json!({ "code": code }).to_string());
-        let mut other = self.shared.client(self.id + RACERS, self.rng.random());
-        let (first, second) =
-            tokio::join!(self.post(&exchange, &Bearer::Nobody), other.post(&exchange, &Bearer::Nobody));
+        let mut other = self.shared.client(self.id + RACER_ID_OFFSET, self.rng.random());
+        let (first, second) = tokio::join!(
+            self.call_once(&exchange, &Bearer::Nobody),
+            other.call_once(&exchange, &Bearer::Nobody)
+        );
         let opened = |response: Response<Bytes>| {
             let session: SessionCreated = serde_json::from_slice(response.body()).ok()?;
             let (id, _) = session.token.split_once('.')?;
-            Some(Known { id: id.parse().ok()?, index: index_of(&response)?, text: session.token })
+            Some(IssuedToken { id: id.parse().ok()?, index: index_of(&response)?, text: session.token })
         };
-        let sessions: Vec<Known> = [first, second].into_iter().flatten().filter_map(opened).collect();
+        let sessions: Vec<IssuedToken> = [first, second].into_iter().flatten().filter_map(opened).collect();
         if sessions.len() > 1 {
             let found = format!("a code of token {} opened {sessions:?}", token.id);
             self.shared.calls.oracle().violated("a code opens one session", found);
@@ -302,14 +305,14 @@ impl AuthClient {
     }
 
     /// Makes a call once, through any node. `None` if there is no response.
-    async fn post(&mut self, call: &Call, bearer: &Bearer) -> Option<Response<Bytes>> {
+    async fn call_once(&mut self, call: &Call, bearer: &Bearer) -> Option<Response<Bytes>> {
         let node = self.shared.calls.any_node(&mut self.rng);
         let Answer::Response(response) = self.shared.calls.read_through(node, call, bearer).await else {
             return None;
         };
-        // The code is used or has expired, or the project is gone.
+        // A 404 is expected if the code is used or has expired, or if the project is gone.
         if response.status() != StatusCode::NOT_FOUND {
-            self.heed("a sign-in or a change of a project", &response);
+            self.check_status("a sign-in or a change of a project", &response);
         }
         Some(response)
     }
@@ -326,23 +329,23 @@ impl AuthClient {
         let Answer::Response(response) = self.shared.calls.write(&mut self.rng, &call, bearer).await else {
             return None;
         };
-        self.heed("a write with a token", &response);
+        self.check_status("a write with a token", &response);
         Some(response)
     }
 
-    async fn start(&mut self, bearer: &Bearer) {
+    async fn start_request(&mut self, bearer: &Bearer) {
         self.writes += 1;
         let words = format!("{} 0 auth-{}-{}", self.rng.random_range(0..1_000), self.id, self.writes);
         let body = json!({ "type": marked::GUARDED, "args": { "cmd": "work", "args": words } });
         let call = Call::new(Method::POST, "/api/v1/requests").with_body(body.to_string());
         let answer = self.shared.calls.write(&mut self.rng, &call, bearer).await;
         if let Answer::Response(response) = answer {
-            self.heed("a start with a token", &response);
+            self.check_status("a start with a token", &response);
         }
     }
 
     /// Counts denials for the coverage, and reports an unexpected status as a violation.
-    fn heed(&self, what: &str, response: &Response<Bytes>) {
+    fn check_status(&self, what: &str, response: &Response<Bytes>) {
         match response.status() {
             status if status.is_success() => {}
             StatusCode::UNAUTHORIZED => sometimes!("a caller is unknown to the cluster"),
@@ -355,19 +358,19 @@ impl AuthClient {
 }
 
 /// Added to the id of a client, for the second client that it starts in a race.
-const RACERS: u64 = 1_000;
+const RACER_ID_OFFSET: u64 = 1_000;
 
-impl Known {
+impl IssuedToken {
     fn bearer(&self) -> Bearer {
         Bearer::Token { id: self.id, text: self.text.clone() }
     }
 
     /// Whether the token was revoked or has expired, in the state of a node.
-    fn is_over(&self, view: &View) -> bool {
+    fn is_revoked_or_expired(&self, view: &View) -> bool {
         let state = view.state();
         match state.auth.token(self.id) {
             Some(token) => token.is_expired(state.log_time()),
-            // An older state lacks the token because it is new.
+            // A missing token is gone only if the node has already applied its creation.
             None => view.index() >= self.index,
         }
     }

@@ -5,7 +5,7 @@ use http::{Method, StatusCode};
 use rand::{RngExt as _, rngs::SmallRng};
 use serde_json::json;
 
-use super::{AuthClient, Known};
+use super::{AuthClient, IssuedToken};
 use crate::{
     calls::{Answer, Call},
     history::callers::ObjectName,
@@ -16,10 +16,10 @@ const NAME: &str = "a node denies exactly the reads and manifests that the roles
 
 impl AuthClient {
     /// Makes a random call with a token, and checks that the node allows it exactly if the model does.
-    pub(super) async fn try_right(&mut self, token: &Known) {
+    pub(super) async fn check_permission(&mut self, token: &IssuedToken) {
         let calls = &self.shared.calls;
         let node = calls.any_node(&mut self.rng);
-        let (call, roles, objects) = generate(&mut self.rng);
+        let (call, roles, objects) = random_call(&mut self.rng);
         let Some(applied) = self.shared.net.view_of(node).map(|view| view.index()) else { return };
         let Answer::Response(response) = calls.read_through(node, &call, &token.bearer()).await else {
             return;
@@ -42,7 +42,7 @@ impl AuthClient {
 }
 
 /// A call, the roles that allow it, and the objects that it names. Without a list of roles, any role does.
-fn generate(rng: &mut SmallRng) -> (Call, &'static [&'static str], Vec<ObjectName<'static>>) {
+fn random_call(rng: &mut SmallRng) -> (Call, &'static [&'static str], Vec<ObjectName<'static>>) {
     const READERS: &[&str] = &["admin", "operator", "reader"];
     let [own, other] = [(); 2].map(|()| ["auth", "auth-1", "other"][rng.random_range(0..3)]);
     let read = |path: &str| Call::new(Method::GET, format!("/cluster/v1/{path}"));

@@ -20,15 +20,19 @@ impl AuthClients {
         let mut rng = SmallRng::seed_from_u64(seed);
         let body = json!({ "name": "everybody", "roles": ["admin"] }).to_string();
         let create = Call::new(Method::POST, TOKENS).with_body(body);
-        let token: TokenCreated = self.insist(&mut rng, &create).await;
+        let token: TokenCreated = self.retry_until_success(&mut rng, &create).await;
         self.net.call_as(&format!("Bearer {}", token.token));
         let require = Call::new(Method::PATCH, POLICY).with_body(json!({ "required": true }).to_string());
-        let _: serde_json::Value = self.insist(&mut rng, &require).await;
+        let _: serde_json::Value = self.retry_until_success(&mut rng, &require).await;
     }
 
     /// Repeats a call until it succeeds, each time under another key. A token whose creation had no response
     /// does no harm.
-    async fn insist<T: serde::de::DeserializeOwned>(&self, rng: &mut SmallRng, call: &Call) -> T {
+    async fn retry_until_success<T: serde::de::DeserializeOwned>(
+        &self,
+        rng: &mut SmallRng,
+        call: &Call,
+    ) -> T {
         loop {
             if let Answer::Response(response) = self.calls.write(rng, call, &Bearer::Everybody).await
                 && response.status().is_success()

@@ -7,12 +7,12 @@ use http::{Method, StatusCode};
 use rand::RngExt;
 use serde_json::json;
 
-use super::{AuthClient, Known, RACERS};
+use super::{AuthClient, IssuedToken, RACER_ID_OFFSET};
 use crate::calls::{Answer, Bearer, Call, index_of};
 
 impl AuthClient {
     pub(super) async fn use_issuer(&mut self) {
-        let mut other = self.shared.client(self.id + RACERS, self.rng.random());
+        let mut other = self.shared.client(self.id + RACER_ID_OFFSET, self.rng.random());
         tokio::join!(self.change_issuer(), other.exchange());
         self.exchange().await;
     }
@@ -49,12 +49,12 @@ impl AuthClient {
         };
         let body = json!({ "id_token": provider::id_token(key, &claims) });
         let call = Call::new(Method::POST, "/cluster/v1/auth/exchange").with_body(body.to_string());
-        let Some(response) = self.post(&call, &Bearer::Nobody).await else { return };
+        let Some(response) = self.call_once(&call, &Bearer::Nobody).await else { return };
         let Ok(created) = serde_json::from_slice::<TokenCreated>(response.body()) else { return };
         sometimes!("an ID token is exchanged");
         match (is_valid, created.id.parse(), index_of(&response)) {
             (true, Ok(id), Some(index)) => {
-                self.shared.tokens.borrow_mut().push(Known { id, text: created.token, index });
+                self.shared.tokens.borrow_mut().push(IssuedToken { id, text: created.token, index });
             }
             _ => {
                 let found = format!("{claims} with key {key} got {created:?}");

@@ -16,7 +16,7 @@ pub(crate) fn check(oracle: &Oracle, end: &View) {
         let upto = end.index();
         registers.callers().done().iter().filter(|done| done.index <= upto).cloned().collect()
     });
-    if let Err(found) = agrees(&recorded, &done) {
+    if let Err(found) = compare_with_log(&recorded, &done) {
         oracle.violated("what a caller had done is recorded as his, and once", found);
     }
 }
@@ -38,7 +38,7 @@ fn records(view: &View) -> Vec<AuditRow> {
 }
 
 /// Checks that the records are numbered without gaps, and match the accepted commands one by one.
-fn agrees(recorded: &[AuditRow], done: &[Done]) -> Result<(), String> {
+fn compare_with_log(recorded: &[AuditRow], done: &[Done]) -> Result<(), String> {
     let as_done = |record: &AuditRow| {
         let caller = record.caller.clone();
         let right = record.operation.name();

@@ -62,7 +62,7 @@ impl BackupLoad {
 
 /// All that would be left after the loss of a cluster.
 #[derive(Default)]
-struct Left {
+struct SavedData {
     /// Some backups, with the entries that followed them.
     backups: Vec<Rc<saving::Backup>>,
     /// The disk of one node.
@@ -74,7 +74,7 @@ struct Left {
 pub(crate) struct Backups {
     world: World,
     calls: Calls,
-    left: Rc<RefCell<Left>>,
+    left: Rc<RefCell<SavedData>>,
 }
 
 /// A cluster whose nodes are off.
@@ -139,7 +139,7 @@ impl Backups {
         };
         self.world.switch_off();
         witness::set_witness(None);
-        let Left { backups, survivor } = self.left.take();
+        let SavedData { backups, survivor } = self.left.take();
         restoring::restore_one(&old, &backups, &mut rng).await;
         if load.is_one_recovered
             && let Some(survivor) = survivor

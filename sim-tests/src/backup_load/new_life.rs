@@ -41,7 +41,7 @@ const TRY_EVERY: Duration = Duration::from_millis(200);
 const MACHINES: u64 = 3;
 
 /// The first entry of a new cluster.
-pub(super) struct Founding {
+pub(super) struct Bootstrap {
     pub(super) new: NewCluster,
     /// The wall clock.
     pub(super) now: Timestamp,
@@ -49,7 +49,7 @@ pub(super) struct Founding {
     pub(super) last: u64,
 }
 
-impl Founding {
+impl Bootstrap {
     /// The term of the last entry of the old cluster.
     pub(super) fn term(&self, old: &OldCluster<'_>) -> u64 {
         let last = usize::try_from(self.last).expect("the log is in memory");
@@ -58,13 +58,13 @@ impl Founding {
 }
 
 /// A new cluster. It ends when this is dropped.
-struct NewLife {
+struct RunningCluster {
     world: World,
     calls: Calls,
     elections: Duration,
 }
 
-impl Drop for NewLife {
+impl Drop for RunningCluster {
     fn drop(&mut self) {
         self.world.switch_off();
     }
@@ -72,19 +72,19 @@ impl Drop for NewLife {
 
 /// Starts the only node of a new cluster, and lets it work. Violations there are violations of the run.
 /// `prepare` gets the new oracle before the node starts.
-pub(super) async fn live(
+pub(super) async fn run_new_cluster(
     old: &OldCluster<'_>,
-    founding: Founding,
+    bootstrap: Bootstrap,
     machine: Arc<Machine>,
     rng: &mut SmallRng,
     prepare: impl FnOnce(&Oracle),
 ) {
     let oracle = &old.world.machines.oracle;
-    let at = Position { term: founding.term(old), index: founding.last + RAISED_BY };
-    let node = founding.new.node.0;
-    let is_held = founding.new.is_held;
-    let entry = Entry::V2 { time: founding.now, act: Act::NewCluster(Box::new(founding.new)) };
-    let world = match old.world.for_new_cluster(rng.random(), founding.last, at, &entry) {
+    let at = Position { term: bootstrap.term(old), index: bootstrap.last + RAISED_BY };
+    let node = bootstrap.new.node.0;
+    let is_held = bootstrap.new.is_held;
+    let entry = Entry::V2 { time: bootstrap.now, act: Act::NewCluster(Box::new(bootstrap.new)) };
+    let world = match old.world.for_new_cluster(rng.random(), bootstrap.last, at, &entry) {
         Ok(world) => world,
         Err((invariant, found)) => return oracle.violated(invariant, found),
     };
@@ -93,7 +93,7 @@ pub(super) async fn live(
     let calls = Calls::new(Arc::clone(&world.machines.net), Arc::clone(&new_oracle), "new");
     let witnessed = Arc::clone(&new_oracle);
     witness::set_witness(Some(Box::new(move |node, step| witnessed.stepped(node, step))));
-    let life = NewLife { world, calls, elections: old.elections };
+    let running = RunningCluster { world, calls, elections: old.elections };
     // The operator has kept the keys of the secrets.
     let old_machines = &old.world.machines;
     for key in old_machines.net.nodes().flat_map(|node| old_machines.machine(node).keys().clone()) {
@@ -101,31 +101,31 @@ pub(super) async fn live(
         keys.retain(|known| known.id() != key.id());
         keys.push(key);
     }
-    life.world.add(node, machine);
-    if let Err((invariant, found)) = life.run(old, is_held, rng).await {
+    running.world.add(node, machine);
+    if let Err((invariant, found)) = running.run(old, is_held, rng).await {
         new_oracle.violated(invariant, found);
     }
-    drop(life);
+    drop(running);
     witness::set_witness(None);
     for Violation { invariant, found, .. } in new_oracle.violations() {
         oracle.violated(&invariant, format!("in a new cluster with old content: {found}"));
     }
 }
 
-impl NewLife {
+impl RunningCluster {
     /// Checks that the new cluster serves writes, is separate from the old one, and completes the old work.
     async fn run(&self, old: &OldCluster<'_>, is_held: bool, rng: &mut SmallRng) -> Result<(), Broken> {
         // A scenario may have lowered this limit just before the backup.
         if self.world.machines.oracle.committed_state().settings.variables_max() == 1 {
-            self.demand(
+            self.write_until_success(
                 &Call::new(Method::PUT, "/cluster/v1/settings/variables_max").with_body("1000".to_owned()),
                 rng,
             )
             .await?;
         }
         let put = Call::new(Method::PUT, "/cluster/v1/variables/new-cluster").with_body("x".to_owned());
-        self.demand(&put, rng).await?;
-        self.is_apart(old)?;
+        self.write_until_success(&put, rng).await?;
+        self.check_separate_from(old)?;
         let mut operators = JoinSet::new();
         let is_growing = rng.random_bool(0.5);
         if is_growing {
@@ -144,7 +144,7 @@ impl NewLife {
         tokio::time::sleep(Duration::from_millis(rng.random_range(2_000..8_000))).await;
         if is_held {
             self.await_schedules(rng).await?;
-            self.demand(&Call::new(Method::POST, "/cluster/v1/release"), rng).await?;
+            self.write_until_success(&Call::new(Method::POST, "/cluster/v1/release"), rng).await?;
             sometimes!("a restored cluster is released");
         }
         drop(operators);
@@ -154,7 +154,7 @@ impl NewLife {
         let mut cleaning = JoinSet::new();
         // An operator of the old cluster may have drained the node, which then serves no streams.
         cleaning.spawn_local(keep_undrained(self.world.clone()));
-        self.forgets_events(old).await?;
+        self.check_old_streams_are_gone(old).await?;
         cleaning.spawn_local(lrps::cleaner::clean(self.world.clone()));
         cleaning.spawn_local(control::cleaner::clean(self.world.clone()));
         trigger_load::settle(&mut Pipelines::idle(self.world.clone()).client(rng.random())).await;
@@ -167,7 +167,11 @@ impl NewLife {
     async fn await_schedules(&self, rng: &mut SmallRng) -> Result<(), Broken> {
         let triggers = self.world.machines.oracle.committed_state().triggers;
         for (name, _) in triggers.iter().filter(|(_, trigger)| trigger.paused.is_some()) {
-            self.demand(&Call::new(Method::POST, format!("/cluster/v1/triggers/{name}/resume")), rng).await?;
+            self.write_until_success(
+                &Call::new(Method::POST, format!("/cluster/v1/triggers/{name}/resume")),
+                rng,
+            )
+            .await?;
         }
         if !triggers.is_empty() {
             tokio::time::sleep(Duration::from_secs(60)).await;
@@ -176,7 +180,7 @@ impl NewLife {
     }
 
     /// Repeats a write until it succeeds.
-    async fn demand(&self, call: &Call, rng: &mut SmallRng) -> Result<(), Broken> {
+    async fn write_until_success(&self, call: &Call, rng: &mut SmallRng) -> Result<(), Broken> {
         let start = Instant::now();
         let within = SERVES_WITHIN + self.elections;
         loop {
@@ -196,7 +200,7 @@ impl NewLife {
     }
 
     /// Checks that this cluster and the old one share no id, index, revision or connection.
-    fn is_apart(&self, old: &OldCluster<'_>) -> Result<(), Broken> {
+    fn check_separate_from(&self, old: &OldCluster<'_>) -> Result<(), Broken> {
         let machines = &self.world.machines;
         let before = old.world.machines.oracle.committed_state();
         let now = machines.oracle.committed_state();
@@ -204,15 +208,15 @@ impl NewLife {
             return Err(("a new cluster has an id of its own", old.id.to_string()));
         }
         // Many more than the old cluster can have used after the backup.
-        let far = |before: u64, now: u64| now > before + RAISED_BY / 2;
+        let is_far_ahead = |before: u64, now: u64| now > before + RAISED_BY / 2;
         let revisions = [&before, &now].map(|state| state.variables.revision());
-        if !far(before.index(), now.index()) || !far(revisions[0], revisions[1]) {
+        if !is_far_ahead(before.index(), now.index()) || !is_far_ahead(revisions[0], revisions[1]) {
             let found = format!("{} after {}, revisions {revisions:?}", now.index(), before.index());
             return Err(("a new cluster uses no index and no revision of the old one", found));
         }
-        for stranger in &old.introductions {
-            if let Some(node) = machines.net.would_admit(stranger) {
-                let found = format!("node {node} admits {stranger:?}");
+        for old_node in &old.introductions {
+            if let Some(node) = machines.net.would_admit(old_node) {
+                let found = format!("node {node} admits {old_node:?}");
                 return Err(("a new cluster refuses the nodes of the old one", found));
             }
         }
@@ -220,7 +224,7 @@ impl NewLife {
     }
 
     /// Checks that no stream resumes behind an event of the old cluster.
-    async fn forgets_events(&self, old: &OldCluster<'_>) -> Result<(), Broken> {
+    async fn check_old_streams_are_gone(&self, old: &OldCluster<'_>) -> Result<(), Broken> {
         let last = EventId { index: old.world.machines.oracle.committed_state().index(), ordinal: 0 };
         let start = Instant::now();
         let mut answered = "no answer".to_owned();
@@ -234,7 +238,7 @@ impl NewLife {
                         let found = format!("behind {last}: {}", head.status());
                         return Err(("no stream of the old cluster resumes in the new one", found));
                     }
-                    // The node is busy.
+                    // The node is busy. Its status is kept for the report after a timeout.
                     Ok(Opened::Whole(response)) => answered = response.status().to_string(),
                     Err(_) => {}
                 }

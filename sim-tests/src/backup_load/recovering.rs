@@ -19,7 +19,7 @@ use tokio::task::LocalSet;
 
 use super::{
     OldCluster,
-    new_life::{Founding, live},
+    new_life::{Bootstrap, run_new_cluster},
 };
 use crate::{
     disk::{DiskCopy, Loss, SimDisk},
@@ -49,7 +49,7 @@ pub(super) async fn recover_one(old: &OldCluster<'_>, survivor: Survivor, rng: &
     let key = survivor.endpoint.key;
     machine.disk.restore(survivor.disk);
     machine.set_up(|setup| setup.endpoint = survivor.endpoint);
-    let planned = as_program(plan(&machine.disk.handle())).await;
+    let planned = run_in_own_task_set(plan(&machine.disk.handle())).await;
     machine.disk.crash(Loss::Process);
     let plan = match planned {
         Ok(plan) => plan,
@@ -59,20 +59,20 @@ pub(super) async fn recover_one(old: &OldCluster<'_>, survivor: Survivor, rng: &
         }
         Err(error) => return oracle.violated(RECOVERS, format!("{error:?}")),
     };
-    if let Err((invariant, found)) = judge(old, &plan) {
+    if let Err((invariant, found)) = check_plan(old, &plan) {
         return oracle.violated(invariant, found);
     }
     let now = machine.clock.wall();
-    let work = Work { disk: Arc::clone(&machine.disk), key, now, seed: rng.random() };
-    let cluster = match work.complete(&plan, rng).await {
+    let recovery = Recovery { disk: Arc::clone(&machine.disk), key, now, seed: rng.random() };
+    let cluster = match recovery.retry_until_done(&plan, rng).await {
         Ok(cluster) => cluster,
         Err(error) => return oracle.violated(RECOVERS, format!("{plan:?}: {error:?}")),
     };
-    let Some(address) = address_in(old, &plan) else { return };
+    let Some(address) = committed_address(old, &plan) else { return };
     let new = NewCluster { cluster, node: plan.node, key, address, is_held: false };
     let NodeId(node) = plan.node;
-    let founding = Founding { new, now, last: plan.last.index };
-    live(old, founding, machine, rng, |oracle| {
+    let bootstrap = Bootstrap { new, now, last: plan.last.index };
+    run_new_cluster(old, bootstrap, machine, rng, |oracle| {
         // This oracle does not know the earlier content of the disk.
         oracle.observe(&Observation::Damaged { node });
     })
@@ -82,7 +82,7 @@ pub(super) async fn recover_one(old: &OldCluster<'_>, survivor: Survivor, rng: &
 const RECOVERS: &str = "a node that is left alone can be recovered";
 
 /// Compares a plan with the log and with the writes that clients saw succeed.
-fn judge(old: &OldCluster<'_>, plan: &RecoveryPlan) -> Result<(), Broken> {
+fn check_plan(old: &OldCluster<'_>, plan: &RecoveryPlan) -> Result<(), Broken> {
     let oracle = &old.world.machines.oracle;
     let known = oracle.committed_state().index();
     if plan.cluster != old.id || plan.committed > plan.last.index.min(known) {
@@ -94,7 +94,7 @@ fn judge(old: &OldCluster<'_>, plan: &RecoveryPlan) -> Result<(), Broken> {
     // A leader that is partitioned keeps responding for this long.
     let until = plan.complete_until.before(old.world.timing().ack_age_max);
     let lost = oracle.with_registers(|registers| {
-        let mut acknowledged = old.history.iter().filter(|operation| is_told_before(operation, until));
+        let mut acknowledged = old.history.iter().filter(|operation| has_returned_before(operation, until));
         let lost_put = acknowledged.find(|put| index_of(put, registers) > Some(plan.last.index));
         lost_put.map(|put| format!("{put:?}"))
     });
@@ -105,7 +105,7 @@ fn judge(old: &OldCluster<'_>, plan: &RecoveryPlan) -> Result<(), Broken> {
 }
 
 /// Whether a client saw the operation end before this time. One without a response never ends.
-fn is_told_before(operation: &Operation, until: Timestamp) -> bool {
+fn has_returned_before(operation: &Operation, until: Timestamp) -> bool {
     Timestamp(operation.returned_us.saturating_mul(1_000).saturating_add(EPOCH_NS)) < until
 }
 
@@ -119,7 +119,7 @@ fn index_of(operation: &Operation, registers: &Registers) -> Option<u64> {
 
 /// The last known address of the node, if all entries of its log were committed. Otherwise the oracle does
 /// not have the state of the new cluster.
-fn address_in(old: &OldCluster<'_>, plan: &RecoveryPlan) -> Option<Arc<str>> {
+fn committed_address(old: &OldCluster<'_>, plan: &RecoveryPlan) -> Option<Arc<str>> {
     let oracle = &old.world.machines.oracle;
     let is_committed = oracle.with_log(|log| {
         let last = usize::try_from(plan.last.index).expect("the log is in memory");
@@ -133,7 +133,7 @@ fn address_in(old: &OldCluster<'_>, plan: &RecoveryPlan) -> Option<Arc<str>> {
 }
 
 /// The recovery of a node on one disk.
-struct Work {
+struct Recovery {
     disk: Arc<SimDisk>,
     key: KeyHash,
     now: Timestamp,
@@ -141,9 +141,13 @@ struct Work {
     seed: u64,
 }
 
-impl Work {
+impl Recovery {
     /// Recovers until it is done. The disk fails now and then, and the machine loses its power each time.
-    async fn complete(&self, plan: &RecoveryPlan, rng: &mut SmallRng) -> Result<ClusterId, RecoverError> {
+    async fn retry_until_done(
+        &self,
+        plan: &RecoveryPlan,
+        rng: &mut SmallRng,
+    ) -> Result<ClusterId, RecoverError> {
         let mut failures = rng.random_range(0..=FAILURES_MAX);
         let mut has_failed = false;
         loop {
@@ -151,14 +155,14 @@ impl Work {
             self.disk.fail_after(fails_after);
             let entropy = SimEntropy::new(self.seed);
             let handle = self.disk.handle();
-            let recovered = as_program(recover(&handle, plan, self.key, self.now, &entropy)).await;
+            let recovered = run_in_own_task_set(recover(&handle, plan, self.key, self.now, &entropy)).await;
             self.disk.heal();
             self.disk.crash(Loss::Power);
             match recovered {
                 Ok(RecoveredCluster { cluster, .. }) => return Ok(cluster),
                 Err(RecoverError::Changed) if has_failed => {
                     sometimes!("a new cluster was complete when its disk failed");
-                    // The first random number of each attempt.
+                    // Each attempt uses the same seed, and takes its first random number as the cluster id.
                     return Ok(ClusterId(SimEntropy::new(self.seed).u128()));
                 }
                 Err(RecoverError::Disk { .. } | RecoverError::Open(_)) if failures > 0 => {
@@ -173,7 +177,7 @@ impl Work {
 }
 
 /// Runs work with tasks of its own, which end with it.
-async fn as_program<T>(work: impl Future<Output = T>) -> T {
+async fn run_in_own_task_set<T>(work: impl Future<Output = T>) -> T {
     let tasks = LocalSet::new();
     let mut running = Box::pin(tasks.run_until(work));
     let result = poll_fn(|context| {

@@ -24,7 +24,7 @@ use rand::{RngExt, rngs::SmallRng, seq::IndexedRandom};
 use super::{
     OldCluster,
     damage::damaged,
-    new_life::{Founding, live},
+    new_life::{Bootstrap, run_new_cluster},
     saving::Backup,
 };
 use crate::{
@@ -50,13 +50,13 @@ pub(super) async fn restore_one(old: &OldCluster<'_>, backups: &[Rc<Backup>], rn
         now: machine.clock.wall(),
     };
     let entropy = SimEntropy::new(rng.random());
-    let work = Work { disk: Arc::clone(&machine.disk), wanted, entropy };
-    if let Err(found) = work.refuses(backup, rng) {
+    let job = RestoreJob { disk: Arc::clone(&machine.disk), wanted, entropy };
+    if let Err(found) = job.check_refuses_damaged_copy(backup, rng) {
         return oracle.violated("a damaged backup changes nothing on the disk", found);
     }
-    let later = if rng.random_bool(0.5) { Moment::choose(old, backup, rng) } else { None };
-    let begun = match work.complete(backup, later.as_ref(), rng) {
-        Ok(begun) => begun,
+    let later = if rng.random_bool(0.5) { PointInTime::choose(old, backup, rng) } else { None };
+    let restored = match job.retry_until_done(backup, later.as_ref(), rng) {
+        Ok(restored) => restored,
         Err(error) => {
             let found = format!("the backup of index {}: {error:?}", backup.index);
             return oracle.violated("an intact backup can be restored", found);
@@ -64,17 +64,17 @@ pub(super) async fn restore_one(old: &OldCluster<'_>, backups: &[Rc<Backup>], rn
     };
     let last = later.as_ref().map_or(backup.index, |later| later.last);
     let last_state = oracle.state_at(last).expect("a backup has only committed entries");
-    if begun.time.is_some_and(|time| time != last_state.log_time()) {
-        let found = format!("{:?}, and not that of index {last}, {:?}", begun.time, last_state.log_time());
+    if restored.time.is_some_and(|time| time != last_state.log_time()) {
+        let found = format!("{:?}, and not that of index {last}, {:?}", restored.time, last_state.log_time());
         return oracle.violated("a restore ends at the wanted time", found);
     }
     sometimes!("a backup is restored with the entries after it", last > backup.index);
-    let Restore { key, address, is_held, now } = work.wanted;
-    let new = NewCluster { cluster: begun.cluster, node: begun.node, key, address, is_held };
-    let founding = Founding { new, now, last };
-    let term = founding.term(old);
-    let node = begun.node.0;
-    live(old, founding, machine, rng, |oracle| {
+    let Restore { key, address, is_held, now } = job.wanted;
+    let new = NewCluster { cluster: restored.cluster, node: restored.node, key, address, is_held };
+    let bootstrap = Bootstrap { new, now, last };
+    let term = bootstrap.term(old);
+    let node = restored.node.0;
+    run_new_cluster(old, bootstrap, machine, rng, |oracle| {
         // No node has reported this vote, because a restore writes it.
         let vote = StorageChange::VoteWritten(Ballot { term, candidate: node, committed: false });
         oracle.observe(&Observation::Stepped { node, step: &vote, disks: &Disks::new() });
@@ -83,7 +83,7 @@ pub(super) async fn restore_one(old: &OldCluster<'_>, backups: &[Rc<Backup>], rn
 }
 
 /// A moment after a backup.
-struct Moment {
+struct PointInTime {
     until: Timestamp,
     /// The saved entries after the backup.
     entries: Vec<LoggedEntry>,
@@ -91,7 +91,7 @@ struct Moment {
     last: u64,
 }
 
-impl Moment {
+impl PointInTime {
     /// Chooses the log time of an entry. The end of the saved entries may be lost. `None` if there are none.
     fn choose(old: &OldCluster<'_>, backup: &Backup, rng: &mut SmallRng) -> Option<Self> {
         let oracle = &old.world.machines.oracle;
@@ -117,7 +117,7 @@ impl Moment {
 }
 
 /// The new cluster on the disk.
-struct Begun {
+struct RestoreOutcome {
     cluster: ClusterId,
     node: NodeId,
     /// `None` if the disk failed at the end, so that the restore did not return it.
@@ -125,18 +125,18 @@ struct Begun {
 }
 
 /// The restore of a backup on one disk.
-struct Work {
+struct RestoreJob {
     disk: Arc<SimDisk>,
     wanted: Restore,
     entropy: SimEntropy,
 }
 
-impl Work {
-    fn attempt(&self, file: &[u8], later: Option<&Moment>) -> Result<RestoredCluster, RestoreError> {
+impl RestoreJob {
+    fn attempt(&self, file: &[u8], later: Option<&PointInTime>) -> Result<RestoredCluster, RestoreError> {
         let disk = self.disk.handle();
         let file = Cursor::new(file);
         let wanted = self.wanted.clone();
-        let Some(Moment { until, entries, .. }) = later else {
+        let Some(PointInTime { until, entries, .. }) = later else {
             return restore(&disk, file, wanted, None, &self.entropy);
         };
         let mut entries = entries.iter().cloned().map(io::Result::Ok);
@@ -145,7 +145,7 @@ impl Work {
     }
 
     /// Checks that a restore refuses a damaged copy, and changes nothing. The error describes the result.
-    fn refuses(&self, backup: &Backup, rng: &mut SmallRng) -> Result<(), String> {
+    fn check_refuses_damaged_copy(&self, backup: &Backup, rng: &mut SmallRng) -> Result<(), String> {
         let before = self.disk.usage();
         let (damage, copy) = damaged(&backup.file, rng);
         let result = self.attempt(&copy, None);
@@ -157,12 +157,12 @@ impl Work {
     }
 
     /// Restores until it is done. The disk fails now and then, and the machine loses its power each time.
-    fn complete(
+    fn retry_until_done(
         &self,
         backup: &Backup,
-        later: Option<&Moment>,
+        later: Option<&PointInTime>,
         rng: &mut SmallRng,
-    ) -> Result<Begun, RestoreError> {
+    ) -> Result<RestoreOutcome, RestoreError> {
         let mut failures = rng.random_range(0..=FAILURES_MAX);
         let mut has_failed = false;
         loop {
@@ -173,7 +173,7 @@ impl Work {
             self.disk.crash(Loss::Power);
             match result {
                 Ok(RestoredCluster { cluster, node, time, .. }) => {
-                    return Ok(Begun { cluster, node, time: Some(time) });
+                    return Ok(RestoreOutcome { cluster, node, time: Some(time) });
                 }
                 Err(RestoreError::Disk { .. }) if failures > 0 => {
                     sometimes!("a restore is cut short, and begins anew");
@@ -185,7 +185,7 @@ impl Work {
                     let identity = identity_of(&*self.disk.handle());
                     let identity = identity.ok().flatten().ok_or(RestoreError::NotEmpty)?;
                     let cluster = identity.cluster.ok_or(RestoreError::NotEmpty)?;
-                    return Ok(Begun { cluster, node: identity.node, time: None });
+                    return Ok(RestoreOutcome { cluster, node: identity.node, time: None });
                 }
                 Err(error) => return Err(error),
             }

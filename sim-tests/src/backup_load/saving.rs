@@ -88,7 +88,7 @@ impl Saver {
                 0..3 => {
                     self.save().await;
                 }
-                3..5 => self.follow().await,
+                3..5 => self.save_later_entries().await,
                 _ => self.copy_disk(),
             }
         }
@@ -99,11 +99,11 @@ impl Saver {
         let oracle = &self.shared.world.machines.oracle;
         let is_stale = self.rng.random_bool(STALE_ODDS);
         let path = if is_stale { "/cluster/v1/backup?stale" } else { "/cluster/v1/backup" };
-        let least = if is_stale { 0 } else { oracle.with_event_log(EventLog::acknowledged) };
+        let index_min = if is_stale { 0 } else { oracle.with_event_log(EventLog::acknowledged) };
         let call = Call::new(Method::GET, path);
         let Some((index, file)) = self.shared.calls.stream(&mut self.rng, &call).await else { return false };
         let cluster = oracle.committed_state().cluster.expect("only a founded cluster makes a backup").id;
-        let judged = oracle.with_log(|log| check(&file, index, least, log));
+        let judged = oracle.with_log(|log| check(&file, index, index_min, log));
         if let Err((invariant, found)) = judged {
             oracle.violated(invariant, found);
             return true;
@@ -125,7 +125,7 @@ impl Saver {
     }
 
     /// Saves the entries that any node has applied after each backup.
-    async fn follow(&mut self) {
+    async fn save_later_entries(&mut self) {
         let backups = self.shared.left.borrow().backups.clone();
         for backup in backups {
             let world = &self.shared.world;
@@ -135,7 +135,7 @@ impl Saver {
                 // If the disk has failed, the node stops by itself.
                 handle.applied_entries(after).await.ok()
             });
-            if let Some(Some(entries)) = entries.await {
+            if let Some(entries) = entries.await.flatten() {
                 backup.append(after, &entries);
             }
         }
@@ -144,12 +144,12 @@ impl Saver {
     /// Copies the disk of a node, as if that were the only one left.
     fn copy_disk(&mut self) {
         let world = &self.shared.world;
-        let is_fit = |node: &Place| {
+        let is_copyable = |node: &Place| {
             let handle = world.machines.handle(*node);
             !world.machines.disk(*node).has_failed() && handle.is_some_and(|handle| handle.view().index() > 0)
         };
-        let fit: Vec<Place> = world.serving().into_iter().filter(is_fit).collect();
-        if let Some(node) = fit.choose(&mut self.rng) {
+        let copyable: Vec<Place> = world.serving().into_iter().filter(is_copyable).collect();
+        if let Some(node) = copyable.choose(&mut self.rng) {
             let machine = world.machines.machine(*node);
             let survivor = Survivor { endpoint: machine.setup().endpoint, disk: machine.disk.copy() };
             self.shared.left.borrow_mut().survivor = Some(survivor);
@@ -157,15 +157,15 @@ impl Saver {
     }
 }
 
-/// Compares a backup with the log. It must have the entry `least`, and `index` comes from the head of the
+/// Compares a backup with the log. It must have the entry `index_min`, and `index` comes from the head of the
 /// response.
-fn check(file: &[u8], index: u64, least: u64, log: &[Committed]) -> Result<(), Broken> {
+fn check(file: &[u8], index: u64, index_min: u64, log: &[Committed]) -> Result<(), Broken> {
     let broken = |error: BackupError| {
         ("a backup that has arrived is intact", format!("{} bytes: {error}", file.len()))
     };
     let Header { index: last, .. } = verify(file).map_err(broken)?.header;
-    if last != index || last < least {
-        let found = format!("it ends at {last}, the answer said {index}, and {least} was acknowledged");
+    if last != index || last < index_min {
+        let found = format!("it ends at {last}, the answer said {index}, and {index_min} was acknowledged");
         return Err(("a backup has all acknowledged writes", found));
     }
     let expected = rows_at(log, index);

@@ -28,19 +28,19 @@ const REMOVED_WITHIN: Duration = Duration::from_secs(2);
 const SETTLED_WITHIN: Duration = Duration::from_secs(180);
 
 /// The files that a power cut would leave.
-fn durable(world: &World, node: Place) -> Arc<dyn Disk> {
+fn disk_after_power_cut(world: &World, node: Place) -> Arc<dyn Disk> {
     let disk = SimDisk::new(0);
     disk.restore(world.machines.machine(node).blob_disk.copy());
     disk.handle()
 }
 
 /// Whether the disk has an intact copy of the blob.
-fn has(disk: &dyn Disk, blob: BlobId) -> bool {
+fn has_intact_copy(disk: &dyn Disk, blob: BlobId) -> bool {
     disk.read(&format!("{DIRECTORY}/{blob}/data"), 0, usize::MAX)
         .is_ok_and(|content| BlobId::of(blob.request, &content) == blob)
 }
 
-fn held(state: &State, node: NodeId) -> impl Iterator<Item = BlobId> {
+fn blobs_held_by(state: &State, node: NodeId) -> impl Iterator<Item = BlobId> {
     state.blobs.iter().filter(move |(_, blob)| blob.holders.contains(&node)).map(|(id, _)| id)
 }
 
@@ -55,7 +55,7 @@ pub(super) fn check_majority(world: &World, damaged: &Damaged, blob: BlobId) {
     let holds = |node: Place| {
         !world.machines.is_sound(node)
             || damaged.borrow().contains(&(node, blob))
-            || has(&*durable(world, node), blob)
+            || has_intact_copy(&*disk_after_power_cut(world, node), blob)
     };
     if !oracle.voters().iter().any(|voters| is_majority(voters, holds)) {
         oracle.violated("an uploaded blob is durable on a majority", blob.to_string());
@@ -72,10 +72,10 @@ pub(super) async fn watch(world: World, damaged: Damaged) {
         sleep(POLL_EVERY).await;
         let state = oracle.committed_state();
         for node in world.serving() {
-            let disk = durable(&world, node);
+            let disk = disk_after_power_cut(&world, node);
             let is_missing =
-                |blob: &BlobId| !damaged.borrow().contains(&(node, *blob)) && !has(&*disk, *blob);
-            if let Some(blob) = held(&state, NodeId(node)).find(is_missing) {
+                |blob: &BlobId| !damaged.borrow().contains(&(node, *blob)) && !has_intact_copy(&*disk, *blob);
+            if let Some(blob) = blobs_held_by(&state, NodeId(node)).find(is_missing) {
                 return oracle.violated(
                     "each holder of a blob has a durable copy",
                     format!("node {node} lacks {blob}"),
@@ -91,12 +91,12 @@ pub(super) async fn watch(world: World, damaged: Damaged) {
         voters.extend(oracle.voters());
         let has_left = |node: &NodeId| matches!(state.members.get(*node), Some(Member::Removed(removed)) if removed.by.is_empty());
         for node in before.members.present().map(|(node, _)| node).filter(has_left) {
-            // It may have reported the loss of a copy since the last poll.
+            // `before` may be too old: the node may have reported the loss of a copy since the last poll.
             let mut states = (before.index()..state.index()).filter_map(|index| oracle.state_at(index));
             let last_as_member = states
                 .rfind(|state| matches!(state.members.get(node), Some(Member::Present(_))))
                 .unwrap_or_else(|| before.clone());
-            for id in held(&last_as_member, node) {
+            for id in blobs_held_by(&last_as_member, node) {
                 let Some(blob) = state.blobs.get(id) else { continue };
                 sometimes!("a server with blobs leaves");
                 let holds = |voter: Place| voter != node.0 && held_at.contains_key(&(voter, id));
@@ -119,7 +119,7 @@ pub(crate) async fn settle(world: &World) {
         return;
     }
     let start = Instant::now();
-    while let Some((node, blob)) = unrepaired(world, &servers).await {
+    while let Some((node, blob)) = find_missing_copy(world, &servers).await {
         if start.elapsed() > SETTLED_WITHIN {
             return oracle.violated(
                 "every server of a healed cluster gets every blob",
@@ -161,14 +161,14 @@ pub(crate) async fn settle(world: &World) {
 }
 
 /// A server that lacks a sound copy of a blob. It reads the blob, so that it notices damage.
-async fn unrepaired(world: &World, servers: &[Place]) -> Option<(Place, BlobId)> {
+async fn find_missing_copy(world: &World, servers: &[Place]) -> Option<(Place, BlobId)> {
     let state = world.machines.oracle.committed_state();
     let mut found = None;
     for (id, blob) in state.blobs.iter().filter(|(_, blob)| !blob.holders.is_empty()) {
         for node in servers.iter().copied() {
             let is_listed = blob.holders.contains(&NodeId(node));
             let disk = world.machines.machine(node).blob_disk.handle();
-            if !(is_listed && read(world, node, id).await && has(&*disk, id)) {
+            if !(is_listed && read(world, node, id).await && has_intact_copy(&*disk, id)) {
                 found = Some((node, id));
             }
         }

@@ -25,7 +25,7 @@ pub(super) const FULL_FOR: Range<Duration> = Duration::from_secs(2)..Duration::f
 const THINNED_MAX: usize = 12;
 
 /// Keeps injecting random faults: flips or deletes a copy, cuts the power, fails an operation, or fills a disk.
-pub(super) async fn strike(world: World, damaged: Damaged, seed: u64) {
+pub(super) async fn inject_faults(world: World, damaged: Damaged, seed: u64) {
     let machines = &world.machines;
     let mut rng = SmallRng::seed_from_u64(seed);
     loop {
@@ -56,7 +56,7 @@ pub(super) async fn strike(world: World, damaged: Damaged, seed: u64) {
 }
 
 /// The servers whose disks for blobs are not full, and have not failed.
-pub(super) fn with_room(world: &World) -> Vec<Place> {
+pub(super) fn servers_with_room(world: &World) -> Vec<Place> {
     let has_room = |node: &Place| {
         let disk = &world.machines.machine(*node).blob_disk;
         !disk.has_failed() && disk.handle().space().is_ok_and(|space| space.free > NEARLY_FULL_BYTES)
@@ -95,7 +95,7 @@ async fn cut_power_after_copy(world: &World) {
 }
 
 /// Keeps deleting all copies but one of some blobs, so that a server that leaves has a last copy.
-pub(super) async fn thin_out(world: World, damaged: Damaged, seed: u64) {
+pub(super) async fn delete_redundant_copies(world: World, damaged: Damaged, seed: u64) {
     let machines = &world.machines;
     let mut rng = SmallRng::seed_from_u64(seed);
     loop {

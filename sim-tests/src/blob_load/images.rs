@@ -25,7 +25,7 @@ use crate::{calls::Call, console, net::Place, pipelines::Pipelines, world::World
 /// No request names the images with this name.
 const UNUSED: &str = "unused";
 
-pub(super) async fn call(world: World, damaged: Damaged, seed: u64) {
+pub(super) async fn run_client(world: World, damaged: Damaged, seed: u64) {
     let mut client = Pipelines::idle(world.clone()).client(seed);
     loop {
         tokio::time::sleep(Duration::from_millis(client.rng.random_range(0..700))).await;

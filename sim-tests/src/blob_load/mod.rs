@@ -52,23 +52,27 @@ pub(crate) fn operate(operators: &mut JoinSet<()>, world: &World, plan: &Plan, s
     let damaged = Damaged::default();
     let mut rng = SmallRng::seed_from_u64(seed);
     for _ in 0..plan.blobs.clients {
-        operators.spawn_local(call(world.clone(), Rc::clone(&damaged), rng.random()));
+        operators.spawn_local(run_client(world.clone(), Rc::clone(&damaged), rng.random()));
         if !plan.is_faultless() {
-            operators.spawn_local(faults::strike(world.clone(), Rc::clone(&damaged), rng.random()));
+            operators.spawn_local(faults::inject_faults(world.clone(), Rc::clone(&damaged), rng.random()));
         }
     }
     if plan.blobs.clients > 0 {
         if plan.members.is_on() && !plan.is_faultless() {
-            operators.spawn_local(faults::thin_out(world.clone(), Rc::clone(&damaged), rng.random()));
+            operators.spawn_local(faults::delete_redundant_copies(
+                world.clone(),
+                Rc::clone(&damaged),
+                rng.random(),
+            ));
         }
         if plan.blobs.images {
-            operators.spawn_local(images::call(world.clone(), Rc::clone(&damaged), rng.random()));
+            operators.spawn_local(images::run_client(world.clone(), Rc::clone(&damaged), rng.random()));
         }
         operators.spawn_local(checks::watch(world.clone(), damaged));
     }
 }
 
-async fn call(world: World, damaged: Damaged, seed: u64) {
+async fn run_client(world: World, damaged: Damaged, seed: u64) {
     let mut client = Pipelines::idle(world.clone()).client(seed);
     loop {
         tokio::time::sleep(Duration::from_millis(client.rng.random_range(0..700))).await;
@@ -107,7 +111,7 @@ async fn put(world: &World, server: Place, request: RequestId, number: u64, dama
     let content: Bytes = (0..8 + number * 8).map(|at| (at ^ number) as u8).collect();
     let voters = world.machines.oracle.voters();
     let start = Instant::now();
-    let with_room_before = faults::with_room(world);
+    let with_room_before = faults::servers_with_room(world);
     let stored =
         console::at(world, server, move |_| blobs::put(blob_caller(link), request, Arc::new(content))).await;
     sometimes!("a blob is stored", matches!(stored, Some(Ok(_))));
@@ -117,7 +121,7 @@ async fn put(world: &World, server: Place, request: RequestId, number: u64, dama
             checks::check_majority(world, damaged, blob);
         }
         Some(Err(error @ BlobError::DiskFull { .. })) if start.elapsed() < faults::FULL_FOR.start => {
-            let with_room_after = faults::with_room(world);
+            let with_room_after = faults::servers_with_room(world);
             let had_room = |node: Place| with_room_before.contains(&node) && with_room_after.contains(&node);
             if voters.iter().any(|voters| checks::is_majority(voters, had_room)) {
                 world.machines.oracle.violated("an upload needs room only on a majority", error.to_string());

@@ -109,7 +109,7 @@ impl SimVolumes {
     pub(super) fn dump(&self) -> u128 {
         let number = self.rng().random();
         let archive = self.begin_copy().to_archive();
-        let is_truncated = self.has_mishap(0.2);
+        let is_truncated = self.injects_fault(0.2);
         sometimes!("the command of a volume prints a truncated archive", is_truncated);
         let length = if is_truncated { archive.len() / 2 } else { archive.len() };
         self.sessions.open(number).output.send_replace(Some(archive.slice(..length)));
@@ -149,11 +149,11 @@ impl SimVolumes {
         })
     }
 
-    fn has_mishap(&self, odds: f64) -> bool {
+    fn injects_fault(&self, odds: f64) -> bool {
         !self.storage.is_calm() && self.rng().random_bool(odds)
     }
 
-    fn millis(&self, range: Range<u64>) -> Duration {
+    fn random_millis(&self, range: Range<u64>) -> Duration {
         Duration::from_millis(self.rng().random_range(range))
     }
 
@@ -177,7 +177,7 @@ impl VolumeReaders for SimVolumes {
         let session = self.sessions.open(number);
         let reader = Arc::new(PausedReader { cell: self.clone(), name: name.to_owned(), session });
         if !is_copy {
-            let time = self.millis(if name == LARGE_VOLUME { 1_000..6_000 } else { 100..1_000 });
+            let time = self.random_millis(if name == LARGE_VOLUME { 1_000..6_000 } else { 100..1_000 });
             let reader = Arc::clone(&reader);
             runtime::spawn(async move {
                 let copy = reader.cell.copy(&reader.name, time).await;
@@ -189,7 +189,7 @@ impl VolumeReaders for SimVolumes {
 
     /// Pauses these instances. Sometimes the pause ends early, as it does when the guardian ends.
     fn freeze(&self, guids: Vec<u128>, within: Duration) -> BoxFuture<'_, Result<(), FreezeFailure>> {
-        let lasts = if self.has_mishap(0.15) { WRITE_INTERVAL } else { within };
+        let lasts = if self.injects_fault(0.15) { WRITE_INTERVAL } else { within };
         let number = self.rng().random();
         *self.pause() = Some(Pause { number, guids, ends_at: Instant::now() + lasts });
         ready(Ok(())).boxed()
@@ -204,12 +204,13 @@ impl VolumeReaders for SimVolumes {
 
 impl VolumeReader for PausedReader {
     fn prepare(&self) -> BoxFuture<'_, Result<(), String>> {
-        sleep(self.cell.millis(0..500)).map(Ok).boxed()
+        sleep(self.cell.random_millis(0..500)).map(Ok).boxed()
     }
 
     fn copy(&self) -> BoxFuture<'_, Result<(), String>> {
         async {
-            let time = if self.cell.has_mishap(0.04) { SLOW_COPY } else { self.cell.millis(100..1_700) };
+            let time =
+                if self.cell.injects_fault(0.04) { SLOW_COPY } else { self.cell.random_millis(100..1_700) };
             let pause = self.cell.pause().as_ref().map(|pause| pause.number);
             let copy = VolumeCopy { pause, ..self.cell.copy(&self.name, time).await };
             self.session.output.send_replace(Some(copy.to_archive()));
@@ -239,10 +240,14 @@ impl Transfers for SimVolumes {
         let session = self.sessions.open(transfer.number());
         async move {
             let mut input = session.input.subscribe();
-            let ended =
-                async { input.wait_for(|(_, has_ended)| *has_ended).await.ok().map(|it| it.0.clone()) };
-            let Some(Some(bytes)) = session.closed.run_until_cancelled(ended).await else { return false };
-            sleep(self.millis(0..1_500)).await;
+            let whole_input = async {
+                let ended = input.wait_for(|(_, has_ended)| *has_ended).await.ok()?;
+                let (bytes, _) = &*ended;
+                Some(bytes.clone())
+            };
+            let received = session.closed.run_until_cancelled(whole_input).await;
+            let Some(bytes) = received.flatten() else { return false };
+            sleep(self.random_millis(0..1_500)).await;
 
             let archive = bytes.splitn(2, |byte| *byte == b'\n').nth(1).unwrap_or_default();
             let is_whole = VolumeCopy::from_archive(archive).is_none_or(|copy| !copy.is_damaged);
@@ -255,7 +260,7 @@ impl Transfers for SimVolumes {
 
     fn install<'a>(&'a self, name: &'a str, transfer: Transfer) -> BoxFuture<'a, Result<(), DriverError>> {
         async move {
-            sleep(self.millis(0..3_000)).await;
+            sleep(self.random_millis(0..3_000)).await;
             let directories = &self.transfers.directories;
             let Some(is_whole) = directories.staged().remove(&(self.node, transfer.number())) else {
                 return Ok(());

@@ -54,14 +54,14 @@ impl DataClient {
             }
             12..15 => self.add_old_backup().await,
             15..17 => self.delete_backup().await,
-            _ => self.start(BackupJobKind::Prune, BackupSubject::Cluster).await.map(drop),
+            _ => self.start_job(BackupJobKind::Prune, BackupSubject::Cluster).await.map(drop),
         }
     }
 
     /// Starts a backup and kills the database, so that its replacement wants to start during the pause.
     async fn restart_writer(&mut self) -> Result<(), Error> {
-        let number = self.start(BackupJobKind::Backup, BackupSubject::Stack(STACK.to_owned())).await?;
-        // Other jobs may come first.
+        let number = self.start_job(BackupJobKind::Backup, BackupSubject::Stack(STACK.to_owned())).await?;
+        // The wait is limited, because other jobs may run before this one.
         drop(timeout(THINK_MAX, self.await_job(number, RepositoryJob::is_running)).await);
         Ok(self.client().kill_instance(DATABASE, 0).await?)
     }
@@ -123,7 +123,7 @@ impl DataClient {
         let is_saved =
             repositories.open(access).save_whole(index.description, index.content.into()).await.is_ok();
         sometimes!("the repository gets an old backup", is_saved);
-        self.start(BackupJobKind::Scan, BackupSubject::Cluster).await.map(drop)
+        self.start_job(BackupJobKind::Scan, BackupSubject::Cluster).await.map(drop)
     }
 
     async fn delete_backup(&mut self) -> Result<(), Error> {

@@ -153,8 +153,8 @@ impl DataClient {
         let targets = &Targets { wait_max: PATIENCE, ..Targets::default() };
         match self.rng.random_range(0..24) {
             0..4 => self.up().await,
-            4..9 => self.start(BackupJobKind::Backup, stack).await.map(drop),
-            9 => self.start(BackupJobKind::Check, stack).await.map(drop),
+            4..9 => self.start_job(BackupJobKind::Backup, stack).await.map(drop),
+            9 => self.start_job(BackupJobKind::Check, stack).await.map(drop),
             10..17 => self.restore_stack().await,
             17..20 => self.restore_volume().await,
             20 => control::stop(targets, STACK, client, user).await,
@@ -190,7 +190,7 @@ impl DataClient {
         if self.rng.random_bool(0.25) {
             self.client().cancel_backup_job(number).await?;
         }
-        self.await_job(number, |_| false).await;
+        self.await_job_end(number).await;
         Ok(())
     }
 
@@ -227,7 +227,7 @@ impl DataClient {
         self.reset_overruns().await?;
 
         let stack = BackupSubject::Stack(STACK.to_owned());
-        let backup = self.start(BackupJobKind::Backup, stack.clone()).await?;
+        let backup = self.start_job(BackupJobKind::Backup, stack.clone()).await?;
         self.demand_success(backup).await?;
         self.client().disable_backups().await?;
         let id = self.state().backups.job(backup).and_then(|job| job.backup).map(|id| id.to_string());
@@ -238,14 +238,14 @@ impl DataClient {
     }
 
     async fn demand_success(&self, number: u64) -> anyhow::Result<()> {
-        self.await_job(number, |_| false).await;
+        self.await_job_end(number).await;
         match self.state().backups.job(number).and_then(|job| job.failure.clone()) {
             Some(failure) => Err(anyhow!("job {number} has failed: {}", failure.message)),
             None => Ok(()),
         }
     }
 
-    async fn start(&mut self, kind: BackupJobKind, subject: BackupSubject) -> Result<u64, Error> {
+    async fn start_job(&mut self, kind: BackupJobKind, subject: BackupSubject) -> Result<u64, Error> {
         let mut start = BackupJobStart::default();
         start.kind = kind;
         start.subject = subject;
@@ -270,6 +270,10 @@ impl DataClient {
             state.backups.job(number).is_none_or(|job| job.has_ended || is_reached(job))
         })
         .await;
+    }
+
+    async fn await_job_end(&self, number: u64) {
+        self.await_job(number, |_| false).await;
     }
 
     async fn await_state(&self, is_reached: impl Fn(&State) -> bool) {

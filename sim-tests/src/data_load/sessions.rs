@@ -32,9 +32,9 @@ pub(super) struct SessionTable(Arc<Mutex<BTreeMap<u128, Arc<Session>>>>);
 
 #[derive(Default)]
 pub(super) struct Session {
-    /// All that its command prints. That exits with 0 afterwards.
+    /// The whole output of its command, once there is one. The command then exits with 0.
     pub(super) output: watch::Sender<Option<Bytes>>,
-    /// With whether it has ended.
+    /// The bytes received so far, and whether the input has ended.
     pub(super) input: watch::Sender<(Vec<u8>, bool)>,
     pub(super) closed: CancellationToken,
     called: Notify,

@@ -36,7 +36,7 @@ impl SimDisk {
             Flips::State => {
                 let engines = state.files.stores_below(STATE);
                 let Some(path) = pick(&engines, &mut rng) else { return false };
-                state.files.store(path).is_ok_and(|engine| engine.spoil(&mut rng))
+                state.files.store(path).is_ok_and(|engine| engine.make_row_unreadable(&mut rng))
             }
             Flips::Snapshot => {
                 let files = state.files.files_below(SNAPSHOTS);
@@ -90,7 +90,7 @@ impl SimDisk {
 
     /// Replaces the state with that of the copy, and keeps log and snapshots. The node must be down.
     pub fn restore_state(&self, copy: &DiskCopy) {
-        self.lock().files.graft(STATE, &copy.0);
+        self.lock().files.replace_dir_from(STATE, &copy.0);
     }
 }
 

@@ -39,17 +39,17 @@ pub(super) struct Store {
     written: u64,
     is_open: bool,
     /// Set if it was opened from files that a power cut can still take.
-    stands_on_sand: bool,
+    has_unsynced_files: bool,
     is_damaged: bool,
     /// Set if some visible rows are neither durable nor pending, because a sync failed.
-    has_missed: bool,
+    has_rows_of_failed_sync: bool,
     /// Keys of rows in blocks with a wrong checksum. Reading them fails until they are written again.
-    spoilt: BTreeSet<Bytes>,
+    unreadable_keys: BTreeSet<Bytes>,
 }
 
 impl Store {
     pub(super) fn from_checkpoint(rows: Rows, is_durable: bool) -> Self {
-        Self { visible: rows.clone(), durable: rows, stands_on_sand: !is_durable, ..Self::default() }
+        Self { visible: rows.clone(), durable: rows, has_unsynced_files: !is_durable, ..Self::default() }
     }
 
     /// Fails if it cannot be opened.
@@ -69,9 +69,9 @@ impl Store {
             return Err(io::ErrorKind::ResourceBusy.into());
         }
         self.is_open = true;
-        if self.has_missed {
-            self.has_missed = false;
-            // Recovery writes again the rows that it reads.
+        if self.has_rows_of_failed_sync {
+            self.has_rows_of_failed_sync = false;
+            // Recovery writes the rows of the failed sync again, so the next sync makes them durable.
             self.pending = VecDeque::from([difference(&self.durable, &self.visible)]);
         }
         Ok(())
@@ -86,11 +86,11 @@ impl Store {
         let kept = loses.kept(self.pending.len(), rng);
         capstan_model::sometimes!("a power cut takes unsynced batches", kept < self.pending.len());
         for batch in self.pending.drain(..).take(kept) {
-            change(&mut self.durable, batch);
+            apply_batch(&mut self.durable, batch);
         }
         self.visible = self.durable.clone();
-        self.has_missed = false;
-        self.is_damaged |= self.stands_on_sand;
+        self.has_rows_of_failed_sync = false;
+        self.is_damaged |= self.has_unsynced_files;
         self.close();
     }
 
@@ -104,7 +104,7 @@ impl Store {
 
     /// Flips one bit of one value.
     pub(super) fn flip(&mut self, rng: &mut SmallRng) -> bool {
-        let Some(key) = self.some_key(rng) else { return false };
+        let Some(key) = self.random_key(rng) else { return false };
         let value = flipped(&self.visible[&key], rng);
         self.visible.insert(key.clone(), value.clone());
         self.durable.insert(key, value);
@@ -112,18 +112,18 @@ impl Store {
     }
 
     /// Makes a random row unreadable. Returns `false` if there is none, or it was unreadable already.
-    pub(super) fn spoil(&mut self, rng: &mut SmallRng) -> bool {
-        let Some(key) = self.some_key(rng) else { return false };
-        self.spoilt.insert(key)
+    pub(super) fn make_row_unreadable(&mut self, rng: &mut SmallRng) -> bool {
+        let Some(key) = self.random_key(rng) else { return false };
+        self.unreadable_keys.insert(key)
     }
 
     /// Whether reading some row fails.
-    pub(super) fn has_spoilt_rows(&self) -> bool {
-        !self.spoilt.is_empty()
+    pub(super) fn has_unreadable_rows(&self) -> bool {
+        !self.unreadable_keys.is_empty()
     }
 
     pub(super) fn get(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
-        self.check(iter::once(key))?;
+        self.check_readable(iter::once(key))?;
         Ok(self.visible.get(key).cloned())
     }
 
@@ -145,11 +145,11 @@ impl Store {
             Direction::Forward => rows.take(limit).collect(),
             Direction::Backward => rows.rev().take(limit).collect(),
         };
-        self.check(rows.iter().map(|(key, _)| &**key))?;
+        self.check_readable(rows.iter().map(|(key, _)| &**key))?;
         Ok(rows)
     }
 
-    fn some_key(&self, rng: &mut SmallRng) -> Option<Bytes> {
+    fn random_key(&self, rng: &mut SmallRng) -> Option<Bytes> {
         if self.visible.is_empty() {
             return None;
         }
@@ -158,8 +158,8 @@ impl Store {
     }
 
     /// Fails if one of these rows cannot be read.
-    fn check<'a>(&self, mut keys: impl Iterator<Item = &'a [u8]>) -> io::Result<()> {
-        if !self.spoilt.is_empty() && keys.any(|key| self.spoilt.contains(key)) {
+    fn check_readable<'a>(&self, mut keys: impl Iterator<Item = &'a [u8]>) -> io::Result<()> {
+        if !self.unreadable_keys.is_empty() && keys.any(|key| self.unreadable_keys.contains(key)) {
             capstan_model::sometimes!("a damaged row is read");
             return Err(io::Error::new(io::ErrorKind::InvalidData, "block checksum mismatch"));
         }
@@ -167,14 +167,14 @@ impl Store {
     }
 
     fn write(&mut self, batch: Batch) {
-        if !self.spoilt.is_empty() {
+        if !self.unreadable_keys.is_empty() {
             for change in &batch.changes {
                 if let Change::Put(key, _) | Change::Delete(key) = change {
-                    self.spoilt.remove(key);
+                    self.unreadable_keys.remove(key);
                 }
             }
         }
-        change(&mut self.visible, batch.clone());
+        apply_batch(&mut self.visible, batch.clone());
         self.pending.push_back(batch);
         self.written += 1;
     }
@@ -182,14 +182,14 @@ impl Store {
     /// Makes the batches up to this count durable.
     fn sync_to(&mut self, written: u64) {
         for batch in self.take_pending(written) {
-            change(&mut self.durable, batch);
+            apply_batch(&mut self.durable, batch);
         }
     }
 
     /// Keeps the batches up to this count only in memory.
-    fn miss(&mut self, written: u64) {
+    fn drop_pending_to(&mut self, written: u64) {
         let missed = self.take_pending(written);
-        self.has_missed |= !missed.is_empty();
+        self.has_rows_of_failed_sync |= !missed.is_empty();
     }
 
     /// Removes and returns the pending batches among the first `written` ones that were ever written.
@@ -212,7 +212,7 @@ fn difference(from: &Rows, to: &Rows) -> Batch {
     batch
 }
 
-fn change(rows: &mut Rows, batch: Batch) {
+fn apply_batch(rows: &mut Rows, batch: Batch) {
     for change in batch.changes {
         match change {
             Change::Put(key, value) => {
@@ -374,7 +374,7 @@ async fn flush_all(disk: DiskHandle, path: Arc<str>, syncs: Arc<Mutex<Syncs>>) {
         let start = Instant::now();
         loop {
             let takes: io::Result<Duration> =
-                disk.with(|state| Ok(state.failures.sync_takes(&mut state.rng)));
+                disk.with(|state| Ok(state.failures.random_sync_time(&mut state.rng)));
             let Ok(takes) = takes else { return };
             tokio::select! {
                 biased;
@@ -405,7 +405,7 @@ fn sync_to(disk: &DiskHandle, path: &str, written: u64) -> io::Result<()> {
         match synced {
             Ok(()) if mutant!("sync-never-durable") => {}
             Ok(()) => store.sync_to(written),
-            Err(_) => store.miss(written),
+            Err(_) => store.drop_pending_to(written),
         }
         synced
     })

@@ -86,7 +86,7 @@ impl Failures {
         std::mem::take(&mut self.was_used_after_failure)
     }
 
-    pub(super) fn sync_takes(&self, rng: &mut SmallRng) -> Duration {
+    pub(super) fn random_sync_time(&self, rng: &mut SmallRng) -> Duration {
         let (least, most) = self.speed.sync;
         rng.random_range(least..=most)
     }
@@ -97,7 +97,7 @@ impl Failures {
 
     /// Fails if a fault affects this read.
     pub(super) fn read(&mut self) -> io::Result<()> {
-        if self.fails(Once::Read) {
+        if self.take_planned_failure(Once::Read) {
             self.note_failure();
             return Err(io::Error::from_raw_os_error(EIO));
         }
@@ -107,7 +107,7 @@ impl Failures {
     /// Fails if a fault affects a write of this many bytes.
     pub(super) fn write(&mut self, bytes: usize) -> io::Result<()> {
         self.change()?;
-        if self.fails(Once::Write) {
+        if self.take_planned_failure(Once::Write) {
             return self.fail(EIO);
         }
         let Some(room) = &mut self.room else { return Ok(()) };
@@ -139,14 +139,14 @@ impl Failures {
 
     /// Fails if a fault affects this sync.
     pub(super) fn sync(&mut self) -> io::Result<()> {
-        if self.fails(Once::Sync) {
+        if self.take_planned_failure(Once::Sync) {
             return self.fail(EIO);
         }
         self.change()
     }
 
     /// Whether a single failure is planned for this operation. If so, uses it up.
-    fn fails(&mut self, once: Once) -> bool {
+    fn take_planned_failure(&mut self, once: Once) -> bool {
         let Some(position) = self.next_fails.iter().position(|next| *next == once) else { return false };
         self.next_fails.remove(position);
         true

@@ -217,13 +217,13 @@ impl Files {
         if !self.exists(&rows_path) {
             return Ok(None);
         }
-        let is_named = self.dir(path)?.durable.contains_key(ROWS_FILE);
+        let is_name_durable = self.dir(path)?.durable.contains_key(ROWS_FILE);
         let file = self.file(&rows_path)?;
         let rows = match &file.rows {
             Some(rows) => rows.clone(),
             None => file.rows.insert(decode_rows(&file.content)?).clone(),
         };
-        Ok(Some((rows, is_named && file.durable == file.content)))
+        Ok(Some((rows, is_name_durable && file.durable == file.content)))
     }
 
     /// Closes all engines after a kill. All written data stays.
@@ -263,7 +263,7 @@ impl Files {
     /// Whether a file has a flipped bit, or an engine a row that cannot be read.
     pub(super) fn is_damaged(&self) -> bool {
         self.walk("").into_iter().any(|(_, node)| match node {
-            Node::Dir(dir) => dir.store.as_ref().is_some_and(Store::has_spoilt_rows),
+            Node::Dir(dir) => dir.store.as_ref().is_some_and(Store::has_unreadable_rows),
             Node::File(file) => file.is_flipped,
         })
     }
@@ -282,9 +282,9 @@ impl Files {
     }
 
     /// Replaces a directory with that of another disk.
-    pub(super) fn graft(&mut self, path: &str, from: &Self) {
+    pub(super) fn replace_dir_from(&mut self, path: &str, from: &Self) {
         let (parent, name) = split(path);
-        let inode = from.find(path).map(|inode| self.plant(inode, from));
+        let inode = from.find(path).map(|inode| self.copy_subtree(inode, from));
         let Ok(dir) = self.dir(parent) else { return };
         for names in [&mut dir.names, &mut dir.durable] {
             names.remove(name);
@@ -295,18 +295,18 @@ impl Files {
     }
 
     /// Copies a node of another disk, with everything below it. Returns its new number.
-    fn plant(&mut self, inode: Inode, from: &Self) -> Inode {
+    fn copy_subtree(&mut self, inode: Inode, from: &Self) -> Inode {
         let mut node = from.inodes[&inode].clone();
         if let Node::Dir(dir) = &mut node {
-            for planted in dir.names.values_mut() {
-                *planted = self.plant(*planted, from);
+            for new_inode in dir.names.values_mut() {
+                *new_inode = self.copy_subtree(*new_inode, from);
             }
             dir.durable.clone_from(&dir.names);
         }
-        let planted = self.next;
+        let new_inode = self.next;
         self.next += 1;
-        self.inodes.insert(planted, node);
-        planted
+        self.inodes.insert(new_inode, node);
+        new_inode
     }
 
     /// Everything at or below a path.
@@ -370,12 +370,12 @@ impl Files {
 
 impl Dir {
     fn change(&mut self, steps: Vec<Naming>) {
-        take_steps(&mut self.names, &steps);
+        apply_name_changes(&mut self.names, &steps);
         self.pending.push(steps);
     }
 }
 
-fn take_steps(names: &mut BTreeMap<String, Inode>, steps: &[Naming]) {
+fn apply_name_changes(names: &mut BTreeMap<String, Inode>, steps: &[Naming]) {
     for step in steps {
         match step {
             Naming::Link(name, inode) => {
@@ -409,7 +409,7 @@ mod tests {
         let mut new = disk(b"new");
         let old = disk(b"old");
         new.write("a/b/g", b"new").expect("written");
-        new.graft("a", &old);
+        new.replace_dir_from("a", &old);
         assert_eq!(new.files_below("a"), ["a/f", "a/b/f"]);
         for (path, content) in [("a/f", b"old"), ("a/b/f", b"old"), ("c/f", b"new")] {
             assert_eq!(new.content(path).expect("there"), content, "{path}");

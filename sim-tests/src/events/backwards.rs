@@ -38,8 +38,8 @@ impl Tailers {
                 return violated(format!("{} {:?}", response.status(), response.body()));
             };
             let rest = self.oracle.with_event_log(|log| {
-                let end = unread.unwrap_or_else(|| log.behind_index(index));
-                rest_of(log, end, &page)
+                let end = unread.unwrap_or_else(|| log.number_after_index(index));
+                check_page(log, end, &page)
             });
             match (rest, page.next) {
                 (Err(found), _) => return violated(found),
@@ -55,7 +55,7 @@ impl Tailers {
 }
 
 /// Checks that a page lists the last of the first `end` events, newest first. Returns the number of older events.
-fn rest_of(log: &EventLog, end: usize, page: &EventPage) -> Result<usize, String> {
+fn check_page(log: &EventLog, end: usize, page: &EventPage) -> Result<usize, String> {
     let mut rest = end;
     for event in &page.events {
         let id = event.id.parse::<EventId>().ok().filter(|id| log.behind(*id) == rest);
@@ -95,9 +95,9 @@ mod tests {
         };
         let [second, third, fourth] = [event("3-1", "b", 1), event("4-0", "a", 2), event("7-0", "b", 3)];
         let whole = [fourth.clone(), third.clone(), second.clone()];
-        assert_eq!(rest_of(&log, 4, &page(&whole, true)), Ok(1));
-        assert_eq!(rest_of(&log, 4, &page(&whole[..2], false)), Ok(2));
-        assert_eq!(rest_of(&log, 2, &page(std::slice::from_ref(&second), true)), Ok(1));
+        assert_eq!(check_page(&log, 4, &page(&whole, true)), Ok(1));
+        assert_eq!(check_page(&log, 4, &page(&whole[..2], false)), Ok(2));
+        assert_eq!(check_page(&log, 2, &page(std::slice::from_ref(&second), true)), Ok(1));
         for (end, events, is_last) in [
             (4, vec![fourth.clone(), second], false),
             (4, vec![third, fourth.clone()], false),
@@ -105,7 +105,7 @@ mod tests {
             (3, vec![fourth], false),
             (4, vec![event("7-0", "a", 3)], false),
         ] {
-            assert!(rest_of(&log, end, &page(&events, is_last)).is_err(), "{events:?}");
+            assert!(check_page(&log, end, &page(&events, is_last)).is_err(), "{events:?}");
         }
     }
 }

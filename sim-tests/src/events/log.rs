@@ -57,7 +57,7 @@ pub struct EventLog {
 }
 
 /// The kind, the name and the data of an event.
-type News = (&'static str, &'static str, Value);
+type StreamEvent = (&'static str, &'static str, Value);
 
 impl Told {
     pub(crate) fn id(&self) -> EventId {
@@ -65,7 +65,7 @@ impl Told {
     }
 
     /// Whether a stream of these kinds has it. No kinds mean all.
-    fn is_of(&self, kinds: &[&str]) -> bool {
+    fn is_of_kinds(&self, kinds: &[&str]) -> bool {
         let is_diego_event = self.kind == "lrp" && self.name != VOLUME_LEFT;
         kinds.is_empty() || kinds.contains(&self.kind) || (kinds == [OF_DIEGO] && is_diego_event)
     }
@@ -91,7 +91,8 @@ impl EventLog {
                 let below = usize::try_from(*below).expect("what is counted fits");
                 self.floors.insert(index, below);
             }
-            let Some((kind, name, mut data)) = of_left_volume(event, committed).or_else(|| self.news(event))
+            let Some((kind, name, mut data)) =
+                volume_left_event(event, committed).or_else(|| self.translate(event))
             else {
                 continue;
             };
@@ -133,13 +134,13 @@ impl EventLog {
     }
 
     /// The number of the first event after this index.
-    pub(crate) fn behind_index(&self, index: u64) -> usize {
+    pub(crate) fn number_after_index(&self, index: u64) -> usize {
         self.told.partition_point(|told| told.id.index <= index)
     }
 
     /// The number of the first event of a stream.
     pub(crate) fn first_of(&self, beginning: &super::Beginning) -> usize {
-        beginning.behind.map_or_else(|| self.behind_index(beginning.index), |id| self.behind(id))
+        beginning.behind.map_or_else(|| self.number_after_index(beginning.index), |id| self.behind(id))
     }
 
     /// The number of deleted events at the start, at this index.
@@ -153,11 +154,11 @@ impl EventLog {
 
     /// The first event of these kinds, counted from a number on.
     pub(crate) fn next(&self, from: usize, kinds: &[&str]) -> Option<&Told> {
-        self.told.get(from..)?.iter().find(|told| told.is_of(kinds))
+        self.told.get(from..)?.iter().find(|told| told.is_of_kinds(kinds))
     }
 
     /// Whether another event of the same entry follows.
-    pub(crate) fn is_amid_entry(&self, id: EventId) -> bool {
+    pub(crate) fn has_next_in_same_entry(&self, id: EventId) -> bool {
         self.told.get(self.behind(id)).is_some_and(|next| next.id.index == id.index)
     }
 
@@ -166,11 +167,15 @@ impl EventLog {
         if !place.follows {
             return self.told.last().map(|last| last.id);
         }
-        self.told.get(place.told..upto)?.iter().find(|told| told.is_of(&place.kinds)).map(|told| told.id)
+        self.told
+            .get(place.told..upto)?
+            .iter()
+            .find(|told| told.is_of_kinds(&place.kinds))
+            .map(|told| told.id)
     }
 
     /// Translates an event of the model to that of the streams; `None` if streams do not have it.
-    fn news(&mut self, event: &Event) -> Option<News> {
+    fn translate(&mut self, event: &Event) -> Option<StreamEvent> {
         Some(match event {
             Event::VariablePut { name, revision, .. } => {
                 ("variable", "variable_set", json!({ "name": name.as_str(), "revision": revision }))
@@ -180,24 +185,24 @@ impl EventLog {
             }
             Event::NodeJoined(joined) => {
                 self.incarnations.insert(joined.incarnation.node, joined.incarnation);
-                of_node("node_joined", joined.incarnation)
+                node_event("node_joined", joined.incarnation)
             }
             Event::NodeLost { incarnation } => {
-                let is_left = self.leaving.contains(incarnation);
-                let name = if is_left { "node_left" } else { "node_lost" };
-                of_node(name, *incarnation)
+                let was_leaving = self.leaving.contains(incarnation);
+                let name = if was_leaving { "node_left" } else { "node_lost" };
+                node_event(name, *incarnation)
             }
             Event::NodeLeaving { incarnation } => {
                 self.leaving.insert(*incarnation);
-                of_node("node_leaving", *incarnation)
+                node_event("node_leaving", *incarnation)
             }
             Event::NodeDrained { node, draining } => {
                 let name = if *draining { "node_drained" } else { "node_undrained" };
-                of_node(name, *self.incarnations.get(node)?)
+                node_event(name, *self.incarnations.get(node)?)
             }
-            Event::Workflow(event) => return self.of_workflow(event),
-            Event::Task(event) => return of_task(event),
-            Event::Lrp(event) => return of_lrp(event),
+            Event::Workflow(event) => return self.workflow_event(event),
+            Event::Task(event) => return task_event(event),
+            Event::Lrp(event) => return lrp_event(event),
             Event::Secrets(SecretsEvent::Put { name, secret }) => {
                 ("secret", "secret_changed", json!({ "name": name.as_str(), "revision": secret.revision }))
             }
@@ -238,7 +243,7 @@ impl EventLog {
         })
     }
 
-    fn of_workflow(&mut self, event: &WorkflowEvent) -> Option<News> {
+    fn workflow_event(&mut self, event: &WorkflowEvent) -> Option<StreamEvent> {
         if let WorkflowEvent::RequestCreated { request, policy, .. } = event {
             self.requests.insert(request.id, Arc::clone(request));
             if let Some(parent) = policy.parent {
@@ -247,10 +252,10 @@ impl EventLog {
         }
         // Of a child request, streams have only the jobs.
         let is_child = self.roots.contains_key(&event.request());
-        self.of_request(event).filter(|(kind, ..)| !is_child || *kind == "job")
+        self.request_event(event).filter(|(kind, ..)| !is_child || *kind == "job")
     }
 
-    fn of_request(&self, event: &WorkflowEvent) -> Option<News> {
+    fn request_event(&self, event: &WorkflowEvent) -> Option<StreamEvent> {
         let id = event.request().to_string();
         Some(match event {
             WorkflowEvent::RequestCreated { request, .. } => {
@@ -268,14 +273,14 @@ impl EventLog {
                 ("request", "request_ended", json!({ "id": id, "state": state.name() }))
             }
             WorkflowEvent::TryStarted { request, job, try_no, .. } => {
-                ("job", "job_started", self.of_job(*request, *job, *try_no, "RUNNING")?)
+                ("job", "job_started", self.job_data(*request, *job, *try_no, "RUNNING")?)
             }
             WorkflowEvent::TryEnded(ended) => {
                 let state = ended.report.end.state().name();
-                ("job", "job_ended", self.of_job(ended.request, ended.job, ended.try_no, state)?)
+                ("job", "job_ended", self.job_data(ended.request, ended.job, ended.try_no, state)?)
             }
             WorkflowEvent::ApprovalDecided { request, job, try_no, decision } => {
-                let mut data = self.of_job(*request, *job, *try_no, "RUNNING")?;
+                let mut data = self.job_data(*request, *job, *try_no, "RUNNING")?;
                 let approved = decision.approved;
                 let comment = &*decision.comment;
                 data["decision"] = json!({ "approved": approved, "by": &*decision.by, "comment": comment });
@@ -292,7 +297,7 @@ impl EventLog {
         })
     }
 
-    fn of_job(&self, request: RequestId, job: JobPlace, try_no: TryNo, state: &str) -> Option<Value> {
+    fn job_data(&self, request: RequestId, job: JobPlace, try_no: TryNo, state: &str) -> Option<Value> {
         let spec = self.requests.get(&request)?.chain.job(job);
         Some(json!({
             "request_id": self.roots.get(&request).unwrap_or(&request).to_string(),
@@ -304,11 +309,11 @@ impl EventLog {
     }
 }
 
-fn of_node(name: &'static str, incarnation: Incarnation) -> News {
+fn node_event(name: &'static str, incarnation: Incarnation) -> StreamEvent {
     ("node", name, json!({ "id": incarnation.node.0, "incarnation": incarnation.boot }))
 }
 
-fn of_task(event: &TaskEvent) -> Option<News> {
+fn task_event(event: &TaskEvent) -> Option<StreamEvent> {
     let (name, task) = match event {
         TaskEvent::Created(task) => ("task_created", task),
         TaskEvent::Changed { after, .. } => ("task_changed", after),
@@ -319,13 +324,13 @@ fn of_task(event: &TaskEvent) -> Option<News> {
     Some(("task", name, data))
 }
 
-fn of_left_volume(event: &Event, committed: &Committed) -> Option<News> {
+fn volume_left_event(event: &Event, committed: &Committed) -> Option<StreamEvent> {
     let Event::Volume(VolumeEvent { name, now: Some(now) }) = event else { return None };
     let was_attached = committed.before.volumes.get(name.as_str()).is_some_and(|before| before.is_attached);
     (now.was_left && was_attached).then(|| ("lrp", VOLUME_LEFT, json!({ "volume": name.as_str() })))
 }
 
-fn of_lrp(event: &LrpEvent) -> Option<News> {
+fn lrp_event(event: &LrpEvent) -> Option<StreamEvent> {
     let name = match event {
         LrpEvent::DesiredCreated(_) => "desired_lrp_created",
         LrpEvent::DesiredChanged { .. } => "desired_lrp_changed",
@@ -378,8 +383,11 @@ mod tests {
             [id(2, 9), id(3, 0), id(3, 2), id(5, 0), id(7, 0)].map(|id| log.behind(id)),
             [0, 1, 3, 3, 4]
         );
-        assert_eq!([2, 3, 6, 7].map(|index| log.behind_index(index)), [0, 3, 3, 4]);
-        assert_eq!([id(3, 0), id(3, 2), id(7, 0)].map(|id| log.is_amid_entry(id)), [true, false, false]);
+        assert_eq!([2, 3, 6, 7].map(|index| log.number_after_index(index)), [0, 3, 3, 4]);
+        assert_eq!(
+            [id(3, 0), id(3, 2), id(7, 0)].map(|id| log.has_next_in_same_entry(id)),
+            [true, false, false]
+        );
         let next = |from, kinds: &[&str]| log.next(from, kinds).map(Told::id);
         assert_eq!(next(1, &[]), Some(id(3, 1)));
         assert_eq!(next(1, &["a"]), Some(id(3, 2)));

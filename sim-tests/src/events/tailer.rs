@@ -80,14 +80,14 @@ impl Tailer {
     pub(crate) async fn run(mut self) {
         loop {
             tokio::time::sleep(self.rng.random_range(Duration::ZERO..=self.think_max)).await;
-            let node = self.tailers.choose(&mut self.rng);
+            let node = self.tailers.choose_node(&mut self.rng);
             self.open(node).await;
         }
     }
 
     /// Opens a stream at a node, and follows it.
     async fn open(&mut self, node: Place) {
-        let behind = self.choose();
+        let behind = self.choose_resume_point();
         let mut request = Request::get(&self.path);
         if let Some(id) = behind {
             request = request.header("Last-Event-ID", id.to_string());
@@ -100,23 +100,26 @@ impl Tailer {
                 self.begin(node, Beginning { behind, index, acknowledged });
                 self.follow(node, pieces).await;
             }
-            Ok(Opened::GoesOn(head, _)) => self.odd(&format!("a stream with {}", head.status())),
-            Ok(Opened::Whole(response)) => self.refused(node, behind, &response),
+            Ok(Opened::GoesOn(head, _)) => {
+                self.report_undocumented(&format!("a stream with {}", head.status()))
+            }
+            Ok(Opened::Whole(response)) => self.handle_refusal(node, behind, &response),
             Err(_) => {}
         }
     }
 
     /// The event after which the next stream resumes: mostly the last, sometimes an earlier one or none.
-    fn choose(&mut self) -> Option<EventId> {
-        if self.tailers.stays() {
+    fn choose_resume_point(&mut self) -> Option<EventId> {
+        if self.tailers.must_follow_to_end() {
             return self.last;
         }
         match self.rng.random_range(0..12) {
             0 | 1 => self.remembered.choose(&mut self.rng).copied(),
             2..5 => {
-                let newest_amid_entry =
-                    |log: &EventLog| self.remembered.iter().rev().find(|id| log.is_amid_entry(**id)).copied();
-                self.tailers.oracle.with_event_log(newest_amid_entry).or(self.last)
+                let newest_mid_entry = |log: &EventLog| {
+                    self.remembered.iter().rev().find(|id| log.has_next_in_same_entry(**id)).copied()
+                };
+                self.tailers.oracle.with_event_log(newest_mid_entry).or(self.last)
             }
             5 => None,
             _ => self.last,
@@ -125,15 +128,15 @@ impl Tailer {
 
     /// Reports the start of a stream to the oracle, and resets this tailer's progress to it.
     fn begin(&mut self, node: Place, beginning: Beginning) {
-        self.see(node, Step::Begun(beginning));
+        self.tell_oracle(node, Step::Begun(beginning));
         self.last = beginning.behind;
-        let (first, newest, is_amid) = self.tailers.oracle.with_event_log(|log| {
-            let is_amid = beginning.behind.is_some_and(|id| log.is_amid_entry(id));
-            (log.first_of(&beginning), log.behind_index(beginning.index), is_amid)
+        let (first, newest, is_mid_entry) = self.tailers.oracle.with_event_log(|log| {
+            let is_mid_entry = beginning.behind.is_some_and(|id| log.has_next_in_same_entry(id));
+            (log.first_of(&beginning), log.number_after_index(beginning.index), is_mid_entry)
         });
         let is_elsewhere = beginning.behind.is_some() && self.node.is_some_and(|before| before != node);
         sometimes!("a stream resumes at another node", is_elsewhere);
-        sometimes!("a stream resumes in the middle of an entry", is_amid);
+        sometimes!("a stream resumes in the middle of an entry", is_mid_entry);
         sometimes!("a stream starts long before the newest event", first + FAR < newest);
         let mut places = self.tailers.places.borrow_mut();
         let place = &mut places[self.number];
@@ -147,7 +150,7 @@ impl Tailer {
         let leaves_at = Instant::now() + self.rng.random_range(Duration::ZERO..=self.stay_max);
         loop {
             let silent_at = Instant::now() + SILENCE_MAX;
-            let until = if self.tailers.stays() { silent_at } else { silent_at.min(leaves_at) };
+            let until = if self.tailers.must_follow_to_end() { silent_at } else { silent_at.min(leaves_at) };
             let Ok(item) = timeout_at(until, pieces.next()).await else {
                 sometimes!("a stream has gone silent", until == silent_at);
                 return;
@@ -155,17 +158,17 @@ impl Tailer {
             let piece = match item {
                 Item::Piece(piece) => piece,
                 Item::Broken => return,
-                Item::End => return self.odd("a stream that has come to its end"),
+                Item::End => return self.report_undocumented("a stream that has come to its end"),
             };
             match frames.take(&piece) {
                 Ok(frames) => {
                     for frame in frames {
-                        self.take(node, frame);
+                        self.receive(node, frame);
                     }
                 }
-                Err(frame) => return self.odd(&frame),
+                Err(frame) => return self.report_undocumented(&frame),
             }
-            if self.is_slow && !self.tailers.stays() && self.rng.random_bool(0.5) {
+            if self.is_slow && !self.tailers.must_follow_to_end() && self.rng.random_bool(0.5) {
                 let is_stuck = self.rng.random_bool(STUCK_ODDS);
                 let pause = self.rng.random_range(Duration::ZERO..=PAUSE_MAX);
                 self.tailers.pause(if is_stuck { STUCK_FOR } else { pause }).await;
@@ -174,9 +177,9 @@ impl Tailer {
     }
 
     /// Reports a received event to the oracle, and advances this tailer's progress.
-    fn take(&mut self, node: Place, frame: Frame) {
+    fn receive(&mut self, node: Place, frame: Frame) {
         let Frame::Event { id, name, data } = frame else { return };
-        self.see(node, Step::Told { id, name: &name, data: &data });
+        self.tell_oracle(node, Step::Told { id, name: &name, data: &data });
         let oracle = &self.tailers.oracle;
         let (told, is_installed) = oracle.with_event_log(|log| (log.behind(id), log.is_installed(node, id)));
         sometimes!("a stream has an event that came with a snapshot", is_installed);
@@ -186,36 +189,38 @@ impl Tailer {
         self.remembered.push(id);
     }
 
-    fn refused(&mut self, node: Place, behind: Option<EventId>, response: &Response<Bytes>) {
+    fn handle_refusal(&mut self, node: Place, behind: Option<EventId>, response: &Response<Bytes>) {
         match (response.status(), behind) {
             (StatusCode::GONE, Some(behind)) => {
                 sometimes!("a stream cannot resume, because its next events are deleted");
                 if let Some(index) = self.index_of(response) {
-                    self.see(node, Step::Gone { behind, index });
+                    self.tell_oracle(node, Step::Gone { behind, index });
                 }
                 self.last = None;
                 self.tailers.places.borrow_mut()[self.number].follows = false;
             }
             (StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS, _) => {}
-            (status, _) => self.odd(&format!("{status} {:?} behind {behind:?}", response.body())),
+            (status, _) => {
+                self.report_undocumented(&format!("{status} {:?} behind {behind:?}", response.body()))
+            }
         }
     }
 
     fn index_of<T>(&self, response: &Response<T>) -> Option<u64> {
         let index = response.headers().get(INDEX_HEADER).and_then(|value| value.to_str().ok()?.parse().ok());
         if index.is_none() {
-            self.odd("an answer without its index");
+            self.report_undocumented("an answer without its index");
         }
         index
     }
 
-    fn see(&self, node: Place, step: Step<'_>) {
+    fn tell_oracle(&self, node: Place, step: Step<'_>) {
         let tailer = self.number as u64;
         self.tailers.oracle.tailed(&Seen { tailer, node, kinds: &self.kinds, step });
     }
 
     /// Reports a response that the API does not document.
-    fn odd(&self, what: &str) {
+    fn report_undocumented(&self, what: &str) {
         let found = format!("tailer {} of {} was sent {what}", self.number, self.path);
         self.tailers.oracle.violated("streams of events are as they are described", found);
     }

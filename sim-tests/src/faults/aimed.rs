@@ -105,7 +105,7 @@ impl Strike {
                 .oracle
                 .tell(format!("fault {} strikes, because at node {node} {place}", self.number));
             let aimed = Self { visitor: Some(node), ..self.clone() };
-            Box::pin(super::one(aimed, fault.clone())).await;
+            Box::pin(super::dispatch(aimed, fault.clone())).await;
             // Most faults return at once, and end by themselves.
             sleep(self.lasts).await;
             visit = next_visit(0, |next| next.place == place).await;

@@ -112,14 +112,14 @@ impl DiskFault {
             }
             Self::SlowStorage(first, second) => {
                 for ms in [first, second] {
-                    strike.all_disks(slow(ms));
+                    strike.set_all_disk_speeds(slow(ms));
                     tokio::time::sleep(strike.lasts / 2).await;
                 }
-                strike.all_disks(DiskSpeed::default());
+                strike.set_all_disk_speeds(DiskSpeed::default());
             }
-            Self::SyncError(target) => strike.fails(target, Once::Sync).await,
-            Self::WriteError(target) => strike.fails(target, Once::Write).await,
-            Self::ReadError(target) => strike.fails(target, Once::Read).await,
+            Self::SyncError(target) => strike.fail_once(target, Once::Sync).await,
+            Self::WriteError(target) => strike.fail_once(target, Once::Write).await,
+            Self::ReadError(target) => strike.fail_once(target, Once::Read).await,
             Self::Full(target, room) => {
                 let node = strike.resolve(target);
                 machines.disk(node).set_room(Some(room));
@@ -137,7 +137,8 @@ impl DiskFault {
             Self::Flip(target, flips, choice) => {
                 let node = strike.resolve(target);
                 if strike.may_damage(node) {
-                    // A node reads its log at the start, and hardly later. It finds other damage at any time.
+                    // A node hardly reads its log after the start, so it is killed to make it find damage there. It can
+                    // find other damage while it runs, so then it is killed only in half of the cases.
                     if flips == Flips::Log || choice.is_multiple_of(2) {
                         machines.strike(node, Loss::Process);
                     }
@@ -205,14 +206,14 @@ pub(super) fn slow(ms: u64) -> DiskSpeed {
 }
 
 impl Strike {
-    fn all_disks(&self, speed: DiskSpeed) {
+    fn set_all_disk_speeds(&self, speed: DiskSpeed) {
         let machines = &self.world.machines;
         for node in machines.net.nodes() {
             machines.disk(node).set_speed(speed.clone());
         }
     }
 
-    async fn fails(&self, target: Target, once: Once) {
+    async fn fail_once(&self, target: Target, once: Once) {
         let node = self.resolve(target);
         self.world.machines.disk(node).fail_next(once);
         tokio::time::sleep(self.lasts).await;
@@ -259,7 +260,7 @@ impl Strike {
     /// nodes that all others know. In half of the cases an operator puts the old key back.
     fn wipe(&self, target: Target) {
         let node = self.resolve(target);
-        let is_known = self.others(node).all(|other| self.knows(other, node).is_some());
+        let is_known = self.others(node).all(|other| self.known_boot_count(other, node).is_some());
         if !is_known || !self.may_damage(node) {
             return;
         }
@@ -280,16 +281,17 @@ impl Strike {
     async fn restore(&self, target: Target) {
         let node = self.resolve(target);
         let machines = &self.world.machines;
-        let copied = self.knows(node, node);
-        if copied.is_none() || !self.may_damage(node) {
+        let copied_boot = self.known_boot_count(node, node);
+        if copied_boot.is_none() || !self.may_damage(node) {
             return;
         }
         let copy = machines.disk(node).copy();
         machines.strike(node, Loss::Process);
         self.world.boot(node);
         let has_joined = || {
-            let newest = self.knows(node, node);
-            newest > copied && self.others(node).all(|other| self.knows(other, node) == newest)
+            let newest = self.known_boot_count(node, node);
+            newest > copied_boot
+                && self.others(node).all(|other| self.known_boot_count(other, node) == newest)
         };
         let joined = async {
             while !has_joined() {
@@ -329,7 +331,7 @@ impl Strike {
         if !self.others(node).all(has_all) || !self.may_damage(node) {
             return;
         }
-        self.reaches(node, "a disk is rolled back");
+        self.record_step(node, "a disk is rolled back");
         machines.hurt(node);
         machines.strike(node, Loss::Process);
         machines.disk(node).restore(copy);
@@ -337,7 +339,7 @@ impl Strike {
     }
 
     /// The boot count of `node` that `other` knows.
-    fn knows(&self, other: Place, node: Place) -> Option<u64> {
+    fn known_boot_count(&self, other: Place, node: Place) -> Option<u64> {
         let view = self.world.machines.handle(other)?.view();
         let known = view.state().nodes.get(&capstan_model::ids::NodeId(node))?;
         Some(known.incarnation.boot)

@@ -113,8 +113,8 @@ pub(super) const KINDS: &[Kind] = &[
         let over_ms = draw.rng.random_range(200..2_000);
         Fault::Guided(GuidedFault::MuteUntilLostUnknowing(target, over_ms))
     }),
-    Kind::new(anywhere),
-    Kind::new(critical),
+    Kind::new(at_any_failpoint),
+    Kind::new(at_critical_failpoint),
     Kind::new(|draw| {
         let place = chosen(draw, Failpoint::panicking());
         Fault::Guided(GuidedFault::StrikeAt { place, whom: None, spares: spares(draw), blow: Blow::Panic })
@@ -123,14 +123,14 @@ pub(super) const KINDS: &[Kind] = &[
 
 /// A strike at a failpoint. Half of them are at the critical ones.
 pub(super) fn somewhere(draw: &mut Draw) -> Fault {
-    if draw.rng.random_bool(0.5) { critical(draw) } else { anywhere(draw) }
+    if draw.rng.random_bool(0.5) { at_critical_failpoint(draw) } else { at_any_failpoint(draw) }
 }
 
-fn critical(draw: &mut Draw) -> Fault {
+fn at_critical_failpoint(draw: &mut Draw) -> Fault {
     strike_at(draw, Failpoint::critical())
 }
 
-fn anywhere(draw: &mut Draw) -> Fault {
+fn at_any_failpoint(draw: &mut Draw) -> Fault {
     strike_at(draw, Failpoint::all())
 }
 
@@ -168,7 +168,9 @@ impl GuidedFault {
             Self::PowerLossAtSnapshot(ms) => power_loss_at_snapshot(strike, Duration::from_millis(ms)).await,
             Self::IsolateRunner => {
                 let silence = strike.world.timing().owner_lost_after;
-                let Some(node) = strike.runner(silence + LOST_WITHIN).await else { return };
+                let Some(node) = strike.node_with_longest_process(silence + LOST_WITHIN).await else {
+                    return;
+                };
                 strike.during(strike.isolate(node), silence + LOST_WITHIN).await;
             }
             Self::IsolateLeadingRunner => {
@@ -187,7 +189,7 @@ impl GuidedFault {
                 strike.world.machines.set_clock(other, 0);
             }
             Self::KillRunner => {
-                let Some(node) = strike.runner(DOWN * 8).await else { return };
+                let Some(node) = strike.node_with_longest_process(DOWN * 8).await else { return };
                 strike.world.machines.strike(node, Loss::Process);
                 strike.world.boot_later(node, DOWN);
             }
@@ -231,11 +233,11 @@ impl Strike {
 
     /// The node with the process that will run for longest. Waits a while for one that will run for at least
     /// `least`.
-    async fn runner(&self, least: Duration) -> Option<Place> {
+    async fn node_with_longest_process(&self, least: Duration) -> Option<Place> {
         self.runner_among(least, |_| true).await
     }
 
-    /// The same among the nodes that `wanted` accepts.
+    /// The same among the nodes that `is_wanted` accepts.
     pub(super) async fn runner_among(
         &self,
         least: Duration,
@@ -275,12 +277,12 @@ impl Strike {
     }
 }
 
-/// Mutes a node until `over_ms` after it is due to be declared lost. Unless it `knows`, it also receives nothing
+/// Mutes a node until `over_ms` after it is due to be declared lost. Unless it `can_receive`, it also receives nothing
 /// at the end.
 ///
 /// A leader can renew the lease of a node that it is about to declare lost, but only in a short moment. This
 /// has an effect only if the node has work to start, which it got while the others received nothing from it.
-async fn mute_until_lost(strike: Strike, target: Target, over_ms: i64, knows: bool) {
+async fn mute_until_lost(strike: Strike, target: Target, over_ms: i64, can_receive: bool) {
     let node = strike.resolve(target);
     let lost_after = strike.world.timing().owner_lost_after;
     let over = Duration::from_millis(over_ms.unsigned_abs());
@@ -290,7 +292,7 @@ async fn mute_until_lost(strike: Strike, target: Target, over_ms: i64, knows: bo
     net.begin(strike.number, strike.mute(node));
     tokio::time::sleep(until - last).await;
     strike.set_speeds(&disk::slow(600));
-    if !knows {
+    if !can_receive {
         net.begin(strike.number, strike.isolate(node));
     }
     tokio::time::sleep(last).await;

@@ -113,7 +113,7 @@ impl MembersFault {
     pub(super) async fn carry_out(self, strike: Strike) {
         match self {
             Self::LeaderStruckInChange(after_ms, blow) => {
-                if strike.voters_change().await {
+                if strike.await_voter_change().await {
                     strike.set_speeds(&disk::slow(SYNC_MS));
                     tokio::time::sleep(Duration::from_millis(after_ms)).await;
                     let leader = strike.resolve(Target::Leader);
@@ -124,18 +124,18 @@ impl MembersFault {
                 }
             }
             Self::OneWayInChange(from, to) => {
-                if strike.voters_change().await {
-                    strike.during(strike.two(from, to, Rule::Cut), Duration::ZERO).await;
+                if strike.await_voter_change().await {
+                    strike.during(strike.one_way_rule(from, to, Rule::Cut), Duration::ZERO).await;
                 }
             }
             Self::BridgeInChange(target) => {
-                if strike.voters_change().await {
+                if strike.await_voter_change().await {
                     let bridge = strike.resolve(target);
                     let others: Vec<Place> = strike.others(bridge).collect();
-                    strike.during(network::bridged(&others), Duration::ZERO).await;
+                    strike.during(network::split_in_halves(&others), Duration::ZERO).await;
                 }
             }
-            Self::RemovedReturns(which) => strike.recall(which).await,
+            Self::RemovedReturns(which) => strike.restart_removed_node(which).await,
             Self::Moves(target) => {
                 let node = strike.resolve(target);
                 // The others may not have reached it yet, and would then know no address of any member.
@@ -170,7 +170,7 @@ impl MembersFault {
             Self::DemotionBesideOutage(kills_leader) => strike.demote_beside_outage(kills_leader).await,
             Self::Growth(behind_ms, ahead_ms) => {
                 strike.delay_first_votes(Duration::from_millis(behind_ms)).await;
-                strike.mislead_founder(ahead_ms).await;
+                strike.skew_bootstrap_clock(ahead_ms).await;
             }
         }
     }
@@ -178,12 +178,12 @@ impl MembersFault {
 
 impl Strike {
     /// Waits for the beginning of a change of voters. Returns whether there was one.
-    async fn voters_change(&self) -> bool {
+    async fn await_voter_change(&self) -> bool {
         timeout(WAITS, self.world.machines.oracle.next_change_of_voters()).await.is_ok()
     }
 
     /// Starts a node that is gone on its old data. The others must refuse it.
-    async fn recall(&self, which: u64) {
+    async fn restart_removed_node(&self, which: u64) {
         let machines = &self.world.machines;
         let has_data = |node: &Place| machines.disk(*node).usage().rows > 0;
         let gone: Vec<Place> = machines.gone().into_iter().filter(has_data).collect();
@@ -269,7 +269,7 @@ impl Strike {
     /// Keeps one of the first learners behind while the votes of both would be due.
     async fn delay_first_votes(&self, behind: Duration) {
         let learner = self.newest_learner(FIRST_LEARNERS).await;
-        self.reaches(learner, "a new node receives no entries before its vote");
+        self.record_step(learner, "a new node receives no entries before its vote");
         let work = async {
             // Clients may all wait for this node. Without new entries it would not be behind.
             tokio::time::sleep(WORK_AFTER).await;
@@ -279,14 +279,15 @@ impl Strike {
     }
 
     /// Waits until the first learners vote. Then the wall clock of the bootstrap node is ahead for a while.
-    async fn mislead_founder(&self, ahead_ms: i64) {
+    async fn skew_bootstrap_clock(&self, ahead_ms: i64) {
         let machines = &self.world.machines;
-        let is_outvoted = || matches!(&*machines.oracle.voters(), [voters] if voters.len() > FIRST_LEARNERS);
-        while !is_outvoted() {
+        let are_learners_promoted =
+            || matches!(&*machines.oracle.voters(), [voters] if voters.len() > FIRST_LEARNERS);
+        while !are_learners_promoted() {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         let founder = self.resolve(Target::Node(1));
-        self.reaches(founder, "the clock of a founder is wrong, and others vote");
+        self.record_step(founder, "the clock of a founder is wrong, and others vote");
         machines.set_clock(founder, ahead_ms);
         tokio::time::sleep(self.lasts + AHEAD_LONGER).await;
         machines.set_clock(founder, 0);
@@ -299,10 +300,10 @@ impl Strike {
             let leader = machines.leader().and_then(|leader| machines.handle(leader));
             let learners = leader.map(|leader| leader.raft_members().learners).unwrap_or_default();
             let state = machines.oracle.committed_state();
-            let reports = |learner: &&NodeId| {
+            let is_admitted = |learner: &&NodeId| {
                 state.nodes.contains_key(*learner) && machines.net.nodes().any(|node| node == learner.0)
             };
-            let admitted: Vec<&NodeId> = learners.iter().filter(reports).collect();
+            let admitted: Vec<&NodeId> = learners.iter().filter(is_admitted).collect();
             if admitted.len() >= count
                 && let Some(newest) = admitted.last()
             {

@@ -87,32 +87,83 @@ impl Moment {
     fn kinds(self) -> (&'static [Kind], u64) {
         match self {
             Self::Claim => (&[claiming, claiming, claiming, killed_runner], 4_000),
-            Self::Lease => (&[unknowing, unknowing, next_leader, new_life, leading_runner, muted], 12_000),
-            Self::Decision => (&[killed, in_doubt, deafened, proposing, proposing], 6_000),
-            Self::Takeover => (&[cut_off_runner, killed_runner, taking_over, next_leader, deposed], 9_000),
-            Self::Snapshot => (&[snapshot, snapshot, at_snapshot, installing, damaged, powerless], 6_000),
+            Self::Lease => (
+                &[
+                    heard_unknowing,
+                    heard_unknowing,
+                    heard_by_next_leader,
+                    unacknowledged_incarnation,
+                    leading_runner,
+                    muted,
+                ],
+                12_000,
+            ),
+            Self::Decision => (&[killed, refused_in_doubt, deafened, proposing, proposing], 6_000),
+            Self::Takeover => (
+                &[cut_off_runner, killed_runner, taking_over, heard_by_next_leader, judged_by_deposed],
+                9_000,
+            ),
+            Self::Snapshot => {
+                (&[snapshot, snapshot, at_snapshot, installing, damaged_snapshot, total_power_loss], 6_000)
+            }
             Self::Truncation => (&[truncating], 6_000),
-            Self::Install => (&[switching], 12_000),
+            Self::Install => (&[power_loss_after_switch], 12_000),
             Self::Read => (&[of_reads], 9_000),
-            Self::Drain => {
-                (&[drained, all_drained, without_room, for_moments, leaves, unreachable_cell], 8_000)
-            }
+            Self::Drain => (
+                &[drained, all_drained, drained_without_room, drained_briefly, leaves, unreachable_cell],
+                8_000,
+            ),
             Self::Pause => (&[retrying, killed_runner, killed], 5_000),
-            Self::Clock => (&[leads_alone, may_lead, wall_off], 7_000),
-            Self::Members => {
-                (&[of_members, of_members, of_members, of_members, demoted, of_reads, killed, deposed], 7_000)
-            }
+            Self::Clock => (&[wrong_clock_leads_alone, wrong_clock_may_lead, wall_off], 7_000),
+            Self::Members => (
+                &[
+                    of_members,
+                    of_members,
+                    of_members,
+                    of_members,
+                    demoted,
+                    of_reads,
+                    killed,
+                    judged_by_deposed,
+                ],
+                7_000,
+            ),
             Self::Silence => (&[silent_voter], 400_000),
             Self::Growth => (&[growth, growth, moved], 400_000),
-            Self::Versions => (&[of_versions, of_versions, killed, powerless], 6_000),
-            Self::Backups => (&[killed, deposed, snapshot, at_snapshot, powerless, spoilt], 6_000),
-            Self::Restarts => {
-                (&[restart, restart, restart, stays_away, away, killed, deposed, unreachable_cell], 7_000)
+            Self::Versions => (&[of_versions, of_versions, killed, total_power_loss], 6_000),
+            Self::Backups => (
+                &[killed, judged_by_deposed, snapshot, at_snapshot, total_power_loss, flipped_state_bit],
+                6_000,
+            ),
+            Self::Restarts => (
+                &[
+                    restart,
+                    restart,
+                    restart,
+                    stays_away,
+                    struck_in_restart,
+                    killed,
+                    judged_by_deposed,
+                    unreachable_cell,
+                ],
+                7_000,
+            ),
+            Self::Updates => {
+                (&[killed, judged_by_deposed, long_drain, long_drain, unreachable_cell, restart], 8_000)
             }
-            Self::Updates => (&[killed, deposed, long_drain, long_drain, unreachable_cell, restart], 8_000),
-            Self::Stacks => {
-                (&[killed, killed, deposed, deposed, powerless, restart, unreachable_cell, drained], 14_000)
-            }
+            Self::Stacks => (
+                &[
+                    killed,
+                    killed,
+                    judged_by_deposed,
+                    judged_by_deposed,
+                    total_power_loss,
+                    restart,
+                    unreachable_cell,
+                    drained,
+                ],
+                14_000,
+            ),
             Self::Volumes => (
                 &[
                     unreachable_cell,
@@ -123,9 +174,9 @@ impl Moment {
                     leaves,
                     restart,
                     restart,
-                    away,
+                    struck_in_restart,
                     killed,
-                    powerless,
+                    total_power_loss,
                 ],
                 9_000,
             ),
@@ -145,7 +196,7 @@ impl Moment {
                     taking_over,
                     drained,
                     leaves,
-                    in_doubt,
+                    refused_in_doubt,
                 ],
                 7_000,
             ),
@@ -217,7 +268,7 @@ fn killed(draw: &mut Draw) -> Fault {
     Fault::Process(ProcessFault::Kill(draw.target()))
 }
 
-fn powerless(_: &mut Draw) -> Fault {
+fn total_power_loss(_: &mut Draw) -> Fault {
     Fault::Process(ProcessFault::TotalPowerLoss)
 }
 
@@ -242,26 +293,26 @@ fn muted(draw: &mut Draw) -> Fault {
     Fault::Guided(GuidedFault::MuteUntilLost(draw.target(), over_ms))
 }
 
-fn unknowing(draw: &mut Draw) -> Fault {
+fn heard_unknowing(draw: &mut Draw) -> Fault {
     let over_ms = draw.rng.random_range(-300..1_500);
     let target = Target::Follower(draw.rng.random_range(0..draw.nodes));
     Fault::Staged(StagedFault::HeardUnknowing(target, over_ms))
 }
 
-fn next_leader(draw: &mut Draw) -> Fault {
+fn heard_by_next_leader(draw: &mut Draw) -> Fault {
     Fault::Staged(StagedFault::HeardByNextLeader(draw.target()))
 }
 
-fn new_life(draw: &mut Draw) -> Fault {
+fn unacknowledged_incarnation(draw: &mut Draw) -> Fault {
     Fault::Staged(StagedFault::NewLifeUnacknowledged(draw.target()))
 }
 
-fn deposed(draw: &mut Draw) -> Fault {
+fn judged_by_deposed(draw: &mut Draw) -> Fault {
     let early_ms = draw.rng.random_range(0..300);
     Fault::Staged(StagedFault::JudgedByDeposed(draw.target(), early_ms))
 }
 
-fn in_doubt(draw: &mut Draw) -> Fault {
+fn refused_in_doubt(draw: &mut Draw) -> Fault {
     Fault::Staged(StagedFault::RefusedInDoubt(draw.target()))
 }
 
@@ -278,11 +329,11 @@ fn installing(draw: &mut Draw) -> Fault {
     Fault::Staged(StagedFault::InstallStruck(draw.target(), place, staged::blow(draw)))
 }
 
-fn damaged(draw: &mut Draw) -> Fault {
+fn damaged_snapshot(draw: &mut Draw) -> Fault {
     Fault::Staged(StagedFault::InstallOfDamaged(draw.target(), draw.rng.random_range(0.2..=1.0)))
 }
 
-fn spoilt(draw: &mut Draw) -> Fault {
+fn flipped_state_bit(draw: &mut Draw) -> Fault {
     Fault::Disk(DiskFault::Flip(draw.target(), Flips::State, draw.rng.random()))
 }
 
@@ -290,7 +341,7 @@ fn drained(draw: &mut Draw) -> Fault {
     Fault::Operator(OperatorFault::Drain(draw.target()))
 }
 
-fn away(draw: &mut Draw) -> Fault {
+fn struck_in_restart(draw: &mut Draw) -> Fault {
     strike(draw, RESTARTING)
 }
 
@@ -302,11 +353,11 @@ fn all_drained(_: &mut Draw) -> Fault {
     Fault::Staged(StagedFault::AllDrained)
 }
 
-fn without_room(draw: &mut Draw) -> Fault {
+fn drained_without_room(draw: &mut Draw) -> Fault {
     Fault::Staged(StagedFault::DrainedWithoutRoom(draw.target()))
 }
 
-fn for_moments(draw: &mut Draw) -> Fault {
+fn drained_briefly(draw: &mut Draw) -> Fault {
     let ms = draw.rng.random_range(5..200);
     Fault::Staged(StagedFault::DrainedForMoments(draw.target(), ms))
 }
@@ -320,7 +371,7 @@ fn truncating(_: &mut Draw) -> Fault {
     Fault::Staged(StagedFault::TruncationAppliedUnsynced)
 }
 
-fn switching(draw: &mut Draw) -> Fault {
+fn power_loss_after_switch(draw: &mut Draw) -> Fault {
     let place = staged::one_of(draw, &["install: not live"]);
     Fault::Staged(StagedFault::InstallStruck(draw.target(), place, Blow::PowerLoss))
 }
@@ -362,12 +413,12 @@ fn one_of_kind(draw: &mut Draw, kinds: &[super::Kind]) -> Fault {
     (kinds[which].draw)(draw)
 }
 
-fn leads_alone(draw: &mut Draw) -> Fault {
+fn wrong_clock_leads_alone(draw: &mut Draw) -> Fault {
     let ahead_ms = draw.log_uniform(2e3, 1e9) as i64;
     Fault::Staged(StagedFault::WrongClockLeadsAlone(draw.rng.random_range(0..draw.nodes), ahead_ms))
 }
 
-fn may_lead(draw: &mut Draw) -> Fault {
+fn wrong_clock_may_lead(draw: &mut Draw) -> Fault {
     let off_ms = draw.rng.random_range(-3_600_000..3_600_000);
     Fault::Guided(GuidedFault::WrongClockMayLead(draw.rng.random_range(0..draw.nodes), off_ms))
 }

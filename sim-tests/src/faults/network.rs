@@ -130,7 +130,7 @@ impl NetworkFault {
                 let node = strike.resolve(target);
                 strike.others(node).map(|other| Rule::Cut(other, node)).collect()
             }
-            Self::OneWay(from, to) => strike.two(from, to, Rule::Cut),
+            Self::OneWay(from, to) => strike.one_way_rule(from, to, Rule::Cut),
             Self::Partition(side) => {
                 let is_bit_set = |node: &Place| (side >> (node - 1)) & 1 == 1;
                 let (one, other): (Vec<Place>, Vec<Place>) =
@@ -140,7 +140,7 @@ impl NetworkFault {
             Self::LeaderInMinority(choice) => strike.leader_in_minority(choice),
             Self::Bridge(target) => {
                 let bridge = strike.resolve(target);
-                bridged(&strike.others(bridge).collect::<Vec<_>>())
+                split_in_halves(&strike.others(bridge).collect::<Vec<_>>())
             }
             Self::Loss(p) => vec![Rule::Loss(p)],
             Self::AnswerLoss(p) => vec![Rule::AnswerLoss(p)],
@@ -156,7 +156,7 @@ impl NetworkFault {
             Self::Damage(p) => vec![Rule::Damage(p)],
             Self::Spikes(odds) => vec![Rule::Late { odds, by: SPIKE }],
             Self::Reorder(odds) => vec![Rule::Late { odds, by: OVERTAKEN }],
-            Self::Clog(from, to) => strike.two(from, to, Rule::Clog),
+            Self::Clog(from, to) => strike.one_way_rule(from, to, Rule::Clog),
             Self::Swizzle(choice) => return strike.swizzle(choice).await,
             Self::Breaks(p) => vec![Rule::Break(p)],
             Self::Truncate(p) => vec![Rule::Truncate(p)],
@@ -198,7 +198,7 @@ pub(super) fn apart(one: &[Place], other: &[Place]) -> Vec<Rule> {
 }
 
 /// Splits these nodes into two halves that cannot reach each other.
-pub(super) fn bridged(others: &[Place]) -> Vec<Rule> {
+pub(super) fn split_in_halves(others: &[Place]) -> Vec<Rule> {
     let (one, other) = others.split_at(others.len() / 2);
     apart(one, other)
 }
@@ -215,7 +215,7 @@ impl Strike {
     }
 
     /// A rule for the way from one node to another; none if they are the same.
-    pub(super) fn two(&self, from: Target, to: Target, rule: fn(Place, Place) -> Rule) -> Vec<Rule> {
+    pub(super) fn one_way_rule(&self, from: Target, to: Target, rule: fn(Place, Place) -> Rule) -> Vec<Rule> {
         let from = self.resolve(from);
         let to = self.resolve(to);
         if from == to { Vec::new() } else { vec![rule(from, to)] }
@@ -226,8 +226,8 @@ impl Strike {
         let mut others: Vec<Place> = self.others(leader).collect();
         others.shuffle(&mut SmallRng::seed_from_u64(choice));
         // Half of an even number of nodes is not a majority either.
-        let company = others.len().div_ceil(2).saturating_sub(1);
-        let majority = others.split_off(company);
+        let minority_followers = others.len().div_ceil(2).saturating_sub(1);
+        let majority = others.split_off(minority_followers);
         others.push(leader);
         apart(&others, &majority)
     }

@@ -150,7 +150,7 @@ pub(crate) async fn keep_undrained(world: World) {
 pub(super) async fn give_work(world: &World) {
     for _ in world.machines.net.nodes() {
         let body = json!({ "type": "once", "args": { "cmd": "work", "args": "6000 0" } });
-        ask_someone(world, "/api/v1/requests", &Bytes::from(body.to_string())).await;
+        post_to_any_node(world, "/api/v1/requests", &Bytes::from(body.to_string())).await;
     }
 }
 
@@ -167,11 +167,11 @@ pub(crate) async fn set_setting(world: &World, setting: Setting) {
 /// Drains or undrains a node. A fault may keep the call from reaching any node.
 pub(crate) async fn set_drained(world: &World, node: Place, is_drained: bool) {
     let path = format!("/cluster/v1/nodes/{node}/{}", if is_drained { "drain" } else { "undrain" });
-    ask_someone(world, &path, &Bytes::new()).await;
+    post_to_any_node(world, &path, &Bytes::new()).await;
 }
 
 /// Calls one node after another until one responds.
-async fn ask_someone(world: &World, path: &str, body: &Bytes) {
+async fn post_to_any_node(world: &World, path: &str, body: &Bytes) {
     let net = &world.machines.net;
     for through in net.nodes() {
         let call = Request::post(path).header(CONTENT_TYPE, "application/json").body(body.clone());

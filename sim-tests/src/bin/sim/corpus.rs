@@ -19,9 +19,9 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<bool> {
     let mut failed = 0;
     for (path, plan) in &plans {
         let report = run::run(plan);
-        let is_well = report.violations.is_empty();
-        say!("{:<8} {}", if is_well { "holds" } else { "FAILS" }, path.display());
-        if !is_well {
+        let has_passed = report.violations.is_empty();
+        say!("{:<8} {}", if has_passed { "holds" } else { "FAILS" }, path.display());
+        if !has_passed {
             failed += 1;
             say!("{}", report::failure(plan, &report::replay_of(path, None)));
         }

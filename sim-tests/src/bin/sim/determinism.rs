@@ -27,15 +27,15 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<bool> {
     let mut differing = Vec::new();
     for (seed, hash) in &among_others {
         let alone = match &args.against {
-            Some(program) => determinism::hash_by(program, *seed)?,
-            None => determinism::alone(*seed)?,
+            Some(program) => determinism::hash_from_binary(program, *seed)?,
+            None => determinism::hash_in_new_process(*seed)?,
         };
         if alone == *hash {
             continue;
         }
         differing.push(*seed);
         say!("seed {seed}: {hash:016x} among others, {alone:016x} alone");
-        if let Err(difference) = determinism::twice(&Plan::from_seed(*seed)) {
+        if let Err(difference) = determinism::run_twice(&Plan::from_seed(*seed)) {
             say!("  two runs in this process differ after {} events:", difference.same);
             for event in [difference.first, difference.second] {
                 say!("  {}", event.map_or_else(|| "(ended)".to_owned(), |event| event.to_string()));

@@ -45,7 +45,7 @@ fn main() -> anyhow::Result<ExitCode> {
     if let Ok(filter) = tracing_subscriber::EnvFilter::try_from_default_env() {
         tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr).init();
     }
-    let is_well = match cli.command {
+    let has_passed = match cli.command {
         None => one::run(&cli.one)?,
         Some(Command::Try(args)) => return Ok(try_file::run(&args)),
         Some(Command::Sweep(args)) => sweep::run(&args)?,
@@ -54,5 +54,5 @@ fn main() -> anyhow::Result<ExitCode> {
         Some(Command::Determinism(args)) => determinism::run(&args)?,
         Some(Command::Instructions(args)) => instructions::run(&args)?,
     };
-    Ok(if is_well { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(if has_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

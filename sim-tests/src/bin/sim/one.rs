@@ -71,10 +71,10 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<bool> {
     if args.timeline {
         say!("{}", report.timeline);
     }
-    let is_same = !args.check_determinism || is_repeated(&plan);
+    let is_deterministic = !args.check_determinism || check_determinism(&plan);
     let Some(first) = report.violations.first() else {
         say!("{}\n{report}", report::summary(&plan));
-        return Ok(is_same);
+        return Ok(is_deterministic);
     };
     let mutant = args.mutant.map(|mutant| mutant.name);
     let replay = match &args.schedule {
@@ -130,8 +130,8 @@ pub(crate) fn shrink_and_save(
 }
 
 /// Runs the plan twice, and prints and returns whether both runs had the same events.
-fn is_repeated(plan: &Plan) -> bool {
-    match determinism::twice(plan) {
+fn check_determinism(plan: &Plan) -> bool {
+    match determinism::run_twice(plan) {
         Ok(trace) => {
             say!("deterministic: both runs had the same {} events", trace.events);
             true

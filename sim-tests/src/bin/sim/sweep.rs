@@ -82,15 +82,15 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<bool> {
     if args.counts {
         say!("{}\n{}", tables::verdicts(&summary), tables::sweep(&summary));
     }
-    let is_covered = tell_coverage(&summary, args);
-    tell_failures(&failed, args.shrink_for)?;
+    let is_covered = print_coverage(&summary, args);
+    print_failures(&failed, args.shrink_for)?;
     let gaps = if is_covered { "" } else { "; the coverage has the gaps above" };
     say!("{} seeds, {} failed{gaps}", summary.seeds, failed.len());
     Ok(failed.is_empty() && is_covered)
 }
 
 /// Prints the timeline of the first failure, and the violation of each other one.
-fn tell_failures(failed: &BTreeMap<u64, Violation>, shrink_for: Duration) -> anyhow::Result<()> {
+fn print_failures(failed: &BTreeMap<u64, Violation>, shrink_for: Duration) -> anyhow::Result<()> {
     let Some((seed, first)) = failed.first_key_value() else { return Ok(()) };
     let plan = Plan::from_seed(*seed);
     let replay = report::replay_of_seed(AreaSeed::of(*seed), None);
@@ -107,7 +107,7 @@ fn tell_failures(failed: &BTreeMap<u64, Violation>, shrink_for: Duration) -> any
 }
 
 /// Prints the coverage, or only its gaps. Returns whether a sweep of this size may have these gaps.
-fn tell_coverage(summary: &Summary, args: &Args) -> bool {
+fn print_coverage(summary: &Summary, args: &Args) -> bool {
     let coverage = &summary.coverage;
     if args.coverage {
         say!("{}", tables::coverage(coverage));
@@ -115,21 +115,22 @@ fn tell_coverage(summary: &Summary, args: &Args) -> bool {
     let mut missed = coverage.missed(summary.seeds);
     let unexpected = coverage.unexpected();
     missed.extend(summary.verdicts.iter().filter(|(_, counted)| counted.judged == 0).map(|(name, _)| name));
-    let is_judged = summary.seeds >= JUDGED_FROM && args.seeds.area.is_empty();
-    let due = if is_judged { missed.clone() } else { coverage.missed_in(&args.seeds.area, summary.seeds) };
-    for name in &due {
+    let must_reach_all = summary.seeds >= JUDGED_FROM && args.seeds.area.is_empty();
+    let gaps_that_fail =
+        if must_reach_all { missed.clone() } else { coverage.missed_in(&args.seeds.area, summary.seeds) };
+    for name in &gaps_that_fail {
         say!("never reached: {name}");
     }
     for name in &unexpected {
         say!("reached, but missing in the list in coverage.rs: {name}");
     }
-    if args.coverage && !is_judged && !missed.is_empty() {
+    if args.coverage && !must_reach_all && !missed.is_empty() {
         say!(
             "{} places were not reached, which fails a sweep of {JUDGED_FROM} seeds of all areas",
             missed.len()
         );
     }
-    unexpected.is_empty() && due.is_empty()
+    unexpected.is_empty() && gaps_that_fail.is_empty()
 }
 
 fn progress(count: u64) -> ProgressBar {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use rand::{RngExt, rngs::SmallRng};
 
-use super::{Dir, File, Files, Node, ROOT, take_steps};
+use super::{Dir, File, Files, Node, ROOT, apply_name_changes};
 
 impl Files {
     /// Keeps all synced data, and a random prefix of the unsynced changes of each directory, file and engine.
@@ -37,7 +37,7 @@ impl Dir {
     fn lose_unsynced(&mut self, loses: Loses, rng: &mut SmallRng) {
         let kept = loses.kept(self.pending.len(), rng);
         for steps in self.pending.drain(..).take(kept) {
-            take_steps(&mut self.durable, &steps);
+            apply_name_changes(&mut self.durable, &steps);
         }
         self.names.clone_from(&self.durable);
         if let Some(store) = &mut self.store {
