@@ -48,7 +48,7 @@ pub(crate) use self::{
 use self::{
     executor::Reports,
     jobs::Child,
-    line::{Beginning, Letter, Line, Message},
+    line::{Beginning, Envelope, Line, Message},
     units::Units,
 };
 use crate::{
@@ -68,7 +68,7 @@ const SIGTERM: i32 = 15;
 /// The longest time to start a process.
 const START_MAX: Duration = Duration::from_millis(30);
 /// The longest time in which a process ends after a signal that it obeys.
-const HEED_MAX: Duration = Duration::from_millis(200);
+const SIGNAL_DELAY_MAX: Duration = Duration::from_millis(200);
 /// Processes are dead at most this long after their node or its lease has ended. [`Timing::kill`] allows
 /// more.
 ///
@@ -104,7 +104,7 @@ pub(crate) struct Post {
 pub(crate) struct Watch {
     node: Place,
     is_service: bool,
-    letters: mpsc::UnboundedSender<Letter>,
+    letters: mpsc::UnboundedSender<Envelope>,
     has_power: Arc<AtomicBool>,
     still: watch::Sender<bool>,
     has_tls: HasTls,
@@ -160,14 +160,14 @@ impl Watch {
 
     fn tell(&self, message: Message) {
         // A guardian that ends with its node may have ended.
-        drop(self.letters.send(Letter { from: None, message }));
+        drop(self.letters.send(Envelope { from: None, message }));
     }
 }
 
 pub(crate) struct Guardian {
     post: Post,
     rng: SmallRng,
-    letters: mpsc::UnboundedReceiver<Letter>,
+    letters: mpsc::UnboundedReceiver<Envelope>,
     has_power: Arc<AtomicBool>,
     still: watch::Receiver<bool>,
     /// The incarnation that is connected, counted over all nodes; 0 for none.
@@ -189,14 +189,14 @@ impl Guardian {
     pub(crate) fn new(post: Post) -> (Self, Watch) {
         let (sender, letters) = mpsc::unbounded_channel();
         let has_power = Arc::new(AtomicBool::new(true));
-        let (stills, still) = watch::channel(false);
+        let (still_sender, still) = watch::channel(false);
         let watch = Watch {
             node: post.node,
             is_service: post.is_service,
             letters: sender,
             has_tls: HasTls::default(),
             has_power: Arc::clone(&has_power),
-            still: stills,
+            still: still_sender,
         };
         let guardian = Self {
             rng: SmallRng::seed_from_u64(post.seed),
@@ -221,12 +221,12 @@ impl Guardian {
     /// have ended.
     pub(crate) async fn run(mut self) {
         loop {
-            self.stand_still().await;
+            self.wait_while_paused().await;
             let due = self.due();
             let is_listening = self.post.is_service || self.alone_since.is_none();
             let letter = tokio::select! {
                 biased;
-                // The sender ends with the guardian's watch.
+                // `changed` fails once the `Watch` is dropped, which disables this branch.
                 Ok(()) = self.still.changed() => continue,
                 letter = self.letters.recv(), if is_listening => letter,
                 () = until(due) => None,
@@ -234,13 +234,13 @@ impl Guardian {
             if !self.has_power.load(Ordering::Relaxed) {
                 return;
             }
-            if let Some(Letter { from, message }) = letter
+            if let Some(Envelope { from, message }) = letter
                 && from.is_none_or(|from| from == self.incarnation_no)
             {
-                self.obey(message);
+                self.handle(message);
             }
             self.tick();
-            let is_over = self.alone_since.is_some() && !self.runs_any() && self.units.is_empty();
+            let is_over = self.alone_since.is_some() && !self.has_running_jobs() && self.units.is_empty();
             if is_over && !self.post.is_service {
                 return;
             }
@@ -248,28 +248,28 @@ impl Guardian {
     }
 
     /// Waits while the machine hangs, and delays the ends of its processes by as much.
-    async fn stand_still(&mut self) {
+    async fn wait_while_paused(&mut self) {
         let since = Instant::now();
-        // A machine that crashes meanwhile no longer hangs.
+        // An error means that the `Watch` is gone: the machine has crashed, and no longer hangs.
         let _ = self.still.wait_for(|is_still| !is_still).await;
-        let stood = since.elapsed();
-        if stood.is_zero() {
+        let paused_for = since.elapsed();
+        if paused_for.is_zero() {
             return;
         }
-        sometimes!("a machine stands still while processes run on it", self.runs_any());
+        sometimes!("a machine stands still while processes run on it", self.has_running_jobs());
         for (_, child) in self.register.all_running_mut() {
-            child.ends_at += stood;
-            child.kill_at = child.kill_at.map(|at| at + stood);
+            child.ends_at += paused_for;
+            child.kill_at = child.kill_at.map(|at| at + paused_for);
         }
-        self.units.put_off(stood);
+        self.units.delay_ends(paused_for);
     }
 
     /// The time of the next step.
     fn due(&self) -> Option<Instant> {
         let children = self.register.running().map(|(_, child)| child.due());
-        let spared = self.register.running().filter(|(_, child)| !child.is_condemned());
+        let not_killed = self.register.running().filter(|(_, child)| !child.is_condemned());
         // Ignores a deadline that has passed. If a planted bug ignores it, the loop would otherwise never wait.
-        let next_deadline = spared
+        let next_deadline = not_killed
             .filter_map(|(key, _)| self.kept.deadline(&key, &self.lease))
             .filter(|at| *at > self.now())
             .min();
@@ -284,11 +284,11 @@ impl Guardian {
         if self.units.has_open() { Some(alone_since + NODE_WAIT) } else { None }
     }
 
-    fn obey(&mut self, message: Message) {
+    fn handle(&mut self, message: Message) {
         match message {
             Message::NodeStarts(incarnation_no) => self.incarnation_no = incarnation_no,
             Message::Begin(beginning) => {
-                self.purge(true);
+                self.kill_expired_jobs(true);
                 if !beginning.keeps {
                     self.units.kill_all(&mut self.rng);
                 }
@@ -325,25 +325,25 @@ impl Guardian {
             // error.
             Message::Unit(guid, order) => {
                 if let Some(owner) = self.owner {
-                    self.units.obey(&self.post, &mut self.rng, owner, guid, order);
+                    self.units.handle(&self.post, &mut self.rng, owner, guid, order);
                 }
             }
             Message::Kept(response) => drop(response.send(self.units.kept())),
             Message::EndUnits => {
                 self.kept = KeptTries::default();
-                self.purge(true);
+                self.kill_expired_jobs(true);
                 self.units.kill_all(&mut self.rng);
             }
             // The loop then computes the time of its next step again.
             Message::ClockChanged => {}
             Message::NodeGone => {
-                sometimes!("a node is gone while its processes run", self.runs_any());
+                sometimes!("a node is gone while its processes run", self.has_running_jobs());
                 self.alone_since.get_or_insert_with(Instant::now);
                 self.kept.detach(&self.lease, self.now());
                 if !keeps_leftovers() {
-                    self.purge(true);
+                    self.kill_expired_jobs(true);
                     match self.post.is_service {
-                        true => self.units.kill_stepless(&mut self.rng),
+                        true => self.units.kill_health_checks(&mut self.rng),
                         false => self.units.kill_all(&mut self.rng),
                     }
                 }
@@ -366,7 +366,7 @@ impl Guardian {
             .collect();
         sometimes!("a process outlives its grace period", !grace_over.is_empty());
         for key in grace_over {
-            let dies = now + self.rng.random_range(Duration::ZERO..HEED_MAX);
+            let dies = now + self.rng.random_range(Duration::ZERO..SIGNAL_DELAY_MAX);
             if let Some(child) = self.register.running_mut(&key) {
                 child.kill(KillReason::Killed, dies);
             }
@@ -382,7 +382,7 @@ impl Guardian {
             sometimes!("a guardian ends the instances of a node that stays away");
             self.units.kill_all(&mut self.rng);
         }
-        self.purge(false);
+        self.kill_expired_jobs(false);
         if self.may_begin()
             && let Some(Beginning { incarnation, reports, begun, .. }) = self.begins.take()
         {
@@ -408,7 +408,7 @@ impl Guardian {
         let has_leftovers = processes.has_leftovers(*node, self.incarnation_no)
             || (!is_service && instances.has_leftovers(*node, self.incarnation_no));
         sometimes!("a new incarnation waits for processes of an earlier one", has_leftovers);
-        if self.purges() || self.units.has_doomed() {
+        if self.is_killing_jobs() || self.units.has_doomed() {
             return false;
         }
         !has_leftovers || keeps_leftovers()
@@ -424,7 +424,7 @@ impl Guardian {
         });
     }
 
-    fn runs_any(&self) -> bool {
+    fn has_running_jobs(&self) -> bool {
         self.register.running().next().is_some()
     }
 

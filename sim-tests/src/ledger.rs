@@ -45,13 +45,15 @@ impl Ledger {
         match *step {
             // Index 0 is the first membership, with which every node starts.
             _ if self.is_broken => Ok(None),
-            StorageChange::Applying { at, content } if at.index > 0 => self.applying(at, content),
-            StorageChange::Applied { index, rows } if index > 0 => self.applied(index, rows).map(|()| None),
+            StorageChange::Applying { at, content } if at.index > 0 => self.replay_if_new(at, content),
+            StorageChange::Applied { index, rows } if index > 0 => {
+                self.compare_rows(index, rows).map(|()| None)
+            }
             _ => Ok(None),
         }
     }
 
-    fn applying(&mut self, at: Position, content: Content<'_>) -> Result<Option<Committed>, Broken> {
+    fn replay_if_new(&mut self, at: Position, content: Content<'_>) -> Result<Option<Committed>, Broken> {
         let index = at.index;
         let bytes = match content {
             Content::Commands(bytes) => bytes,
@@ -99,7 +101,7 @@ impl Ledger {
         Ok((ledger, committed))
     }
 
-    /// Applies an entry. Every node applies it too, and [`Self::applied`] compares the rows.
+    /// Applies an entry. Every node applies it too, and [`Self::compare_rows`] compares the rows.
     fn replay(&mut self, index: u64, entry: &Entry) -> Result<ApplyOutput, Broken> {
         let replay = catch_unwind(AssertUnwindSafe(|| apply(&mut self.state, index, entry)));
         replay.map_err(|_| {
@@ -109,7 +111,7 @@ impl Ledger {
     }
 
     /// Compares the rows that a node has changed.
-    fn applied(&self, index: u64, rows: &[RowChange]) -> Result<(), Broken> {
+    fn compare_rows(&self, index: u64, rows: &[RowChange]) -> Result<(), Broken> {
         match self.entries.get(&index) {
             Some(known) if known.rows != hash(rows) => {
                 Err((DETERMINISTIC, format!("entry {index} changes other rows here: {rows:?}")))

@@ -32,9 +32,9 @@ const DOMAINS: [&str; 3] = ["apps", "batch", "dusty"];
 /// The probability that a change has a condition on the tag that was just read.
 const IF_MATCH_ODDS: f64 = 0.3;
 /// The longest pause between that read and the change. Others may change the LRP meanwhile.
-const THOUGHT_MAX: Duration = Duration::from_millis(300);
+const THINK_TIME_MAX: Duration = Duration::from_millis(300);
 /// Clients kill instances below this index.
-const KILLED_MAX: u32 = 4;
+const KILLED_INDEX_END: u32 = 4;
 /// The longest time for which a domain is fresh, in seconds.
 const TTL_MAX: u64 = 20;
 
@@ -215,7 +215,7 @@ impl LrpClient {
         while !self.lrps.is_closed.get() {
             let pause = self.rng.borrow_mut().random_range(Duration::ZERO..=self.load.think_max);
             tokio::time::sleep(pause).await;
-            match self.kind() {
+            match self.random_kind() {
                 Some(Kind::Desire) => self.desire().await,
                 Some(Kind::Scale) => self.scale().await,
                 Some(Kind::Kill) => self.kill().await,
@@ -229,7 +229,7 @@ impl LrpClient {
     }
 
     /// Chooses the kind of the next call by the weights of the mix; `None` if all are zero.
-    fn kind(&self) -> Option<Kind> {
+    fn random_kind(&self) -> Option<Kind> {
         let Mix { desire, scale, kill, remove, domain, task, look } = self.load.mix;
         let kinds = [
             (Kind::Desire, desire),
@@ -244,7 +244,7 @@ impl LrpClient {
         if sum == 0 {
             return None;
         }
-        let mut left = self.draw(u64::from(sum));
+        let mut left = self.random_below(u64::from(sum));
         for (kind, weight) in kinds {
             if left < u64::from(weight) {
                 return Some(kind);
@@ -255,12 +255,12 @@ impl LrpClient {
     }
 
     /// A random number below a bound.
-    fn draw(&self, bound: u64) -> u64 {
+    fn random_below(&self, bound: u64) -> u64 {
         self.rng.borrow_mut().random_range(0..bound.max(1))
     }
 
-    fn name(&self) -> String {
-        format!("lrp-{}", self.draw(self.load.names))
+    fn random_guid(&self) -> String {
+        format!("lrp-{}", self.random_below(self.load.names))
     }
 
     /// A unique mark.
@@ -268,58 +268,58 @@ impl LrpClient {
         format!("mark-{}-{}", self.id, self.lrps.calls.get())
     }
 
-    fn instances(&self) -> u32 {
+    fn random_instance_count(&self) -> u32 {
         self.rng.borrow_mut().random_range(0..=self.load.instances_max)
     }
 
     async fn desire(&self) {
-        let guid = self.name();
+        let guid = self.random_guid();
         let mark = self.mark();
-        let instances = self.instances();
+        let instances = self.random_instance_count();
         let body = bodies::lrp(&mut self.rng.borrow_mut(), &guid, &mark, instances, &self.load);
         let call = Call::new(Method::POST, "/v1/desired_lrps".to_owned()).with_body(body);
         self.write(Asked::Desire(mark), call).await;
     }
 
     async fn scale(&self) {
-        let guid = self.name();
+        let guid = self.random_guid();
         let mark = self.mark();
-        let instances = self.instances();
+        let instances = self.random_instance_count();
         let path = format!("/v1/desired_lrps/{guid}");
         let mut call = Call::new(Method::PUT, path.clone()).with_body(bodies::update(&mark, instances));
         let has_condition = self.rng.borrow_mut().random_bool(IF_MATCH_ODDS);
         if has_condition && let Answer::Response(response) = self.read(path).await {
             call.if_match = response.headers().get(ETAG).cloned();
-            let thought = self.rng.borrow_mut().random_range(Duration::ZERO..=THOUGHT_MAX);
-            tokio::time::sleep(thought).await;
+            let think_time = self.rng.borrow_mut().random_range(Duration::ZERO..=THINK_TIME_MAX);
+            tokio::time::sleep(think_time).await;
         }
         self.write(Asked::Update(mark), call).await;
     }
 
     async fn kill(&self) {
-        let guid = self.name();
-        let index = self.rng.borrow_mut().random_range(0..KILLED_MAX);
+        let guid = self.random_guid();
+        let index = self.rng.borrow_mut().random_range(0..KILLED_INDEX_END);
         let call = Call::new(Method::DELETE, format!("/v1/actual_lrps/{guid}/index/{index}"));
         self.write(Asked::Kill(guid, index), call).await;
     }
 
     async fn remove(&self) {
-        let guid = self.name();
+        let guid = self.random_guid();
         let call = Call::new(Method::DELETE, format!("/v1/desired_lrps/{guid}"));
         self.write(Asked::Remove(guid), call).await;
     }
 
     async fn domain(&self) {
-        let domain = DOMAINS[self.draw(DOMAINS.len() as u64) as usize].to_owned();
-        let ttl = Some(self.draw(TTL_MAX)).filter(|ttl| *ttl > 0);
+        let domain = DOMAINS[self.random_below(DOMAINS.len() as u64) as usize].to_owned();
+        let ttl = Some(self.random_below(TTL_MAX)).filter(|ttl| *ttl > 0);
         let mut call = Call::new(Method::PUT, format!("/v1/domains/{domain}"));
         call.max_age = ttl;
         self.write(Asked::Domain(domain, ttl), call).await;
     }
 
     async fn task(&self) {
-        let guid = format!("task-{}", self.draw(self.load.names));
-        let (asked, call) = match self.draw(4) {
+        let guid = format!("task-{}", self.random_below(self.load.names));
+        let (asked, call) = match self.random_below(4) {
             0 => (Asked::Cancel(guid.clone()), Call::new(Method::POST, format!("/v1/tasks/{guid}/cancel"))),
             1 => (Asked::Delete(guid.clone()), Call::new(Method::DELETE, format!("/v1/tasks/{guid}"))),
             _ => {
@@ -332,10 +332,10 @@ impl LrpClient {
     }
 
     async fn read_any_list(&self) {
-        let path = match self.draw(6) {
+        let path = match self.random_below(6) {
             0 => "/v1/desired_lrps".to_owned(),
             1 => "/v1/actual_lrps".to_owned(),
-            2 => format!("/v1/actual_lrps/{}", self.name()),
+            2 => format!("/v1/actual_lrps/{}", self.random_guid()),
             3 => "/v1/domains".to_owned(),
             4 => "/v1/tasks".to_owned(),
             _ => "/v1/cells".to_owned(),

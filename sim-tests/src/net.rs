@@ -125,7 +125,7 @@ struct Inner {
     /// Pairs of incarnations that have exchanged a hello.
     introduced: BTreeSet<(u64, u64)>,
     /// Pairs of incarnations of which the second got a message that its old binary cannot read.
-    baffled: BTreeSet<(u64, u64)>,
+    got_unreadable: BTreeSet<(u64, u64)>,
     /// When a call or bytes of each node last reached a server.
     heard: LastHeard,
     next_call: u64,
@@ -195,7 +195,7 @@ impl Net {
             pipes: Pipes::default(),
             distrusted: BTreeSet::new(),
             introduced: BTreeSet::new(),
-            baffled: BTreeSet::new(),
+            got_unreadable: BTreeSet::new(),
             heard: LastHeard::new(),
             next_call: 0,
             authorization: None,
@@ -478,7 +478,7 @@ impl Inner {
     }
 
     /// Delivers a successful call once more later, if a rule says so.
-    fn maybe_again(&mut self, parcel: Parcel) {
+    fn maybe_replay(&mut self, parcel: Parcel) {
         if let Some(after) = self.post.rules.replays(&mut self.post.rng) {
             capstan_model::sometimes!("an answered call is delivered again");
             self.post.send_late(after, parcel);
@@ -496,7 +496,7 @@ impl Inner {
     }
 
     /// Refuses the call of a client if the node has started but does not serve yet, because it has no socket then.
-    fn refuse_unless_heard(&mut self, to: Place, incarnation_no: u64, call: u64) {
+    fn refuse_if_starting(&mut self, to: Place, incarnation_no: u64, call: u64) {
         let starts = self
             .stations
             .get(&to)

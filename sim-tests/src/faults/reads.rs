@@ -86,9 +86,9 @@ impl ReadFault {
             }
             Self::ReadsBesideLearners => {
                 let voters = strike.world.machines.oracle.voters();
-                let votes = |node: &Place| voters.iter().any(|set| set.contains(node));
+                let is_voter = |node: &Place| voters.iter().any(|set| set.contains(node));
                 let (majority, mut minority): (Vec<Place>, Vec<Place>) =
-                    followers.into_iter().partition(votes);
+                    followers.into_iter().partition(is_voter);
                 let Some(writer) = majority.first().copied() else { return };
                 minority.push(leader);
                 net.begin(strike.number, apart(&minority, &majority));
@@ -119,7 +119,7 @@ impl Strike {
             if shows_state { Some(index) } else { None }
         };
         let Some(written) = index_at(writer, Request::put(VARIABLE)).await else { return };
-        // A plan may have changed the default.
+        // Name the consistency, because a plan may have changed the default of reads.
         let linearizable = format!("{VARIABLE}?consistency=linearizable");
         let read = async |node: &Place| {
             let Some(index) = index_at(*node, Request::get(&linearizable)).await else { return };

@@ -25,8 +25,8 @@ pub struct Swarm {
 /// because a network has many kinds of faults and a clock has few.
 pub fn schedule(swarm: &Swarm) -> Vec<Planned> {
     let mut rng = SmallRng::seed_from_u64(swarm.seed);
-    let mood = Mood::draw(&mut rng);
-    let kind_odds = mood.kind_odds();
+    let density = Density::draw(&mut rng);
+    let kind_odds = density.kind_odds();
     let mut drawn: Vec<Vec<&Kind>> = Vec::new();
     for family in families() {
         let kinds: Vec<&Kind> = family.iter().filter(|_| rng.random_bool(kind_odds)).collect();
@@ -34,12 +34,12 @@ pub fn schedule(swarm: &Swarm) -> Vec<Planned> {
             drawn.push(kinds);
         }
     }
-    let (preferred, times) = mood.preferred();
+    let (preferred, times) = density.preferred();
     if let Some(one) = preferred.choose(&mut rng) {
         drawn.extend(std::iter::repeat_n(vec![*one], times));
     }
-    let gap_ms_max = rng.random_range(mood.gap_ms_max());
-    let long_odds = mood.long_odds();
+    let gap_ms_max = rng.random_range(density.gap_ms_max());
+    let long_odds = density.long_odds();
     let long_ms = 4_000..(2 * swarm.timing.owner_lost_after).as_millis() as u64;
     let mut draw = Draw { rng: SmallRng::seed_from_u64(rng.random()), nodes: swarm.nodes };
     let mut planned = Vec::new();
@@ -53,7 +53,7 @@ pub fn schedule(swarm: &Swarm) -> Vec<Planned> {
         let lasts = Duration::from_millis(rng.random_range(lasts_ms));
         let family = &drawn[rng.random_range(0..drawn.len())];
         let kind = &family[rng.random_range(0..family.len())];
-        let is_strike = mood == Mood::Crowded && rng.random_bool(STRIKE_ODDS);
+        let is_strike = density == Density::Crowded && rng.random_bool(STRIKE_ODDS);
         let fault = if is_strike { guided::somewhere(&mut draw) } else { (kind.draw)(&mut draw) };
         planned.push(Planned { at, lasts, fault });
     }
@@ -62,7 +62,7 @@ pub fn schedule(swarm: &Swarm) -> Vec<Planned> {
 
 /// The density of faults.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Mood {
+enum Density {
     /// Many short faults.
     Crowded,
     /// Few long faults: a leader declares a node lost only after it has listened undisturbed for long enough.
@@ -71,7 +71,7 @@ enum Mood {
     Staged,
 }
 
-impl Mood {
+impl Density {
     fn draw(rng: &mut SmallRng) -> Self {
         match rng.random_range(0..10) {
             0..6 => Self::Crowded,

@@ -18,19 +18,19 @@ use crate::{
 };
 
 /// A fault waits this long for the effect of its preparation.
-const WAITS: Duration = Duration::from_secs(8);
+const EFFECT_TIMEOUT: Duration = Duration::from_secs(8);
 /// A struck node is down for this long.
 const DOWN: Duration = Duration::from_millis(250);
 /// Longer than a client waits for a response.
-const BEYOND_PATIENCE: Duration = Duration::from_secs(6);
+const BEYOND_CLIENT_TIMEOUT: Duration = Duration::from_secs(6);
 /// Longer than a leaving node waits until others have its work.
-const PATIENCE_OF_LEAVING: Duration = Duration::from_secs(15);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(15);
 /// A process that runs for this long is still running when its node begins to leave.
 const LONG_RUN: Duration = Duration::from_secs(1);
 /// The pause between two checks whether something was committed.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// The number of short drains in a row.
-const MOMENTS: u32 = 10;
+const SHORT_DRAINS: u32 = 10;
 /// A node that is unreachable for this much longer than the limit has been declared lost.
 const LOST_WITHIN: Duration = Duration::from_secs(3);
 
@@ -138,8 +138,8 @@ pub(super) const KINDS: &[Kind] = &[
     }),
     Kind::new(|draw| {
         let over_ms = draw.rng.random_range(-400..1_500);
-        let is_deposed = draw.rng.random_bool(0.3);
-        staged(StagedFault::CellSilent(draw.target(), over_ms, is_deposed))
+        let kills_leader = draw.rng.random_bool(0.3);
+        staged(StagedFault::CellSilent(draw.target(), over_ms, kills_leader))
     }),
     Kind::new(|draw| staged(StagedFault::DrainedWithoutRoom(draw.target()))),
 ];
@@ -176,41 +176,45 @@ impl StagedFault {
             }
             Self::InstallStruck(target, place, blow) => {
                 let node = strike.resolve(target);
-                strike.send_away(node).await;
+                strike.isolate_until_log_purged(node).await;
                 strike.ambush(place, Some(node), blow).await;
             }
             Self::InstallOfDamaged(target, odds) => {
                 let node = strike.resolve(target);
-                strike.send_away(node).await;
-                strike.under(vec![Rule::Damage(odds)], WAITS).await;
+                strike.isolate_until_log_purged(node).await;
+                strike.under(vec![Rule::Damage(odds)], EFFECT_TIMEOUT).await;
             }
             Self::LeaderDeafened => {
                 let leader = strike.resolve(Target::Leader);
                 let deaf = strike.others(leader).map(|other| Rule::Cut(other, leader)).collect();
-                strike.under(deaf, BEYOND_PATIENCE).await;
+                strike.under(deaf, BEYOND_CLIENT_TIMEOUT).await;
             }
             Self::RefusedInDoubt(target) => strike.refuse_in_doubt(target).await,
             Self::NewLifeUnacknowledged(target) => {
                 let node = strike.resolve(target);
                 strike.world.machines.strike(node, Loss::Process);
                 tokio::time::sleep(DOWN).await;
-                strike.world.machines.net.begin(strike.number, strike.cut_to(node, Channel::Heartbeat));
+                strike
+                    .world
+                    .machines
+                    .net
+                    .begin(strike.number, strike.cut_channel_to(node, Channel::Heartbeat));
                 strike.world.boot(node);
                 tokio::time::sleep(strike.lasts / 2).await;
                 operator::give_work(&strike.world).await;
                 strike.under(strike.isolate(node), strike.lost_after() + LOST_WITHIN).await;
             }
-            Self::HeardUnknowing(target, over_ms) => strike.hear_again(target, over_ms, false).await,
-            Self::HeardByNextLeader(target) => strike.hear_again(target, 1_500, true).await,
+            Self::HeardUnknowing(target, over_ms) => strike.unmute_around_loss(target, over_ms, false).await,
+            Self::HeardByNextLeader(target) => strike.unmute_around_loss(target, 1_500, true).await,
             Self::JudgedByDeposed(target, early_ms) => {
-                strike.judge_deposed(target, Duration::from_millis(early_ms)).await;
+                strike.let_deposed_leader_declare_lost(target, Duration::from_millis(early_ms)).await;
             }
             Self::WrongClockLeadsAlone(which, ahead_ms) => {
                 let leader = strike.resolve(Target::Leader);
                 let alone = strike.resolve(Target::Follower(which));
                 let machines = &strike.world.machines;
                 machines.set_clock(alone, ahead_ms);
-                machines.net.begin(strike.number, strike.cut_to(alone, Channel::Heartbeat));
+                machines.net.begin(strike.number, strike.cut_channel_to(alone, Channel::Heartbeat));
                 machines.strike(leader, Loss::Process);
                 strike.world.boot_later(leader, 8 * DOWN);
                 tokio::time::sleep(strike.lasts).await;
@@ -219,7 +223,7 @@ impl StagedFault {
             }
             Self::DrainedForMoments(target, ms) => {
                 let node = strike.resolve(target);
-                for _ in 0..MOMENTS {
+                for _ in 0..SHORT_DRAINS {
                     operator::set_drained(&strike.world, node, true).await;
                     tokio::time::sleep(Duration::from_millis(ms)).await;
                     operator::set_drained(&strike.world, node, false).await;
@@ -235,13 +239,13 @@ impl StagedFault {
                     operator::set_drained(&strike.world, node, false).await;
                 }
             }
-            Self::CellSilent(target, over_ms, is_deposed) => {
+            Self::CellSilent(target, over_ms, kills_leader) => {
                 let node = strike.resolve(target);
                 let silent_after = liveness::cell_silent_after(strike.world.timing());
                 let over = Duration::from_millis(over_ms.unsigned_abs());
                 let until = if over_ms < 0 { silent_after.saturating_sub(over) } else { silent_after + over };
                 strike.under(strike.mute(node), until).await;
-                if is_deposed {
+                if kills_leader {
                     let leader = strike.resolve(Target::Leader);
                     strike.world.machines.strike(leader, Loss::Process);
                     strike.world.boot_later(leader, DOWN);
@@ -252,15 +256,17 @@ impl StagedFault {
                 for node in strike.others(spared) {
                     operator::set_drained(&strike.world, node, true).await;
                 }
-                tokio::time::sleep(strike.lasts + WAITS).await;
+                tokio::time::sleep(strike.lasts + EFFECT_TIMEOUT).await;
                 for node in strike.others(spared) {
                     operator::set_drained(&strike.world, node, false).await;
                 }
             }
             Self::LeavesUnforwarded => strike.leave_unforwarded().await,
-            Self::ElectionStruck(place, blow) => strike.kill_for(Target::Leader, place, blow).await,
+            Self::ElectionStruck(place, blow) => {
+                strike.restart_and_strike_at(Target::Leader, place, blow).await;
+            }
             Self::AdmissionStruck(target, blow) => {
-                strike.kill_for(target, Failpoint::named("admission: committed"), blow).await;
+                strike.restart_and_strike_at(target, Failpoint::named("admission: committed"), blow).await;
             }
         }
     }
@@ -280,7 +286,7 @@ impl Strike {
     }
 
     /// A node receives nothing on one kind of connection.
-    pub(super) fn cut_to(&self, node: Place, channel: Channel) -> Vec<Rule> {
+    pub(super) fn cut_channel_to(&self, node: Place, channel: Channel) -> Vec<Rule> {
         self.others(node).map(|other| Rule::CutChannel(other, node, channel)).collect()
     }
 
@@ -294,14 +300,14 @@ impl Strike {
     }
 
     /// Cuts a node off for so long that the others may have purged the entries that it lacks.
-    async fn send_away(&self, node: Place) {
-        let away = self.world.timing().snapshot_every.min(WAITS) + self.lasts;
+    async fn isolate_until_log_purged(&self, node: Place) {
+        let away = self.world.timing().snapshot_every.min(EFFECT_TIMEOUT) + self.lasts;
         self.under(self.isolate(node), away).await;
     }
 
     /// A leader declares a node lost, although the next leader receives its messages. This must have no
     /// effect.
-    async fn judge_deposed(&self, target: Target, early: Duration) {
+    async fn let_deposed_leader_declare_lost(&self, target: Target, early: Duration) {
         let node = self.resolve(target);
         let leader = self.resolve(Target::Leader);
         if node == leader {
@@ -335,22 +341,22 @@ impl Strike {
             record.is_some_and(|record| record.leaving)
         };
         let left = tokio::task::spawn_local(operator::leave(self.clone(), node));
-        let told = async {
+        let leave_committed = async {
             while !is_leaving() {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
-        if tokio::time::timeout(DOWN * 8, told).await.is_ok() {
+        if tokio::time::timeout(DOWN * 8, leave_committed).await.is_ok() {
             let cut = self.others(node).map(|other| Rule::CutChannel(node, other, Channel::Forward));
             machines.net.begin(self.number, cut.collect());
             // The node may crash before.
-            let _ = tokio::time::timeout(PATIENCE_OF_LEAVING, left).await;
+            let _ = tokio::time::timeout(LEAVE_TIMEOUT, left).await;
             machines.net.end(self.number);
         }
     }
 
     /// Kills a node and starts it again. Strikes the first node that passes a place then.
-    async fn kill_for(&self, target: Target, place: Failpoint, blow: Blow) {
+    async fn restart_and_strike_at(&self, target: Target, place: Failpoint, blow: Blow) {
         let node = self.resolve(target);
         self.world.machines.strike(node, Loss::Process);
         self.world.boot_later(node, DOWN);
@@ -360,7 +366,7 @@ impl Strike {
     /// Waits at a failpoint, for one node or for the first that passes.
     async fn ambush(&self, place: Failpoint, node: Option<Place>, blow: Blow) {
         self.lay(place, node, 0, blow);
-        tokio::time::sleep(WAITS).await;
+        tokio::time::sleep(EFFECT_TIMEOUT).await;
         probes::lift(self.number);
     }
 
@@ -379,7 +385,7 @@ impl Strike {
         self.depose(leader).await;
         let name = truncation().name();
         probes::lay(self.number, Ambush { name, node: Some(leader), spares: 0, blow });
-        if tokio::time::timeout(WAITS, truncated).await.is_ok() {
+        if tokio::time::timeout(EFFECT_TIMEOUT, truncated).await.is_ok() {
             tokio::time::sleep(after).await;
             self.world.machines.strike(leader, loss);
             self.world.boot_later(leader, DOWN);
@@ -397,9 +403,9 @@ impl Strike {
         }
         let machines = &self.world.machines;
         machines.disk(node).set_speed(disk::slow(6_000));
-        self.under(self.cut_to(node, Channel::Forward), Duration::from_millis(1_200)).await;
+        self.under(self.cut_channel_to(node, Channel::Forward), Duration::from_millis(1_200)).await;
         machines.disk(leader).set_room(Some(10_000));
-        tokio::time::sleep(BEYOND_PATIENCE).await;
+        tokio::time::sleep(BEYOND_CLIENT_TIMEOUT).await;
         machines.disk(leader).set_room(None);
         machines.disk(node).set_speed(DiskSpeed::default());
         self.check_trust(leader);
@@ -407,24 +413,29 @@ impl Strike {
 
     /// Renews the lease of a node that is being declared lost, and keeps it from learning that. It then runs
     /// something only if it got the work while the others received nothing from it.
-    async fn hear_again(&self, target: Target, over_ms: i64, leader_dies: bool) {
-        const UNKNOWING: Duration = Duration::from_millis(600);
+    async fn unmute_around_loss(&self, target: Target, over_ms: i64, leader_dies: bool) {
+        const CUT_BEFORE_LOSS: Duration = Duration::from_millis(600);
         let node = self.resolve(target);
         let net = &self.world.machines.net;
-        self.under(self.mute(node), self.lost_after().saturating_sub(UNKNOWING)).await;
+        self.under(self.mute(node), self.lost_after().saturating_sub(CUT_BEFORE_LOSS)).await;
         self.set_speeds(&disk::slow(1_000));
         let world = self.world.clone();
         drop(tokio::task::spawn_local(async move { operator::give_work(&world).await }));
-        let unknowing = self.cut_to(node, Channel::Raft);
-        net.begin(self.number, [self.mute(node), unknowing.clone()].concat());
+        let raft_cut = self.cut_channel_to(node, Channel::Raft);
+        net.begin(self.number, [self.mute(node), raft_cut.clone()].concat());
         let over = Duration::from_millis(over_ms.unsigned_abs());
-        tokio::time::sleep(if over_ms < 0 { UNKNOWING.saturating_sub(over) } else { UNKNOWING + over }).await;
+        tokio::time::sleep(if over_ms < 0 {
+            CUT_BEFORE_LOSS.saturating_sub(over)
+        } else {
+            CUT_BEFORE_LOSS + over
+        })
+        .await;
         if leader_dies {
             let leader = self.resolve(Target::Leader);
             self.world.machines.strike(leader, Loss::Process);
             self.world.boot_later(leader, DOWN);
         }
-        net.begin(self.number, unknowing);
+        net.begin(self.number, raft_cut);
         tokio::time::sleep(LOST_WITHIN).await;
         net.end(self.number);
         self.set_speeds(&DiskSpeed::default());

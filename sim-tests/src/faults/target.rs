@@ -22,22 +22,22 @@ impl Target {
     pub(super) fn resolve(self, world: &World) -> Place {
         let nodes: Vec<Place> = world.machines.net.nodes().collect();
         let leader = world.machines.leader().filter(|leader| nodes.contains(leader));
-        let leader = leader.unwrap_or_else(|| *nth(&nodes, 0).expect("a world has nodes"));
+        let leader = leader.unwrap_or_else(|| *nth_wrapping(&nodes, 0).expect("a world has nodes"));
         match self {
             Self::Leader | Self::Visitor => leader,
             // A shrunk plan may have fewer nodes than the schedule was generated for.
-            Self::Node(node) => *nth(&nodes, node - 1).expect("a world has nodes"),
-            Self::Worker(which) => {
-                *nth(&world.machines.workers(), which).or(nth(&nodes, which)).expect("a world has nodes")
-            }
+            Self::Node(node) => *nth_wrapping(&nodes, node - 1).expect("a world has nodes"),
+            Self::Worker(which) => *nth_wrapping(&world.machines.workers(), which)
+                .or(nth_wrapping(&nodes, which))
+                .expect("a world has nodes"),
             Self::Follower(which) => {
                 let others: Vec<Place> = nodes.into_iter().filter(|node| *node != leader).collect();
-                nth(&others, which).copied().unwrap_or(leader)
+                nth_wrapping(&others, which).copied().unwrap_or(leader)
             }
         }
     }
 }
 
-fn nth(nodes: &[Place], which: u64) -> Option<&Place> {
+fn nth_wrapping(nodes: &[Place], which: u64) -> Option<&Place> {
     nodes.iter().cycle().nth(usize::try_from(which).expect("a small number"))
 }

@@ -21,13 +21,13 @@ use crate::{disk::Loss, net::Place, restart_load::Mishap};
 /// A worker that is partitioned for this much longer than the limit has been declared lost.
 const LOST_WITHIN: Duration = Duration::from_secs(3);
 /// A fault waits for reports this much longer than it lasts.
-const WAITS_LONGER: Duration = Duration::from_secs(6);
+const EXTRA_WAIT: Duration = Duration::from_secs(6);
 /// The connections of all workers break this often while a server lags.
 const RECONNECTIONS: usize = 4;
 /// Gateways serve with a lag of up to five seconds.
 const RECONNECTS_EVERY: Duration = Duration::from_secs(1);
 
-/// Each number chooses a worker, counted round.
+/// Each number chooses a worker, modulo the number of workers.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, EnumMessage, IntoStaticStr)]
 #[strum(prefix = "fault: ", serialize_all = "kebab-case")]
 pub enum WorkerFault {
@@ -52,18 +52,20 @@ pub enum WorkerFault {
 }
 
 pub(super) const KINDS: &[Kind] = &[
-    Kind::new(|draw| Fault::Worker(WorkerFault::GatewayLost(number(draw)))),
-    Kind::new(|draw| Fault::Worker(WorkerFault::GatewayLags(number(draw)))),
+    Kind::new(|draw| Fault::Worker(WorkerFault::GatewayLost(random_worker(draw)))),
+    Kind::new(|draw| Fault::Worker(WorkerFault::GatewayLags(random_worker(draw)))),
     Kind::new(|_| Fault::Worker(WorkerFault::ApartWithGateway)),
     Kind::new(|_| Fault::Worker(WorkerFault::RunnerApart)),
-    Kind::new(|draw| Fault::Worker(WorkerFault::BreaksAfterCommit(number(draw)))),
-    Kind::new(|draw| Fault::Worker(WorkerFault::Copied(number(draw)))),
+    Kind::new(|draw| Fault::Worker(WorkerFault::BreaksAfterCommit(random_worker(draw)))),
+    Kind::new(|draw| Fault::Worker(WorkerFault::Copied(random_worker(draw)))),
     Kind::new(|draw| Fault::Worker(WorkerFault::AllWorkersApart(draw.log_uniform(1e3, 2e4) as u64))),
-    Kind::new(|draw| Fault::Worker(WorkerFault::Alarm(number(draw), draw.log_uniform(5e3, 2e4) as u64))),
+    Kind::new(|draw| {
+        Fault::Worker(WorkerFault::Alarm(random_worker(draw), draw.log_uniform(5e3, 2e4) as u64))
+    }),
 ];
 
-/// The places that a worker passes.
-const OF_HOSTS: &[&str] = &[
+/// The failpoints that a worker passes.
+const HOST_FAILPOINTS: &[&str] = &[
     "try: claimed, not started",
     "try: started",
     "try: ended, not reported",
@@ -72,13 +74,13 @@ const OF_HOSTS: &[&str] = &[
     "instance: ended, not reported",
 ];
 
-fn number(draw: &mut Draw) -> u64 {
+fn random_worker(draw: &mut Draw) -> u64 {
     draw.rng.random_range(0..8)
 }
 
 /// A fault that servers have too, at a worker.
 pub(super) fn of_machines(draw: &mut Draw) -> Fault {
-    let target = Target::Worker(number(draw));
+    let target = Target::Worker(random_worker(draw));
     let ms = draw.log_uniform(1e3, 2e4) as u64;
     let spares = draw.rng.random_range(0..3);
     match draw.rng.random_range(0..19) {
@@ -101,7 +103,7 @@ pub(super) fn of_machines(draw: &mut Draw) -> Fault {
         15 => Fault::Operator(OperatorFault::Restart(target, ms / 4, Mishap::None)),
         16 => Fault::Operator(OperatorFault::Restart(target, ms / 4, Mishap::draw(&mut draw.rng))),
         17 => {
-            let place = staged::one_of(draw, OF_HOSTS);
+            let place = staged::one_of(draw, HOST_FAILPOINTS);
             let blow = staged::blow(draw);
             Fault::Guided(GuidedFault::StrikeAt { place, whom: Some(target), spares, blow })
         }
@@ -128,12 +130,14 @@ impl WorkerFault {
                 strike.stop_node(gateway, Loss::Process);
                 strike.under(apart(&[chosen(which)], &servers), timing.silent_after() * 3 / 2).await;
             }
-            Self::GatewayLags(which) => strike.lag(strike.resolve(Target::Follower(which)), &workers).await,
-            Self::ApartWithGateway => strike.runner_apart(timing, true).await,
-            Self::RunnerApart => strike.runner_apart(timing, false).await,
+            Self::GatewayLags(which) => {
+                strike.steer_workers_to_laggard(strike.resolve(Target::Follower(which)), &workers).await;
+            }
+            Self::ApartWithGateway => strike.partition_busy_worker(timing, true).await,
+            Self::RunnerApart => strike.partition_busy_worker(timing, false).await,
             Self::BreaksAfterCommit(which) => {
-                // It never ends by itself.
-                let _ = timeout(strike.lasts + WAITS_LONGER, strike.break_after_commits(chosen(which))).await;
+                // `break_after_commits` loops for ever, so the timeout always ends it.
+                let _ = timeout(strike.lasts + EXTRA_WAIT, strike.break_after_commits(chosen(which))).await;
             }
             Self::Copied(which) => {
                 // A copy that is not refused has taken the place of the worker. Its operator then ends it.
@@ -169,8 +173,8 @@ impl Drop for RaisedAlarm {
 
 impl Strike {
     /// Keeps entries from a server while all workers reconnect. Then leaves it as the only one that they reach.
-    async fn lag(&self, laggard: Place, workers: &[Place]) {
-        let lagging = self.cut_to(laggard, Channel::Raft);
+    async fn steer_workers_to_laggard(&self, laggard: Place, workers: &[Place]) {
+        let lagging = self.cut_channel_to(laggard, Channel::Raft);
         let net = &self.world.machines.net;
         // A worker gets the newest index from one server, and may choose the laggard next.
         for _ in 0..RECONNECTIONS {
@@ -184,7 +188,7 @@ impl Strike {
     }
 
     /// Partitions a busy worker until it is declared lost. With `has_gateway`, its gateway is on its side.
-    async fn runner_apart(&self, timing: WorkerTiming, has_gateway: bool) {
+    async fn partition_busy_worker(&self, timing: WorkerTiming, has_gateway: bool) {
         let machines = &self.world.machines;
         let silence = timing.lost_after + LOST_WITHIN;
         let Some(worker) = self.runner_among(silence, |node| machines.is_worker(node)).await else { return };

@@ -105,7 +105,7 @@ impl Contents {
     fn new(rootfs: &Arc<str>, env: &[EnvVar], sandbox: &Sandbox, bindings: Option<Arc<Bindings>>) -> Self {
         let entrypoint = sandbox.container.as_ref().and_then(|container| container.entrypoint.clone());
         let mounts = sandbox.volumes.iter().map(|mount| launcher::mount(&mount.path, mount.read_only));
-        let options = env.iter().map(variable).chain(mounts).collect();
+        let options = env.iter().map(env_assignment).chain(mounts).collect();
         Self { rootfs: Arc::clone(rootfs), options, entrypoint: entrypoint.unwrap_or_default(), bindings }
     }
 }
@@ -294,7 +294,7 @@ impl Drivers for SimDrivers {
 impl SimDriver {
     fn options(&self, process: &Process) -> Arc<[String]> {
         let mut options = vec![format!("user={} dir={}", process.user, process.dir)];
-        options.extend(process.env.iter().map(variable).chain(self.contents.options.clone()));
+        options.extend(process.env.iter().map(env_assignment).chain(self.contents.options.clone()));
         if let Some(secrets) = self.secrets.get() {
             options.extend(secrets.variables.iter().map(|(name, value)| format!("{name}={value}")));
             options.extend(launcher::secret_files(secrets));
@@ -346,10 +346,10 @@ impl Driver for SimDriver {
         let start = Box::new(UnitStart { options: self.options(&process), number, process, end });
         let answered = self.ask(|response| Order::Start(start, response));
         async move {
-            let started = answered.await.map_err(|_| DriverError::Process(lost()))?;
+            let started = answered.await.map_err(|_| DriverError::Process(guardian_gone()))?;
             let is_executed = started?;
             let executed = ready(is_executed).boxed();
-            let end = ended.map(|end| end.unwrap_or_else(|_| ProcessEnd::Failed(lost()))).boxed();
+            let end = ended.map(|end| end.unwrap_or_else(|_| ProcessEnd::Failed(guardian_gone()))).boxed();
             Ok(RunningProcess { process: number, executed, end })
         }
         .boxed()
@@ -394,17 +394,17 @@ impl Driver for SimDriver {
             match listens.await {
                 Ok(true) => Ok(()),
                 Ok(false) => Err(DriverError::Process("connection refused".to_owned())),
-                Err(_) => Err(DriverError::Process(lost())),
+                Err(_) => Err(DriverError::Process(guardian_gone())),
             }
         }
         .boxed()
     }
 }
 
-fn variable(variable: &EnvVar) -> String {
+fn env_assignment(variable: &EnvVar) -> String {
     format!("{}={}", variable.name, variable.value)
 }
 
-fn lost() -> String {
+fn guardian_gone() -> String {
     "the guardian is gone".to_owned()
 }

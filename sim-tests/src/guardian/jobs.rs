@@ -16,8 +16,8 @@ use rand::RngExt;
 use tokio::time::Instant;
 
 use super::{
-    Guardian, HEED_MAX, KILLED_MAX, Post, SIGKILL, SIGTERM, START_MAX, ignores_lease, launcher, program,
-    stand_in,
+    Guardian, KILLED_MAX, Post, SIGKILL, SIGNAL_DELAY_MAX, SIGTERM, START_MAX, ignores_lease, launcher,
+    program, stand_in,
 };
 use crate::processes::Process;
 
@@ -30,7 +30,7 @@ pub(super) struct Child {
     stdout: String,
     /// The number of bytes that it wrote before `stdout`.
     flooded: u64,
-    is_deaf: bool,
+    ignores_sigterm: bool,
     job_data: JsonMap,
     pub(super) ends_at: Instant,
     end: End,
@@ -47,7 +47,7 @@ impl Guardian {
             return response;
         }
         let Some(owner) = self.owner else { return StartResponse::NotBegun };
-        if self.purges() || !self.has_lease() {
+        if self.is_killing_jobs() || !self.has_lease() {
             sometimes!("a process start is refused without a lease");
             return StartResponse::LeaseOver;
         }
@@ -58,11 +58,12 @@ impl Guardian {
         let given = launcher::given(spec, launch);
         let is_spawned = !self.rng.random_ratio(scarcity.load(Ordering::Relaxed), 1_000);
         let course = match stand_ins {
-            _ if !is_spawned => Err(program::not_made(&mut self.rng)),
+            _ if !is_spawned => Err(program::spawn_failure(&mut self.rng)),
             Some(stand_ins) => Ok(stand_in::step_course(stand_ins, oracle, key, launch, &mut self.rng)),
-            None => program::course(spec).map(|course| launcher::surround(key, launch, &given, course)),
+            None => program::course(spec)
+                .map(|course| launcher::add_launcher_effects(key, launch, &given, course)),
         };
-        let is_deaf = course.as_ref().is_ok_and(|course| course.is_deaf);
+        let ignores_sigterm = course.as_ref().is_ok_and(|course| course.ignores_sigterm);
         let starting = self.rng.random_range(Duration::ZERO..START_MAX);
         let takes = starting + course.as_ref().map_or(Duration::ZERO, |course| course.runs + course.lingers);
         let since_start = |at: Instant| {
@@ -78,7 +79,7 @@ impl Guardian {
             incarnation: owner.incarnation,
             started_us,
             foreseen_us,
-            heeds: !is_deaf,
+            heeds: !ignores_sigterm,
             grace,
             is_stopped: false,
             given,
@@ -94,7 +95,7 @@ impl Guardian {
             started_at: clock.wall(),
             stdout: course.as_ref().map(|course| course.stdout.clone()).unwrap_or_default(),
             flooded: course.as_ref().map_or(0, |course| course.flooded),
-            is_deaf,
+            ignores_sigterm,
             job_data: course.as_ref().map(|course| course.job_data.clone()).unwrap_or_default(),
             ends_at,
             end: course.map_or_else(End::NotStarted, |course| course.end),
@@ -107,17 +108,17 @@ impl Guardian {
 
     /// Sends SIGTERM to a process, unless it was signalled before, and schedules SIGKILL after the grace period.
     pub(super) fn stop(&mut self, key: &ProcessKey, grace: Duration) {
-        let heeded = self.rng.random_range(Duration::ZERO..HEED_MAX);
+        let exit_delay = self.rng.random_range(Duration::ZERO..SIGNAL_DELAY_MAX);
         let Some(child) = self.register.running_mut(key) else { return };
         let now = Instant::now();
         if child.cut.is_none() {
             child.cut = Some(KillReason::Stopped);
             self.post.processes.stopped(child.number);
-            if !child.is_deaf && now + heeded < child.ends_at {
+            if !child.ignores_sigterm && now + exit_delay < child.ends_at {
                 // After SIGTERM some programs exit with 0, in the middle of their work.
-                let is_polite = child.number.is_multiple_of(2);
-                let end = if is_polite { End::Exited(0) } else { End::Signalled(SIGTERM) };
-                child.ends_at = now + heeded;
+                let exits_with_zero = child.number.is_multiple_of(2);
+                let end = if exits_with_zero { End::Exited(0) } else { End::Signalled(SIGTERM) };
+                child.ends_at = now + exit_delay;
                 child.end = end;
             }
         }
@@ -125,8 +126,9 @@ impl Guardian {
         child.kill_at = Some(child.kill_at.map_or(grace_end, |known| known.min(grace_end)));
     }
 
-    /// Kills the processes of jobs whose deadlines have passed. With `is_over`, also all without a grace period.
-    pub(super) fn purge(&mut self, is_over: bool) {
+    /// Kills the processes of jobs whose deadlines have passed. With `has_node_ended`, also all that have no grace
+    /// period.
+    pub(super) fn kill_expired_jobs(&mut self, has_node_ended: bool) {
         let now = self.now();
         for (key, child) in self.register.all_running_mut().filter(|(_, child)| !child.is_condemned()) {
             let is_kept = self.kept.contains(&key);
@@ -134,7 +136,7 @@ impl Guardian {
             let is_late = self.kept.deadline(&key, &self.lease).is_some_and(|at| at <= now) && !is_ignored;
             sometimes!("a lease ends while processes run", is_late && !is_kept);
             sometimes!("a guardian kills a step at the end of its grace period", is_late && is_kept);
-            let ends_with_lease = is_over && !is_kept;
+            let ends_with_lease = has_node_ended && !is_kept;
             if is_late || ends_with_lease {
                 let killed_at = Instant::now() + self.rng.random_range(Duration::ZERO..KILLED_MAX);
                 child.kill(KillReason::LeaseOver, killed_at);
@@ -143,7 +145,7 @@ impl Guardian {
     }
 
     /// Whether it is killing jobs. Until they have ended, it starts none.
-    pub(super) fn purges(&self) -> bool {
+    pub(super) fn is_killing_jobs(&self) -> bool {
         self.register.running().any(|(_, child)| child.is_condemned())
     }
 

@@ -11,7 +11,7 @@ use capstan_node::work::{
 };
 use serde_json::json;
 
-use super::program::Course;
+use super::program::JobBehaviour;
 use crate::{
     processes::{Given, output_of},
     steps_load::reference,
@@ -20,7 +20,7 @@ use crate::{
 /// Returns the process inside a launcher, and its launch settings. Without a launcher, these are the defaults.
 pub(super) fn unwrap(spec: &StartSpec) -> (StartSpec, JobLaunch) {
     if !spec.args.starts_with(&Subcommand::Launch.args()) {
-        return (without_shell(spec.clone()), JobLaunch::default());
+        return (strip_shell(spec.clone()), JobLaunch::default());
     }
     let Ok(LaunchRequest::Job(mut launch)) = serde_json::from_slice(&spec.stdin) else {
         panic!("the node has sent no job")
@@ -39,7 +39,7 @@ pub(super) fn unwrap(spec: &StartSpec) -> (StartSpec, JobLaunch) {
 
     let args = launch.command.split_off(1);
     (
-        without_shell(StartSpec {
+        strip_shell(StartSpec {
             args,
             env: spec.env.clone(),
             limits: spec.limits,
@@ -50,7 +50,7 @@ pub(super) fn unwrap(spec: &StartSpec) -> (StartSpec, JobLaunch) {
 }
 
 /// Replaces a call of a shell by the command in its script. The script is only split into words.
-fn without_shell(mut spec: StartSpec) -> StartSpec {
+fn strip_shell(mut spec: StartSpec) -> StartSpec {
     if let ("bash" | "sh", [.., script, _name]) = (&*spec.program, &spec.args.clone()[..]) {
         let mut words = script.split_whitespace().map(str::to_owned);
         spec.program = words.next().unwrap_or_default();
@@ -94,7 +94,12 @@ pub(super) fn mount(path: &str, is_read_only: bool) -> String {
 
 /// A step writes the output `out`, and prints up to three lines. It does so even if it fails, as a plugin may.
 /// The variable `OUT` chooses the value.
-pub(super) fn surround(key: TryKey, launch: &JobLaunch, given: &Given, mut course: Course) -> Course {
+pub(super) fn add_launcher_effects(
+    key: TryKey,
+    launch: &JobLaunch,
+    given: &Given,
+    mut course: JobBehaviour,
+) -> JobBehaviour {
     let behaviour = reference::observe(given).map(|(_, behaviour)| behaviour);
     if let Some(behaviour) = &behaviour {
         course.runs = behaviour.takes / reference::SPEED;

@@ -22,11 +22,11 @@ use crate::instances::Unit;
 pub(super) struct Line {
     /// The incarnation of the node, counted over all nodes.
     pub(super) incarnation_no: u64,
-    pub(super) letters: mpsc::UnboundedSender<Letter>,
+    pub(super) letters: mpsc::UnboundedSender<Envelope>,
 }
 
 /// A message with its sender.
-pub(super) struct Letter {
+pub(super) struct Envelope {
     /// The incarnation of the node that sent it; `None` for the machine.
     pub(super) from: Option<u64>,
     pub(super) message: Message,
@@ -93,7 +93,7 @@ pub(super) enum Order {
 impl Line {
     pub(super) fn tell(&self, message: Message) {
         // Sending fails only after the machine has lost its power. By then this node has ended too.
-        drop(self.letters.send(Letter { from: Some(self.incarnation_no), message }));
+        drop(self.letters.send(Envelope { from: Some(self.incarnation_no), message }));
     }
 
     /// Sends a question, and waits for the response.

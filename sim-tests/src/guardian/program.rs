@@ -29,12 +29,12 @@ const FLOOD: u64 = 1 << 30;
 const LINGERS: Duration = Duration::from_millis(250);
 
 /// The behaviour of a process that runs without interruption.
-pub(super) struct Course {
+pub(super) struct JobBehaviour {
     /// Its running time.
     pub(super) runs: Duration,
     pub(super) end: End,
     /// Whether it ignores SIGTERM.
-    pub(super) is_deaf: bool,
+    pub(super) ignores_sigterm: bool,
     pub(super) stdout: String,
     /// The number of bytes that it writes before `stdout`.
     pub(super) flooded: u64,
@@ -45,7 +45,7 @@ pub(super) struct Course {
 }
 
 /// The error if a machine has no room for another process.
-pub(super) fn not_made(rng: &mut SmallRng) -> StartFailure {
+pub(super) fn spawn_failure(rng: &mut SmallRng) -> StartFailure {
     StartFailure { step: StartStep::Spawn, errno: NO_ROOM[rng.random_range(0..NO_ROOM.len())] }
 }
 
@@ -58,9 +58,9 @@ pub(super) fn not_made(rng: &mut SmallRng) -> StartFailure {
 /// `daemon` leaves a process behind, which the guardian kills before it reports the end. `forbidden` may not
 /// be executed, and other programs do not exist. Each process passes on one value under a name of its job,
 /// and one under a name that all jobs share.
-pub(super) fn course(spec: &StartSpec) -> Result<Course, StartFailure> {
-    let number = |at: usize| spec.args.get(at).and_then(|word| word.parse::<u64>().ok()).unwrap_or(0);
-    let is_deaf = match &*spec.program {
+pub(super) fn course(spec: &StartSpec) -> Result<JobBehaviour, StartFailure> {
+    let numeric_arg = |at: usize| spec.args.get(at).and_then(|word| word.parse::<u64>().ok()).unwrap_or(0);
+    let ignores_sigterm = match &*spec.program {
         "work" | "moody" | "killed" | "flood" | "chatty" | "daemon" => false,
         // The launcher asks the reference interpreter what it does.
         PROGRAM => false,
@@ -73,18 +73,18 @@ pub(super) fn course(spec: &StartSpec) -> Result<Course, StartFailure> {
         ProcessKey::Call(_) => 1,
     };
     let fails = match &*spec.program {
-        "moody" => xxh3_64(format!("{:?}", spec.key).as_bytes()) % 6 <= number(1),
-        _ => try_no <= number(1),
+        "moody" => xxh3_64(format!("{:?}", spec.key).as_bytes()) % 6 <= numeric_arg(1),
+        _ => try_no <= numeric_arg(1),
     };
     let floods = spec.program == "flood";
     let line = format!("{} {}, try {try_no}\n", spec.program, spec.args.join(" "));
-    Ok(Course {
-        runs: Duration::from_millis(number(0)),
+    Ok(JobBehaviour {
+        runs: Duration::from_millis(numeric_arg(0)),
         end: End::Exited(match fails {
             true if spec.program == "killed" => EXIT_KILLED,
             fails => i32::from(fails),
         }),
-        is_deaf,
+        ignores_sigterm,
         stdout: if floods { line.repeat(STREAM_BYTES_MAX / line.len()) } else { line },
         flooded: if floods { FLOOD } else { 0 },
         lingers: if spec.program == "daemon" { LINGERS } else { Duration::ZERO },
@@ -100,12 +100,12 @@ pub(super) fn course(spec: &StartSpec) -> Result<Course, StartFailure> {
 }
 
 /// The behaviour of a process of an instance or a task that runs without interruption.
-pub(super) struct UnitCourse {
+pub(super) struct UnitBehaviour {
     /// Its running time.
     pub(super) runs: Duration,
     pub(super) end: ProcessEnd,
     /// Whether it ignores SIGTERM.
-    pub(super) is_deaf: bool,
+    pub(super) ignores_sigterm: bool,
     /// Whether it is a health check.
     pub(super) is_check: bool,
     /// The time in which it accepts connections, counted from its start.
@@ -117,8 +117,8 @@ pub(super) const FOR_EVER: Duration = Duration::from_secs(100_000_000);
 /// The running time of a health check, and of programs that end at once.
 pub(super) const AT_ONCE: Duration = Duration::from_millis(5);
 
-/// Decides in advance what a process of an instance or a task does. `checked` is the number of earlier health
-/// checks.
+/// Decides in advance what a process of an instance or a task does. `earlier_checks` counts its health
+/// checks so far.
 ///
 /// `serve` runs until SIGTERM, and `stubborn` until SIGKILL. `crashy MS` serves in one of two instances, and
 /// exits with 1 within MS milliseconds in the others. `quits` exits with 0 at once. `work MS STATUS` runs for
@@ -128,8 +128,8 @@ pub(super) const AT_ONCE: Duration = Duration::from_millis(5);
 /// `page LATE SICK` runs until SIGTERM. It accepts connections after LATE milliseconds, and for SICK
 /// milliseconds, or for ever if SICK is zero. `head` prints the content of a result file. Other programs do
 /// not exist.
-pub(super) fn unit_course(process: &Process, guid: u128, checked: u32) -> UnitCourse {
-    let number = |at: usize| process.args.get(at).and_then(|word| word.parse::<u64>().ok()).unwrap_or(0);
+pub(super) fn unit_course(process: &Process, guid: u128, earlier_checks: u32) -> UnitBehaviour {
+    let numeric_arg = |at: usize| process.args.get(at).and_then(|word| word.parse::<u64>().ok()).unwrap_or(0);
     let draw = xxh3_64(&guid.to_le_bytes());
     let exited = |status| {
         let is_held = process.keep == Keep::Held && &*process.path == "head";
@@ -137,28 +137,34 @@ pub(super) fn unit_course(process: &Process, guid: u128, checked: u32) -> UnitCo
         ProcessEnd::Exited { status, out_of_memory: false, held }
     };
     let is_sick = {
-        let late = number(0);
-        let sick = number(1);
-        let checked = u64::from(checked);
-        checked < late || (sick > 0 && checked - late >= sick)
+        let late = numeric_arg(0);
+        let sick = numeric_arg(1);
+        let earlier_checks = u64::from(earlier_checks);
+        earlier_checks < late || (sick > 0 && earlier_checks - late >= sick)
     };
     let millis = Duration::from_millis;
     let (runs, end) = match &*process.path {
         "serve" | "stubborn" | "page" => (FOR_EVER, exited(0)),
         "crashy" if draw.is_multiple_of(2) => (FOR_EVER, exited(0)),
-        "crashy" => (millis(draw % number(0).max(1)), exited(1)),
+        "crashy" => (millis(draw % numeric_arg(0).max(1)), exited(1)),
         "quits" | "head" => (AT_ONCE, exited(0)),
-        "work" | "deaf" => (millis(number(0)), exited(i32::try_from(number(1)).unwrap_or(1))),
-        "flaky" => (AT_ONCE + millis(number(0)), exited(i32::from(checked % 2 == 1))),
+        "work" | "deaf" => (millis(numeric_arg(0)), exited(i32::try_from(numeric_arg(1)).unwrap_or(1))),
+        "flaky" => (AT_ONCE + millis(numeric_arg(0)), exited(i32::from(earlier_checks % 2 == 1))),
         "check" => (AT_ONCE, exited(i32::from(is_sick))),
         _ => (Duration::ZERO, ProcessEnd::Failed("no such program".to_owned())),
     };
-    let is_deaf = matches!(&*process.path, "stubborn" | "deaf");
+    let ignores_sigterm = matches!(&*process.path, "stubborn" | "deaf");
     let listens = (&*process.path == "page").then(|| {
-        let late = millis(number(0));
-        let sick = millis(number(1));
+        let late = millis(numeric_arg(0));
+        let sick = millis(numeric_arg(1));
         let listens_for = if sick.is_zero() { FOR_EVER } else { sick };
         late..late + listens_for
     });
-    UnitCourse { runs, end, is_deaf, is_check: matches!(&*process.path, "check" | "flaky"), listens }
+    UnitBehaviour {
+        runs,
+        end,
+        ignores_sigterm,
+        is_check: matches!(&*process.path, "check" | "flaky"),
+        listens,
+    }
 }

@@ -13,7 +13,7 @@ use rand::rngs::SmallRng;
 
 use super::{
     images,
-    program::{AT_ONCE, Course, FOR_EVER, UnitCourse},
+    program::{AT_ONCE, FOR_EVER, JobBehaviour, UnitBehaviour},
 };
 use crate::{instances::Unit, oracle::Oracle, trial::StandIns};
 
@@ -28,17 +28,17 @@ pub(super) fn step_course(
     key: TryKey,
     launch: &JobLaunch,
     rng: &mut SmallRng,
-) -> Course {
+) -> JobBehaviour {
     let state = oracle.committed_state();
     // A partitioned node may start a try whose request has ended.
     let job = state.requests.get(&key.request).and_then(|live| live.job(key.job));
     let stand_in = job.and_then(|(spec, _)| stand_ins.programs.steps.get(&spec.name));
     let stand_in = stand_in.cloned().unwrap_or_default();
     let fails = stand_ins.fails(stand_in.failure_rate, rng);
-    Course {
+    JobBehaviour {
         runs: stand_in.takes,
         end: End::Exited(if fails { EXIT_FAILED } else { 0 }),
-        is_deaf: false,
+        ignores_sigterm: false,
         stdout: String::new(),
         flooded: 0,
         lingers: Duration::ZERO,
@@ -65,18 +65,18 @@ pub(super) fn unit_course(
     process: &Process,
     is_serving: bool,
     rng: &mut SmallRng,
-) -> UnitCourse {
+) -> UnitBehaviour {
     let stand_in = stand_ins.programs.services.get(unit.guid().as_str()).cloned().unwrap_or_default();
-    let ending = |runs, status| UnitCourse {
+    let ending = |runs, status| UnitBehaviour {
         runs,
         end: ProcessEnd::Exited { status, out_of_memory: false, held: Vec::new() },
-        is_deaf: false,
+        ignores_sigterm: false,
         is_check: false,
         listens: None,
     };
     let is_check = process.step.is_none();
     if is_check {
-        return UnitCourse { is_check, ..ending(AT_ONCE, if is_serving { 0 } else { EXIT_FAILED }) };
+        return UnitBehaviour { is_check, ..ending(AT_ONCE, if is_serving { 0 } else { EXIT_FAILED }) };
     }
     if stand_in.setup_commands.contains(&(process.path.clone(), process.args.clone())) {
         return ending(SETUP_TIME, 0);
@@ -84,5 +84,5 @@ pub(super) fn unit_course(
     if stand_ins.fails(stand_in.failure_rate, rng) {
         return ending(stand_in.starts_in, EXIT_FAILED);
     }
-    UnitCourse { listens: Some(stand_in.starts_in..FOR_EVER), ..ending(FOR_EVER, 0) }
+    UnitBehaviour { listens: Some(stand_in.starts_in..FOR_EVER), ..ending(FOR_EVER, 0) }
 }

@@ -16,9 +16,9 @@ use rand::{RngExt, rngs::SmallRng};
 use tokio::{sync::oneshot, time::Instant};
 
 use super::{
-    HEED_MAX, KILLED_MAX, Post, SIGKILL, SIGTERM, START_MAX,
+    KILLED_MAX, Post, SIGKILL, SIGNAL_DELAY_MAX, SIGTERM, START_MAX,
     line::Order,
-    program::{UnitCourse, unit_course},
+    program::{UnitBehaviour, unit_course},
     stand_in,
 };
 use crate::instances::{EndedBy, Owner, Unit, UnitProcess};
@@ -71,7 +71,7 @@ struct Child {
     /// Its number in the table of instances.
     number: u64,
     step: Option<u64>,
-    is_deaf: bool,
+    ignores_sigterm: bool,
     /// The time in which it accepts connections.
     listens: Option<Range<Instant>>,
     ends_at: Instant,
@@ -79,7 +79,7 @@ struct Child {
     by: EndedBy,
     /// Whether it was killed with all others of its instance or its machine.
     is_doomed: bool,
-    told: oneshot::Sender<ProcessEnd>,
+    end_sender: oneshot::Sender<ProcessEnd>,
 }
 
 impl Units {
@@ -113,7 +113,7 @@ impl Units {
     }
 
     /// Carries out an order of the present incarnation.
-    pub(super) fn obey(&mut self, post: &Post, rng: &mut SmallRng, owner: Owner, guid: u128, order: Order) {
+    pub(super) fn handle(&mut self, post: &Post, rng: &mut SmallRng, owner: Owner, guid: u128, order: Order) {
         match order {
             Order::Open(unit, ports, bindings) => self.open(post, owner, guid, unit, ports, bindings),
             Order::Start(start, to) => answer(to, self.start(post, rng, owner, guid, *start)),
@@ -169,7 +169,7 @@ impl Units {
         guid: u128,
         start: UnitStart,
     ) -> Result<bool, DriverError> {
-        let UnitStart { number, process, options, end: told } = start;
+        let UnitStart { number, process, options, end: end_sender } = start;
         let is_serving = self.listens(guid);
         let open = self.open.get_mut(&guid).ok_or(DriverError::Ended)?;
         open.last_number = open.last_number.max(number.0);
@@ -178,7 +178,7 @@ impl Units {
             if let Some(end) = open.ended.get(&step) {
                 sometimes!("a restarted node learns how a step has ended");
                 let is_executed = !matches!(end, ProcessEnd::Failed(_));
-                answer(told, end.clone());
+                answer(end_sender, end.clone());
                 return Ok(is_executed);
             }
             let running = self.children.range(keys_of(guid)).find(|(_, child)| child.step == Some(step));
@@ -187,7 +187,7 @@ impl Units {
             if let Some(child) = continued {
                 sometimes!("a restarted node continues a step that runs");
                 let is_executed = !matches!(child.end, ProcessEnd::Failed(_));
-                self.children.insert((guid, number), Child { told, ..child });
+                self.children.insert((guid, number), Child { end_sender, ..child });
                 return Ok(is_executed);
             }
         }
@@ -196,7 +196,7 @@ impl Units {
             post.instances.refused(&open.unit);
             return Err(DriverError::Process("no room for another process".to_owned()));
         }
-        let UnitCourse { runs, end, is_deaf, is_check, listens } = match &post.stand_ins {
+        let UnitBehaviour { runs, end, ignores_sigterm, is_check, listens } = match &post.stand_ins {
             Some(stand_ins) => stand_in::unit_course(stand_ins, &open.unit, &process, is_serving, rng),
             None => unit_course(&process, guid, open.checks),
         };
@@ -221,13 +221,13 @@ impl Units {
         let child = Child {
             number: post.instances.started(entry),
             step,
-            is_deaf,
+            ignores_sigterm,
             listens: listens.map(|times| now + times.start..now + times.end),
             ends_at: now + rng.random_range(Duration::ZERO..START_MAX) + runs,
             end,
             by: EndedBy::Itself,
             is_doomed: false,
-            told,
+            end_sender,
         };
         self.children.insert((guid, number), child);
         Ok(is_executed)
@@ -235,10 +235,10 @@ impl Units {
 
     /// Signals a process, if it still runs.
     fn signal(&mut self, rng: &mut SmallRng, process: (u128, ProcessNo), signal: Signal) {
-        let dies = Instant::now() + rng.random_range(Duration::ZERO..HEED_MAX);
+        let dies = Instant::now() + rng.random_range(Duration::ZERO..SIGNAL_DELAY_MAX);
         let Some(child) = self.children.get_mut(&process) else { return };
         match signal {
-            Signal::Terminate if child.is_deaf => sometimes!("an instance ignores SIGTERM"),
+            Signal::Terminate if child.ignores_sigterm => sometimes!("an instance ignores SIGTERM"),
             Signal::Terminate => child.die(dies, SIGTERM, EndedBy::Cell),
             Signal::Kill => child.die(dies, SIGKILL, EndedBy::Cell),
         }
@@ -261,7 +261,7 @@ impl Units {
     /// Kills all processes of an instance. `gone` is notified once all have ended.
     fn end(&mut self, rng: &mut SmallRng, guid: u128, gone: oneshot::Sender<()>) {
         for (_, child) in self.children.range_mut(keys_of(guid)) {
-            child.doom(Instant::now() + rng.random_range(Duration::ZERO..HEED_MAX), EndedBy::Cell);
+            child.doom(Instant::now() + rng.random_range(Duration::ZERO..SIGNAL_DELAY_MAX), EndedBy::Cell);
         }
         self.open.remove(&guid);
         self.ending.entry(guid).or_default().push(gone);
@@ -274,20 +274,20 @@ impl Units {
         self.kill(rng, |_| true);
     }
 
-    /// Kills the processes that no other incarnation of the node can continue.
-    pub(super) fn kill_stepless(&mut self, rng: &mut SmallRng) {
+    /// Kills the processes without a step, which no other incarnation of the node can continue.
+    pub(super) fn kill_health_checks(&mut self, rng: &mut SmallRng) {
         sometimes!("a guardian keeps instances or tasks while its node is gone", self.has_open());
         self.kill(rng, |child| child.step.is_none());
     }
 
-    fn kill(&mut self, rng: &mut SmallRng, is_meant: impl Fn(&Child) -> bool) {
-        for child in self.children.values_mut().filter(|child| is_meant(child)) {
+    fn kill(&mut self, rng: &mut SmallRng, should_kill: impl Fn(&Child) -> bool) {
+        for child in self.children.values_mut().filter(|child| should_kill(child)) {
             child.doom(Instant::now() + rng.random_range(Duration::ZERO..KILLED_MAX), EndedBy::Machine);
         }
     }
 
     /// Delays all ends, because the machine hung.
-    pub(super) fn put_off(&mut self, by: Duration) {
+    pub(super) fn delay_ends(&mut self, by: Duration) {
         for child in self.children.values_mut() {
             child.ends_at += by;
         }
@@ -301,7 +301,7 @@ impl Units {
             if let (Some(step), Some(open)) = (child.step, self.open.get_mut(&guid)) {
                 open.ended.insert(step, child.end.clone());
             }
-            answer(child.told, child.end);
+            answer(child.end_sender, child.end);
         }
         let children = &self.children;
         let is_over = |guid: &u128| children.range(keys_of(*guid)).next().is_none();

@@ -126,7 +126,7 @@ impl Callers {
                 _ => true,
             };
         };
-        let (Some(right), Some(roles)) = (right(command), self.roles(author.credential, at)) else {
+        let (Some(right), Some(roles)) = (required_right(command), self.roles(author.credential, at)) else {
             return false;
         };
         // Clients with scoped roles write only variables.
@@ -135,8 +135,8 @@ impl Callers {
         } else {
             None
         };
-        let counted = self.roles_in(owner, roles);
-        sometimes!("a scoped role writes in its project", counted != self.roles_in(None, roles));
+        let counted = self.effective_roles(owner, roles);
+        sometimes!("a scoped role writes in its project", counted != self.effective_roles(None, roles));
         if counted.is_empty() && !roles.is_empty() {
             return false;
         }
@@ -148,8 +148,8 @@ impl Callers {
             "requests:start" | "requests:stop" => self.is_granted(author.acl.as_ref(), roles, right),
             _ if !self.is_required => true,
             "auth:admin" => false,
-            "specs:write" => has(roles, right),
-            _ => has(roles, right) || has(roles, "operator"),
+            "specs:write" => has_role(roles, right),
+            _ => has_role(roles, right) || has_role(roles, "operator"),
         }
     }
 
@@ -171,13 +171,13 @@ impl Callers {
         let first_owner = owners.next().flatten();
         let common_owner = if owners.all(|other| other == first_owner) { first_owner } else { None };
         let suffices = |role: &Arc<str>| needs.is_empty() || needs.contains(&&**role) || !self.is_required;
-        Some(self.roles_in(common_owner, &bearer.roles).iter().any(suffices))
+        Some(self.effective_roles(common_owner, &bearer.roles).iter().any(suffices))
     }
 
     /// Returns the project that owns an object, if any.
     fn owner(&self, object: ObjectName<'_>) -> Option<&str> {
         let mut existing = self.projects.iter().filter(|(_, exists)| **exists).map(|(project, _)| &**project);
-        // A longer prefix sorts later.
+        // Search from the end: of two matching names, the longer one sorts later.
         existing.rfind(|project| match object {
             ObjectName::Prefixed(name) => format!("{name}-").starts_with(&format!("{project}-")),
             ObjectName::Exact(name) => name == *project,
@@ -185,7 +185,7 @@ impl Callers {
     }
 
     /// The roles that count for the objects of a project, or for those of none.
-    fn roles_in(&self, owner: Option<&str>, roles: &[Arc<str>]) -> Vec<Arc<str>> {
+    fn effective_roles(&self, owner: Option<&str>, roles: &[Arc<str>]) -> Vec<Arc<str>> {
         let counted = |role: &Arc<str>| match role.split_once('@') {
             Some((local, project)) if self.projects.contains_key(project) => {
                 (owner == Some(project)).then(|| local.into())
@@ -236,7 +236,7 @@ impl Callers {
         }
         entries.iter().any(|entry| {
             let grants = if right == "requests:start" { entry.start } else { entry.stop };
-            has(roles, &entry.role) && (entry.admin || grants)
+            has_role(roles, &entry.role) && (entry.admin || grants)
         })
     }
 
@@ -247,7 +247,7 @@ impl Callers {
             self.done.push(Done { index, caller, token: exchange.id, right: "auth:sign-in" });
         }
         if let Some(Author { credential: Credential::Token(token), .. }) = author
-            && let (Some(bearer), Some(right)) = (self.tokens.get(token), right(command))
+            && let (Some(bearer), Some(right)) = (self.tokens.get(token), required_right(command))
         {
             self.done.push(Done { index, caller: Arc::clone(&bearer.name), token: *token, right });
         } else if let Command::Auth(AuthCommand::RecordDenial(denial)) = command
@@ -301,7 +301,7 @@ impl Callers {
                 self.tokens.retain(|other, bearer| other != id && bearer.parent != Some(*id));
                 Ok(CommandOutput::Done)
             }
-            AuthCommand::ChangePolicy(change) => self.change(change),
+            AuthCommand::ChangePolicy(change) => self.change_policy(change),
             AuthCommand::ChangeProject(change) => self.change_project(change),
             AuthCommand::RecordExec(_) | AuthCommand::RecordDenial(_) => Ok(CommandOutput::Done),
             AuthCommand::DropExpired => {
@@ -376,7 +376,7 @@ impl Callers {
         Ok(CommandOutput::TokenCreated { id: open.id })
     }
 
-    fn change(&mut self, change: &PolicyChange) -> Reply {
+    fn change_policy(&mut self, change: &PolicyChange) -> Reply {
         let is_required = change.required.unwrap_or(self.is_required);
         let mut admin_roles = change.admin_roles.clone().unwrap_or_else(|| self.admin_roles.clone());
         admin_roles.sort();
@@ -422,7 +422,7 @@ impl Callers {
     fn stores_nothing_else(&self, committed: &Committed) -> Result<(), String> {
         let may_store = |wanted: &CreateRequest| {
             committed.commands.iter().any(|(command, reply)| {
-                created(command).is_some_and(|create| create.id == wanted.id) && reply.is_ok()
+                request_to_create(command).is_some_and(|create| create.id == wanted.id) && reply.is_ok()
             })
         };
         for event in committed.workflow() {
@@ -459,7 +459,7 @@ impl Bearer {
 /// Checks that a command which stores a request has the ACL of the specs that the request was built from, if
 /// they are still kept. The error names the wrong ACL.
 pub(crate) fn carries_its_acl(author: &Author, command: &Command, specs: &SpecStore) -> Result<(), String> {
-    let Some(create) = created(command) else { return Ok(()) };
+    let Some(create) = request_to_create(command) else { return Ok(()) };
     let Some(version) = create.specs.and_then(|id| specs.version(id)) else { return Ok(()) };
     // A file that comes with its request has no ACL.
     if create.request_type.starts_with("run:") {
@@ -471,8 +471,8 @@ pub(crate) fn carries_its_acl(author: &Author, command: &Command, specs: &SpecSt
     let operators = Acl(vec![AclEntry { role: "operator".into(), admin: true, start: true, stop: true }]);
     let path = format!("{}.yaml", create.request_type);
     let has_steps = specs.files(version).any(|(file, text)| **file == *path && !text.contains("sequences:"));
-    let is_right = |acl: &Acl| *acl == expected || (has_steps && *acl == operators);
-    if author.acl.as_ref().is_some_and(is_right) {
+    let is_expected_acl = |acl: &Acl| *acl == expected || (has_steps && *acl == operators);
+    if author.acl.as_ref().is_some_and(is_expected_acl) {
         return Ok(());
     }
     let kind = &create.request_type;
@@ -480,7 +480,7 @@ pub(crate) fn carries_its_acl(author: &Author, command: &Command, specs: &SpecSt
     Err(format!("{:?} is carried for {kind}, and {id} has {expected:?}", author.acl))
 }
 
-fn created(command: &Command) -> Option<&CreateRequest> {
+fn request_to_create(command: &Command) -> Option<&CreateRequest> {
     match command {
         Command::CreateRequest(create) => Some(create),
         Command::CreateWithTerms(with_policy) => Some(&with_policy.create),
@@ -490,12 +490,12 @@ fn created(command: &Command) -> Option<&CreateRequest> {
     }
 }
 
-fn has(roles: &[Arc<str>], role: &str) -> bool {
+fn has_role(roles: &[Arc<str>], role: &str) -> bool {
     roles.iter().any(|own| **own == *role)
 }
 
 /// The right that a command needs, as the audit names it; `None` if only the cluster itself proposes it.
-fn right(command: &Command) -> Option<&'static str> {
+fn required_right(command: &Command) -> Option<&'static str> {
     Some(match command {
         Command::PutVariable { .. } | Command::DeleteVariable { .. } => "variables:write",
         Command::SetSetting(_) | Command::DrainNode { .. } | Command::UndrainNode { .. } => "cluster:write",

@@ -32,7 +32,7 @@ pub fn check(history: &[Operation]) -> Result<(), String> {
 }
 
 /// Whether an operation needs a place in the order. Stale reads and operations that did not happen need none.
-fn is_ordered(operation: &Operation) -> bool {
+fn needs_place_in_order(operation: &Operation) -> bool {
     match (&operation.call, &operation.outcome) {
         (Call::GetStale { .. } | Call::List, _)
         | (_, Outcome::NotDone | Outcome::KeyReused)
@@ -53,7 +53,8 @@ struct Search<'a> {
 
 impl<'a> Search<'a> {
     fn new(all: Vec<&'a Operation>) -> Result<Self, String> {
-        let mut operations: Vec<_> = all.iter().copied().filter(|operation| is_ordered(operation)).collect();
+        let mut operations: Vec<_> =
+            all.iter().copied().filter(|operation| needs_place_in_order(operation)).collect();
         operations.sort_by_key(|operation| (operation.invoked_us, operation.returned_us, operation.client));
         let mut writers = BTreeMap::new();
         for (number, operation) in operations.iter().enumerate() {
@@ -93,7 +94,7 @@ impl<'a> Search<'a> {
         let mut steps = 0_u64;
         let mut deepest = 0;
         loop {
-            if done.returned_are_all(&self.operations) {
+            if done.contains_all_returned(&self.operations) {
                 return Ok(());
             }
             steps += 1;
@@ -113,31 +114,31 @@ impl<'a> Search<'a> {
                         from = 0;
                     } else {
                         done.remove(step.number);
-                        from = self.after(step);
+                        from = self.next_alternative(step);
                     }
                 }
                 None => {
                     let Some((step, before)) = path.pop() else {
-                        return Err(self.story(deepest));
+                        return Err(self.describe_failure(deepest));
                     };
                     done.remove(step.number);
                     register = before;
-                    from = self.after(step);
+                    from = self.next_alternative(step);
                 }
             }
         }
     }
 
     /// The place from which to look for another order after this one.
-    fn after(&self, step: Step) -> usize {
+    fn next_alternative(&self, step: Step) -> usize {
         if step.is_only_way { self.operations.len() } else { step.number + 1 }
     }
 
     /// The next operation: one that does not change the register, or the first possible one from `from` on.
     fn next(&self, done: &Done, register: Register, from: usize) -> Option<Step> {
-        let is_kept = |(_, after): &(usize, Register)| *after == register;
+        let leaves_register_unchanged = |(_, after): &(usize, Register)| *after == register;
         if from == 0
-            && let Some((number, after)) = self.candidates(done, register).find(is_kept)
+            && let Some((number, after)) = self.candidates(done, register).find(leaves_register_unchanged)
         {
             return Some(Step { number, after, is_only_way: true });
         }
@@ -206,14 +207,14 @@ impl<'a> Search<'a> {
     }
 
     /// Describes a failed search, with the operations around the deepest position that it reached.
-    fn story(&self, deepest: usize) -> String {
+    fn describe_failure(&self, deepest: usize) -> String {
         let about = deepest.saturating_sub(8)..self.operations.len().min(deepest + 8);
-        let told: Vec<String> =
+        let lines: Vec<String> =
             self.operations[about].iter().map(|operation| format!("  {operation:?}")).collect();
         let count = self.operations.len();
         format!(
             "not linearizable; at most {deepest} of {count} operations fit, about here:\n{}",
-            told.join("\n")
+            lines.join("\n")
         )
     }
 }
@@ -258,7 +259,7 @@ impl Done {
     }
 
     /// Whether all operations with a response are in the order. The others may never have happened.
-    fn returned_are_all(&self, operations: &[&Operation]) -> bool {
+    fn contains_all_returned(&self, operations: &[&Operation]) -> bool {
         (self.first..self.count)
             .all(|number| self.contains(number) || operations[number].outcome == Outcome::Unknown)
     }

@@ -87,10 +87,10 @@ impl Registers {
             {
                 self.keys.remove(&call.scope);
             }
-            first_failure = first_failure.and(self.judge(committed, at, sent, (command, reply)));
+            first_failure = first_failure.and(self.check_reply(committed, at, sent, (command, reply)));
         }
         first_failure?;
-        self.compare(committed).map_err(|found| (NAME, found))?;
+        self.compare_variables(committed).map_err(|found| (NAME, found))?;
         self.specs.end(committed).map_err(|found| (spec_versions::NAME, found))?;
         self.callers.end(committed).map_err(|found| (callers::NAME, found))
     }
@@ -117,14 +117,14 @@ impl Registers {
     }
 
     /// Compares the response to a command with the correct one, if this model knows it.
-    fn judge(
+    fn check_reply(
         &mut self,
         committed: &Committed,
         at: Timestamp,
         sent: &Sent,
         (command, reply): (&Command, &Reply),
     ) -> Result<(), Broken> {
-        let told = || format!("index {}: {command:?} of {sent:?} is answered {reply:?}", committed.index);
+        let describe = || format!("index {}: {command:?} of {sent:?} is answered {reply:?}", committed.index);
         if command.has_natural_key() {
             if let Command::Auth(command) = command {
                 drop(self.callers.execute(command, at));
@@ -144,26 +144,30 @@ impl Registers {
                     None => self.callers.may(sent.author.as_ref(), command, at),
                 };
                 if is_allowed == is_denied {
-                    return Err((callers::NAME, told()));
+                    return Err((callers::NAME, describe()));
                 }
                 if let Some(author) = &sent.author {
                     let carried = callers::carries_its_acl(author, command, &committed.after.specs);
                     carried
                         .map_err(|found| (callers::NAME, format!("index {}: {found}", committed.index)))?;
                 }
-                if is_denied { None } else { self.answer(committed.index, at, sent, (command, reply)) }
+                if is_denied {
+                    None
+                } else {
+                    self.expected_reply(committed.index, at, sent, (command, reply))
+                }
             }
         };
         match expected {
             Some(expected) if expected != *reply => {
-                Err((name_for(command), format!("{}, and not {expected:?}", told())))
+                Err((invariant_name_for(command), format!("{}, and not {expected:?}", describe())))
             }
             _ => Ok(()),
         }
     }
 
     /// The correct response to a permitted command; `None` if this model does not know it.
-    fn answer(
+    fn expected_reply(
         &mut self,
         index: u64,
         at: Timestamp,
@@ -186,7 +190,7 @@ impl Registers {
             let credential = sent.author.as_ref().map(|author| author.credential);
             let executed = Executed { index, at, is_done: reply.is_ok(), credential };
             self.executed.entry(Arc::clone(&call.scope.key)).or_default().push(executed);
-            if !is_to_be_built_again(reply) {
+            if !is_retried_under_same_key(reply) {
                 let body_hash = call.body_hash;
                 let reply = reply.clone();
                 self.keys.insert(call.scope.clone(), Remembered { at, body_hash, reply });
@@ -234,7 +238,7 @@ impl Registers {
 
     /// Compares the variables of the state with those of this model, as far as the entry may have changed
     /// them.
-    fn compare(&self, committed: &Committed) -> Result<(), String> {
+    fn compare_variables(&self, committed: &Committed) -> Result<(), String> {
         let after = &committed.after.variables;
         let counted = (after.revision(), after.len());
         if counted != (self.revision, self.variables.len()) {
@@ -262,7 +266,7 @@ impl Registers {
 }
 
 /// The property that a wrong response to this command violates.
-fn name_for(command: &Command) -> &'static str {
+fn invariant_name_for(command: &Command) -> &'static str {
     match command {
         Command::PushSpecs(_) | Command::RevertSpecs(_) => spec_versions::NAME,
         Command::Auth(_) => callers::NAME,
@@ -276,7 +280,7 @@ fn is_denial(reply: &Reply) -> bool {
 }
 
 /// Refused for now, as when other specs are current. The node or its caller tries again under the same key.
-fn is_to_be_built_again(reply: &Reply) -> bool {
+fn is_retried_under_same_key(reply: &Reply) -> bool {
     matches!(
         reply,
         Err(Rejection::BuiltFromOtherSpecs { .. }

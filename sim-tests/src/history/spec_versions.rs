@@ -76,7 +76,7 @@ impl SpecVersions {
                 texts.insert(format!("{directory}{}", file.path), Arc::clone(&file.text));
             }
         }
-        let id = content(texts.iter().map(|(path, text)| (&**path, &**text)));
+        let id = content_hash(texts.iter().map(|(path, text)| (&**path, &**text)));
         self.parts.insert(id, parts);
         self.append(current, id)
     }
@@ -174,12 +174,12 @@ fn projects_keep_their_schedules(state: &State) -> Result<(), String> {
 
 fn newest_has_its_content(state: &State) -> Result<(), String> {
     let Some(newest) = state.specs.current() else { return Ok(()) };
-    let found = content(state.specs.files(newest).map(|(path, text)| (&**path, &**text)));
+    let found = content_hash(state.specs.files(newest).map(|(path, text)| (&**path, &**text)));
     if found == newest.id { Ok(()) } else { Err(format!("{newest:?} has the content {found}")) }
 }
 
 /// The SHA-256 over lengths and bytes of all paths and texts, as the documentation defines it.
-fn content<'a>(files: impl Iterator<Item = (&'a str, &'a str)>) -> SpecsId {
+fn content_hash<'a>(files: impl Iterator<Item = (&'a str, &'a str)>) -> SpecsId {
     let mut bytes = Vec::<u8>::new();
     for part in files.flat_map(|(path, text)| [path, text]) {
         bytes.extend(u64::try_from(part.len()).expect("texts are small").to_le_bytes());
@@ -201,7 +201,7 @@ mod tests {
     #[test]
     fn a_push_replaces_what_its_sender_saw_and_a_revert_what_is_kept() {
         let mut versions = SpecVersions::default();
-        let id = |text| content([("a.yaml", text)].into_iter());
+        let id = |text| content_hash([("a.yaml", text)].into_iter());
         let one = id("one");
         let two = id("two");
         let done = |version, changed| Ok(CommandOutput::SpecsPushed { version, changed });

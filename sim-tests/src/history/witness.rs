@@ -13,24 +13,24 @@ use crate::oracle::Oracle;
 /// Compares a history with the states of the log, with the executed writes, and with the state at the end.
 pub(crate) fn check(history: &[Operation], oracle: &Oracle, end: &State) {
     for operation in history {
-        if let Err(found) = shows_its_index(operation, oracle) {
+        if let Err(found) = check_state_at_index(operation, oracle) {
             oracle.violated("an answer shows the state at its index", found);
         }
-        if let Err(found) = oracle.with_registers(|registers| executed_as_told(operation, registers, end)) {
+        if let Err(found) = oracle.with_registers(|registers| check_executions(operation, registers, end)) {
             oracle.violated("a write is executed as its client was told, and once", found);
         }
     }
-    if let Err(found) = oracle.with_registers(|registers| time_orders_indexes(history, registers)) {
+    if let Err(found) = oracle.with_registers(|registers| check_real_time_order(history, registers)) {
         oracle.violated("what was asked after an answer is at no earlier index", found);
     }
-    for found in lost(history, end) {
+    for found in lost_writes(history, end) {
         oracle.violated("acknowledged writes are there at the end", found);
     }
 }
 
-fn shows_its_index(operation: &Operation, oracle: &Oracle) -> Result<(), String> {
+fn check_state_at_index(operation: &Operation, oracle: &Oracle) -> Result<(), String> {
     match oracle.state_at(operation.index) {
-        Some(state) => agrees(operation, &state),
+        Some(state) => check_against_state(operation, &state),
         // A call without a response has no index.
         None if operation.index == 0 => Ok(()),
         None => Err(format!("nothing is committed at its index: {operation:?}")),
@@ -39,7 +39,7 @@ fn shows_its_index(operation: &Operation, oracle: &Oracle) -> Result<(), String>
 
 /// A successful write is in the log by the index of its response. A failed one is not there. None is there
 /// twice.
-fn executed_as_told(operation: &Operation, registers: &Registers, end: &State) -> Result<(), String> {
+fn check_executions(operation: &Operation, registers: &Registers, end: &State) -> Result<(), String> {
     let Call::Put { value, .. } = &operation.call else { return Ok(()) };
     let executions = registers.executions(value);
     let done: Vec<&Execution> = executions.iter().filter(|execution| execution.done.is_some()).collect();
@@ -62,7 +62,7 @@ fn variable<'a>(state: &'a State, key: &str) -> Option<&'a Variable> {
     state.variables.get(&name)
 }
 
-fn agrees(operation: &Operation, state: &State) -> Result<(), String> {
+fn check_against_state(operation: &Operation, state: &State) -> Result<(), String> {
     let found = variable(state, &operation.key);
     let holds = match (&operation.call, &operation.outcome) {
         (Call::Get | Call::GetStale { .. }, Outcome::Absent) => found.is_none(),
@@ -92,7 +92,7 @@ fn agrees(operation: &Operation, state: &State) -> Result<(), String> {
 }
 
 /// A call sees at least the index of every earlier response, and a write gets a later one.
-fn time_orders_indexes(history: &[Operation], registers: &Registers) -> Result<(), String> {
+fn check_real_time_order(history: &[Operation], registers: &Registers) -> Result<(), String> {
     let answered = |operation: &&Operation| {
         operation.index > 0
             && !matches!(operation.outcome, Outcome::NotDone | Outcome::KeyReused | Outcome::Unknown)
@@ -124,7 +124,7 @@ fn time_orders_indexes(history: &[Operation], registers: &Registers) -> Result<(
 }
 
 /// Acknowledged writes that are gone, though no later write or deletion can have replaced them.
-fn lost(history: &[Operation], end: &State) -> Vec<String> {
+fn lost_writes(history: &[Operation], end: &State) -> Vec<String> {
     let mut newest: BTreeMap<&str, (u64, &Operation)> = BTreeMap::new();
     for operation in history {
         if let Outcome::Put { revision, .. } = operation.outcome {
@@ -182,7 +182,7 @@ mod tests {
         let put = Some((7, true));
         let put_later = Some((8, false));
         let holds = |outcome: Outcome, executions: &[(u64, Option<(u64, bool)>)]| {
-            executed_as_told(&told(outcome), &executed(executions), &State::default()).is_ok()
+            check_executions(&told(outcome), &executed(executions), &State::default()).is_ok()
         };
         let done = || Outcome::Put { revision: 7, created: true };
         assert!(holds(done(), &[(5, put)]));
@@ -210,7 +210,7 @@ mod tests {
         };
         let write = told(Outcome::Put { revision: 7, created: true });
         let history = [read, write];
-        assert!(time_orders_indexes(&history, &executed(&[(5, Some((7, true)))])).is_ok());
-        assert!(time_orders_indexes(&history, &executed(&[(4, Some((7, true)))])).is_err());
+        assert!(check_real_time_order(&history, &executed(&[(5, Some((7, true)))])).is_ok());
+        assert!(check_real_time_order(&history, &executed(&[(4, Some((7, true)))])).is_err());
     }
 }

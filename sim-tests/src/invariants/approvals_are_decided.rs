@@ -38,8 +38,8 @@ impl Invariant for ApprovalsAreDecided {
                 for event in committed.workflow() {
                     // Another invariant judges the claims.
                     drop(self.claims.record(committed.index, event));
-                    let heeded = self.heed(event);
-                    heeded.map_err(|found| format!("index {}: {found}: {event:?}", committed.index))?;
+                    let checked = self.check_event(event);
+                    checked.map_err(|found| format!("index {}: {found}: {event:?}", committed.index))?;
                 }
                 Ok(())
             }
@@ -54,7 +54,7 @@ impl Invariant for ApprovalsAreDecided {
 }
 
 impl ApprovalsAreDecided {
-    fn heed(&mut self, event: &WorkflowEvent) -> Result<(), String> {
+    fn check_event(&mut self, event: &WorkflowEvent) -> Result<(), String> {
         match event {
             WorkflowEvent::RequestCreated { request, .. } => {
                 let approvals = request.chain.jobs().iter().filter(|job| &*job.job_type == "approval");
@@ -62,9 +62,9 @@ impl ApprovalsAreDecided {
             }
             WorkflowEvent::TryStarted { request, job, try_no, .. } if self.is_approval(*request, *job) => {
                 self.waiting.insert((*request, *job), *try_no);
-                return self.may_ask(*request, *job);
+                return self.check_not_rejected(*request, *job);
             }
-            WorkflowEvent::JobReady { request, job } => return self.may_ask(*request, *job),
+            WorkflowEvent::JobReady { request, job } => return self.check_not_rejected(*request, *job),
             WorkflowEvent::ApprovalDecided { request, job, try_no, decision } => {
                 let waiting = self.waiting.get(&(*request, *job));
                 if waiting != Some(try_no) {
@@ -76,7 +76,7 @@ impl ApprovalsAreDecided {
                 self.decided = Some(decision.approved);
             }
             WorkflowEvent::TryEnded(ended) if self.is_approval(ended.request, ended.job) => {
-                return self.ended(ended);
+                return self.check_end(ended);
             }
             _ => {}
         }
@@ -88,11 +88,11 @@ impl ApprovalsAreDecided {
     }
 
     /// Fails if this approval was rejected before.
-    fn may_ask(&self, request: RequestId, job: JobPlace) -> Result<(), String> {
+    fn check_not_rejected(&self, request: RequestId, job: JobPlace) -> Result<(), String> {
         if self.rejected.contains(&(request, job)) { Err("it was rejected".to_owned()) } else { Ok(()) }
     }
 
-    fn ended(&mut self, ended: &EndedTry) -> Result<(), String> {
+    fn check_end(&mut self, ended: &EndedTry) -> Result<(), String> {
         let waited = self.waiting.remove(&(ended.request, ended.job));
         if waited != Some(ended.try_no) {
             return Err(format!("{waited:?} waits"));

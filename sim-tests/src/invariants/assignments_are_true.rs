@@ -36,32 +36,32 @@ impl Invariant for AssignmentsAreTrue {
                     return Err(format!("node {node} goes back from index {before} to {index}"));
                 }
                 match state.map(|state| Assignment::of(state, worker)) {
-                    Some(right) if right == *assignment => Ok(()),
-                    Some(right) => Err(format!(
+                    Some(expected) if expected == *assignment => Ok(()),
+                    Some(expected) => Err(format!(
                         "node {node} has updated its assignment from index {before} to {index}; {}",
-                        describe_errors(assignment, &right)
+                        describe_errors(assignment, &expected)
                     )),
                     None => Err(format!("node {node} is at index {index}, which is not committed")),
                 }
             }
-            Observation::Committed(committed) => self.changes_are_found(committed),
+            Observation::Committed(committed) => self.check_changes_are_noticed(committed),
             _ => Ok(()),
         }
     }
 }
 
 /// Names the wrong instances, or else all differences.
-fn describe_errors(assignment: &Assignment, right: &Assignment) -> String {
+fn describe_errors(assignment: &Assignment, expected: &Assignment) -> String {
     let only_in = |one: &Assignment, other: &Assignment, verb: &str| -> Vec<String> {
         let only = one.instances.iter().filter(|(guid, _)| !other.instances.contains_key(*guid));
         only.map(|(guid, it)| format!("it {verb} instance {} of {}", short_guid(*guid), it.key)).collect()
     };
-    let mut errors = only_in(assignment, right, "still has");
-    errors.extend(only_in(right, assignment, "lacks"));
+    let mut errors = only_in(assignment, expected, "still has");
+    errors.extend(only_in(expected, assignment, "lacks"));
     if errors.is_empty() {
         return format!(
             "it lacks these changes, where None is a removal: {:?}",
-            assignment.difference(right)
+            assignment.difference(expected)
         );
     }
     errors.join("; ")
@@ -69,24 +69,27 @@ fn describe_errors(assignment: &Assignment, right: &Assignment) -> String {
 
 impl AssignmentsAreTrue {
     /// Fails if an entry changes the assignment of a worker, and a gateway would not notice that.
-    fn changes_are_found(
+    fn check_changes_are_noticed(
         &mut self,
         Committed { index, before, after, .. }: &Committed,
     ) -> Result<(), String> {
         let mut known = std::mem::take(&mut self.newest);
         for (node, worker) in after.workers.iter() {
-            let Some(me) = worker.record.as_ref().map(|record| record.incarnation) else { continue };
-            let then = known.remove(&me).unwrap_or_else(|| Assignment::of(before, me));
-            let now = then.refreshed(after, me);
+            let Some(incarnation) = worker.record.as_ref().map(|record| record.incarnation) else { continue };
+            let then = known.remove(&incarnation).unwrap_or_else(|| Assignment::of(before, incarnation));
+            let now = then.refreshed(after, incarnation);
             let difference = then.difference(&now);
-            self.newest.insert(me, now);
-            // As a gateway does.
-            let is_member = || {
+            self.newest.insert(incarnation, now);
+            // A gateway notices a change if the node is among the changed ones, or one of its networks is.
+            let is_in_changed_network = || {
                 assignment::changed_networks(before, after)
                     .iter()
                     .any(|name| then.networks.contains_key(name))
             };
-            if !difference.is_empty() && !is_member() && !assignment::changed(before, after).contains(&node) {
+            if !difference.is_empty()
+                && !is_in_changed_network()
+                && !assignment::changed(before, after).contains(&node)
+            {
                 return Err(format!("index {index} changes node {node} unnoticed: {difference:?}"));
             }
         }

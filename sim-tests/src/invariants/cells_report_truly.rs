@@ -32,7 +32,7 @@ impl Invariant for CellsReportTruly {
             }
             Observation::UnitEnded { process, .. } => {
                 if let Some(running) = self.running.get_mut(&process.unit.id()) {
-                    // A restarted node may have continued it meanwhile.
+                    // Compare only the numbers: a restarted node may have become its owner meanwhile.
                     running.retain(|it| it.number != process.number);
                 }
             }

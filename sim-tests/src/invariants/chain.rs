@@ -23,23 +23,23 @@ pub(super) struct Link {
 impl Chain {
     /// Takes a step of a node's log. Fails if an entry has other bytes or another predecessor than in another
     /// log, or if its index or term cannot follow.
-    pub(super) fn heed(&mut self, node: u64, step: &StorageChange<'_>) -> Result<(), String> {
+    pub(super) fn record_change(&mut self, node: u64, step: &StorageChange<'_>) -> Result<(), String> {
         match step {
             StorageChange::LogOpened { purged, rows, .. } => {
-                self.ends_at(node, *purged);
+                self.set_last(node, *purged);
                 self.add(node, rows)
             }
             StorageChange::Appended(rows) => self.add(node, rows),
             StorageChange::Truncated(last) => {
-                self.ends_at(node, *last);
+                self.set_last(node, *last);
                 Ok(())
             }
             StorageChange::Restarted(behind) => {
-                self.ends_at(node, Some(*behind));
+                self.set_last(node, Some(*behind));
                 Ok(())
             }
             StorageChange::Purged(upto) if self.last(node).is_none_or(|last| last.index < upto.index) => {
-                self.ends_at(node, Some(*upto));
+                self.set_last(node, Some(*upto));
                 Ok(())
             }
             _ => Ok(()),
@@ -61,7 +61,7 @@ impl Chain {
             .map_while(|at| Some((at, self.link(at)?)))
     }
 
-    fn ends_at(&mut self, node: u64, last: Option<Position>) {
+    fn set_last(&mut self, node: u64, last: Option<Position>) {
         match last {
             Some(last) => self.last.insert(node, last),
             None => self.last.remove(&node),

@@ -31,14 +31,14 @@ impl Invariant for ChildrenFollowParents {
         let Observation::Committed(committed) = observation else { return Ok(()) };
         let index = committed.index;
         for event in committed.workflow() {
-            self.heed(event).map_err(|found| format!("index {index}: {found}: {event:?}"))?;
+            self.check_event(event).map_err(|found| format!("index {index}: {found}: {event:?}"))?;
         }
         self.check(committed).map_err(|found| format!("index {index}: {found}"))
     }
 }
 
 impl ChildrenFollowParents {
-    fn heed(&mut self, event: &WorkflowEvent) -> Result<(), String> {
+    fn check_event(&mut self, event: &WorkflowEvent) -> Result<(), String> {
         match event {
             WorkflowEvent::RequestCreated { request, policy, .. } => {
                 let Some(parent) = policy.parent else { return Ok(()) };
@@ -82,7 +82,8 @@ impl ChildrenFollowParents {
                 return Err(format!("request {id} has outlived its parent {parent_id}"));
             };
             // The first job of a request with `finally` has all other steps.
-            let is_closed_by_parent = parent.control.is_closing && job.0 == 1;
+            let is_first_job = job.0 == 1;
+            let is_closed_by_parent = parent.control.is_closing && is_first_job;
             let must_stop = parent.progress.stopped_at.is_some() || is_closed_by_parent;
             let is_stopping = child.progress.stopped_at.is_some() || child.control.is_closing;
             if must_stop && !is_stopping {

@@ -8,8 +8,11 @@ use capstan_raft_store::witness::StorageChange;
 use super::Invariant;
 use crate::oracle::Observation;
 
+/// The node id that stands for the replay of the log from nothing.
+const REPLAY_NODE: u64 = 0;
+
 /// The state at an index has one checksum, whether a node publishes it, keeps it as a snapshot or installs
-/// it. Node 0 is the replay of the log from nothing.
+/// it.
 #[derive(Default)]
 pub(crate) struct CommittedAgreement {
     checksums: BTreeMap<u64, (u128, u64)>,
@@ -23,8 +26,7 @@ impl Invariant for CommittedAgreement {
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         let (node, index, sum) = match observation {
             Observation::Published { node, state, .. } => (node, state.index(), state.checksum()),
-            // The replay of the log from nothing.
-            Observation::Committed(committed) => (&0, committed.index, committed.after.checksum()),
+            Observation::Committed(committed) => (&REPLAY_NODE, committed.index, committed.after.checksum()),
             Observation::Stepped {
                 node,
                 step:

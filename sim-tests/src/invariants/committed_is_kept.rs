@@ -48,15 +48,15 @@ impl Invariant for CommittedIsKept {
         }
         let Observation::Stepped { node, step, disks } = observation else { return Ok(()) };
         let leader_check = match step {
-            StorageChange::Appended(rows) => self.appending(*node, rows),
+            StorageChange::Appended(rows) => self.check_new_leader_log(*node, rows),
             _ => Ok(()),
         };
         // Another invariant judges the logs.
-        drop(self.chain.heed(*node, step));
-        self.members.entry(*node).or_default().heed(step);
+        drop(self.chain.record_change(*node, step));
+        self.members.entry(*node).or_default().record_change(step);
         match step {
             StorageChange::Committed(at) | StorageChange::Applying { at, .. } => {
-                leader_check.and(self.committed(*node, *at, disks))
+                leader_check.and(self.check_commit(*node, *at, disks))
             }
             _ => leader_check,
         }
@@ -65,7 +65,7 @@ impl Invariant for CommittedIsKept {
 
 impl CommittedIsKept {
     /// If these rows begin a new term, checks that the log of its leader has the newest committed entry.
-    fn appending(&mut self, node: Place, rows: &[LogRow]) -> Result<(), String> {
+    fn check_new_leader_log(&mut self, node: Place, rows: &[LogRow]) -> Result<(), String> {
         let Some(row) = rows.iter().find(|row| row.at.term > self.term) else { return Ok(()) };
         self.term = row.at.term;
         let Some(newest) = self.newest() else { return Ok(()) };
@@ -82,7 +82,7 @@ impl CommittedIsKept {
 
     /// Notes that a node regards an entry as committed. Fails if that contradicts an earlier commit, or if a newly
     /// committed entry is not durable on a majority.
-    fn committed(&mut self, node: Place, at: Position, disks: &Disks) -> Result<(), String> {
+    fn check_commit(&mut self, node: Place, at: Position, disks: &Disks) -> Result<(), String> {
         if let Some(term) = usize::try_from(at.index).ok().and_then(|index| self.terms.get(index)) {
             return if *term == at.term {
                 Ok(())
@@ -96,11 +96,11 @@ impl CommittedIsKept {
             .back_from(at)
             .take_while(|(at, _)| newest.is_none_or(|newest| at.index > newest.index))
             .collect();
-        let rests_on = new.last().map_or(Some(at), |(_, link)| link.before);
+        let predecessor = new.last().map_or(Some(at), |(_, link)| link.before);
         self.terms.extend(new.iter().rev().map(|(at, _)| at.term));
-        if rests_on != newest {
+        if predecessor != newest {
             return Err(format!(
-                "{at:?} is committed and rests on {rests_on:?}, where {newest:?} is committed"
+                "{at:?} is committed and rests on {predecessor:?}, where {newest:?} is committed"
             ));
         }
         let voters = self.members.get(&node).map(Members::newest).unwrap_or_default();
@@ -115,7 +115,7 @@ impl CommittedIsKept {
 }
 
 impl Members {
-    fn heed(&mut self, step: &StorageChange<'_>) {
+    fn record_change(&mut self, step: &StorageChange<'_>) {
         match step {
             StorageChange::LogOpened { rows, .. } => {
                 self.in_log.clear();

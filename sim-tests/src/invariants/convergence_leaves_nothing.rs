@@ -35,9 +35,9 @@ impl Invariant for ConvergenceLeavesNothing {
         match observation {
             Observation::Committed(committed) => {
                 if has_converged(committed) {
-                    leaves_drained_cells(committed)?;
+                    check_drained_cells(committed)?;
                 }
-                self.gives_up(committed)
+                self.check_overdue_nodes(committed)
             }
             Observation::Settled { state, .. } => {
                 away(state).map_or(Ok(()), |node| Err(format!("node {node} is still away")))
@@ -49,7 +49,7 @@ impl Invariant for ConvergenceLeavesNothing {
 
 impl ConvergenceLeavesNothing {
     /// Fails if one leader appends more than [`ENTRIES_MAX`] entries without giving up an overdue node.
-    fn gives_up(&mut self, committed: &Committed) -> Result<(), String> {
+    fn check_overdue_nodes(&mut self, committed: &Committed) -> Result<(), String> {
         if self.term != committed.term {
             self.term = committed.term;
             self.overdue = BTreeMap::new();
@@ -81,7 +81,7 @@ fn has_converged(committed: &Committed) -> bool {
 }
 
 /// Judges the cells that were drained before the entry, because the entry itself may have drained another.
-fn leaves_drained_cells(committed: &Committed) -> Result<(), String> {
+fn check_drained_cells(committed: &Committed) -> Result<(), String> {
     for (key, guid) in on_drained(&committed.before) {
         judged();
         if on_drained(&committed.after).any(|(_, left)| left == guid) {

@@ -51,15 +51,16 @@ impl Invariant for CrashedInstancesRestart {
 
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         match observation {
-            Observation::Committed(committed) => self.heed(committed),
+            Observation::Committed(committed) => self.update_watched(committed),
             Observation::Paused { node } | Observation::Crashed { node, .. } => {
                 self.watched.retain(|_, it| it.node != *node);
             }
             Observation::UnitRefused { unit } => drop(self.watched.remove(&unit.id())),
             Observation::UnitEnded { process, by: EndedBy::Itself } => {
                 if let Some(it) = self.watched.get_mut(&process.unit.id()) {
-                    let is_forgotten = it.started_at.is_some_and(|at| at.elapsed() > FORGOTTEN_AFTER);
-                    it.crash_count = if is_forgotten { 1 } else { it.crash_count + 1 };
+                    let has_run_long_enough_to_reset =
+                        it.started_at.is_some_and(|at| at.elapsed() > FORGOTTEN_AFTER);
+                    it.crash_count = if has_run_long_enough_to_reset { 1 } else { it.crash_count + 1 };
                     self.crashed.insert(process.unit.id(), Instant::now());
                 }
             }
@@ -94,7 +95,7 @@ impl CrashedInstancesRestart {
     }
 
     /// Begins to watch newly placed instances, and forgets those that are no longer wanted.
-    fn heed(&mut self, committed: &Committed) {
+    fn update_watched(&mut self, committed: &Committed) {
         for event in &committed.events {
             if let Event::Lrp(LrpEvent::ActualChanged { key, before, after, .. }) = event
                 && let (None, Some(instance)) = (before.instance(), after.instance())

@@ -45,8 +45,8 @@ impl Invariant for EndsFireOnce {
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         match observation {
             Observation::Committed(committed) => {
-                let heeded = committed.events.iter().try_for_each(|event| self.heed(event));
-                heeded.map_err(|found| format!("index {}: {found}", committed.index))
+                let checked = committed.events.iter().try_for_each(|event| self.check_event(event));
+                checked.map_err(|found| format!("index {}: {found}", committed.index))
             }
             Observation::Settled { .. } if !self.owed.is_empty() => {
                 Err(format!("{:?} never started", self.owed))
@@ -57,7 +57,7 @@ impl Invariant for EndsFireOnce {
 }
 
 impl EndsFireOnce {
-    fn heed(&mut self, event: &Event) -> Result<(), String> {
+    fn check_event(&mut self, event: &Event) -> Result<(), String> {
         match event {
             Event::Trigger(TriggerEvent::Changed { name, trigger }) => {
                 self.triggers.remove(name);
@@ -66,16 +66,16 @@ impl EndsFireOnce {
                 }
             }
             Event::Workflow(WorkflowEvent::RequestCreated { request, policy, .. }) => {
-                return self.created(request, policy);
+                return self.check_created(request, policy);
             }
             Event::Workflow(WorkflowEvent::RequestEnded { request, state, .. }) => {
                 if let Some((kind, root, earlier)) = self.requests.remove(request) {
-                    self.ended(("request", &kind), state.name(), &root.to_string(), &earlier);
+                    self.record_owed_starts(("request", &kind), state.name(), &root.to_string(), &earlier);
                 }
             }
             Event::NodeLeaving { incarnation } => drop(self.leaving.insert(*incarnation)),
             Event::NodeLost { incarnation } if !self.leaving.contains(incarnation) => {
-                self.ended(("node", &incarnation.node.to_string()), "LOST", "", &[]);
+                self.record_owed_starts(("node", &incarnation.node.to_string()), "LOST", "", &[]);
             }
             Event::Trigger(TriggerEvent::Incident { name, reason }) => {
                 let (state, cause) = match reason {
@@ -86,18 +86,18 @@ impl EndsFireOnce {
                     None => ("RESOLVED", self.causes.remove(name).flatten()),
                 };
                 sometimes!("an incident follows from the loss of a node", cause.is_some());
-                let told = cause.map(|cause| self.following("problem", &cause)).unwrap_or_default();
-                self.ended(("problem", name), state, "", &told);
+                let told = cause.map(|cause| self.triggers_naming("problem", &cause)).unwrap_or_default();
+                self.record_owed_starts(("problem", name), state, "", &told);
             }
             Event::Trigger(TriggerEvent::Missed { name, earlier, .. }) => {
-                self.ended(("trigger", name), "MISSED", "", earlier);
+                self.record_owed_starts(("trigger", name), "MISSED", "", earlier);
             }
             _ => {}
         }
         Ok(())
     }
 
-    fn created(&mut self, request: &CreateRequest, policy: &RequestPolicy) -> Result<(), String> {
+    fn check_created(&mut self, request: &CreateRequest, policy: &RequestPolicy) -> Result<(), String> {
         let led_by = policy.origin.as_ref().map(|origin| origin.triggers.clone()).unwrap_or_default();
         let is_fired = policy.parent.is_none() && policy.retry_of.is_none();
         let waits = |name: &&Arc<str>| {
@@ -121,7 +121,7 @@ impl EndsFireOnce {
     }
 
     /// The triggers that name a subject.
-    fn following(&self, kind: &str, name: &str) -> Vec<Arc<str>> {
+    fn triggers_naming(&self, kind: &str, name: &str) -> Vec<Arc<str>> {
         let follows = |trigger: &Trigger| {
             let TriggerSource::After { subject, .. } = &trigger.when else { return false };
             subject.split_once('/').is_some_and(|parts| parts == (kind, name) || parts == (kind, "*"))
@@ -134,7 +134,13 @@ impl EndsFireOnce {
     }
 
     /// Notes that each trigger which waits for this end owes a start, unless it is paused or among the `earlier` ones.
-    fn ended(&mut self, (kind, name): (&str, &str), state: &str, id: &str, earlier: &[Arc<str>]) {
+    fn record_owed_starts(
+        &mut self,
+        (kind, name): (&str, &str),
+        state: &str,
+        id: &str,
+        earlier: &[Arc<str>],
+    ) {
         for (trigger_name, trigger) in &self.triggers {
             let TriggerSource::After { subject, states, .. } = &trigger.when else { continue };
             let is_named =

@@ -45,13 +45,13 @@ impl Invariant for FinallyRunsOnce {
                 self.forced.insert(stop.request);
             }
         }
-        let heeded = committed.workflow().try_for_each(|event| self.heed(event));
-        heeded.map_err(|found| format!("index {}: {found}", committed.index))
+        let checked = committed.workflow().try_for_each(|event| self.check_event(event));
+        checked.map_err(|found| format!("index {}: {found}", committed.index))
     }
 }
 
 impl FinallyRunsOnce {
-    fn heed(&mut self, event: &WorkflowEvent) -> Result<(), String> {
+    fn check_event(&mut self, event: &WorkflowEvent) -> Result<(), String> {
         let id = event.request();
         match (event, self.requests.get_mut(&id)) {
             (WorkflowEvent::RequestCreated { policy, .. }, _) => {

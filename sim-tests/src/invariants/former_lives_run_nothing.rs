@@ -34,14 +34,14 @@ impl Invariant for FormerLivesRunNothing {
         match observation {
             Observation::ProcessStarted { process } => {
                 if process.grace.is_zero() {
-                    self.running.insert(name(process), (*process).clone());
+                    self.running.insert(process_id(process), (*process).clone());
                 }
                 if self.over.contains(&process.incarnation) {
                     return Err(format!("{process} starts after its incarnation was over"));
                 }
             }
             Observation::ProcessEnded { process, .. } => {
-                self.running.remove(&name(process));
+                self.running.remove(&process_id(process));
             }
             Observation::UnitStarted { process } | Observation::UnitContinued { process } => {
                 self.units.insert(process.number, (*process).clone());
@@ -56,7 +56,7 @@ impl Invariant for FormerLivesRunNothing {
                         // The cluster cannot tell a copy from a restart once the original is disconnected.
                         Event::NodeJoined(joined) if is_copy(joined.incarnation) => continue,
                         Event::NodeLost { incarnation } => {
-                            let is_excused = excused(self.lease_faults.affect_node(incarnation.node.0));
+                            let is_excused = excused(self.lease_faults.may_affect_node(incarnation.node.0));
                             if is_excused { None } else { Some(*incarnation) }
                         }
                         Event::NodeJoined(joined) => self.newest.insert(joined.node(), joined.incarnation),
@@ -70,11 +70,11 @@ impl Invariant for FormerLivesRunNothing {
                         ));
                     }
                     let Event::NodeJoined(joined) = event else { continue };
-                    let is_left = |unit: &&UnitProcess| {
+                    let is_of_earlier_boot = |unit: &&UnitProcess| {
                         let owner = unit.owner.incarnation;
                         owner.node == joined.node() && owner.boot < joined.incarnation.boot
                     };
-                    let mut left = self.units.values().filter(is_left);
+                    let mut left = self.units.values().filter(is_of_earlier_boot);
                     if let Some(runs) = left.find(|unit| !(may_stay && unit.may_stay)) {
                         return Err(format!("at {} {:?} joins, and {runs:?} runs", committed.index, joined));
                     }
@@ -86,6 +86,6 @@ impl Invariant for FormerLivesRunNothing {
     }
 }
 
-fn name(process: &Process) -> (Incarnation, String) {
+fn process_id(process: &Process) -> (Incarnation, String) {
     (process.incarnation, process.key.to_string())
 }

@@ -43,7 +43,9 @@ impl Invariant for HealthyInstancesStay {
 
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         match observation {
-            Observation::Committed(committed) if committed.before.allows(V6) => return self.heed(committed),
+            Observation::Committed(committed) if committed.before.allows(V6) => {
+                return self.check_entry(committed);
+            }
             Observation::Checked { unit, is_healthy: false } | Observation::UnitRefused { unit } => {
                 self.unwell.insert(unit.id());
             }
@@ -62,7 +64,7 @@ impl Invariant for HealthyInstancesStay {
 }
 
 impl HealthyInstancesStay {
-    fn heed(&mut self, committed: &Committed) -> Result<(), String> {
+    fn check_entry(&mut self, committed: &Committed) -> Result<(), String> {
         for (command, _) in &committed.commands {
             if let Command::Lrp(LrpCommand::Prepared { instance, version, error: None, .. }) = command {
                 self.prepared.insert((instance.instance_guid, *version));
@@ -138,9 +140,9 @@ fn was_asked_to_stop(committed: &Committed, key: &ActualKey, actual: &ActualReco
     });
     let next = state.lrps.group(key).and_then(|group| group.instance.as_ref());
     let is_updated = next.is_some_and(|next| next.version != actual.version || next.stopping().is_some());
-    let is_closed = state.record(node).is_none_or(|record| record.draining || record.leaving)
+    let takes_no_work = state.record(node).is_none_or(|record| record.draining || record.leaving)
         || !state.matches(node, desired.definition.selector());
-    let must_leave_node = state.is_gone(node) || (desired.is_system() && is_closed);
+    let must_leave_node = state.is_gone(node) || (desired.is_system() && takes_no_work);
     is_killed || is_retired || is_updated || must_leave_node
 }
 
@@ -152,7 +154,7 @@ fn is_replaced(committed: &Committed, key: &ActualKey, actual: &ActualRecord) ->
         next.is_running() || is_placed_beside_data
     };
     let is_other = |next: &ActualRecord| next.instance() != actual.instance();
-    let is_given_away = committed.events.iter().any(|event| match event {
+    let is_address_reassigned = committed.events.iter().any(|event| match event {
         Event::Lrp(LrpEvent::Attached { key: event_key, attachment }) if event_key != key => {
             actual.attachment.as_ref().is_some_and(|own| own.address == attachment.address)
         }
@@ -162,7 +164,7 @@ fn is_replaced(committed: &Committed, key: &ActualKey, actual: &ActualRecord) ->
         ) => event_key == key && is_other(next) && replaces(next),
         _ => false,
     });
-    is_given_away
+    is_address_reassigned
         || committed
             .after
             .lrps

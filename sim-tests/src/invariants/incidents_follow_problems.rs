@@ -63,7 +63,7 @@ impl Invariant for IncidentsFollowProblems {
         self.stalls.observe(observation);
         match observation {
             Observation::Committed(committed) if committed.before.triggers.follow_problems() => {
-                self.heed(committed)
+                self.check_entry(committed)
             }
             Observation::Committed(committed) => {
                 self.problems.retain(|_, problem| problem.evidence == Evidence::Absent);
@@ -78,7 +78,7 @@ impl Invariant for IncidentsFollowProblems {
 }
 
 impl IncidentsFollowProblems {
-    fn heed(&mut self, committed: &Committed) -> Result<(), String> {
+    fn check_entry(&mut self, committed: &Committed) -> Result<(), String> {
         for problem in self.problems.values_mut() {
             if problem.evidence == Evidence::Certain && problem.since.elapsed() >= POLL_MAX {
                 problem.noticed_at = Some(Instant::now());
@@ -88,9 +88,16 @@ impl IncidentsFollowProblems {
             let Event::Trigger(TriggerEvent::Incident { name, reason }) = event else { continue };
             sometimes!("an incident begins", reason.is_some());
             sometimes!("an incident ends", reason.is_none());
-            let told =
-                committed.before.triggers.incidents().find(|(open, _)| *open == name).map(|(_, told)| told);
-            if told.zip(reason.as_ref()).is_some_and(|(told, now)| !now.facts.is_subset(&told.facts)) {
+            let reported = committed
+                .before
+                .triggers
+                .incidents()
+                .find(|(open, _)| *open == name)
+                .map(|(_, reported)| reported);
+            if reported
+                .zip(reason.as_ref())
+                .is_some_and(|(reported, now)| !now.facts.is_subset(&reported.facts))
+            {
                 sometimes!("an incident gets worse");
                 continue;
             }
@@ -108,7 +115,7 @@ impl IncidentsFollowProblems {
                 (None, Some(_)) => Err("begins, although there is no such problem".to_owned()),
                 (None, None) => Ok(()),
             };
-            if !excused(self.stalls.affect(2 * DEBOUNCE)) {
+            if !excused(self.stalls.may_affect(2 * DEBOUNCE)) {
                 verdict.map_err(|found| format!("the incident {name} {found}"))?;
             }
         }
@@ -202,7 +209,8 @@ fn is_open(state: &State, name: &str) -> bool {
 fn problems(state: &State) -> BTreeMap<String, Evidence> {
     let mut found = BTreeMap::new();
     for desired in state.lrps.all_desired() {
-        found.extend(of_lrp(state, desired).map(|evidence| (format!("lrp/{}", desired.guid), evidence)));
+        found
+            .extend(lrp_evidence(state, desired).map(|evidence| (format!("lrp/{}", desired.guid), evidence)));
     }
     for record in state.records() {
         let node = record.incarnation.node;
@@ -223,7 +231,7 @@ fn problems(state: &State) -> BTreeMap<String, Evidence> {
     found
 }
 
-fn of_lrp(state: &State, desired: &DesiredRecord) -> Option<Evidence> {
+fn lrp_evidence(state: &State, desired: &DesiredRecord) -> Option<Evidence> {
     let groups = state.lrps.desired_groups(desired);
     let records: Vec<_> =
         groups.filter_map(|(_, group)| group.resolved(None)).map(|(_, actual)| actual).collect();

@@ -40,7 +40,7 @@ impl Invariant for KeptUnitsContinue {
                 self.running.remove(&process.number);
                 Ok(())
             }
-            Observation::Committed(committed) => self.judge(committed),
+            Observation::Committed(committed) => self.check_returning_cells(committed),
             _ => Ok(()),
         }
     }
@@ -48,22 +48,26 @@ impl Invariant for KeptUnitsContinue {
 
 impl KeptUnitsContinue {
     /// Judges the announcement of a cell, after which the cluster no longer waits for it.
-    fn judge(&self, committed: &Committed) -> Result<(), String> {
+    fn check_returning_cells(&self, committed: &Committed) -> Result<(), String> {
         for (place, event) in committed.events.iter().enumerate() {
             let Event::Lrp(LrpEvent::CellChanged(cell)) = event else { continue };
-            let me = cell.incarnation;
-            if committed.before.lrps.cell_of(me).is_some() || gives_up(&committed.events[..place], me.node) {
+            let incarnation = cell.incarnation;
+            if committed.before.lrps.cell_of(incarnation).is_some()
+                || ends_wait_for(&committed.events[..place], incarnation.node)
+            {
                 continue;
             }
-            for process in self.running.values().filter(|process| process.node == me.node.0) {
+            for process in self.running.values().filter(|process| process.node == incarnation.node.0) {
                 judged();
                 let before = cell_of(&committed.before, &process.unit);
                 let is_awaited = before.is_some_and(|cell| committed.before.lrps.is_away(cell));
                 let after = cell_of(&committed.after, &process.unit);
                 // The same entry may have stopped or replaced it.
-                if is_awaited && after.is_some_and(|cell| cell != me) {
+                if is_awaited && after.is_some_and(|cell| cell != incarnation) {
                     let index = committed.index;
-                    return Err(format!("at {index} {me} returns, and {process} stays with {after:?}"));
+                    return Err(format!(
+                        "at {index} {incarnation} returns, and {process} stays with {after:?}"
+                    ));
                 }
             }
         }
@@ -72,7 +76,7 @@ impl KeptUnitsContinue {
 }
 
 /// Whether these events end the wait for a node. Only the next convergence replaces its instances and tasks.
-fn gives_up(events: &[Event], on: NodeId) -> bool {
+fn ends_wait_for(events: &[Event], on: NodeId) -> bool {
     events
         .iter()
         .any(|event| matches!(event, Event::Lrp(LrpEvent::Restarted { node, now: None }) if *node == on))

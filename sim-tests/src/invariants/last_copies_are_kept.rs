@@ -42,10 +42,10 @@ impl Invariant for LastCopiesAreKept {
 
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         match observation {
-            Observation::Committed(committed) => self.heed(committed),
+            Observation::Committed(committed) => self.check_entry(committed),
             Observation::UnitStarted { process } => {
-                let is_watched = process.is_check || process.listens;
-                if is_watched && let Unit::Instance { instance, .. } = &process.unit {
+                let has_health_checks = process.is_check || process.listens;
+                if has_health_checks && let Unit::Instance { instance, .. } = &process.unit {
                     self.successes_of(instance);
                 }
                 Ok(())
@@ -96,7 +96,7 @@ impl LastCopiesAreKept {
         }
     }
 
-    fn heed(&mut self, committed: &Committed) -> Result<(), String> {
+    fn check_entry(&mut self, committed: &Committed) -> Result<(), String> {
         let mut given_up = Vec::new();
         for (at, event) in committed.events.iter().enumerate() {
             let Event::Lrp(event) = event else { continue };
@@ -106,12 +106,12 @@ impl LastCopiesAreKept {
                     self.wanted.extend(wanted_guid(after));
                     if before.instance() != after.instance() {
                         self.forget(before);
-                        given_up.extend(healthy(before).map(|instance| (at, key, instance)));
+                        given_up.extend(healthy_instance(before).map(|instance| (at, key, instance)));
                     }
                 }
                 LrpEvent::ActualRemoved { key, actual, .. } => {
                     self.forget(actual);
-                    given_up.extend(healthy(actual).map(|instance| (at, key, instance)));
+                    given_up.extend(healthy_instance(actual).map(|instance| (at, key, instance)));
                 }
                 LrpEvent::StopAsked { key, presence, .. } => {
                     let group = committed.after.lrps.group(key);
@@ -122,8 +122,9 @@ impl LastCopiesAreKept {
                 _ => {}
             }
         }
-        // Only the end of its incarnation gives up a pinned instance, or one with its own volume. That of
-        // an unreachable cell gives up all. Its node may return before convergence has removed their records.
+        // When the incarnation of a cell ends, its pinned instances and those with their own volumes are no longer
+        // wanted. If the cell was unreachable, that holds for all its instances. Forget them now, because the node
+        // may return before convergence has removed their records.
         let lrps = &committed.after.lrps;
         let records = lrps.groups().flat_map(|(_, group)| group.records()).map(|(_, actual)| actual);
         for actual in records {
@@ -136,10 +137,10 @@ impl LastCopiesAreKept {
         for (at, key, instance) in given_up {
             judged();
             if let Some(actual) = record_of(&committed.after, key, instance) {
-                // It has another record of its index now.
+                // The instance was not given up: it has only moved to another record of its index.
                 self.wanted.extend(wanted_guid(actual));
-            } else if !may_go(committed, key, instance)
-                && !other_ends_later(&committed.events[at..], key, instance)
+            } else if !may_be_given_up(committed, key, instance)
+                && !ends_other_healthy_copy(&committed.events[at..], key, instance)
             {
                 return Err(format!(
                     "at {} {instance:?} of {key} is given up: {:?}",
@@ -165,7 +166,7 @@ fn wanted_guid(actual: &ActualRecord) -> Option<u128> {
     if actual.stopping().is_none() { Some(instance.instance_guid) } else { None }
 }
 
-fn healthy(actual: &ActualRecord) -> Option<InstanceKey> {
+fn healthy_instance(actual: &ActualRecord) -> Option<InstanceKey> {
     if actual.is_running() { actual.instance() } else { None }
 }
 
@@ -178,13 +179,14 @@ fn record_of<'a>(state: &'a State, key: &ActualKey, instance: InstanceKey) -> Op
 }
 
 /// Whether another copy was healthy before these events of an entry, which end it.
-fn other_ends_later(events: &[Event], key: &ActualKey, gone: InstanceKey) -> bool {
+fn ends_other_healthy_copy(events: &[Event], key: &ActualKey, gone: InstanceKey) -> bool {
     events.iter().any(|event| match event {
         Event::Lrp(
             LrpEvent::ActualChanged { key: event_key, before, .. }
             | LrpEvent::ActualRemoved { key: event_key, actual: before, .. },
         ) => {
-            event_key == key && healthy(before).is_some_and(|other| other.instance_guid != gone.instance_guid)
+            event_key == key
+                && healthy_instance(before).is_some_and(|other| other.instance_guid != gone.instance_guid)
         }
         _ => false,
     })
@@ -192,8 +194,8 @@ fn other_ends_later(events: &[Event], key: &ActualKey, gone: InstanceKey) -> boo
 
 /// Whether the instance is reported gone, its cell is gone, or another instance of its index has become
 /// healthy, in this entry or before.
-fn may_go(committed: &Committed, key: &ActualKey, gone: InstanceKey) -> bool {
-    let is_told = committed.commands.iter().any(|(command, reply)| match command {
+fn may_be_given_up(committed: &Committed, key: &ActualKey, gone: InstanceKey) -> bool {
+    let is_reported_ended = committed.commands.iter().any(|(command, reply)| match command {
         Command::Lrp(LrpCommand::Crashed { instance, .. } | LrpCommand::Stopped { instance, .. }) => {
             *instance == gone && reply.is_ok()
         }
@@ -209,7 +211,7 @@ fn may_go(committed: &Committed, key: &ActualKey, gone: InstanceKey) -> bool {
     let is_other = |instance: InstanceKey| instance.instance_guid != gone.instance_guid;
     let runs_other = |state: &State| {
         let Some(group) = state.lrps.group(key) else { return false };
-        group.records().filter_map(|(_, actual)| healthy(actual)).any(is_other)
+        group.records().filter_map(|(_, actual)| healthy_instance(actual)).any(is_other)
     };
     // A later command of the entry may have stopped the other copy, or removed its LRP.
     let is_stopped = committed.events.iter().any(
@@ -233,5 +235,5 @@ fn may_go(committed: &Committed, key: &ActualKey, gone: InstanceKey) -> bool {
         successor.is_some_and(|successor| is_other(successor) && successor.cell.node == gone.cell.node);
     let old = record_of(&committed.before, key, gone);
     let makes_way = is_succeeded_on_node && (next.is_some_and(has_data) || old.is_some_and(has_data));
-    is_told || makes_way || is_replaced || has_other || is_cell_gone
+    is_reported_ended || makes_way || is_replaced || has_other || is_cell_gone
 }

@@ -25,7 +25,7 @@ pub(super) struct LeaseFaults {
     /// When the last fault of each machine ended.
     ended: BTreeMap<Place, Instant>,
     /// When a leader last had a fast clock.
-    hurried: Option<Instant>,
+    fast_leader_at: Option<Instant>,
 }
 
 impl LeaseFaults {
@@ -68,19 +68,19 @@ impl LeaseFaults {
     }
 
     /// Whether the cluster may now be wrong about the lease of this machine.
-    pub(super) fn affect_node(&self, node: Place) -> bool {
-        self.affect_within(node, self.lost_after)
+    pub(super) fn may_affect_node(&self, node: Place) -> bool {
+        self.may_affect_within(node, self.lost_after)
     }
 
     /// Whether the cluster may now regard this process as dead.
-    pub(super) fn affect(&self, process: &Process) -> bool {
+    pub(super) fn may_affect(&self, process: &Process) -> bool {
         // The leader waits 1.22 times a grace period.
-        self.affect_within(process.node, self.lost_after + process.grace.mul_f64(1.25))
+        self.may_affect_within(process.node, self.lost_after + process.grace.mul_f64(1.25))
     }
 
     /// Whether this machine has a slow clock or the leader a fast one, or a fault of either ended within this time.
-    fn affect_within(&self, node: Place, time: Duration) -> bool {
-        let mut ends = self.ended.get(&node).into_iter().chain(&self.hurried);
+    fn may_affect_within(&self, node: Place, time: Duration) -> bool {
+        let mut ends = self.ended.get(&node).into_iter().chain(&self.fast_leader_at);
         self.slow.contains(&node) || self.has_fast_leader() || ends.any(|end| end.elapsed() < time)
     }
 
@@ -91,7 +91,7 @@ impl LeaseFaults {
 
     fn note_leader(&mut self) {
         if self.has_fast_leader() {
-            self.hurried = Some(Instant::now());
+            self.fast_leader_at = Some(Instant::now());
         }
     }
 }
@@ -106,7 +106,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_wrong_clock_excuses_only_the_leases_that_it_measures_and_only_for_their_time() {
         let timing = Timing::default();
-        let affected = |faults: &LeaseFaults| [1, 2, 3].map(|node| faults.affect_node(node));
+        let affected = |faults: &LeaseFaults| [1, 2, 3].map(|node| faults.may_affect_node(node));
         let cases = [
             (2, 0, [false, true, false]),
             (2, 950, [false; 3]),

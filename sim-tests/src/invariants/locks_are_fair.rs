@@ -32,8 +32,9 @@ use crate::{ledger::Committed, oracle::Observation};
 const IDLE_MAX: Duration = Duration::from_secs(10);
 /// The most time between two entries that counts: a suspended leader cannot plan.
 const STEP_MAX: Duration = Duration::from_millis(500);
+const DEFAULT_PRIORITY: u8 = 5;
 
-/// The queues of locks, and of limits, which have `true`.
+/// The queues by name. The flag in the key is `true` for a limit, and `false` for a lock.
 type Queues = BTreeMap<(bool, Arc<str>), Queue>;
 /// A try, or a request without one. The first in order goes first.
 type Turn = (Reverse<u8>, Timestamp, RequestId, Option<(JobId, TryNo)>);
@@ -42,7 +43,7 @@ type Turn = (Reverse<u8>, Timestamp, RequestId, Option<(JobId, TryNo)>);
 struct Queue {
     max: usize,
     holders: BTreeSet<Turn>,
-    /// Each with whether it lacks nothing else.
+    /// Each with whether it could run at once if it got the lock.
     waiters: BTreeMap<Turn, bool>,
     /// The term in which it has been [idle](Self::is_idle), and for how long.
     idle: Option<(u64, Duration)>,
@@ -126,8 +127,8 @@ impl Queue {
             return Err("it waits for a job that cannot run");
         }
         let Some(before) = before else { return Ok(()) };
-        // Such a request may have been out of the queue in the middle of the entry.
-        let has_left = |request: RequestId| {
+        // A request with one of these events may have been out of the queue in the middle of the entry.
+        let may_have_left_queue = |request: RequestId| {
             committed.workflow().filter(|event| event.request() == request).any(|event| {
                 matches!(
                     event,
@@ -139,7 +140,7 @@ impl Queue {
         };
         let waited = self.waiters.keys().find(|turn| {
             let (_, _, request, _) = **turn;
-            before.waiters.contains_key(turn) && !has_left(request)
+            before.waiters.contains_key(turn) && !may_have_left_queue(request)
         });
         let takers = self.holders.difference(&before.holders).filter(|turn| !overtakes(committed, turn));
         let Some((waited, taker)) = waited.zip(takers.last()) else {
@@ -168,7 +169,7 @@ fn overtakes(committed: &Committed, (.., request, job_try): &Turn) -> bool {
 
 fn queues(state: &State) -> Queues {
     let mut queues = Queues::new();
-    // `is_able` is `None` for a holder. For a waiter, it says whether that lacks nothing else.
+    // `is_able` is `None` for a holder. For a waiter, it says whether that could run at once with the lock.
     let mut add = |is_limit, lock: &Lock, turn, is_able: Option<bool>| {
         let queue = queues.entry((is_limit, Arc::clone(&lock.name))).or_default();
         queue.max = queue.max.max(lock.max as usize);
@@ -180,7 +181,9 @@ fn queues(state: &State) -> Queues {
     for live in state.requests.iter() {
         let policy = &live.policy;
         let progress = &live.progress;
-        let turn = |job_try| (Reverse(policy.priority.unwrap_or(5)), progress.created_at, live.id(), job_try);
+        let turn = |job_try| {
+            (Reverse(policy.priority.unwrap_or(DEFAULT_PRIORITY)), progress.created_at, live.id(), job_try)
+        };
         let is_due = policy.not_before.is_none() || live.control.is_due;
         if is_due && let Some(limit) = &policy.limit {
             let holds = live.control.is_admitted || progress.started_at.is_some();
@@ -209,14 +212,14 @@ fn queues(state: &State) -> Queues {
 /// Whether the owner or the host of a job is available, and has a free slot. A job without a host waits for the
 /// auction.
 fn has_slot(state: &State, runner: Option<Incarnation>) -> bool {
-    let takes_one = |live: &LiveRequest, job: JobPlace| {
+    let occupies_slot = |live: &LiveRequest, job: JobPlace| {
         live.job_at(job).phase.runs()
             && takes_slot(&live.chain().job(job).job_type)
             && live.runs_on(job) == runner
     };
     let mut taken = 0;
     for live in state.requests.iter() {
-        taken += live.chain().places().filter(|job| takes_one(live, *job)).count();
+        taken += live.chain().places().filter(|job| occupies_slot(live, *job)).count();
     }
     state.records().any(|node| {
         Some(node.incarnation) == runner && node.is_available() && taken < node.usable_slots() as usize

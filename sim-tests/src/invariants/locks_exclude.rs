@@ -45,7 +45,7 @@ impl Invariant for LocksExclude {
                 self.running.insert(key, (lock.clone(), (*process).clone()));
                 let holders = self.running.values().filter(|(held, _)| *held == lock);
                 let unexcused: Vec<_> =
-                    holders.filter(|(_, holder)| !excused(self.lease_faults.affect(holder))).collect();
+                    holders.filter(|(_, holder)| !excused(self.lease_faults.may_affect(holder))).collect();
                 if unexcused.len() > max as usize {
                     return Err(format!("{process} starts, and these run: {unexcused:?}"));
                 }

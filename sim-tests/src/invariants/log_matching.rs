@@ -20,7 +20,7 @@ impl Invariant for LogMatching {
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         let Observation::Stepped { node, step, .. } = observation else { return Ok(()) };
         judged();
-        self.chain.heed(*node, step)
+        self.chain.record_change(*node, step)
     }
 }
 

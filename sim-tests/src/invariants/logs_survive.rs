@@ -67,8 +67,8 @@ impl Invariant for LogsSurvive {
                 Ok(())
             }
             Observation::Stepped { node, step, .. } => {
-                let heeded = self.nodes.entry(*node).or_default().heed(step);
-                heeded.map_err(|found| format!("node {node}: {found}"))
+                let checked = self.nodes.entry(*node).or_default().record_change(step);
+                checked.map_err(|found| format!("node {node}: {found}"))
             }
             _ => Ok(()),
         }
@@ -76,7 +76,7 @@ impl Invariant for LogsSurvive {
 }
 
 impl Written {
-    fn heed(&mut self, step: &StorageChange<'_>) -> Result<(), String> {
+    fn record_change(&mut self, step: &StorageChange<'_>) -> Result<(), String> {
         let write = match step {
             StorageChange::VoteWritten(vote) => Write::Vote(*vote),
             StorageChange::Appended(rows) => Write::Append(rows.iter().map(entry).collect()),
@@ -90,12 +90,12 @@ impl Written {
                 return Ok(());
             }
             StorageChange::SyncDone(number) => {
-                self.synced(*number);
+                self.record_sync(*number);
                 return Ok(());
             }
             StorageChange::LogOpened { purged, vote, rows, .. } => {
                 let entries = rows.iter().map(entry).collect();
-                return self.opened(Log { vote: *vote, purged: *purged, entries });
+                return self.check_recovered_log(Log { vote: *vote, purged: *purged, entries });
             }
             StorageChange::Opened { flushed, .. } if *flushed > self.synced_end => {
                 return Err(format!(
@@ -110,7 +110,7 @@ impl Written {
         Ok(())
     }
 
-    fn synced(&mut self, number: u64) {
+    fn record_sync(&mut self, number: u64) {
         // A sync while the log is being opened concerns only data that was found there.
         let Some(upto) = self.syncs.remove(&number) else { return };
         while self.writes - self.pending.len() < upto {
@@ -121,7 +121,7 @@ impl Written {
 
     /// Checks the log that a node finds at its start, and continues from it. It must have all earlier writes, or after a
     /// power loss the synced ones and a prefix of the others.
-    fn opened(&mut self, found: Log) -> Result<(), String> {
+    fn check_recovered_log(&mut self, found: Log) -> Result<(), String> {
         judged();
         let pending = std::mem::take(&mut self.pending);
         let mut expected = std::mem::take(&mut self.durable);
@@ -132,15 +132,18 @@ impl Written {
         let durable_end = expected.entries.keys().next_back().copied();
         let synced_end =
             truncations.fold(durable_end, Option::min).max(found.purged.map(|purged| purged.index));
-        let mut is_known = self.lost_power && expected == found;
+        let mut is_possible_log = self.lost_power && expected == found;
         for (number, write) in pending.iter().enumerate() {
             expected.write(write);
             let may_end_here = self.lost_power || number + 1 == pending.len();
-            is_known |= may_end_here && expected == found;
+            is_possible_log |= may_end_here && expected == found;
         }
-        is_known |= pending.is_empty() && expected == found;
-        let verdict =
-            if is_known { Ok(()) } else { Err(told(&expected, &found, pending.len(), self.lost_power)) };
+        is_possible_log |= pending.is_empty() && expected == found;
+        let verdict = if is_possible_log {
+            Ok(())
+        } else {
+            Err(describe_mismatch(&expected, &found, pending.len(), self.lost_power))
+        };
         *self = Self { durable: found, is_open: true, synced_end, ..Self::default() };
         verdict
     }
@@ -178,7 +181,7 @@ fn entry(row: &LogRow) -> (u64, (u64, u64)) {
     (row.at.index, (row.at.term, xxh3_64(&row.value)))
 }
 
-fn told(newest: &Log, found: &Log, pending: usize, lost_power: bool) -> String {
+fn describe_mismatch(newest: &Log, found: &Log, pending: usize, lost_power: bool) -> String {
     format!(
         "it had {:?} after {pending} unsynced writes, lost power: {lost_power}, and finds {:?} (vote, purged, first, last)",
         newest.ends(),

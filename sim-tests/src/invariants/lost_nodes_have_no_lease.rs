@@ -59,7 +59,7 @@ impl LostNodesHaveNoLease {
         let Some((until, clock)) = self.leases.get(&incarnation) else { return Ok(()) };
         let node = incarnation.node;
         let left = until.saturating_sub(clock.monotonic());
-        if excused(self.lease_faults.affect_node(node.0)) || left.is_zero() {
+        if excused(self.lease_faults.may_affect_node(node.0)) || left.is_zero() {
             return Ok(());
         }
         Err(format!("node {node} is lost as {incarnation}, and its lease lasts for another {left:?}"))

@@ -20,12 +20,12 @@ impl Invariant for NewClustersKeepData {
             return Ok(());
         }
         judged();
-        let changed = stored(before).into_iter().zip(stored(after)).find(|(old, new)| old != new);
+        let changed = user_data(before).into_iter().zip(user_data(after)).find(|(old, new)| old != new);
         changed.map_or(Ok(()), |(old, new)| Err(format!("{old} becomes {new}")))
     }
 }
 
-fn stored(state: &State) -> [String; 6] {
+fn user_data(state: &State) -> [String; 6] {
     let lrps = state.lrps.all_desired().filter(|desired| !desired.is_system());
     let workers =
         state.workers.iter().map(|(node, worker)| (node, worker.is_revoked, state.labels.get(node)));

@@ -43,8 +43,8 @@ impl Invariant for NewVotersRespond {
             }
             Observation::Polled { at, heard, .. } => {
                 for (leader, next) in std::mem::take(&mut self.begun) {
-                    if !excused(self.stalls.affect(SILENCE_MAX)) {
-                        judge(leader, &next, *at, heard)?;
+                    if !excused(self.stalls.may_affect(SILENCE_MAX)) {
+                        check_majority_responds(leader, &next, *at, heard)?;
                     }
                 }
             }
@@ -54,7 +54,12 @@ impl Invariant for NewVotersRespond {
     }
 }
 
-fn judge(leader: Place, next: &BTreeSet<Place>, now: Duration, heard: &LastHeard) -> Result<(), String> {
+fn check_majority_responds(
+    leader: Place,
+    next: &BTreeSet<Place>,
+    now: Duration,
+    heard: &LastHeard,
+) -> Result<(), String> {
     let is_silent =
         |node: &&Place| **node != leader && heard.get(*node).is_none_or(|at| now - *at > SILENCE_MAX);
     let silent: Vec<&Place> = next.iter().filter(is_silent).collect();

@@ -39,17 +39,18 @@ impl Invariant for NewestApplyWins {
         let mut named = BTreeSet::new();
         for (sent, (command, reply)) in committed.sent.iter().zip(&committed.commands) {
             if let Command::Lrp(command) = command
-                && let Some(guid) = leads_elsewhere(command)
+                && let Some(guid) = retargeted_lrp(command)
                 && reply.is_ok()
             {
                 named.insert(guid);
-                if self.is_new(sent) {
+                if self.record_if_new(sent) {
                     newest.retain(|(other, _)| *other != guid);
                     newest.push((guid, command));
                 }
             }
         }
-        let judged = newest.iter().try_for_each(|(guid, command)| leads_there(committed, guid, command));
+        let judged =
+            newest.iter().try_for_each(|(guid, command)| check_target_version(committed, guid, command));
         let explained = changes_are_explained(committed, &named);
         judged.and(explained).map_err(|found| format!("at {} {found}", committed.index))
     }
@@ -57,7 +58,7 @@ impl Invariant for NewestApplyWins {
 
 impl NewestApplyWins {
     /// Notes a command, and returns whether both its id and its idempotency key are new.
-    fn is_new(&mut self, sent: &Sent) -> bool {
+    fn record_if_new(&mut self, sent: &Sent) -> bool {
         let is_known_key =
             sent.idempotency.as_ref().is_some_and(|call| !self.keys.insert(call.scope.clone()));
         let is_new_id = self.done.insert(sent.id);
@@ -66,7 +67,7 @@ impl NewestApplyWins {
 }
 
 /// The LRP that this command leads to another version.
-fn leads_elsewhere(command: &LrpCommand) -> Option<&ProcessGuid> {
+fn retargeted_lrp(command: &LrpCommand) -> Option<&ProcessGuid> {
     match command {
         LrpCommand::Apply(apply) => Some(&apply.guid),
         LrpCommand::RestartAll(lrp) | LrpCommand::Revert { of: lrp, .. } => Some(&lrp.guid),
@@ -76,9 +77,13 @@ fn leads_elsewhere(command: &LrpCommand) -> Option<&ProcessGuid> {
 
 /// Whether the LRP leads to the version of this command. Later commands of the entry may have removed it, and
 /// the version may have failed at once.
-fn leads_there(committed: &Committed, guid: &ProcessGuid, command: &LrpCommand) -> Result<(), String> {
+fn check_target_version(
+    committed: &Committed,
+    guid: &ProcessGuid,
+    command: &LrpCommand,
+) -> Result<(), String> {
     let Some(rollout) = committed.after.lrps.rollout(guid.as_str()) else { return Ok(()) };
-    if failures(committed, guid).next().is_some() {
+    if revert_targets(committed, guid).next().is_some() {
         return Ok(());
     }
     let mut versions = committed.after.lrps.versions_of(guid);
@@ -95,7 +100,7 @@ fn leads_there(committed: &Committed, guid: &ProcessGuid, command: &LrpCommand) 
                 == (with_sorted_env(&apply.definition), &apply.health)
         }),
         LrpCommand::Revert { to: Some(to), .. } => rollout.wanted == *to,
-        // It returns to a version that exists, and creates none.
+        // A revert without a target returns to an existing version, and creates none.
         LrpCommand::Revert { to: None, .. } => before.is_none_or(|before| rollout.wanted <= before.newest),
         _ => before.is_none_or(|before| rollout.wanted > before.newest),
     };
@@ -114,7 +119,7 @@ fn changes_are_explained(committed: &Committed, named: &BTreeSet<&ProcessGuid>) 
     for event in &committed.events {
         let Event::Lrp(LrpEvent::RolloutChanged { guid, now: Some(after) }) = event else { continue };
         let before = committed.before.lrps.rollout(guid.as_str()).map(|before| before.wanted);
-        let has_failed = failures(committed, guid).any(|back_to| back_to == Some(after.wanted));
+        let has_failed = revert_targets(committed, guid).any(|back_to| back_to == Some(after.wanted));
         if before.is_some_and(|before| before != after.wanted) && !named.contains(guid) && !has_failed {
             return Err(format!("{guid} leads to version {} instead of {before:?}", after.wanted));
         }
@@ -123,7 +128,10 @@ fn changes_are_explained(committed: &Committed, named: &BTreeSet<&ProcessGuid>) 
 }
 
 /// The versions to which an LRP returns in this entry, because another one has failed.
-fn failures<'a>(committed: &'a Committed, guid: &'a ProcessGuid) -> impl Iterator<Item = Option<u32>> + 'a {
+fn revert_targets<'a>(
+    committed: &'a Committed,
+    guid: &'a ProcessGuid,
+) -> impl Iterator<Item = Option<u32>> + 'a {
     committed.events.iter().filter_map(move |event| match event {
         Event::Lrp(LrpEvent::Updated(news)) if news.guid == *guid => match &news.step {
             UpdateStep::Failed { back_to, .. } => Some(*back_to),

@@ -32,14 +32,14 @@ impl Invariant for NewestRequestWins {
             let Some(limit) = &new.policy.limit else { continue };
             let Some(mode) = limit.supersede else { continue };
             judged();
-            let is_left = |old: &&LiveRequest| {
+            let should_be_superseded = |old: &&LiveRequest| {
                 // The `finally` of a request that has done its work goes on.
-                let works = mode == Supersede::Running && old.tally().complete <= 1;
+                let may_stop_running = mode == Supersede::Running && old.tally().complete <= 1;
                 let is_rival = old.policy.limit.as_ref().is_some_and(|own| own.name == limit.name);
-                let can_be_superseded = works || old.progress.started_at.is_none();
+                let can_be_superseded = may_stop_running || old.progress.started_at.is_none();
                 is_rival && is_newer(new, old) && can_be_superseded
             };
-            if let Some(old) = contenders(after).find(is_left) {
+            if let Some(old) = contenders(after).find(should_be_superseded) {
                 return Err(format!(
                     "index {}: {} has not superseded {}",
                     committed.index,

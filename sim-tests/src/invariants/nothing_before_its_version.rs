@@ -77,14 +77,14 @@ impl NothingBeforeItsVersion {
             let table = Table::of(key).ok_or_else(|| format!("{row:?} has no table"))?;
             check(Root::Row(table), value, after).map_err(|found| format!("{found}: a row of {table:?}"))?;
         }
-        let mut are_settings_due = is_founded || after > before;
+        let mut must_compare_settings = is_founded || after > before;
         for event in &committed.events {
             if let Event::SettingChanged(setting) = event {
                 self.changed.insert(setting.name(), setting.value());
-                are_settings_due = true;
+                must_compare_settings = true;
             }
         }
-        if are_settings_due { self.compare_settings(committed) } else { Ok(()) }
+        if must_compare_settings { self.compare_settings(committed) } else { Ok(()) }
     }
 
     fn compare_settings(&self, committed: &Committed) -> Result<(), String> {

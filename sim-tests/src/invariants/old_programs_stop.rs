@@ -53,7 +53,7 @@ impl Invariant for OldProgramsStop {
                 let version = committed.after.version();
                 if version > committed.before.version() {
                     self.raised.insert(committed.index, version);
-                    return self.judge_raise(version);
+                    return self.check_voters_know(version);
                 }
             }
             Observation::Stepped { node, step, .. } => {
@@ -77,7 +77,7 @@ impl Invariant for OldProgramsStop {
 }
 
 impl OldProgramsStop {
-    fn judge_raise(&self, version: u32) -> Result<(), String> {
+    fn check_voters_know(&self, version: u32) -> Result<(), String> {
         judged();
         let has_known = |program: &Program| {
             let has_just_gone_back = program.since_us + GONE_BACK_US_MAX > self.now_us;
@@ -125,12 +125,12 @@ mod tests {
         stepped(&mut property, 1, &StorageChange::Appended(&founding)).expect("nothing is applied");
         boot(&mut property, 1, 2, 0);
         boot(&mut property, 2, 1, 0);
-        assert!(property.judge_raise(2).is_err());
+        assert!(property.check_voters_know(2).is_err());
         boot(&mut property, 2, 2, 1);
-        assert!(property.judge_raise(2).is_ok());
+        assert!(property.check_voters_know(2).is_ok());
         boot(&mut property, 2, 1, 2);
-        assert!(property.judge_raise(2).is_ok(), "the leader cannot know that yet");
+        assert!(property.check_voters_know(2).is_ok(), "the leader cannot know that yet");
         property.now_us = 2 * GONE_BACK_US_MAX;
-        assert!(property.judge_raise(2).is_err());
+        assert!(property.check_voters_know(2).is_err());
     }
 }

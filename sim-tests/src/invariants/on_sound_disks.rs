@@ -27,7 +27,7 @@ impl<I: Invariant> Invariant for OnSoundDisks<I> {
                 Ok(())
             }
             Observation::Stepped { node, step, .. } if self.damaged.contains(node) => {
-                // Each start counts as one case.
+                // For the statistics, each start of a damaged node counts as one excused case.
                 if matches!(step, StorageChange::LogOpened { .. }) {
                     excused(true);
                 }

@@ -51,17 +51,19 @@ impl Invariant for OrdersAreSparing {
             if attempts.count == 1 {
                 begun.clear();
             }
-            // Each of those has half of the remaining time, which `orders_are_timely.rs` guards.
+            // Urgent retries do not count here. Each waits for half of the time until the expiry, which
+            // `orders_are_timely.rs` checks.
             if !is_urgent || attempts.count == 1 {
                 begun.push(at);
             }
-            let within = |time: Duration| begun.iter().filter(|begun| at.since(**begun) < time).count();
-            let is_fresh = |old: &IssuedCertificate| {
+            let attempts_within =
+                |time: Duration| begun.iter().filter(|begun| at.since(**begun) < time).count();
+            let needs_no_renewal = |old: &IssuedCertificate| {
                 old.source == attempts.source && old.renew_at.is_none_or(|due| at < due)
             };
             judged();
-            let is_too_often = within(2 * MINUTE) > 3 || within(60 * MINUTE) > 5;
-            if is_too_often || now.issued.as_ref().is_some_and(is_fresh) {
+            let is_too_often = attempts_within(2 * MINUTE) > 3 || attempts_within(60 * MINUTE) > 5;
+            if is_too_often || now.issued.as_ref().is_some_and(needs_no_renewal) {
                 return Err(format!("{host} is ordered at {begun:?}, and has {now:?}"));
             }
         }

@@ -33,15 +33,15 @@ impl Invariant for RequestsKeepTheirSpecs {
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         match observation {
             Observation::Committed(committed) => {
-                committed.events.iter().try_for_each(|event| self.heed(event, &committed.after.specs))
+                committed.events.iter().try_for_each(|event| self.check_event(event, &committed.after.specs))
             }
             Observation::StartTold { request, specs } => {
-                let told = specs.map(str::to_owned);
+                let reported = specs.map(str::to_owned);
                 let stored = self.requests.get(*request).map(|specs| specs.map(|id| id.to_string()));
-                if stored.as_ref() == Some(&told) {
+                if stored.as_ref() == Some(&reported) {
                     return Ok(());
                 }
-                Err(format!("request {request} is stored with {stored:?}, and told was {told:?}"))
+                Err(format!("request {request} is stored with {stored:?}, and told was {reported:?}"))
             }
             _ => Ok(()),
         }
@@ -50,7 +50,7 @@ impl Invariant for RequestsKeepTheirSpecs {
 
 impl RequestsKeepTheirSpecs {
     /// Takes the next event; `specs` are those after its entry.
-    fn heed(&mut self, event: &Event, specs: &SpecStore) -> Result<(), String> {
+    fn check_event(&mut self, event: &Event, specs: &SpecStore) -> Result<(), String> {
         match event {
             Event::SpecsPushed { version, .. } => self.current = Some(version.id),
             Event::Workflow(WorkflowEvent::RequestCreated { request, policy, .. }) => {
@@ -64,7 +64,7 @@ impl RequestsKeepTheirSpecs {
                 }
                 // A retry has the graph of the first request.
                 if policy.retry_of.is_none() {
-                    return self.is_of_current(request, specs);
+                    return self.check_built_from_current(request, specs);
                 }
             }
             _ => {}
@@ -72,7 +72,7 @@ impl RequestsKeepTheirSpecs {
         Ok(())
     }
 
-    fn is_of_current(&self, request: &CreateRequest, specs: &SpecStore) -> Result<(), String> {
+    fn check_built_from_current(&self, request: &CreateRequest, specs: &SpecStore) -> Result<(), String> {
         let current = self.current;
         let Some(id) = request.specs else {
             sometimes!("a request is built from a directory when the cluster has specs", current.is_some());

@@ -43,14 +43,14 @@ impl Invariant for SchedulesFireOnce {
 
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         let Observation::Committed(committed) = observation else { return Ok(()) };
-        self.heed(committed).map_err(|found| format!("index {}: {found}", committed.index))
+        self.check_entry(committed).map_err(|found| format!("index {}: {found}", committed.index))
     }
 }
 
 impl SchedulesFireOnce {
-    fn heed(&mut self, committed: &Committed) -> Result<(), String> {
+    fn check_entry(&mut self, committed: &Committed) -> Result<(), String> {
         // By schedule: the due times that this entry serves, less its starts and records.
-        let mut open = BTreeMap::<&Arc<str>, i64>::new();
+        let mut unaccounted = BTreeMap::<&Arc<str>, i64>::new();
         let mut scheduled = BTreeSet::new();
         for (command, reply) in &committed.commands {
             let (Command::Trigger(command), Ok(_)) = (command, reply) else { continue };
@@ -58,8 +58,8 @@ impl SchedulesFireOnce {
                 TriggerCommand::Declare { .. } => self.unbroken.clear(),
                 TriggerCommand::Resume { trigger, .. } => drop(self.unbroken.remove(trigger)),
                 TriggerCommand::Fire(fire) => {
-                    let Some(count) = self.serve(fire, committed.after.log_time())? else { continue };
-                    *open.entry(&fire.trigger).or_default() += count;
+                    let Some(count) = self.record_fire(fire, committed.after.log_time())? else { continue };
+                    *unaccounted.entry(&fire.trigger).or_default() += count;
                     scheduled.extend(fire.request.as_ref().ok().map(|request| request.create.id));
                 }
                 TriggerCommand::Pause { .. }
@@ -75,14 +75,14 @@ impl SchedulesFireOnce {
                     let may_overlap =
                         matches!(when, Some(TriggerSource::Cron { overlap: Overlap::Together, .. }));
                     if scheduled.contains(request) {
-                        *open.entry(name).or_default() -= 1;
+                        *unaccounted.entry(name).or_default() -= 1;
                         if !may_overlap && let Some(earlier) = earlier {
                             return Err(format!("{name} starts {request} while {earlier} is live"));
                         }
                     }
                 }
                 Event::Trigger(TriggerEvent::Missed { name, missed, .. }) => {
-                    *open.entry(name).or_default() -= i64::from(missed.count);
+                    *unaccounted.entry(name).or_default() -= i64::from(missed.count);
                 }
                 Event::Workflow(WorkflowEvent::RequestEnded { request, .. }) => {
                     self.running.retain(|_, running| running != request);
@@ -90,7 +90,7 @@ impl SchedulesFireOnce {
                 _ => {}
             }
         }
-        for (name, count) in open {
+        for (name, count) in unaccounted {
             let next = committed.after.triggers.get(name).and_then(|trigger| trigger.next);
             if count != 0 || next <= self.served.get(name).copied() {
                 return Err(format!("{count} due times of {name} are left, and the next is {next:?}"));
@@ -100,7 +100,7 @@ impl SchedulesFireOnce {
     }
 
     /// Returns the number of due times that a command serves, if it is about a schedule.
-    fn serve(&mut self, fire: &Fire, now: Timestamp) -> Result<Option<i64>, String> {
+    fn record_fire(&mut self, fire: &Fire, now: Timestamp) -> Result<Option<i64>, String> {
         let Cause::Due { first, newest, passed, .. } = fire.cause else { return Ok(None) };
         let served = self.served.insert(Arc::clone(&fire.trigger), newest);
         let is_unbroken = self.unbroken.contains(&fire.trigger);

@@ -48,7 +48,7 @@ impl Invariant for SecretsStaySecret {
                 Ok(())
             }
             Observation::Committed(committed) => {
-                self.heed(committed).map_err(|found| format!("index {}: {found}", committed.index))
+                self.check_entry(committed).map_err(|found| format!("index {}: {found}", committed.index))
             }
             Observation::ProcessStarted { process } => self.check(process),
             Observation::SentToWorker { worker, bytes } if has_planted(bytes) => {
@@ -60,7 +60,7 @@ impl Invariant for SecretsStaySecret {
 }
 
 impl SecretsStaySecret {
-    fn heed(&mut self, committed: &Committed) -> Result<(), String> {
+    fn check_entry(&mut self, committed: &Committed) -> Result<(), String> {
         for event in &committed.events {
             match event {
                 Event::Workflow(event) => self.note_use(committed.index, event),
@@ -78,8 +78,8 @@ impl SecretsStaySecret {
                 return Err(format!("a value is in {command:?}"));
             }
         }
-        let shows = |row: &&RowChange| matches!(row, RowChange::Put { key, value } if has_planted(key) || has_planted(value));
-        committed.rows.iter().find(shows).map_or(Ok(()), |row| Err(format!("a value is in {row:?}")))
+        let leaks_value = |row: &&RowChange| matches!(row, RowChange::Put { key, value } if has_planted(key) || has_planted(value));
+        committed.rows.iter().find(leaks_value).map_or(Ok(()), |row| Err(format!("a value is in {row:?}")))
     }
 
     fn note_use(&mut self, index: u64, event: &WorkflowEvent) {

@@ -38,7 +38,7 @@ impl Invariant for SitesStayOnline {
         let mut updated = BTreeSet::new();
         for event in &committed.events {
             match event {
-                // No client kills a proxy.
+                // No simulated client kills a proxy, so the cluster itself has asked for this stop.
                 Event::Lrp(LrpEvent::StopAsked { key, cause: StopCause::Killed, .. })
                     if keeps_proxy(&committed.before, key) && keeps_proxy(&committed.after, key) =>
                 {

@@ -37,7 +37,7 @@ impl Stalls {
     }
 
     /// Whether a node that runs now may misjudge this much of the past.
-    pub(super) fn affect(&self, time: Duration) -> bool {
+    pub(super) fn may_affect(&self, time: Duration) -> bool {
         !self.drifting.is_empty() || self.ended_at.is_some_and(|at| at.elapsed() < time)
     }
 }

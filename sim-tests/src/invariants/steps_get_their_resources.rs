@@ -35,7 +35,7 @@ impl Invariant for StepsGetTheirResources {
         let Observation::Committed(committed) = observation else { return Ok(()) };
         let state = &committed.after;
         let before = std::mem::take(&mut self.taken);
-        for (node, resources) in running(state) {
+        for (node, resources) in running_steps(state) {
             *self.taken.entry(node).or_default() += u64::from(resources.memory_mb);
             for mount in &resources.volumes {
                 let MountOrigin::Volume(name) = &mount.source else { continue };
@@ -50,12 +50,13 @@ impl Invariant for StepsGetTheirResources {
                 }
             }
         }
-        // An instance or a task may have started after the step.
-        let is_calm = committed.events.iter().all(|event| matches!(event, Event::Workflow(_)));
+        // In any other entry, an instance or a task may have started after the step. Then only steps count.
+        let has_only_workflow_events =
+            committed.events.iter().all(|event| matches!(event, Event::Workflow(_)));
         let grown = self.taken.iter().filter(|(node, now)| *now > before.get(node).unwrap_or(&0));
         for (node, of_tries) in grown {
             let Some(cell) = state.lrps.cell_on(*node) else { continue };
-            let taken = of_tries + if is_calm { used(state, cell).memory_mb } else { 0 };
+            let taken = of_tries + if has_only_workflow_events { used(state, cell).memory_mb } else { 0 };
             judged();
             if taken > u64::from(cell.capacity.memory_mb) {
                 return Err(format!(
@@ -93,7 +94,7 @@ impl StepsGetTheirResources {
 
 /// Returns the node and the resources of each running step. Reads the steps themselves, and neither their demands nor
 /// an index.
-fn running(state: &State) -> impl Iterator<Item = (NodeId, &StepResources)> {
+fn running_steps(state: &State) -> impl Iterator<Item = (NodeId, &StepResources)> {
     state.requests.iter().filter(|live| live.policy.frame.is_some()).flat_map(|live| {
         let jobs = live.chain().places().filter(|job| live.job_at(*job).phase.runs());
         jobs.filter_map(|job| {

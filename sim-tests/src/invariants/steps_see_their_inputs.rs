@@ -47,7 +47,7 @@ impl Invariant for StepsSeeTheirInputs {
                 for event in committed.workflow() {
                     // Another invariant judges the claims.
                     drop(self.claims.record(committed.index, event));
-                    self.heed(event);
+                    self.record_event(event);
                 }
                 Ok(())
             }
@@ -58,7 +58,7 @@ impl Invariant for StepsSeeTheirInputs {
 }
 
 impl StepsSeeTheirInputs {
-    fn heed(&mut self, event: &WorkflowEvent) {
+    fn record_event(&mut self, event: &WorkflowEvent) {
         match event {
             WorkflowEvent::RequestCreated { request, policy, .. } => {
                 if let Some(parent) = policy.parent {

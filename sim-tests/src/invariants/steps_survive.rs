@@ -70,7 +70,7 @@ impl StepsSurvive {
             || was_stopping
             || self.stopping_requests.contains(&process.key.request)
             || self.overdue.contains(&process.tried())
-            || excused(self.lease_faults.affect(process))
+            || excused(self.lease_faults.may_affect(process))
     }
 
     fn record(&mut self, committed: &Committed, event: &Event) -> Result<(), String> {
@@ -114,7 +114,7 @@ impl StepsSurvive {
             Event::Workflow(WorkflowEvent::TryEnded(ended)) => {
                 if let Some(process) =
                     self.running.get(&self.claims.name(ended.request, ended.job, ended.try_no))
-                    && !excused(self.lease_faults.affect(process))
+                    && !excused(self.lease_faults.may_affect(process))
                 {
                     return Err(format!("index {} ends the try of {process}, which runs", committed.index));
                 }

@@ -76,7 +76,7 @@ impl Invariant for TriesAreAccounted {
                             && !self.processes.contains_key(&name) => {}
                         None => {
                             first_failure =
-                                first_failure.and(self.lost(&name, committed.index, &committed.after));
+                                first_failure.and(self.check_lost(&name, committed.index, &committed.after));
                         }
                         Some(report)
                             if matches!(kind, "shell-command" | repeatable::NAME) && has_run(report) =>
@@ -94,7 +94,7 @@ impl Invariant for TriesAreAccounted {
                 }
                 first_failure
             }
-            Observation::Settled { .. } => self.settled(),
+            Observation::Settled { .. } => self.check_final_records(),
             _ => Ok(()),
         }
     }
@@ -102,7 +102,7 @@ impl Invariant for TriesAreAccounted {
 
 impl TriesAreAccounted {
     /// Checks a try that has ended without a report. Fails unless the incarnation that claimed it is over.
-    fn lost(&self, name: &Try, index: u64, after: &State) -> Result<(), String> {
+    fn check_lost(&self, name: &Try, index: u64, after: &State) -> Result<(), String> {
         let owner = self.claims.of(name).map(|claim| claim.owner);
         if owner.is_some_and(|owner| is_over(after, owner)) {
             return Ok(());
@@ -110,7 +110,7 @@ impl TriesAreAccounted {
         Err(format!("{name:?} is recorded as lost at {index}, and {owner:?} is not"))
     }
 
-    fn settled(&self) -> Result<(), String> {
+    fn check_final_records(&self) -> Result<(), String> {
         let unrecorded =
             self.processes.iter().find(|(name, _)| self.claims.of(name).is_none_or(|it| it.ended.is_none()));
         if let Some((_, key)) = unrecorded {

@@ -26,11 +26,11 @@ impl Invariant for TriesAreApart {
         match observation {
             Observation::ProcessStarted { process } => {
                 let TryKey { request, job, .. } = process.key;
-                let is_bound = |process: &Process| !excused(self.lease_faults.affect(process));
+                let has_reliable_lease = |process: &Process| !excused(self.lease_faults.may_affect(process));
                 let mut others =
                     self.running.values().filter(|it| (it.key.request, it.key.job) == (request, job));
-                if is_bound(process)
-                    && let Some(other) = others.find(|other| is_bound(other))
+                if has_reliable_lease(process)
+                    && let Some(other) = others.find(|other| has_reliable_lease(other))
                 {
                     return Err(format!("{process} starts while {other} runs"));
                 }

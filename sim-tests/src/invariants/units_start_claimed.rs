@@ -45,8 +45,8 @@ impl Invariant for UnitsStartClaimed {
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         match observation {
             Observation::Committed(committed) => {
-                self.heed_placements(committed);
-                self.heed_restarts(committed);
+                self.record_placements(committed);
+                self.record_kept_units(committed);
                 for (command, _) in &committed.commands {
                     if let Command::Lrp(
                         LrpCommand::Crashed { instance, .. } | LrpCommand::Stopped { instance, .. },
@@ -68,11 +68,11 @@ impl Invariant for UnitsStartClaimed {
                     self.last_applied.insert(*node, index);
                 }
             }
-            Observation::UnitStarted { process } => return self.started(process),
+            Observation::UnitStarted { process } => return self.check_start(process),
             Observation::UnitClosed { unit: unit @ Unit::Instance { .. } } => {
                 self.closed.insert((*unit).clone());
             }
-            Observation::UnitContinued { process } => return self.was_given(process),
+            Observation::UnitContinued { process } => return self.check_assigned(process),
             Observation::UnitEnded { process, .. } => self.give_ports_back(process),
             _ => {}
         }
@@ -81,7 +81,7 @@ impl Invariant for UnitsStartClaimed {
 }
 
 impl UnitsStartClaimed {
-    fn heed_placements(&mut self, committed: &Committed) {
+    fn record_placements(&mut self, committed: &Committed) {
         for event in &committed.events {
             let given = match event {
                 Event::Lrp(LrpEvent::ActualChanged { after, .. }) => {
@@ -102,7 +102,7 @@ impl UnitsStartClaimed {
     }
 
     /// Notes the instances and tasks that a node gets again, because its guardian has kept them.
-    fn heed_restarts(&mut self, committed: &Committed) {
+    fn record_kept_units(&mut self, committed: &Committed) {
         for (command, _) in committed.commands.iter().filter(|(_, reply)| reply.is_ok()) {
             let Command::Lrp(LrpCommand::AnnounceKept { announcement, .. }) = command else { continue };
             let cell = announcement.incarnation;
@@ -121,8 +121,8 @@ impl UnitsStartClaimed {
         }
     }
 
-    fn started(&mut self, process: &UnitProcess) -> Result<(), String> {
-        self.was_given(process)?;
+    fn check_start(&mut self, process: &UnitProcess) -> Result<(), String> {
+        self.check_assigned(process)?;
         let unit = process.unit.id();
         let was_closed = self.closed.remove(&process.unit);
         let restarts_in_place = was_closed && !self.reported.contains(&unit);
@@ -144,7 +144,7 @@ impl UnitsStartClaimed {
 
     /// Fails unless the cluster has given the instance or task of a process to its owner, and the node has
     /// applied that entry.
-    fn was_given(&self, process: &UnitProcess) -> Result<(), String> {
+    fn check_assigned(&self, process: &UnitProcess) -> Result<(), String> {
         let applied = self.applied.get(&process.node).or(self.last_applied.get(&process.node));
         let applied = applied.copied().unwrap_or(0);
         let given = self.given.get(&process.unit.id()).map_or(&[][..], Vec::as_slice);

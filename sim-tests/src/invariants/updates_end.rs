@@ -42,13 +42,13 @@ impl Invariant for UpdatesEnd {
 pub(crate) fn unfinished(state: &State) -> Option<String> {
     state.lrps.all_desired().find_map(|desired| {
         let rollout = state.lrps.rollout(desired.guid.as_str())?;
-        let found = judge(state, desired, rollout)?;
+        let found = find_problem(state, desired, rollout)?;
         Some(format!("{} {found}: {rollout:?}", desired.guid))
     })
 }
 
 /// Returns what is wrong with an update in a healed cluster; `None` if it may stay as it is.
-fn judge(state: &State, desired: &DesiredRecord, rollout: &Rollout) -> Option<String> {
+fn find_problem(state: &State, desired: &DesiredRecord, rollout: &Rollout) -> Option<String> {
     let groups = || state.lrps.groups_of(&desired.guid);
     match rollout.stage {
         RolloutStage::Complete => {

@@ -30,22 +30,22 @@ impl Invariant for UpdatesKeepCopies {
         for event in &committed.events {
             let found = match event {
                 Event::Lrp(LrpEvent::ActualCreated { key, presence: Presence::Evacuating, actual }) => {
-                    renewed(committed, key, actual)
+                    check_renewal(committed, key, actual)
                 }
                 Event::Lrp(LrpEvent::ActualChanged { key, presence: Presence::Ordinary, before, after })
                     if before.version != after.version =>
                 {
-                    started_beside(committed, key, after)
+                    check_version_change(committed, key, after)
                 }
                 Event::Lrp(LrpEvent::StopAsked { key, presence, cause: StopCause::Renewed }) => {
                     let group = committed.after.lrps.group(key);
                     let stopped = group.and_then(|group| group.get(*presence));
-                    // The same entry may have its end too. The record is then that of its successor.
+                    // If the instance has also ended in this entry, the record now belongs to its successor.
                     let stopped = stopped.filter(|actual| actual.stopping().is_some());
                     stopped.and_then(|actual| wrongly_replaced(committed, key, actual))
                 }
                 Event::Lrp(LrpEvent::ActualRemoved { key, presence: Presence::Evacuating, actual }) => {
-                    retired(committed, key, actual)
+                    check_retirement(committed, key, actual)
                 }
                 _ => None,
             };
@@ -59,7 +59,7 @@ impl Invariant for UpdatesKeepCopies {
 
 /// The update of an LRP, if its wanted version stays the same during the entry. Otherwise the order of the
 /// commands would matter.
-fn steady<'a>(committed: &'a Committed, guid: &ProcessGuid) -> Option<&'a Rollout> {
+fn steady_rollout<'a>(committed: &'a Committed, guid: &ProcessGuid) -> Option<&'a Rollout> {
     let wanted = committed.before.lrps.rollout(guid.as_str())?.wanted;
     let mut changes = committed.events.iter().filter_map(|event| match event {
         Event::Lrp(LrpEvent::RolloutChanged { guid: changed, now }) if changed == guid => Some(now),
@@ -73,8 +73,8 @@ fn steady<'a>(committed: &'a Committed, guid: &ProcessGuid) -> Option<&'a Rollou
 }
 
 /// Judges a running instance that gets a successor. Without a drain, only an update starts one.
-fn renewed(committed: &Committed, key: &ActualKey, actual: &ActualRecord) -> Option<String> {
-    let rollout = steady(committed, &key.guid)?;
+fn check_renewal(committed: &Committed, key: &ActualKey, actual: &ActualRecord) -> Option<String> {
+    let rollout = steady_rollout(committed, &key.guid)?;
     if !is_undisturbed(committed, actual) {
         return None;
     }
@@ -100,7 +100,7 @@ fn is_in_progress(state: &State, rollout: &Rollout, group: &Group) -> bool {
 
 /// The mistake if an update replaces an instance that has the wanted version.
 fn wrongly_replaced(committed: &Committed, key: &ActualKey, actual: &ActualRecord) -> Option<String> {
-    let rollout = steady(committed, &key.guid)?;
+    let rollout = steady_rollout(committed, &key.guid)?;
     if actual.version != rollout.wanted {
         return None;
     }
@@ -108,20 +108,20 @@ fn wrongly_replaced(committed: &Committed, key: &ActualKey, actual: &ActualRecor
 }
 
 /// Judges an index that gets another version. A copy that has it already must continue instead.
-fn started_beside(committed: &Committed, key: &ActualKey, new: &ActualRecord) -> Option<String> {
-    let rollout = steady(committed, &key.guid)?;
+fn check_version_change(committed: &Committed, key: &ActualKey, new: &ActualRecord) -> Option<String> {
+    let rollout = steady_rollout(committed, &key.guid)?;
     let copy = committed.after.lrps.group(key)?.evacuating.as_ref()?;
-    let has_it = copy.version == rollout.wanted && new.version == rollout.wanted;
-    let continues = has_it && copy.stopping().is_none() && is_undisturbed(committed, copy);
+    let both_have_wanted_version = copy.version == rollout.wanted && new.version == rollout.wanted;
+    let continues = both_have_wanted_version && copy.stopping().is_none() && is_undisturbed(committed, copy);
     continues.then(|| format!("a copy of the wanted version {} runs, and another one starts", rollout.wanted))
 }
 
 /// Judges the end of an old copy. While a cell is drained, the newer copy may replace it sooner.
-fn retired(committed: &Committed, key: &ActualKey, old: &ActualRecord) -> Option<String> {
+fn check_retirement(committed: &Committed, key: &ActualKey, old: &ActualRecord) -> Option<String> {
     let before = &committed.before.lrps;
     let after = &committed.after.lrps;
     let update = before.rollout(key.guid.as_str()).filter(|rollout| rollout.is_active())?;
-    let now = steady(committed, &key.guid)?;
+    let now = steady_rollout(committed, &key.guid)?;
     let gone = old.instance()?;
     if !after.is_desired(key) || old.stopping().is_some() {
         return None;
@@ -152,11 +152,13 @@ fn retired(committed: &Committed, key: &ActualKey, old: &ActualRecord) -> Option
     let starts_first =
         [update.rules, now.rules].iter().all(|rules| rules.order == ReplacementOrder::StartFirst);
     let healthy_for = update.rules.healthy_for().min(now.rules.healthy_for());
-    let proved = committed.after.log_time().since(new.since);
-    let is_judged = starts_first && now.stage != RolloutStage::Halted;
+    let was_healthy_for = committed.after.log_time().since(new.since);
+    let must_wait_for_health = starts_first && now.stage != RolloutStage::Halted;
     let runs_other_version = new.is_running() && new.version != old.version;
-    if is_judged && runs_other_version && proved < healthy_for {
-        return Some(format!("the new copy was healthy for {proved:?}, and not for {healthy_for:?}"));
+    if must_wait_for_health && runs_other_version && was_healthy_for < healthy_for {
+        return Some(format!(
+            "the new copy was healthy for {was_healthy_for:?}, and not for {healthy_for:?}"
+        ));
     }
     None
 }

@@ -32,7 +32,7 @@ impl Invariant for VolumesHaveOneWriter {
                 self.volumes = committed.after.volumes.clone();
                 return self.check_moves(committed);
             }
-            Observation::UnitStarted { process } if !process.is_check => return self.started(process),
+            Observation::UnitStarted { process } if !process.is_check => return self.check_start(process),
             Observation::UnitEnded { process, .. } => drop(self.running.remove(&process.number)),
             _ => {}
         }
@@ -65,7 +65,7 @@ impl VolumesHaveOneWriter {
         Ok(())
     }
 
-    fn started(&mut self, process: &UnitProcess) -> Result<(), String> {
+    fn check_start(&mut self, process: &UnitProcess) -> Result<(), String> {
         let (Unit::Instance { key, .. }, Some(uses)) = (&process.unit, &process.bindings) else {
             return Ok(());
         };

@@ -32,7 +32,7 @@ impl Invariant for VolumesKeepTheirData {
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         match observation {
             Observation::Committed(committed) => {
-                keeps_records(committed)?;
+                check_dropped_records(committed)?;
                 self.volumes = committed.after.volumes.clone();
                 let mut usable = self
                     .volumes
@@ -44,7 +44,9 @@ impl Invariant for VolumesKeepTheirData {
                     return Err(format!("{stale:?} can be used without its new data"));
                 }
             }
-            Observation::Directory { node, volume, change } => return self.changed(*node, volume, *change),
+            Observation::Directory { node, volume, change } => {
+                return self.check_directory_change(*node, volume, *change);
+            }
             Observation::UnitStarted { process } => {
                 let mut names = process.bindings.iter().flat_map(|bindings| &bindings.volumes);
                 if let Some(name) =
@@ -64,7 +66,12 @@ impl Invariant for VolumesKeepTheirData {
 }
 
 impl VolumesKeepTheirData {
-    fn changed(&mut self, node: Place, name: &str, change: DirectoryChange) -> Result<(), String> {
+    fn check_directory_change(
+        &mut self,
+        node: Place,
+        name: &str,
+        change: DirectoryChange,
+    ) -> Result<(), String> {
         let volume = self.volumes.get(name).filter(|volume| volume.node.0 == node);
         let is_allowed = match change {
             DirectoryChange::Created => volume.is_none_or(|volume| !volume.was_used),
@@ -98,7 +105,7 @@ impl VolumesKeepTheirData {
 
 /// Fails if an entry drops the record of a volume without `volume rm`, except after a failed first import or on a
 /// removed node.
-fn keeps_records(committed: &Committed) -> Result<(), String> {
+fn check_dropped_records(committed: &Committed) -> Result<(), String> {
     let mut changed = BTreeMap::new();
     for event in &committed.events {
         let Event::Volume(VolumeEvent { name, now }) = event else { continue };

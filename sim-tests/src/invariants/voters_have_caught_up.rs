@@ -33,13 +33,13 @@ impl Invariant for VotersHaveCaughtUp {
 
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         match observation {
-            Observation::Applied { index, at_us, .. } => self.applied(*index, *at_us),
+            Observation::Applied { index, at_us, .. } => self.record_applied(*index, *at_us),
             Observation::Resumed { node, at_us } => {
                 self.resumed.insert(*node, *at_us);
             }
             Observation::Stepped { node, step, .. } => {
-                let judged = self.judge(*node, step);
-                self.heed(*node, step);
+                let judged = self.check_new_voters(*node, step);
+                self.record_log_end(*node, step);
                 return judged;
             }
             _ => {}
@@ -49,19 +49,19 @@ impl Invariant for VotersHaveCaughtUp {
 }
 
 impl VotersHaveCaughtUp {
-    fn applied(&mut self, index: u64, at_us: u64) {
+    fn record_applied(&mut self, index: u64, at_us: u64) {
         self.now_us = at_us;
         self.newest = self.newest.max(index);
         if self.committed.back().is_none_or(|(last_us, _)| last_us + 1_000_000 <= at_us) {
             self.committed.push_back((at_us, self.newest));
         }
-        // Keeps one that is old enough.
+        // Drop old samples, but keep the newest one that is at least `MISSED_US_MAX` old.
         while self.committed.get(1).is_some_and(|(next_us, _)| next_us + MISSED_US_MAX <= at_us) {
             self.committed.pop_front();
         }
     }
 
-    fn heed(&mut self, node: u64, step: &StorageChange<'_>) {
+    fn record_log_end(&mut self, node: u64, step: &StorageChange<'_>) {
         let end = match step {
             StorageChange::LogOpened { purged, rows, .. } => {
                 rows.last().map(|row| row.at.index).or(purged.map(|purged| purged.index)).unwrap_or(0)
@@ -79,7 +79,7 @@ impl VotersHaveCaughtUp {
     }
 
     /// Judges a change of voters when the first node, its leader, appends it.
-    fn judge(&mut self, leader: u64, step: &StorageChange<'_>) -> Result<(), String> {
+    fn check_new_voters(&mut self, leader: u64, step: &StorageChange<'_>) -> Result<(), String> {
         let StorageChange::Appended(rows) = step else { return Ok(()) };
         for row in *rows {
             let Some(voters) = &row.voters else { continue };
@@ -89,9 +89,10 @@ impl VotersHaveCaughtUp {
             }
             self.changed = Some(row.at);
             let [before, next] = voters.as_slice() else { continue };
-            let is_late = self.resumed.get(&leader).is_some_and(|at| at + MISSED_US_MAX > self.now_us);
+            let has_just_resumed =
+                self.resumed.get(&leader).is_some_and(|at| at + MISSED_US_MAX > self.now_us);
             let Some((since, needed)) = self.committed.front().copied() else { continue };
-            if since + MISSED_US_MAX > self.now_us || excused(is_late) {
+            if since + MISSED_US_MAX > self.now_us || excused(has_just_resumed) {
                 continue;
             }
             let end = |node: &u64| self.ends.get(node).copied().unwrap_or(0);

@@ -36,7 +36,7 @@ impl Invariant for VotesGrow {
         let holds = match step {
             StorageChange::VoteWritten(vote) => votes.write(*vote),
             StorageChange::VoteSaved(vote) => votes.save(*vote),
-            StorageChange::LogOpened { vote, .. } => votes.find(*vote),
+            StorageChange::LogOpened { vote, .. } => votes.recover(*vote),
             _ => true,
         };
         if holds { Ok(()) } else { Err(format!("node {node} had {votes:?} before {step:?}")) }
@@ -51,14 +51,14 @@ impl Votes {
         let granted = self.granted.get(&vote.term).copied().or(unsaved.map(|unsaved| unsaved.candidate));
         self.written.push(vote);
         judged();
-        let is_first = vote.committed || granted.is_none_or(|candidate| candidate == vote.candidate);
-        is_first && newest.is_none_or(|newest| strength(newest) <= strength(vote))
+        let is_only_candidate = vote.committed || granted.is_none_or(|candidate| candidate == vote.candidate);
+        is_only_candidate && newest.is_none_or(|newest| strength(newest) <= strength(vote))
     }
 
     /// Notes a durable vote. Returns whether it was written before.
     fn save(&mut self, vote: Ballot) -> bool {
         let place = self.written.iter().position(|written| *written == vote);
-        self.keep(Some(vote));
+        self.set_saved(Some(vote));
         if let Some(place) = place {
             self.written.drain(..=place);
         }
@@ -66,14 +66,14 @@ impl Votes {
     }
 
     /// Notes the vote that a node finds at its start. Returns whether it is the saved one, or one written since.
-    fn find(&mut self, vote: Option<Ballot>) -> bool {
+    fn recover(&mut self, vote: Option<Ballot>) -> bool {
         let is_known = vote == self.saved || vote.is_some_and(|vote| self.written.contains(&vote));
-        self.keep(vote);
+        self.set_saved(vote);
         self.written.clear();
         is_known
     }
 
-    fn keep(&mut self, vote: Option<Ballot>) {
+    fn set_saved(&mut self, vote: Option<Ballot>) {
         self.saved = vote;
         if let Some(vote) = vote.filter(|vote| !vote.committed) {
             self.granted.insert(vote.term, vote.candidate);

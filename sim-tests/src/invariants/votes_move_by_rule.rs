@@ -40,20 +40,21 @@ impl Invariant for VotesMoveByRule {
         let is_about_voters =
             |(command, _): &(Command, _)| matches!(command, Command::Members(_) | Command::SetSetting(_));
         if change.is_some() || committed.commands.iter().any(is_about_voters) {
-            self.heed_operators(&committed.after);
+            self.record_operator_choices(&committed.after);
         }
         let Some((before, next)) = change else { return Ok(()) };
-        let judged = self.judge(&before, &next);
+        let judged = self.check_change(&before, &next);
         self.wanted = Some(committed.after.settings.voters_max());
         judged.map_err(|found| format!("{found}: {:?}, then {:?}", before.voters, next.voters))
     }
 }
 
 impl VotesMoveByRule {
-    fn heed_operators(&mut self, state: &State) {
-        let has_heir = |node: NodeId| state.members.present().any(|(_, heir)| heir.replaces == Some(node));
+    fn record_operator_choices(&mut self, state: &State) {
+        let has_replacement =
+            |node: NodeId| state.members.present().any(|(_, heir)| heir.replaces == Some(node));
         let is_excused = |node: &u64| match state.members.get(NodeId(*node)) {
-            Some(Member::Present(member)) => member.role != Role::Any || has_heir(NodeId(*node)),
+            Some(Member::Present(member)) => member.role != Role::Any || has_replacement(NodeId(*node)),
             Some(Member::Removed(_)) => true,
             None => false,
         };
@@ -63,7 +64,7 @@ impl VotesMoveByRule {
         self.wanted = Some(self.wanted.map_or(wanted, |least| least.min(wanted)));
     }
 
-    fn judge(&self, before: &Membership, next: &Membership) -> Result<(), &'static str> {
+    fn check_change(&self, before: &Membership, next: &Membership) -> Result<(), &'static str> {
         judged();
         if !do_quorums_overlap(&before.voters, &next.voters) {
             return Err("two quorums have no node in common");
@@ -73,19 +74,19 @@ impl VotesMoveByRule {
             before.voters.len() > 1 && next.voters.len() == 1 && next.term > before.term
         );
         let (Some(from), Some(to)) = (before.voters.last(), next.voters.last()) else { return Ok(()) };
-        // A leader that leaves keeps its vote until its only heir leads.
+        // One voter may become two only if it leaves: it keeps its vote until its only successor leads.
         if (from.len(), to.len()) == (1, 2) && from.is_disjoint(&self.excused) {
             return Err("there are two voters now, and one was enough before");
         }
-        let is_left = from.difference(to).any(|node| self.excused.contains(node));
-        let is_unwanted = self.wanted.is_some_and(|wanted| wanted < from.len());
-        let may_fall = is_left || is_unwanted || from.len().is_multiple_of(2);
+        let excused_voter_leaves = from.difference(to).any(|node| self.excused.contains(node));
+        let operators_want_fewer = self.wanted.is_some_and(|wanted| wanted < from.len());
+        let may_fall = excused_voter_leaves || operators_want_fewer || from.len().is_multiple_of(2);
         if to.len() < from.len() && !may_fall {
             return Err("a vote was lost, and no operator wanted that");
         }
         let is_moved = to.len() == from.len() && to != from;
         sometimes!("a vote moves to another node", is_moved);
-        sometimes!("a node loses its vote because it was silent", is_moved && !is_left);
+        sometimes!("a node loses its vote because it was silent", is_moved && !excused_voter_leaves);
         Ok(())
     }
 }

@@ -20,11 +20,11 @@ const AHEAD_MAX: Duration = Duration::from_secs(300);
 #[derive(Default)]
 pub(crate) struct WhatIsKeptStays {
     /// The number and the age that the run allows, where these are less than the settings say.
-    few: (Option<u64>, Option<Duration>),
+    run_limits: (Option<u64>, Option<Duration>),
     /// In the order in which they ended.
     ended: Vec<(RequestId, Timestamp)>,
     /// The number of deleted ones.
-    left: usize,
+    deleted: usize,
 }
 
 impl Invariant for WhatIsKeptStays {
@@ -34,7 +34,7 @@ impl Invariant for WhatIsKeptStays {
 
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         match observation {
-            Observation::KeepsFew { kept, age } => self.few = (*kept, *age),
+            Observation::KeepsFew { kept, age } => self.run_limits = (*kept, *age),
             Observation::Committed(committed) => {
                 for event in &committed.events {
                     match event {
@@ -44,12 +44,12 @@ impl Invariant for WhatIsKeptStays {
                         }) => {
                             self.ended.push((*request, *at));
                         }
-                        Event::RequestsTrimmed(trimmed) => self.trim(trimmed, committed)?,
+                        Event::RequestsTrimmed(trimmed) => self.check_trim(trimmed, committed)?,
                         _ => {}
                     }
                 }
                 let archive = committed.after.archive;
-                let expected = (self.left as u64, self.ended.len() as u64);
+                let expected = (self.deleted as u64, self.ended.len() as u64);
                 if (archive.first(), archive.next()) != expected {
                     let index = committed.index;
                     return Err(format!("index {index} keeps {archive:?}, and {expected:?} is to be kept"));
@@ -62,19 +62,19 @@ impl Invariant for WhatIsKeptStays {
 }
 
 impl WhatIsKeptStays {
-    fn trim(&mut self, trimmed: &TrimRequests, committed: &Committed) -> Result<(), String> {
+    fn check_trim(&mut self, trimmed: &TrimRequests, committed: &Committed) -> Result<(), String> {
         let index = committed.index;
         let settings = &committed.before.settings;
-        let (count_of_run, age_of_run) = self.few;
+        let (count_of_run, age_of_run) = self.run_limits;
         let kept = count_of_run.unwrap_or(u64::MAX).min(settings.archive_requests_max());
         let age = age_of_run.unwrap_or(settings.archive_age_max() - AHEAD_MAX);
         let whole = trimmed.whole.iter().map(|whole| whole.indexed.id);
         for id in whole.chain(trimmed.part.iter().map(|part| part.request)) {
             let is_part = trimmed.part.as_ref().is_some_and(|part| part.request == id);
             judged();
-            match self.ended.get(self.left) {
+            match self.ended.get(self.deleted) {
                 Some((first, at)) if *first == id => {
-                    let count = (self.ended.len() - self.left) as u64;
+                    let count = (self.ended.len() - self.deleted) as u64;
                     let is_old = committed.after.log_time().since(*at) >= age;
                     if count <= kept && !is_old {
                         return Err(format!(
@@ -85,7 +85,7 @@ impl WhatIsKeptStays {
                 first => return Err(format!("index {index} trims {id}, and {first:?} ended before")),
             }
             if !is_part {
-                self.left += 1;
+                self.deleted += 1;
             }
         }
         Ok(())

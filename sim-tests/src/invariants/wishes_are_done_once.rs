@@ -31,14 +31,14 @@ pub(crate) struct WishesAreDoneOnce {
     /// The index at which each mark appeared.
     done: BTreeMap<String, u64>,
     /// Marks that must never appear.
-    undone: BTreeSet<String>,
+    refused_marks: BTreeSet<String>,
     /// The successful commands of owners, by index.
     granted: BTreeMap<u64, Vec<Command>>,
     first_copies: FirstCopies,
     first_stamp: Option<Timestamp>,
     /// Set once so much log time has passed that keys may be forgotten. From then on a repeated call may have
     /// a second effect.
-    is_off: bool,
+    keys_may_be_forgotten: bool,
 }
 
 impl Invariant for WishesAreDoneOnce {
@@ -48,7 +48,7 @@ impl Invariant for WishesAreDoneOnce {
 
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         match observation {
-            Observation::Committed(committed) => self.heed(committed),
+            Observation::Committed(committed) => self.check_entry(committed),
             Observation::LrpCalled(called) => self.judge(called),
             _ => Ok(()),
         }
@@ -56,11 +56,11 @@ impl Invariant for WishesAreDoneOnce {
 }
 
 impl WishesAreDoneOnce {
-    fn heed(&mut self, committed: &Committed) -> Result<(), String> {
+    fn check_entry(&mut self, committed: &Committed) -> Result<(), String> {
         let now = committed.after.log_time();
         if now > Timestamp::ZERO {
             let first = *self.first_stamp.get_or_insert(now);
-            self.is_off |= now.since(first) > KEYS_REMEMBERED;
+            self.keys_may_be_forgotten |= now.since(first) > KEYS_REMEMBERED;
         }
         for event in &committed.events {
             let mark = match event {
@@ -79,21 +79,21 @@ impl WishesAreDoneOnce {
             if mark.contains("compose_service") {
                 continue;
             }
-            if self.undone.contains(&**mark) && !self.is_off {
+            if self.refused_marks.contains(&**mark) && !self.keys_may_be_forgotten {
                 return Err(format!("at {} {mark} is done, although its call was refused", committed.index));
             }
             if let Some(before) = self.done.insert(mark.to_string(), committed.index)
-                && !self.is_off
+                && !self.keys_may_be_forgotten
             {
                 return Err(format!("at {} {mark} is done, and was at {before}", committed.index));
             }
         }
         let mut of_owners = Vec::new();
         for (sent, (command, reply)) in committed.sent.iter().zip(&committed.commands) {
-            if reply.is_ok() && is_owners(command) {
+            if reply.is_ok() && is_owner_command(command) {
                 // A repeat gets the first reply and changes nothing, but another command of its entry may.
                 if self.first_copies.insert(sent) {
-                    keeps_condition(committed, command)?;
+                    check_if_tag(committed, command)?;
                 }
                 of_owners.push(command.clone());
             }
@@ -110,7 +110,7 @@ impl WishesAreDoneOnce {
             _ => match called.outcome {
                 // A repeated call may show the index of another one.
                 Outcome::Done(index) if called.is_sent_once => {
-                    if self.take_grant(index, &called.asked) {
+                    if self.take_matching_command(index, &called.asked) {
                         return Ok(());
                     }
                     Err(format!("{called:?}, and nothing of it is in the log up to there"))
@@ -122,9 +122,9 @@ impl WishesAreDoneOnce {
 
     /// Removes the newest matching command up to an index, so that it counts for one call only. The index in
     /// a response may be later than that of the command.
-    fn take_grant(&mut self, index: u64, asked: &Asked) -> bool {
+    fn take_matching_command(&mut self, index: u64, asked: &Asked) -> bool {
         for (_, granted) in self.granted.range_mut(..=index).rev() {
-            if let Some(place) = granted.iter().position(|command| is_asked(command, asked)) {
+            if let Some(place) = granted.iter().position(|command| matches_call(command, asked)) {
                 granted.swap_remove(place);
                 return true;
             }
@@ -137,12 +137,12 @@ impl WishesAreDoneOnce {
         let is_true = match called.outcome {
             Outcome::Done(index) => done.is_some_and(|done| *done <= index),
             Outcome::Refused | Outcome::NotDone => {
-                self.undone.insert(mark.to_owned());
+                self.refused_marks.insert(mark.to_owned());
                 done.is_none()
             }
             Outcome::Unknown => true,
         };
-        if excused(self.is_off) || is_true {
+        if excused(self.keys_may_be_forgotten) || is_true {
             Ok(())
         } else {
             Err(format!("{called:?}, and it was done at {done:?}"))
@@ -154,7 +154,9 @@ impl WishesAreDoneOnce {
 fn is_desired(committed: &Committed, desired: &DesiredRecord) -> bool {
     committed.commands.iter().any(|(command, reply)| match command {
         Command::Lrp(LrpCommand::Desire(desire)) => {
-            reply.is_ok() && desire.guid == desired.guid && desire.changeable == unranked(desired).changeable
+            reply.is_ok()
+                && desire.guid == desired.guid
+                && desire.changeable == without_host_facts(desired).changeable
         }
         _ => false,
     })
@@ -168,19 +170,21 @@ fn is_marked(committed: &Committed, before: &DesiredRecord, after: &DesiredRecor
         }
         _ => None,
     });
-    let mut made_by = updates.filter(|update| unranked(before).updated(update) == unranked(after)).peekable();
+    let mut made_by = updates
+        .filter(|update| without_host_facts(before).updated(update) == without_host_facts(after))
+        .peekable();
     made_by.peek().is_some() && made_by.all(|update| update.annotation.is_some())
 }
 
 /// Returns a copy of an LRP without the facts about its hosts that the cluster sets.
-fn unranked(desired: &DesiredRecord) -> DesiredRecord {
+fn without_host_facts(desired: &DesiredRecord) -> DesiredRecord {
     let mut desired = desired.clone();
     desired.changeable.host_ranks.clear();
     desired.changeable.has_route_options = false;
     desired
 }
 
-fn is_owners(command: &Command) -> bool {
+fn is_owner_command(command: &Command) -> bool {
     match command {
         Command::Lrp(
             LrpCommand::Update(_)
@@ -193,7 +197,7 @@ fn is_owners(command: &Command) -> bool {
     }
 }
 
-fn is_asked(command: &Command, asked: &Asked) -> bool {
+fn matches_call(command: &Command, asked: &Asked) -> bool {
     match (command, asked) {
         (Command::Lrp(LrpCommand::Remove { guid, .. }), Asked::Remove(name)) => guid.as_str() == name,
         (Command::Lrp(LrpCommand::Kill { key, .. }), Asked::Kill(name, index)) => {
@@ -209,14 +213,14 @@ fn is_asked(command: &Command, asked: &Asked) -> bool {
 }
 
 /// A conditional change or removal affects only an LRP with the right tag.
-fn keeps_condition(committed: &Committed, command: &Command) -> Result<(), String> {
+fn check_if_tag(committed: &Committed, command: &Command) -> Result<(), String> {
     let (guid, tag) = match command {
         Command::Lrp(LrpCommand::Update(update)) => (&update.guid, update.if_tag),
         Command::Lrp(LrpCommand::Remove { guid, if_tag }) => (guid, *if_tag),
         _ => return Ok(()),
     };
     let Some(tag) = tag else { return Ok(()) };
-    let had_it = committed.events.iter().any(|event| match event {
+    let had_tag = committed.events.iter().any(|event| match event {
         Event::Lrp(LrpEvent::DesiredChanged { before, .. } | LrpEvent::DesiredRemoved(before)) => {
             (&before.guid, before.tag) == (guid, tag)
         }
@@ -229,7 +233,7 @@ fn keeps_condition(committed: &Committed, command: &Command) -> Result<(), Strin
         }
         _ => false,
     });
-    if had_it || !changes_it {
+    if had_tag || !changes_it {
         Ok(())
     } else {
         Err(format!("at {}: {command:?} had another tag", committed.index))

@@ -75,7 +75,8 @@ impl Invariant for WorkerLeasesAreTrue {
                     }
                     let Some(silence) = self.workers.get(&cell.incarnation) else { continue };
                     sometimes!("the cell of a worker is unreachable");
-                    if !excused(self.lease_faults.affect_node(cell.incarnation.node.0)) && !silence.is_long()
+                    if !excused(self.lease_faults.may_affect_node(cell.incarnation.node.0))
+                        && !silence.is_long()
                     {
                         let node = cell.incarnation.node;
                         let lasted = silence.since.elapsed();

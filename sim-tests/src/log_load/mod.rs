@@ -133,12 +133,12 @@ async fn read(client: &mut PipelineClient, tried: Try, log: SimLog) -> u64 {
     };
     let mut count = 0;
     let mut next = 0;
-    let mut is_noted = false;
+    let mut follows_note = false;
     for line in serde_json::Deserializer::from_slice(&body).into_iter::<JobOutputLine>() {
         let line = line.expect("the response has lines of JSON");
         match files::number_of(tried, &line.text) {
             _ if line.is_note => sometimes!("a reader misses a part of a log"),
-            Some(number) if number == next || (number > next && is_noted) => {
+            Some(number) if number == next || (number > next && follows_note) => {
                 count += 1;
                 next = number + 1;
             }
@@ -148,7 +148,7 @@ async fn read(client: &mut PipelineClient, tried: Try, log: SimLog) -> u64 {
                 break;
             }
         }
-        is_noted = line.is_note;
+        follows_note = line.is_note;
     }
     count
 }

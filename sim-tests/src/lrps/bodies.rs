@@ -20,11 +20,11 @@ const STEP_MS: u64 = 1_500;
 /// The body that creates an LRP.
 pub(super) fn lrp(rng: &mut SmallRng, guid: &str, mark: &str, instances: u32, load: &LrpLoad) -> String {
     let is_faulty = rng.random_bool(FAULTY_ODDS);
-    let (program, monitor) = if is_faulty { faulty(rng) } else { sound(rng) };
-    let (memory_mb, disk_mb) = needs(rng, load);
-    // The last number keeps the steps apart.
-    let setup = step(rng, 1);
-    let program = match step(rng, 2) {
+    let (program, monitor) = if is_faulty { faulty_program(rng) } else { healthy_program(rng) };
+    let (memory_mb, disk_mb) = random_resources(rng, load);
+    // Each step gets its number as its last argument, so that no two have the same command line.
+    let setup = optional_step(rng, 1);
+    let program = match optional_step(rng, 2) {
         Value::Null => program,
         first => json!({ "serial": { "actions": [first, program] } }),
     };
@@ -66,7 +66,7 @@ pub(super) fn task(rng: &mut SmallRng, guid: &str, mark: &str, load: &LrpLoad) -
         _ => ("work", 0),
     };
     let runs_ms = rng.random_range(0..TASK_MS);
-    let (memory_mb, disk_mb) = needs(rng, load);
+    let (memory_mb, disk_mb) = random_resources(rng, load);
     let mut body = json!({
         "task_guid": guid,
         "domain": DOMAINS[rng.random_range(0..DOMAINS.len())],
@@ -84,7 +84,7 @@ pub(super) fn task(rng: &mut SmallRng, guid: &str, mark: &str, load: &LrpLoad) -
 }
 
 /// Returns an action that runs until it is stopped, and its monitor, if any. Some take a while to become healthy.
-fn sound(rng: &mut SmallRng) -> (Value, Value) {
+fn healthy_program(rng: &mut SmallRng) -> (Value, Value) {
     let program = run(if rng.random_bool(0.2) { "stubborn" } else { "serve" }, &[]);
     let monitor = match rng.random_range(0..4) {
         0 => run("check", &[0, 0]),
@@ -95,7 +95,7 @@ fn sound(rng: &mut SmallRng) -> (Value, Value) {
 }
 
 /// Returns an action and its monitor, if any, which crash, never become healthy, or do not stay so.
-fn faulty(rng: &mut SmallRng) -> (Value, Value) {
+fn faulty_program(rng: &mut SmallRng) -> (Value, Value) {
     match rng.random_range(0..6) {
         0 => (run("quits", &[]), Value::Null),
         1 => (run("missing", &[]), Value::Null),
@@ -106,7 +106,7 @@ fn faulty(rng: &mut SmallRng) -> (Value, Value) {
 }
 
 /// A program that ends before the next step, or none.
-fn step(rng: &mut SmallRng, number: u64) -> Value {
+fn optional_step(rng: &mut SmallRng, number: u64) -> Value {
     if rng.random_bool(STEP_ODDS) {
         run("work", &[rng.random_range(0..STEP_MS), 0, number])
     } else {
@@ -120,7 +120,7 @@ fn run(path: &str, args: &[u64]) -> Value {
 }
 
 /// Returns random needs of memory and disk in MiB, each at most a third of a cell.
-fn needs(rng: &mut SmallRng, load: &LrpLoad) -> (u32, u32) {
+fn random_resources(rng: &mut SmallRng, load: &LrpLoad) -> (u32, u32) {
     let cells = &load.cells;
     (rng.random_range(0..=cells.memory_mb / 3), rng.random_range(0..=cells.disk_mb / 6))
 }

@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// A client waits this long for a response.
-const PATIENCE: std::time::Duration = std::time::Duration::from_secs(5);
+const RESPONSE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
 /// A client sends a call at most this often under one idempotency key.
 const ATTEMPTS_MAX: u32 = 4;
 /// The probability that a call that changes something has a key.
@@ -76,7 +76,7 @@ impl LrpClient {
     /// Reads once, through any node.
     pub(super) async fn read(&self, path: String) -> Answer {
         self.lrps.calls.set(self.lrps.calls.get() + 1);
-        self.attempt(self.node(), Call::new(Method::GET, path).request(None)).await
+        self.attempt(self.random_node(), Call::new(Method::GET, path).request(None)).await
     }
 
     /// Makes a call. Repeats it through other nodes while the outcome is unknown, if it has a key. Also
@@ -90,7 +90,9 @@ impl LrpClient {
             let is_twice = has_key && self.rng.borrow_mut().random_bool(TWICE_ODDS);
             let sent = || call.request(key.as_deref());
             let response = if is_twice {
-                match join(self.attempt(self.node(), sent()), self.attempt(self.node(), sent())).await {
+                match join(self.attempt(self.random_node(), sent()), self.attempt(self.random_node(), sent()))
+                    .await
+                {
                     (Answer::Response(one), Answer::Response(other)) => {
                         self.compare(&one, &other);
                         Answer::Response(one)
@@ -100,7 +102,7 @@ impl LrpClient {
                     _ => Answer::Unknown,
                 }
             } else {
-                self.attempt(self.node(), sent()).await
+                self.attempt(self.random_node(), sent()).await
             };
             match response {
                 Answer::Response(_) => {
@@ -118,12 +120,12 @@ impl LrpClient {
         (if may_have_happened { Answer::Unknown } else { Answer::NotDone }, false)
     }
 
-    fn node(&self) -> Place {
+    fn random_node(&self) -> Place {
         self.lrps.net.any(&mut self.rng.borrow_mut())
     }
 
     async fn attempt(&self, node: Place, request: Request<Bytes>) -> Answer {
-        match self.lrps.net.http(node, request, PATIENCE).await {
+        match self.lrps.net.http(node, request, RESPONSE_TIMEOUT).await {
             Ok(response) => match response.status() {
                 StatusCode::GATEWAY_TIMEOUT => Answer::Unknown,
                 StatusCode::SERVICE_UNAVAILABLE

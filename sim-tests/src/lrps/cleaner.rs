@@ -18,7 +18,7 @@ pub(crate) const OF_SCENARIO: &str = "scenario";
 /// The pause between two polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The cleaner waits this long for a response.
-const PATIENCE: Duration = Duration::from_secs(3);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Deletes all faulty LRPs, those with a crashed index and those that name a removed cell, and promotes waiting
 /// updates, for as long as the world exists. A crashed index may wait for a quarter of an hour. An update with a
@@ -27,7 +27,7 @@ pub(crate) async fn clean(world: World) {
     loop {
         let state = world.machines.oracle.committed_state();
         for desired in state.lrps.all_desired() {
-            if is_restless(&state, desired) || *desired.definition.log_guid == *OF_SCENARIO {
+            if never_settles(&state, desired) || *desired.definition.log_guid == *OF_SCENARIO {
                 call(&world, Method::DELETE, &format!("/v1/desired_lrps/{}", desired.guid)).await;
             } else if waits(&state, desired) {
                 call(&world, Method::POST, &format!("/cluster/v1/lrps/{}/promote", desired.guid)).await;
@@ -42,7 +42,7 @@ pub(crate) async fn call(world: &World, method: Method, path: &str) {
     for through in world.serving() {
         let call = Request::builder().method(method.clone()).uri(path).body(Bytes::new());
         let call = call.expect("its parts are legal");
-        let response = world.machines.net.http(through, call, PATIENCE).await;
+        let response = world.machines.net.http(through, call, RESPONSE_TIMEOUT).await;
         if response.is_ok_and(|response| response.status().is_success()) {
             return;
         }
@@ -50,12 +50,12 @@ pub(crate) async fn call(world: &World, method: Method, path: &str) {
 }
 
 /// Whether an LRP would never come to rest, and no update is about to return it to a good version.
-fn is_restless(state: &State, desired: &DesiredRecord) -> bool {
+fn never_settles(state: &State, desired: &DesiredRecord) -> bool {
     let mut records = state.lrps.groups_of(&desired.guid).flat_map(|(_, group)| group.records());
     let crashes = records.any(|(_, actual)| actual.phase == InstancePhase::Crashed);
     let rollout = state.lrps.rollout(desired.guid.as_str());
-    let returns = rollout.is_some_and(|rollout| rollout.is_active() && rollout.good.is_some());
+    let may_revert = rollout.is_some_and(|rollout| rollout.is_active() && rollout.good.is_some());
     let has_no_cell = desired.definition.sandbox.cell.is_some_and(|node| state.is_gone(node));
     let is_faulty = *desired.definition.log_guid == *FAULTY;
-    (is_faulty || crashes || has_no_cell) && !returns
+    (is_faulty || crashes || has_no_cell) && !may_revert
 }

@@ -32,8 +32,8 @@ enum Mishap {
 pub(crate) async fn join(world: &World, rng: &mut SmallRng, token: &JoinToken, mishap_odds: f64) -> bool {
     let machine = world.new_machine();
     for _ in 0..ATTEMPTS_MAX {
-        if let Some(joined) = ask(world, rng, token, &machine.setup().endpoint).await {
-            let mishap = rng.random_bool(mishap_odds).then(|| draw(rng));
+        if let Some(joined) = request_join(world, rng, token, &machine.setup().endpoint).await {
+            let mishap = rng.random_bool(mishap_odds).then(|| random_mishap(rng));
             if adopt(&machine, rng, &joined, mishap) {
                 world.add(joined.node.0, machine);
                 return true;
@@ -45,9 +45,9 @@ pub(crate) async fn join(world: &World, rng: &mut SmallRng, token: &JoinToken, m
 }
 
 /// A new machine tries a token that is used up or withdrawn. The cluster must refuse it.
-pub(super) async fn join_in_vain(world: &World, rng: &mut SmallRng, token: &JoinToken) {
+pub(super) async fn join_with_invalid_token(world: &World, rng: &mut SmallRng, token: &JoinToken) {
     let machine = world.new_machine();
-    if let Some(joined) = ask(world, rng, token, &machine.setup().endpoint).await {
+    if let Some(joined) = request_join(world, rng, token, &machine.setup().endpoint).await {
         let found = format!("node {} joined with {token:?}", joined.node);
         world.machines.oracle.violated("a token that is used up or withdrawn admits nobody", found);
     }
@@ -63,7 +63,7 @@ pub(super) async fn join_removed(world: &World, token: &JoinToken, removed: &End
     }
 }
 
-fn draw(rng: &mut SmallRng) -> Mishap {
+fn random_mishap(rng: &mut SmallRng) -> Mishap {
     match rng.random_range(0..4) {
         0 => Mishap::PowerLoss,
         1 | 2 => Mishap::DiskFull(1 << rng.random_range(3..10)),
@@ -72,7 +72,12 @@ fn draw(rng: &mut SmallRng) -> Mishap {
 }
 
 /// Asks one of the members in the token.
-async fn ask(world: &World, rng: &mut SmallRng, token: &JoinToken, machine: &Endpoint) -> Option<JoinResult> {
+async fn request_join(
+    world: &World,
+    rng: &mut SmallRng,
+    token: &JoinToken,
+    machine: &Endpoint,
+) -> Option<JoinResult> {
     let address = token.addresses.choose(rng)?;
     match world.machines.net.join(token, address, machine).await {
         Ok(joined) => Some(joined),

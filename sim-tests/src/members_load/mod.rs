@@ -34,7 +34,7 @@ use crate::{console, disk::Loss, net::Place, world::World};
 const STAYING_MIN: usize = 3;
 /// The numbers of voters that operators want.
 const VOTERS: [u32; 4] = [3, 3, 5, 7];
-/// Here the vote of a unreachable node moves after the shortest legal time, in minutes.
+/// Here the vote of an unreachable node moves after the shortest legal time, in minutes.
 const SILENT_AFTER: (&str, &str) = ("voter_silent_minutes", "1");
 /// The usual probability that a machine joins as a lasting learner.
 pub(crate) const LEARNER_ODDS: f64 = 0.15;
@@ -130,24 +130,24 @@ impl Operator {
             if state.version() < versions::MEMBERS {
                 continue;
             }
-            self.shorten_silence(&state).await;
+            self.shorten_voter_timeout(&state).await;
             let staying = staying(&self.world, &state);
             let is_full = staying.len() as u64 >= self.load.machines_max;
             match self.rng.random_range(0..24) {
-                _ if staying.len() < STAYING_MIN => self.grow(None).await,
+                _ if staying.len() < STAYING_MIN => self.add_machine(None).await,
                 _ if self.load.is_calm => {
                     if !is_full {
-                        self.grow(None).await;
+                        self.add_machine(None).await;
                     }
                 }
-                0..7 if !is_full => self.grow(None).await,
+                0..7 if !is_full => self.add_machine(None).await,
                 0..3 => self.let_leave(&state, &staying).await,
                 3..5 => self.let_two_leave(&state, &staying).await,
                 7..10 => self.replace(&staying).await,
                 10..13 => self.choose_voters().await,
                 13..15 => self.change_role(&state, &staying).await,
                 15..18 => self.choose_leader(&staying).await,
-                18 => self.invite_in_vain().await,
+                18 => self.invite_and_withdraw().await,
                 19..21 => self.let_removed_join(&state).await,
                 _ => self.let_leave(&state, &staying).await,
             }
@@ -197,12 +197,12 @@ impl Operator {
     }
 
     /// Lets a new machine join. Sometimes another one tries the same token.
-    async fn grow(&mut self, replaces: Option<Place>) {
+    async fn add_machine(&mut self, replaces: Option<Place>) {
         let Some(token) = self.invite(replaces).await else { return };
         let odds = self.load.mishap_odds;
         let has_joined = joining::join(&self.world, &mut self.rng, &token, odds).await;
         if has_joined && !self.has_mishaps() && self.rng.random_bool(0.3) {
-            joining::join_in_vain(&self.world, &mut self.rng, &token).await;
+            joining::join_with_invalid_token(&self.world, &mut self.rng, &token).await;
         }
     }
 
@@ -244,7 +244,7 @@ impl Operator {
         machines.strike(node, Loss::Power);
         machines.disk(node).wipe();
         machines.dismiss(node);
-        self.grow(Some(node)).await;
+        self.add_machine(Some(node)).await;
         let votes = || self.world.machines.oracle.voters().iter().any(|voters| voters.contains(&node));
         let moved = async {
             while votes() {
@@ -282,7 +282,7 @@ impl Operator {
         }
     }
 
-    async fn shorten_silence(&mut self, state: &State) {
+    async fn shorten_voter_timeout(&mut self, state: &State) {
         let (name, minutes) = SILENT_AFTER;
         let settings = state.settings.all();
         if settings.iter().any(|setting| setting.name() == name && setting.value() != minutes) {
@@ -314,10 +314,10 @@ impl Operator {
     }
 
     /// Withdraws an invitation. No machine may join with it any more.
-    async fn invite_in_vain(&mut self) {
+    async fn invite_and_withdraw(&mut self) {
         let Some(token) = self.invite(None).await else { return };
         if matches!(self.propose(MembersCommand::Withdraw { id: token.id }).await, Some(Ok(_))) {
-            joining::join_in_vain(&self.world, &mut self.rng, &token).await;
+            joining::join_with_invalid_token(&self.world, &mut self.rng, &token).await;
         }
     }
 

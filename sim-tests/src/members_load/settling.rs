@@ -106,23 +106,23 @@ fn difference(world: &World, state: &State, raft: &RaftMembers) -> Option<String
             return Some(format!("node {node} gets no work"));
         }
     }
-    let fit: BTreeSet<NodeId> = state
+    let eligible: BTreeSet<NodeId> = state
         .members
         .present()
         .filter(|(_, member)| member.role == Role::Any)
         .map(|(node, _)| node)
         .collect();
-    if let Some(odd) = voters.difference(&fit).next() {
-        return Some(format!("node {odd} votes, and should not"));
+    if let Some(ineligible) = voters.difference(&eligible).next() {
+        return Some(format!("node {ineligible} votes, and should not"));
     }
     // A replaced server stays a member while it has a volume, but gets no vote again.
-    let has_heir = |node: NodeId| state.members.present().any(|(_, heir)| heir.replaces == Some(node));
-    let candidates = fit.iter().filter(|node| voters.contains(node) || !has_heir(**node));
+    let has_replacement = |node: NodeId| state.members.present().any(|(_, heir)| heir.replaces == Some(node));
+    let candidates = eligible.iter().filter(|node| voters.contains(node) || !has_replacement(**node));
     let most = candidates.count().min(state.settings.voters_max());
     let wanted = if most.is_multiple_of(2) { most.saturating_sub(1) } else { most };
     // Two voters stay two after a loss, because both disks then have every write.
-    if voters.len() == wanted || (voters.len(), fit.len()) == (2, 2) {
+    if voters.len() == wanted || (voters.len(), eligible.len()) == (2, 2) {
         return None;
     }
-    Some(format!("{voters:?} vote, and of {fit:?} there should be {wanted}"))
+    Some(format!("{voters:?} vote, and of {eligible:?} there should be {wanted}"))
 }

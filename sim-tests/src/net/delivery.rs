@@ -118,7 +118,7 @@ impl Net {
             if let Err(found) = old_readers::check_request(&request, &arrived.bytes, known) {
                 // A message may have been queued before the hello showed that the node went back to its old
                 // program, which then closes the connection.
-                let is_first_time = inner.baffled.insert((from_incarnation, incarnation_no));
+                let is_first_time = inner.got_unreadable.insert((from_incarnation, incarnation_no));
                 if !is_first_time {
                     self.oracle.violated(
                         READABLE,
@@ -151,7 +151,7 @@ impl Net {
                 net.answer(to, incarnation_no, |inner| {
                     // A sender repeats only calls that were not refused.
                     if matches!(reply, PeerReply::Forwarded(Ok(_)) | PeerReply::Heartbeat(_)) {
-                        inner.maybe_again(Parcel::Call(arrived));
+                        inner.maybe_replay(Parcel::Call(arrived));
                     }
                     let way = Way {
                         from: to,
@@ -177,7 +177,7 @@ impl Net {
 
     fn deliver_client_call(&self, call: u64, to: Place, incarnation_no: u64, request: Request<Bytes>) {
         let Some((services, jobs)) = self.addressee(CLIENTS, to, incarnation_no) else {
-            return self.lock().refuse_unless_heard(to, incarnation_no, call);
+            return self.lock().refuse_if_starting(to, incarnation_no, call);
         };
         if self.is_opened(call) {
             // A node that is stopping takes no more work.
@@ -195,7 +195,7 @@ impl Net {
                     response.headers().get(INDEX_HEADER).and_then(|value| value.to_str().ok()?.parse().ok());
                 net.answer(to, incarnation_no, |inner| {
                     if is_acknowledged && let Some(request) = again {
-                        inner.maybe_again(Parcel::ClientCall {
+                        inner.maybe_replay(Parcel::ClientCall {
                             call,
                             to,
                             to_incarnation: incarnation_no,
@@ -253,6 +253,6 @@ fn cut_short(request: &mut PeerRequest) {
 /// Whether a successful call changes something. Dry runs and previews do not.
 fn is_write(request: &Request<Bytes>) -> bool {
     let has = |words: &[u8]| request.body().windows(words.len()).any(|part| part == words);
-    let is_question = request.uri().query() == Some("dry_run") || has(b"\"preview\":true");
-    request.method() != http::Method::GET && !is_question
+    let is_dry_run = request.uri().query() == Some("dry_run") || has(b"\"preview\":true");
+    request.method() != http::Method::GET && !is_dry_run
 }

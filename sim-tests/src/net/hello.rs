@@ -67,7 +67,7 @@ impl Party {
     }
 
     /// Checks an admission against the members that this node knows.
-    fn was_right_to_admit(&self, other: &Self) -> Result<(), String> {
+    fn check_admission(&self, other: &Self) -> Result<(), String> {
         let view = self.services.cluster.view();
         let found = match view.state().members.get(NodeId(other.place)) {
             Some(Member::Removed(_)) => "which was removed",
@@ -113,7 +113,7 @@ impl Net {
             let is_removed =
                 |party: &Party| matches!(newest.members.get(NodeId(party.place)), Some(Member::Removed(_)));
             if is_removed(&sender) {
-                // The numbers of a vote and of a pre-vote.
+                // The first byte is the variant of the request: 1 and 2 are a vote and a pre-vote.
                 let is_vote = matches!(arrived.bytes.first(), Some(1 | 2));
                 capstan_model::sometimes!("a removed node asks for votes", is_vote);
             }
@@ -124,7 +124,7 @@ impl Net {
             return Err(if is_right { Refusal::Right } else { Refusal::Wrong(reason) });
         }
         for (host, guest) in [(&receiver, &sender), (&sender, &receiver)] {
-            if let Err(found) = host.was_right_to_admit(guest) {
+            if let Err(found) = host.check_admission(guest) {
                 self.oracle.violated("a node admits only members, by their keys", found);
             }
         }

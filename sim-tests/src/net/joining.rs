@@ -14,7 +14,7 @@ use super::{
 };
 
 /// A machine waits this long for a response.
-const PATIENCE: Duration = Duration::from_secs(8);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The reason why a machine has not joined.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,8 +40,8 @@ impl Net {
             address: Arc::clone(&machine.address),
             newest: machine.newest,
         };
-        self.apply_at(address, |services| async move {
-            prove(services.peers.invitation(request.invitation), request.hash)?;
+        self.request_join_at(address, |services| async move {
+            check_secret(services.peers.invitation(request.invitation), request.hash)?;
             services.peers.join(request).await
         })
         .await
@@ -53,15 +53,15 @@ impl Net {
         address: &str,
         application: Application,
     ) -> Result<JoinResult, NotJoined> {
-        self.apply_at(address, |services| async move {
-            prove(admission::invitation(&services.cluster, application.invitation), application.hash)?;
+        self.request_join_at(address, |services| async move {
+            check_secret(admission::invitation(&services.cluster, application.invitation), application.hash)?;
             admission::admit(&services.cluster, application).await
         })
         .await
     }
 
     /// Lets the member at an address decide on a machine, as one of its tasks.
-    async fn apply_at<F>(
+    async fn request_join_at<F>(
         &self,
         address: &str,
         decide: impl FnOnce(Services) -> F + Send + 'static,
@@ -69,7 +69,7 @@ impl Net {
     where
         F: Future<Output = Result<JoinResult, JoinRefusal>> + Send + 'static,
     {
-        let Some((to, arrives_after)) = self.way_in(address) else { return Err(NotJoined::Unanswered) };
+        let Some((to, arrives_after)) = self.route_to(address) else { return Err(NotJoined::Unanswered) };
         tokio::time::sleep(arrives_after).await;
         let (response, answered) = oneshot::channel();
         let services = self.lock().stations.get(&to).and_then(|station| station.services.clone());
@@ -77,9 +77,9 @@ impl Net {
         // The machine may have given up.
         let respond = move |joined: Result<JoinResult, JoinRefusal>| drop(response.send(joined));
         self.give(to, Box::new(move || Box::pin(decide(services).map(respond))));
-        let answered = tokio::time::timeout(PATIENCE, answered).await;
+        let answered = tokio::time::timeout(RESPONSE_TIMEOUT, answered).await;
         let Ok(Ok(joined)) = answered else { return Err(NotJoined::Unanswered) };
-        let Some(arrives_after) = self.passes(to, CLIENTS, Leg::Answer) else {
+        let Some(arrives_after) = self.transit_time(to, CLIENTS, Leg::Answer) else {
             sometimes!("the answer to a machine that has joined is lost", joined.is_ok());
             return Err(NotJoined::Unanswered);
         };
@@ -88,13 +88,13 @@ impl Net {
     }
 
     /// The member at an address, and the time that a message to it takes.
-    fn way_in(&self, address: &str) -> Option<(Place, Duration)> {
+    fn route_to(&self, address: &str) -> Option<(Place, Duration)> {
         let to = self.lock().listener(address)?;
-        Some((to, self.passes(CLIENTS, to, Leg::Call)?))
+        Some((to, self.transit_time(CLIENTS, to, Leg::Call)?))
     }
 
     /// The time that a message takes, unless it is lost.
-    pub(super) fn passes(&self, from: Place, to: Place, leg: Leg) -> Option<Duration> {
+    pub(super) fn transit_time(&self, from: Place, to: Place, leg: Leg) -> Option<Duration> {
         let inner = &mut *self.lock();
         let way = Way { from, to, leg, channel: None, bytes: HTTP_BYTES, copies_max: 1 };
         let fate = inner.post.rules.decide(&way, &mut inner.post.rng);
@@ -104,7 +104,7 @@ impl Net {
 }
 
 /// Member and machine prove to each other that they know the secret of an invitation.
-fn prove(known: Result<SecretHash, JoinRefusal>, shown: SecretHash) -> Result<(), JoinRefusal> {
+fn check_secret(known: Result<SecretHash, JoinRefusal>, shown: SecretHash) -> Result<(), JoinRefusal> {
     if known == Ok(shown) {
         return Ok(());
     }

@@ -93,7 +93,7 @@ pub(super) struct Segment {
     bytes: Option<Bytes>,
     sent_at: Instant,
     /// The same moment on the monotonic clock of a worker.
-    reading: Duration,
+    worker_clock: Duration,
 }
 
 /// Opens the connections of one worker.
@@ -121,8 +121,8 @@ impl Dialer for SimDialer {
         async move {
             let Self { net, worker, .. } = &dialer;
             let handshake = server.and_then(|server| {
-                let there = net.passes(*worker, server, Leg::Call)?;
-                Some((server, there + net.passes(server, *worker, Leg::Answer)?))
+                let there = net.transit_time(*worker, server, Leg::Call)?;
+                Some((server, there + net.transit_time(server, *worker, Leg::Answer)?))
             });
             let Some((server, takes)) = handshake else {
                 sleep(NOTICED_WITHIN).await;
@@ -204,7 +204,7 @@ impl Net {
                 if segment.from == WORKER {
                     inner.heard.insert(from, self.trace.started_at().elapsed());
                     let heard = inner.pipes.heard.entry(from).or_default();
-                    *heard = segment.reading.max(*heard);
+                    *heard = segment.worker_clock.max(*heard);
                 }
             }
             (_, Some(_)) => inner.send_segment(Segment { from: 1 - segment.from, bytes: None, ..segment }),
@@ -227,7 +227,7 @@ impl Inner {
         }
         let leg = if segment.from == WORKER { Leg::Call } else { Leg::Answer };
         let bytes = segment.bytes.as_ref().map_or(0, Bytes::len);
-        // The post keeps no order on this channel.
+        // Use the heartbeat channel, because on it segments may overtake each other.
         let way = Way { from, to, leg, channel: Some(Channel::Heartbeat), bytes, copies_max: u32::MAX };
         self.post.send(way, Parcel::Segment(segment));
     }
@@ -264,7 +264,7 @@ impl Inner {
         }
     }
 
-    fn write_segment(&mut self, pipe: u64, from: usize, bytes: Bytes, reading: Duration) {
+    fn write_segment(&mut self, pipe: u64, from: usize, bytes: Bytes, worker_clock: Duration) {
         let Some(ends) = self.pipes.open.get_mut(&pipe) else { return };
         let end = &mut ends[from];
         let number = end.sent;
@@ -276,7 +276,7 @@ impl Inner {
             number,
             bytes: Some(bytes),
             sent_at: Instant::now(),
-            reading,
+            worker_clock,
         });
     }
 }
@@ -391,7 +391,7 @@ impl AsyncWrite for PipeEnd {
         }
         net.posted.notify_one();
         if self.side == SERVER {
-            // All of them, so that no search misses what lies across two segments.
+            // Report the whole buffer, and not only this segment, so that a search finds what spans two segments.
             net.oracle.observe(&Observation::SentToWorker { worker: *worker, bytes });
         }
         Poll::Ready(Ok(count))

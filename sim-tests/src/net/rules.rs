@@ -208,26 +208,27 @@ impl Rules {
 
     /// The delay after which a successful call arrives again, if it does.
     pub(super) fn replays(&self, rng: &mut SmallRng) -> Option<Duration> {
-        self.draws(rng, |rule| if let Rule::Replay(p) = rule { Some(*p) } else { None }).then(|| late(rng))
+        self.any_rule_hits(rng, |rule| if let Rule::Replay(p) = rule { Some(*p) } else { None })
+            .then(|| late(rng))
     }
 
     /// Whether the connection of a call breaks.
     pub(super) fn breaks(&self, rng: &mut SmallRng) -> bool {
-        self.draws(rng, |rule| if let Rule::Break(p) = rule { Some(*p) } else { None })
+        self.any_rule_hits(rng, |rule| if let Rule::Break(p) = rule { Some(*p) } else { None })
     }
 
     /// Whether a message arrives cut short.
     pub(super) fn truncates(&self, rng: &mut SmallRng) -> bool {
-        self.draws(rng, |rule| if let Rule::Truncate(p) = rule { Some(*p) } else { None })
+        self.any_rule_hits(rng, |rule| if let Rule::Truncate(p) = rule { Some(*p) } else { None })
     }
 
     /// Whether a piece of a snapshot is damaged.
     pub(super) fn damages(&self, rng: &mut SmallRng) -> bool {
-        self.draws(rng, |rule| if let Rule::Damage(p) = rule { Some(*p) } else { None })
+        self.any_rule_hits(rng, |rule| if let Rule::Damage(p) = rule { Some(*p) } else { None })
     }
 
     /// Draws once for each rule for which `odds` returns a probability, and returns whether any draw has hit.
-    fn draws(&self, rng: &mut SmallRng, odds: impl Fn(&Rule) -> Option<f64>) -> bool {
+    fn any_rule_hits(&self, rng: &mut SmallRng, odds: impl Fn(&Rule) -> Option<f64>) -> bool {
         let mut has_hit = false;
         for probability in self.all().filter_map(odds) {
             has_hit |= rng.random_bool(probability);

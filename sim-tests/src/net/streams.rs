@@ -177,7 +177,7 @@ impl Net {
                     if is_whole {
                         inner.lines.remove(&call);
                     } else {
-                        inner.begin_line(call);
+                        inner.open_writer(call);
                     }
                     let bytes = HTTP_BYTES + response.body().len();
                     let way = way_of(to, Leg::Answer, bytes);
@@ -193,7 +193,7 @@ impl Net {
     /// Sends the pieces of a response until the reader leaves.
     async fn write(&self, call: u64, node: Place, incarnation_no: u64, mut body: ResponseBody) {
         loop {
-            let Some(moved) = self.lock().moved(call) else { return };
+            let Some(moved) = self.lock().writer_wakeup(call) else { return };
             let item = tokio::select! {
                 biased;
                 () = moved.notified() => continue,
@@ -209,7 +209,7 @@ impl Net {
                 return;
             }
             loop {
-                let Some(moved) = self.lock().moved_when_full(call) else { break };
+                let Some(moved) = self.lock().writer_wakeup_if_full(call) else { break };
                 if tokio::time::timeout(STALLED_MAX, moved.notified()).await.is_err() {
                     sometimes!("a node closes a stream that stands still");
                     return self.answer(node, incarnation_no, |inner| inner.close_writer(call, true));
@@ -291,7 +291,7 @@ impl Inner {
         !self.lines.contains_key(&call)
     }
 
-    fn begin_line(&mut self, call: u64) {
+    fn open_writer(&mut self, call: u64) {
         let window = 1 << self.post.rng.random_range(0..=WINDOW_LOG_MAX);
         if let Some(line) = self.lines.get_mut(&call) {
             line.writer = Some(Writer { sent: 0, taken: 0, window, moved: Arc::default() });
@@ -307,12 +307,12 @@ impl Inner {
     }
 
     /// The notification for the node's end, while that is open.
-    fn moved(&mut self, call: u64) -> Option<Arc<Notify>> {
+    fn writer_wakeup(&mut self, call: u64) -> Option<Arc<Notify>> {
         self.writer(call).map(|writer| Arc::clone(&writer.moved))
     }
 
     /// Returns the notification for the node's end if its window is full, and `None` otherwise.
-    fn moved_when_full(&mut self, call: u64) -> Option<Arc<Notify>> {
+    fn writer_wakeup_if_full(&mut self, call: u64) -> Option<Arc<Notify>> {
         let writer = self.writer(call)?;
         let is_full = writer.sent - writer.taken >= writer.window;
         is_full.then(|| Arc::clone(&writer.moved))
@@ -360,9 +360,9 @@ impl Inner {
         }
     }
 
-    /// Closes the node's end, and tells the reader if `is_told`.
-    fn close_writer(&mut self, call: u64, is_told: bool) {
-        if is_told {
+    /// Closes the node's end, and resets the connection if `sends_reset`.
+    fn close_writer(&mut self, call: u64, sends_reset: bool) {
+        if sends_reset {
             self.send_part(call, Part::Reset);
         }
         let Some(line) = self.lines.get_mut(&call) else { return };

@@ -34,20 +34,20 @@ pub(super) fn duties(now: &Conditions) -> Vec<Duty> {
     let state = &now.state;
     let mut duties = Vec::new();
     for (key, group) in state.lrps.groups() {
-        duties.extend(group.records().filter_map(|(_, actual)| of_record(now, key, actual)));
-        duties.extend(of_stranded(now, key));
+        duties.extend(group.records().filter_map(|(_, actual)| record_duty(now, key, actual)));
+        duties.extend(stranded_duty(now, key));
     }
-    duties.extend(now.units.iter().filter_map(|process| of_process(now, process)));
+    duties.extend(now.units.iter().filter_map(|process| orphan_process_duty(now, process)));
     for (key, guid) in on_drained(state) {
         let condition =
             format!("instance {} of {key} is on a drained node, and is not moved", short_guid(guid));
         duties.push(Duty::new(AT_ONCE, condition));
     }
-    duties.extend(state.records().filter_map(|record| of_restart(now, record.incarnation.node)));
+    duties.extend(state.records().filter_map(|record| restart_duty(now, record.incarnation.node)));
     duties
 }
 
-fn of_record(now: &Conditions, key: &ActualKey, actual: &ActualRecord) -> Option<Duty> {
+fn record_duty(now: &Conditions, key: &ActualKey, actual: &ActualRecord) -> Option<Duty> {
     match &actual.phase {
         InstancePhase::Unclaimed { placement_error } if placement_error.is_empty() => {
             Some(Duty::new(FIRST_AUCTION_WITHIN, format!("{key} waits for an auction")))
@@ -66,7 +66,7 @@ fn of_record(now: &Conditions, key: &ActualKey, actual: &ActualRecord) -> Option
             is_due.then(|| Duty::new(AT_ONCE, condition))
         }
         InstancePhase::Claimed { instance, .. } | InstancePhase::Running { instance, .. } => {
-            let (within, condition) = of_placed(now, key, actual, *instance)?;
+            let (within, condition) = placed_instance_deadline(now, key, actual, *instance)?;
             let guid = short_guid(instance.instance_guid);
             let node = instance.cell.node;
             Some(Duty::new(within, format!("instance {guid} of {key} on node {node} {condition}")))
@@ -75,7 +75,7 @@ fn of_record(now: &Conditions, key: &ActualKey, actual: &ActualRecord) -> Option
 }
 
 /// Returns the deadline and the condition that must end for a placed instance; `None` if nothing is due.
-fn of_placed(
+fn placed_instance_deadline(
     now: &Conditions,
     key: &ActualKey,
     actual: &ActualRecord,
@@ -98,10 +98,11 @@ fn of_placed(
     }
     let id = UnitId::Instance(instance.instance_guid);
     let has_process = now.units.iter().any(|process| process.unit.id() == id);
-    // It may wait for the end of the last instance with its volume or its port.
-    let predecessor = if actual.bindings.is_some() { stop_time(state, key) } else { Duration::ZERO };
+    // A new instance may have to wait until the previous user of its volume or its port has stopped.
+    let predecessor_stop_time =
+        if actual.bindings.is_some() { stop_time(state, key) } else { Duration::ZERO };
     match (actual.is_running(), has_process) {
-        (false, false) => Some((PULLED_WITHIN + predecessor, "is placed, but has no process")),
+        (false, false) => Some((PULLED_WITHIN + predecessor_stop_time, "is placed, but has no process")),
         (false, true) => Some((AT_ONCE, "has a process and no health check, but does not count as healthy")),
         (true, false) => Some((AT_ONCE, "counts as healthy, but has no process")),
         (true, true) => None,
@@ -109,13 +110,13 @@ fn of_placed(
 }
 
 /// A node that returns either keeps a stranded instance, or stops it.
-fn of_stranded(now: &Conditions, key: &ActualKey) -> Option<Duty> {
+fn stranded_duty(now: &Conditions, key: &ActualKey) -> Option<Duty> {
     let node = now.state.lrps.stranded(key)?.instance()?.cell.node;
     let condition = || format!("node {node} is back, but its instance of {key} counts as unreachable");
     now.is_node_working(node).then(|| Duty::new(AT_ONCE, condition()))
 }
 
-fn of_process(now: &Conditions, process: &UnitProcess) -> Option<Duty> {
+fn orphan_process_duty(now: &Conditions, process: &UnitProcess) -> Option<Duty> {
     let Unit::Instance { key, instance } = &process.unit else { return None };
     let lrps = &now.state.lrps;
     let records = lrps.group(key).into_iter().flat_map(Group::records).map(|(_, actual)| actual);
@@ -125,7 +126,7 @@ fn of_process(now: &Conditions, process: &UnitProcess) -> Option<Duty> {
     is_due.then(|| Duty::new(stop_time(&now.state, key), format!("{process} runs, but has no record")))
 }
 
-fn of_restart(now: &Conditions, node: NodeId) -> Option<Duty> {
+fn restart_duty(now: &Conditions, node: NodeId) -> Option<Duty> {
     let Restart::Away { until, .. } = now.state.lrps.restart_of(node)? else { return None };
     let condition = || format!("node {node} has not returned from its restart, and the cluster still waits");
     let is_overdue = *until <= now.log_time;

@@ -25,16 +25,16 @@ const STEADY_MIN: Duration = Duration::from_secs(10);
 pub(super) fn duties(now: &Conditions) -> Vec<Duty> {
     let mut duties = Vec::new();
     for record in now.state.records() {
-        duties.extend(of_silent_node(now, record));
+        duties.extend(silent_node_duties(now, record));
     }
-    duties.extend(now.healthy.iter().filter_map(|incarnation| of_healthy_node(&now.state, *incarnation)));
-    duties.extend(now.state.workers.iter().filter_map(|(node, worker)| of_worker(now, node, worker)));
-    duties.extend(of_silent_voter(now));
-    duties.extend(of_volumes(now));
+    duties.extend(now.healthy.iter().filter_map(|incarnation| healthy_node_duty(&now.state, *incarnation)));
+    duties.extend(now.state.workers.iter().filter_map(|(node, worker)| worker_duty(now, node, worker)));
+    duties.extend(silent_voter_duty(now));
+    duties.extend(removed_volume_duties(now));
     duties
 }
 
-fn of_silent_node(now: &Conditions, record: &NodeRecord) -> Vec<Duty> {
+fn silent_node_duties(now: &Conditions, record: &NodeRecord) -> Vec<Duty> {
     let node = record.incarnation.node;
     let is_worker = now.state.is_worker(node);
     let workers = now.timing.workers();
@@ -58,7 +58,7 @@ fn of_silent_node(now: &Conditions, record: &NodeRecord) -> Vec<Duty> {
     duties
 }
 
-fn of_healthy_node(state: &State, incarnation: Incarnation) -> Option<Duty> {
+fn healthy_node_duty(state: &State, incarnation: Incarnation) -> Option<Duty> {
     let node = incarnation.node;
     let is_revoked = state.workers.get(node).is_some_and(|worker| worker.is_revoked);
     if !state.is_known(node) || is_revoked {
@@ -76,7 +76,7 @@ fn of_healthy_node(state: &State, incarnation: Incarnation) -> Option<Duty> {
     Some(Duty::new(AT_ONCE, format!("node {node} is connected, but {lack}")))
 }
 
-fn of_worker(now: &Conditions, node: NodeId, worker: &Worker) -> Option<Duty> {
+fn worker_duty(now: &Conditions, node: NodeId, worker: &Worker) -> Option<Duty> {
     let state = &now.state;
     if worker.record.as_ref().is_some_and(|record| has_work(state, record.incarnation)) {
         return None;
@@ -106,7 +106,7 @@ fn has_work(state: &State, worker: Incarnation) -> bool {
 }
 
 /// The vote of an unreachable voter moves if a learner can take it. A node with a wrong clock cannot.
-fn of_silent_voter(now: &Conditions) -> Option<Duty> {
+fn silent_voter_duty(now: &Conditions) -> Option<Duty> {
     let ([voters], Some(_)) = (now.voters.as_slice(), now.wall) else { return None };
     let state = &now.state;
     let (voter, since) = now.silent.iter().find(|(node, _)| voters.contains(*node))?;
@@ -122,7 +122,7 @@ fn of_silent_voter(now: &Conditions) -> Option<Duty> {
     Some(Duty::new(state.settings.voter_silence_max() + STEADY_MIN, condition))
 }
 
-fn of_volumes(now: &Conditions) -> impl Iterator<Item = Duty> {
+fn removed_volume_duties(now: &Conditions) -> impl Iterator<Item = Duty> {
     let removed = now.state.volumes.iter().filter(|(_, volume)| volume.is_removing);
     let reachable = removed.filter(|(_, volume)| now.is_node_working(volume.node));
     reachable.map(|(name, volume)| {

@@ -29,11 +29,11 @@ pub(super) fn duties(now: &Conditions) -> Vec<Duty> {
     let mut duties = Vec::new();
     for live in state.requests.iter() {
         let request = live.id();
-        if let Some(condition) = of_request(now, live) {
+        if let Some(condition) = overdue_condition(now, live) {
             duties.push(Duty::new(AT_ONCE, format!("request {request} {condition}")));
         }
         for place in live.chain().places() {
-            let Some((within, condition)) = of_job(now, live, place) else { continue };
+            let Some((within, condition)) = job_deadline(now, live, place) else { continue };
             let spec = live.chain().job(place);
             let try_no = live.job_at(place).try_no;
             let job = format!("try {try_no} of {} (job {}) in request {request}", spec.name, spec.id);
@@ -57,7 +57,7 @@ pub(super) fn duties(now: &Conditions) -> Vec<Duty> {
     duties
 }
 
-fn of_request(now: &Conditions, live: &LiveRequest) -> Option<&'static str> {
+fn overdue_condition(now: &Conditions, live: &LiveRequest) -> Option<&'static str> {
     let state = &now.state;
     let progress = &live.progress;
     let has_passed = |time: Option<Timestamp>| time.is_some_and(|time| time <= now.log_time);
@@ -87,7 +87,7 @@ fn has_able_server(now: &Conditions, live: &LiveRequest) -> bool {
 }
 
 /// Returns the deadline and the condition that must end for a job; `None` if nothing is due.
-fn of_job(now: &Conditions, live: &LiveRequest, place: JobPlace) -> Option<(Duration, &'static str)> {
+fn job_deadline(now: &Conditions, live: &LiveRequest, place: JobPlace) -> Option<(Duration, &'static str)> {
     let spec = live.chain().job(place);
     let job = live.job_at(place);
     let has_working_host = live.runs_on(place).is_some_and(|host| now.is_working(host));

@@ -26,7 +26,7 @@ const KILLED_WITHIN: Duration = Duration::from_secs(12);
 pub(super) fn duties(now: &Conditions) -> Vec<Duty> {
     let mut duties = Vec::new();
     for task in now.state.tasks.iter() {
-        if let Some((within, condition)) = of_task(now, task) {
+        if let Some((within, condition)) = task_deadline(now, task) {
             let age = task.updated_at.since(task.created_at);
             duties.push(Duty::new(
                 within,
@@ -34,12 +34,12 @@ pub(super) fn duties(now: &Conditions) -> Vec<Duty> {
             ));
         }
     }
-    duties.extend(now.units.iter().filter_map(|process| of_process(now, process)));
+    duties.extend(now.units.iter().filter_map(|process| orphan_process_duty(now, process)));
     duties
 }
 
 /// Returns the deadline and the condition that must end for a task; `None` if nothing is due.
-fn of_task(now: &Conditions, task: &Task) -> Option<(Duration, &'static str)> {
+fn task_deadline(now: &Conditions, task: &Task) -> Option<(Duration, &'static str)> {
     let is_old = |end: &TaskCompletion| end.at.after(KEPT_FOR) <= now.log_time;
     match &task.phase {
         TaskPhase::Pending if now.may_brake() => None,
@@ -63,7 +63,7 @@ fn of_task(now: &Conditions, task: &Task) -> Option<(Duration, &'static str)> {
     }
 }
 
-fn of_process(now: &Conditions, process: &UnitProcess) -> Option<Duty> {
+fn orphan_process_duty(now: &Conditions, process: &UnitProcess) -> Option<Duty> {
     let Unit::Task { guid, created_at } = &process.unit else { return None };
     let task = now.state.tasks.get(guid.as_str()).filter(|task| task.created_at == *created_at);
     let has_ended = task.is_none_or(|task| task.completed().is_some());

@@ -17,15 +17,17 @@ pub(super) fn duties(now: &Conditions) -> Vec<Duty> {
     for desired in lrps.all_desired() {
         let rollout = lrps.rollout(desired.guid.as_str()).map(|rollout| &**rollout);
         match rollout {
-            Some(rollout) if rollout.is_active() => duties.extend(of_update(now, desired, rollout)),
+            Some(rollout) if rollout.is_active() => duties.extend(update_duty(now, desired, rollout)),
             Some(rollout) if rollout.stage == RolloutStage::Halted => {}
-            _ => duties.extend(lrps.groups_of(&desired.guid).filter_map(|(key, group)| of_copy(key, group))),
+            _ => duties.extend(
+                lrps.groups_of(&desired.guid).filter_map(|(key, group)| replaced_copy_duty(key, group)),
+            ),
         }
     }
     duties
 }
 
-fn of_update(now: &Conditions, desired: &DesiredRecord, rollout: &Rollout) -> Option<Duty> {
+fn update_duty(now: &Conditions, desired: &DesiredRecord, rollout: &Rollout) -> Option<Duty> {
     let guid = &desired.guid;
     let version = rollout.wanted;
     let rules = rollout.rules;
@@ -39,7 +41,7 @@ fn of_update(now: &Conditions, desired: &DesiredRecord, rollout: &Rollout) -> Op
     if rollout.good.is_none_or(|good| good == version) {
         return None;
     }
-    // It waits for the nodes of its instances.
+    // No deadline applies while the node of one of its instances does not work.
     let mut records = now.state.lrps.groups_of(guid).flat_map(|(_, group)| group.records());
     if records.any(|(_, actual)| actual.instance().is_some_and(|it| !now.is_working(it.cell))) {
         return None;
@@ -56,7 +58,7 @@ fn of_update(now: &Conditions, desired: &DesiredRecord, rollout: &Rollout) -> Op
 }
 
 /// Outside an update, the copy on a drained node stops once its replacement is healthy.
-fn of_copy(key: &ActualKey, group: &Group) -> Option<Duty> {
+fn replaced_copy_duty(key: &ActualKey, group: &Group) -> Option<Duty> {
     let is_replaced =
         group.instance.as_ref()?.is_serving() && group.evacuating.as_ref()?.stopping().is_none();
     is_replaced
