@@ -90,15 +90,15 @@ pub fn labels(labels: &BTreeMap<String, String>, is_reserved: bool) -> String {
 
 /// A moment and how long ago it was: `2026-11-20 14:16:50 UTC (3 min ago)`.
 pub fn when(moment: UtcTime, now: UtcTime) -> String {
-    format!("{} ({})", second(moment), ago(moment, now))
+    format!("{} ({})", whole_seconds(moment), ago(moment, now))
 }
 
 /// How long ago a moment was. It may be in the future, because clocks differ.
 pub fn ago(moment: UtcTime, now: UtcTime) -> String {
     match between(moment, now) {
         Some(age) if age < Duration::from_secs(1) => "just now".to_owned(),
-        Some(age) => format!("{} ago", rounded(age)),
-        None => format!("in {}", rounded(between(now, moment).unwrap_or_default())),
+        Some(age) => format!("{} ago", in_largest_unit(age)),
+        None => format!("in {}", in_largest_unit(between(now, moment).unwrap_or_default())),
     }
 }
 
@@ -146,7 +146,7 @@ pub fn is_invisible(c: char) -> bool {
 }
 
 /// A duration in its largest whole unit.
-fn rounded(duration: Duration) -> String {
+fn in_largest_unit(duration: Duration) -> String {
     let secs = duration.as_secs();
     match secs {
         0..60 => format!("{secs} s"),
@@ -157,7 +157,7 @@ fn rounded(duration: Duration) -> String {
 }
 
 /// A moment in whole seconds: `2026-11-20 14:16:50 UTC`.
-fn second(moment: UtcTime) -> String {
+fn whole_seconds(moment: UtcTime) -> String {
     let text = moment.to_string();
     let whole = text.split(['.', 'Z']).next().unwrap_or_default();
     format!("{} UTC", whole.replace('T', " "))

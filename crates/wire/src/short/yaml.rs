@@ -8,7 +8,7 @@ use super::HOST_ROOTFS;
 use crate::{EnvironmentVariable, Extended, Image, LrpManifest, TaskCreate};
 
 /// These fields come first. The others follow by name.
-const FIRST: [&str; 10] =
+const LEADING_FIELDS: [&str; 10] =
     ["name", "label", "domain", "image", "rootfs", "instances", "container", "setup", "action", "ports"];
 
 /// The file for `capstan lrp apply`.
@@ -45,7 +45,7 @@ pub fn of_extended_task(task: &Extended<TaskCreate>) -> String {
 
 /// Any JSON value as a YAML document.
 pub fn of_value(value: &Value) -> String {
-    value.as_object().map_or_else(|| flow(value) + "\n", |fields| mapping(fields, ""))
+    value.as_object().map_or_else(|| flow_style(value) + "\n", |fields| mapping(fields, ""))
 }
 
 /// Prints a manifest without its empty fields. `guid_field` becomes `name`, and `rootfs` becomes `image` where that
@@ -71,7 +71,7 @@ fn document(manifest: Value, guid_field: &str, env: &[EnvironmentVariable]) -> S
 
     let mut fields: Vec<_> = fields.iter().collect();
     fields.sort_by_key(|(name, _)| {
-        FIRST.iter().position(|first| *first == name.as_str()).unwrap_or(FIRST.len())
+        LEADING_FIELDS.iter().position(|first| *first == name.as_str()).unwrap_or(LEADING_FIELDS.len())
     });
     let are_names_unique =
         env.iter().map(|variable| &variable.name).collect::<BTreeSet<_>>().len() == env.len();
@@ -89,12 +89,12 @@ fn field(name: &str, value: &Value, indent: &str) -> String {
     let value = match value {
         Value::Object(fields) if !fields.is_empty() => format!("\n{}", mapping(fields, &inner)),
         Value::Array(items)
-            if items.iter().any(|item| item.is_object() || item.as_str().is_some_and(is_block)) =>
+            if items.iter().any(|item| item.is_object() || item.as_str().is_some_and(fits_literal_block)) =>
         {
-            format!("\n{}", items.iter().map(|value| item(value, &inner)).collect::<String>())
+            format!("\n{}", items.iter().map(|value| sequence_item(value, &inner)).collect::<String>())
         }
-        Value::String(text) if is_block(text) => format!(" {}", block(text, &inner)),
-        value => format!(" {}\n", flow(value)),
+        Value::String(text) if fits_literal_block(text) => format!(" {}", literal_block(text, &inner)),
+        value => format!(" {}\n", flow_style(value)),
     };
     format!("{indent}{}:{value}", string(name))
 }
@@ -105,25 +105,27 @@ fn mapping(fields: &Map<String, Value>, indent: &str) -> String {
     fields.into_iter().map(|(name, value)| field(name, value, indent)).collect()
 }
 
-fn item(value: &Value, indent: &str) -> String {
+fn sequence_item(value: &Value, indent: &str) -> String {
     match value {
         Value::Object(fields) if !fields.is_empty() => {
             format!("{indent}- {}", mapping(fields, &format!("{indent}  ")).trim_start())
         }
-        Value::String(text) if is_block(text) => format!("{indent}- {}", block(text, &format!("{indent}  "))),
-        value => format!("{indent}- {}\n", flow(value)),
+        Value::String(text) if fits_literal_block(text) => {
+            format!("{indent}- {}", literal_block(text, &format!("{indent}  ")))
+        }
+        value => format!("{indent}- {}\n", flow_style(value)),
     }
 }
 
-fn block(text: &str, indent: &str) -> String {
+fn literal_block(text: &str, indent: &str) -> String {
     let line = |line: &str| if line == "\n" { line.to_owned() } else { format!("{indent}{line}") };
     format!("|\n{}", text.split_inclusive('\n').map(line).collect::<String>())
 }
 
-fn flow(value: &Value) -> String {
+fn flow_style(value: &Value) -> String {
     match value {
         Value::String(text) => string(text),
-        Value::Array(items) => format!("[{}]", items.iter().map(flow).collect::<Vec<_>>().join(", ")),
+        Value::Array(items) => format!("[{}]", items.iter().map(flow_style).collect::<Vec<_>>().join(", ")),
         other => other.to_string(),
     }
 }
@@ -141,21 +143,21 @@ fn string(text: &str) -> String {
     if is_word || is_duration {
         return text.to_owned();
     }
-    let escaped = |c: char| if is_hidden(c) { format!("\\u{:04x}", u32::from(c)) } else { c.to_string() };
+    let escaped = |c: char| if needs_escape(c) { format!("\\u{:04x}", u32::from(c)) } else { c.to_string() };
     json!(text).to_string().chars().map(escaped).collect()
 }
 
 /// Whether a literal block (`|`) keeps every byte of the string.
-fn is_block(text: &str) -> bool {
+fn fits_literal_block(text: &str) -> bool {
     text.strip_suffix('\n').is_some_and(|lines| {
         !lines.is_empty()
             && lines.trim() == lines
-            && !lines.contains(|c| !matches!(c, '\n' | '\t') && is_hidden(c))
+            && !lines.contains(|c| !matches!(c, '\n' | '\t') && needs_escape(c))
     })
 }
 
 /// Characters that YAML forbids, or may take for a line break.
-fn is_hidden(character: char) -> bool {
+fn needs_escape(character: char) -> bool {
     character.is_control()
         || matches!(character, '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}')
 }

@@ -72,29 +72,29 @@ impl JobChain {
     /// The jobs in the order of their dependencies, then of their ids. Leaves out jobs of a cycle, which no
     /// server creates.
     pub fn in_order(&self) -> Vec<&Job> {
-        let mut waits_for: BTreeMap<&str, usize> = self.jobs.keys().map(|id| (id.as_str(), 0)).collect();
+        let mut in_degrees: BTreeMap<&str, usize> = self.jobs.keys().map(|id| (id.as_str(), 0)).collect();
         for successor in self.adjacency_list.values().flatten() {
-            if let Some(count) = waits_for.get_mut(successor.as_str()) {
+            if let Some(count) = in_degrees.get_mut(successor.as_str()) {
                 *count += 1;
             }
         }
         let mut layer: Vec<&str> =
-            waits_for.iter().filter(|(_, count)| **count == 0).map(|(id, _)| *id).collect();
+            in_degrees.iter().filter(|(_, count)| **count == 0).map(|(id, _)| *id).collect();
         let mut ordered = Vec::with_capacity(self.jobs.len());
         while !layer.is_empty() {
-            let mut freed = Vec::new();
+            let mut next_layer = Vec::new();
             for id in layer {
                 ordered.extend(self.jobs.get(id));
                 for successor in self.adjacency_list.get(id).into_iter().flatten() {
-                    if let Some(count) = waits_for.get_mut(successor.as_str()) {
+                    if let Some(count) = in_degrees.get_mut(successor.as_str()) {
                         *count -= 1;
                         if *count == 0 {
-                            freed.push(successor.as_str());
+                            next_layer.push(successor.as_str());
                         }
                     }
                 }
             }
-            layer = freed;
+            layer = next_layer;
         }
         ordered
     }

@@ -30,7 +30,7 @@ pub struct Difference {
 /// Compares two manifests, or other objects, field by field. The result is ordered by path.
 pub fn of(before: &impl Serialize, after: &impl Serialize) -> Vec<Difference> {
     let mut found = Vec::new();
-    compare("", &Value::Object(members(before)), &Value::Object(members(after)), &mut found);
+    compare("", &Value::Object(fields_of(before)), &Value::Object(fields_of(after)), &mut found);
     found
 }
 
@@ -44,22 +44,22 @@ impl Difference {
 /// Both values in one line. Long ones are cut, so that the difference stays visible.
 impl fmt::Display for Difference {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let before = shown(&self.before);
-        let after = shown(&self.after);
-        let same = before.chars().zip(after.chars()).take_while(|(old, new)| old == new).count();
-        write!(f, "{} → {}", cut(&before, same), cut(&after, same))
+        let before = display_value(&self.before);
+        let after = display_value(&self.after);
+        let common_prefix = before.chars().zip(after.chars()).take_while(|(old, new)| old == new).count();
+        write!(f, "{} → {}", excerpt(&before, common_prefix), excerpt(&after, common_prefix))
     }
 }
 
 /// The fields of an object. Routes may be nested more deeply than `serde_json` reads, and then count as
 /// text.
-fn members(object: &impl Serialize) -> Map<String, Value> {
+fn fields_of(object: &impl Serialize) -> Map<String, Value> {
     let text = serde_json::to_string(object).unwrap_or_default();
-    let members: BTreeMap<String, Box<RawValue>> = serde_json::from_str(&text).unwrap_or_default();
+    let fields: BTreeMap<String, Box<RawValue>> = serde_json::from_str(&text).unwrap_or_default();
     let value = |raw: &RawValue| -> Value {
         serde_json::from_str(raw.get()).unwrap_or_else(|_| Value::from(raw.get()))
     };
-    members.into_iter().map(|(name, raw)| (name, value(&raw))).collect()
+    fields.into_iter().map(|(name, raw)| (name, value(&raw))).collect()
 }
 
 fn compare(path: &str, before: &Value, after: &Value, found: &mut Vec<Difference>) {
@@ -69,7 +69,7 @@ fn compare(path: &str, before: &Value, after: &Value, found: &mut Vec<Difference
         (Value::Object(before), Value::Object(after)) => {
             let names: BTreeSet<&String> = before.keys().chain(after.keys()).collect();
             for name in names {
-                let value = |members: &Map<String, Value>| members.get(name).cloned().unwrap_or_default();
+                let value = |fields: &Map<String, Value>| fields.get(name).cloned().unwrap_or_default();
                 let dot = if path.is_empty() { "" } else { "." };
                 compare(&format!("{path}{dot}{name}"), &value(before), &value(after), found);
             }
@@ -94,7 +94,7 @@ fn compare(path: &str, before: &Value, after: &Value, found: &mut Vec<Difference
 fn by_name(list: &[Value]) -> Option<Map<String, Value>> {
     let mut values = Map::new();
     for element in list {
-        let element = element.as_object().filter(|members| members.len() == 2)?;
+        let element = element.as_object().filter(|fields| fields.len() == 2)?;
         let name = element.get("name")?.as_str()?;
         if values.insert(name.to_owned(), element.get("value")?.clone()).is_some() {
             return None;
@@ -103,7 +103,7 @@ fn by_name(list: &[Value]) -> Option<Map<String, Value>> {
     Some(values)
 }
 
-fn shown(value: &Value) -> String {
+fn display_value(value: &Value) -> String {
     match value {
         Value::Null => "-".to_owned(),
         Value::String(text) if text.is_empty() => "\"\"".to_owned(),
@@ -111,12 +111,12 @@ fn shown(value: &Value) -> String {
     }
 }
 
-/// Cuts a long text to a part around the first difference, which comes after `same` characters.
-fn cut(text: &str, same: usize) -> String {
+/// Cuts a long text to a part around the first difference, which comes after `common_prefix` characters.
+fn excerpt(text: &str, common_prefix: usize) -> String {
     if text.chars().count() <= CHARS_MAX {
         return text.to_owned();
     }
-    let start = same.saturating_sub(CHARS_BEFORE);
+    let start = common_prefix.saturating_sub(CHARS_BEFORE);
     let mut rest = text.chars().skip(start);
     let mut part = if start > 0 { "…".to_owned() } else { String::new() };
     part.extend(rest.by_ref().take(CHARS_MAX));

@@ -101,20 +101,21 @@ fn volume_left(
 impl Sentence {
     /// `data` is the JSON of the event. The sentence about an event of a later version is only its name.
     pub fn of(name: &str, data: &str) -> Self {
-        let (kind, news) = name.split_once('_').unwrap_or((name, ""));
-        let told = match kind {
-            "lrp" if news == "volume_left" => read(data, volume_left),
-            "request" => read(data, |event| request(news, event)),
-            "job" => read(data, |event| job(news, event)),
-            "node" => read(data, |event: NodeEvent| node(news, event.id)),
-            "variable" => read(data, |event| variable(news, event)),
+        let (kind, action) = name.split_once('_').unwrap_or((name, ""));
+        let described = match kind {
+            "lrp" if action == "volume_left" => read(data, volume_left),
+            "request" => read(data, |event| request(action, event)),
+            "job" => read(data, |event| job(action, event)),
+            "node" => read(data, |event: NodeEvent| node(action, event.id)),
+            "variable" => read(data, |event| variable(action, event)),
             "trigger" => read(data, trigger),
             "secret" => read(data, secret),
-            "task" => read(data, |event| task(news, event)),
+            "task" => read(data, |event| task(action, event)),
             _ if name == "lrp_update" => read(data, update),
             _ => lrp(name, data),
         };
-        let (effect, parts) = told.unwrap_or_else(|| (Effect::Other, vec![text(name.replace('_', " "))]));
+        let (effect, parts) =
+            described.unwrap_or_else(|| (Effect::Other, vec![text(name.replace('_', " "))]));
         Self { at: time(data), effect, parts }
     }
 
@@ -140,25 +141,25 @@ impl Sentence {
     /// This sentence about `event`, without what changes at each restart of an instance or a job: ports, and the
     /// number of the crash or the try.
     pub fn gist(&self, event: &PastEvent) -> Vec<Part> {
-        let plain = |lrp| ActualLrp { crash_count: 0, ports: vec![], ..lrp };
+        let without_details = |lrp| ActualLrp { crash_count: 0, ports: vec![], ..lrp };
         let data = event.data.to_string();
-        let told = match &*event.event {
-            receptor::ACTUAL_LRP_CREATED => {
-                read(&data, |event: ActualLrpEvent| Some(instance(plain(event.actual_lrp), false, None)))
-            }
+        let described = match &*event.event {
+            receptor::ACTUAL_LRP_CREATED => read(&data, |event: ActualLrpEvent| {
+                Some(instance(without_details(event.actual_lrp), false, None))
+            }),
             receptor::ACTUAL_LRP_CHANGED => read(&data, |event: ActualLrpChange| {
                 let has_crashed = has_crashed(&event);
                 Some(instance(
-                    plain(event.actual_lrp_after),
+                    without_details(event.actual_lrp_after),
                     has_crashed,
                     Some(event.actual_lrp_before.state),
                 ))
             }),
             name => name
                 .strip_prefix("job_")
-                .and_then(|news| read(&data, |event| job(news, JobEvent { try_no: 0, ..event }))),
+                .and_then(|action| read(&data, |event| job(action, JobEvent { try_no: 0, ..event }))),
         };
-        told.map_or_else(|| self.parts.clone(), |(_, parts)| parts)
+        described.map_or_else(|| self.parts.clone(), |(_, parts)| parts)
     }
 
     /// The guid of the LRP that the event is about.
@@ -203,10 +204,13 @@ fn text(text: impl Into<String>) -> Part {
     Part::Text(text.into())
 }
 
-/// Parses the data of an event, and lets `tell` put it in words. `None` if this version cannot read the data, or has no
+/// Parses the data of an event, and passes it to `to_words`. `None` if this version cannot read the data, or has no
 /// words for the event.
-fn read<T: DeserializeOwned>(data: &str, tell: impl FnOnce(T) -> Option<EventWords>) -> Option<EventWords> {
-    serde_json::from_str(data).ok().and_then(tell)
+fn read<T: DeserializeOwned>(
+    data: &str,
+    to_words: impl FnOnce(T) -> Option<EventWords>,
+) -> Option<EventWords> {
+    serde_json::from_str(data).ok().and_then(to_words)
 }
 
 fn time(data: &str) -> Option<UtcTime> {
@@ -218,9 +222,9 @@ fn time(data: &str) -> Option<UtcTime> {
     serde_json::from_str::<TimeField>(data).ok()?.at
 }
 
-fn request(news: &str, event: RequestEvent) -> Option<EventWords> {
+fn request(action: &str, event: RequestEvent) -> Option<EventWords> {
     let RequestEvent { id, request_type, title, state, node, reason, .. } = event;
-    let (effect, verb) = match news {
+    let (effect, verb) = match action {
         "created" => (Effect::Other, "was created"),
         "paused" => (Effect::Waits, "was paused"),
         "resumed" => (Effect::Runs, "was resumed"),
@@ -246,9 +250,9 @@ fn end(state: &str) -> (Effect, &'static str) {
     }
 }
 
-fn job(news: &str, event: JobEvent) -> Option<EventWords> {
+fn job(action: &str, event: JobEvent) -> Option<EventWords> {
     let JobEvent { request_id: request, id, name, try_no, state, decision, reason, .. } = event;
-    let (effect, verb) = match (news, &decision) {
+    let (effect, verb) = match (action, &decision) {
         ("started", _) => (Effect::Runs, "started"),
         ("ended", _) => end(&state),
         ("decided", Some(JobDecision { approved: true, .. })) => (Effect::Good, "was approved"),
@@ -266,8 +270,8 @@ fn job(news: &str, event: JobEvent) -> Option<EventWords> {
     Some((effect, vec![Part::Job { request, id, name, try_no }, text(" of "), of_request, text(words)]))
 }
 
-fn node(news: &str, id: u64) -> Option<EventWords> {
-    let (effect, words) = match news {
+fn node(action: &str, id: u64) -> Option<EventWords> {
+    let (effect, words) = match action {
         "joined" => (Effect::Good, " joined"),
         "lost" => (Effect::Bad, " was lost"),
         "drained" => (Effect::Stopped, " was drained"),
@@ -299,8 +303,8 @@ fn secret(event: SecretEvent) -> Option<EventWords> {
     Some((Effect::Other, vec![text(format!("secret {} {change}", event.name))]))
 }
 
-fn variable(news: &str, event: VariableEvent) -> Option<EventWords> {
-    let words = match (news, event.revision) {
+fn variable(action: &str, event: VariableEvent) -> Option<EventWords> {
+    let words = match (action, event.revision) {
         ("set", Some(revision)) => format!(" was set, revision {revision}"),
         ("deleted", _) => " was deleted".to_owned(),
         _ => return None,
@@ -308,8 +312,8 @@ fn variable(news: &str, event: VariableEvent) -> Option<EventWords> {
     Some((Effect::Other, vec![text("variable "), Part::Variable(event.name), text(words)]))
 }
 
-fn task(news: &str, event: TaskEvent) -> Option<EventWords> {
-    let (effect, words) = match (news, event.state.as_deref()) {
+fn task(action: &str, event: TaskEvent) -> Option<EventWords> {
+    let (effect, words) = match (action, event.state.as_deref()) {
         ("created", _) => (Effect::Other, " was created"),
         ("removed", _) => (Effect::Other, " was removed"),
         ("changed", Some("PENDING")) => (Effect::Waits, " waits for a node"),
@@ -405,7 +409,7 @@ fn changes(before: &DesiredLrpCreate, after: &DesiredLrpCreate) -> String {
     if before.annotation != after.annotation {
         changes.push("new annotation".to_owned());
     }
-    // Only an update to another version changes any of these.
+    // The remaining fields change only in an update to another version.
     let differences = differences::of(before, after);
     let others: BTreeSet<&str> = differences.iter().map(Difference::whole_member).collect();
     let others = others.into_iter().filter(|name| !["instances", "routes", "annotation"].contains(name));
@@ -427,6 +431,7 @@ fn has_crashed(change: &ActualLrpChange) -> bool {
         && (before.crash_count, &before.crash_reason) != (after.crash_count, &after.crash_reason)
 }
 
+/// The words about a new or changed instance. `before` is its previous state, which a new one lacks.
 fn instance(lrp: ActualLrp, has_crashed: bool, before: Option<ActualLrpState>) -> EventWords {
     let state = if has_crashed { ActualLrpState::Crashed } else { lrp.state };
     let (effect, words, reason) = match state {
