@@ -12,7 +12,7 @@ pub struct Alarm(Arc<Notify>);
 
 impl Alarm {
     /// Waits until an actor panics. Returns at once if one has panicked before the call.
-    pub(super) async fn rings(&self) {
+    pub(super) async fn wait_for_panic(&self) {
         self.0.notified().await;
     }
 }
@@ -42,6 +42,6 @@ mod tests {
             let _held = held;
             panic!("on purpose");
         });
-        set.run_until(alarm.rings()).await;
+        set.run_until(alarm.wait_for_panic()).await;
     }
 }

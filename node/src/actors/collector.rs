@@ -163,7 +163,7 @@ fn outcome(signal: Signal, response: &Response<Vec<u8>>, items: u64, now: Timest
                 after: after.unwrap_or_default().min(RETRY_AFTER_MAX),
             }
         }
-        // These are about the content, which would block all that follows it.
+        // The collector rejects the body itself. Retries would fail too, and hold up all later batches.
         status @ (400 | 413 | 422) => ExportOutcome::Final { refused: items, message: error(status) },
         status @ (401 | 403) if signal == Signal::Logs => {
             misconfigured(format!("{}: put the right header into the secret {HEADERS_SECRET}", error(status)))

@@ -12,14 +12,14 @@ pub(super) async fn report(Tools { cluster, executor, .. }: &Tools) {
     loop {
         sleep(DISK_POLL_EVERY).await;
         let is_impaired = !cluster.readiness().disk_ok || executor.lacks_space().await;
-        let is_news = {
+        let must_report = {
             let view = cluster.view();
             let record = view.state().record(incarnation.node);
             let record_differs = record
                 .is_some_and(|record| record.incarnation == incarnation && record.is_impaired != is_impaired);
             record_differs && view.state().allows(versions::V5)
         };
-        if is_news {
+        if must_report {
             let report = Command::SetImpaired { incarnation, is_impaired };
             proposals::commit(cluster, vec![report], "the state of this node's disk").await;
         }

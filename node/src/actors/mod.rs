@@ -68,11 +68,11 @@ async fn run_all(tools: Tools) {
         leading,
         link.follow(),
         owner::wake(&owner, &tools.cluster),
-        host::run_beside(host, Some(&owner)),
+        host::run_with_owner(host, Some(&owner)),
     );
     tokio::select! {
         _ = all => {}
         _ = reported => {}
-        () = alarm.rings() => tracing::error!("bug: an actor panicked: stopping all actors of this node"),
+        () = alarm.wait_for_panic() => tracing::error!("bug: an actor panicked: stopping all actors of this node"),
     }
 }

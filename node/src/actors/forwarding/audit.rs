@@ -27,10 +27,10 @@ pub(super) async fn forward(exporter: &Exporter, link: &dyn ForwardingLink, cont
     let Some(cluster) = link.cluster() else { return };
     loop {
         let trail = cluster.view().state().auth.trail();
-        let leads = cluster.leadership().borrow().is_some();
+        let is_leader = cluster.leadership().borrow().is_some();
         let waiting = trail.next().saturating_sub(trail.first_unforwarded());
         let has_sent =
-            leads && waiting > 0 && send_batch(exporter, cluster, &link.node_name(), control).await;
+            is_leader && waiting > 0 && send_batch(exporter, cluster, &link.node_name(), control).await;
         if !has_sent || waiting < BATCH_RECORDS as u64 {
             sleep(POLL_INTERVAL).await;
         }
@@ -53,7 +53,7 @@ async fn send_batch(
         return false;
     };
     let Some((first, last)) = rows.first().zip(rows.last()) else { return false };
-    let removed = first.number - first_unsent;
+    let deleted_unsent = first.number - first_unsent;
     let next = last.number + 1;
 
     let records = rows.into_iter().map(record).collect();
@@ -67,7 +67,7 @@ async fn send_batch(
     }
     let control = control.clone();
     let counted = blocking(move || {
-        control.note_dropped(removed);
+        control.note_dropped(deleted_unsent);
         Ok(())
     });
     counted.await.is_ok()

@@ -24,7 +24,7 @@ const BATCH_BYTES: usize = 512 * 1024;
 /// A batch takes no further page with this many origins.
 const BATCH_ORIGINS: usize = 100;
 /// After this time without output, an incomplete line of a try is sent as it is.
-const LINE_PATIENCE: Duration = Duration::from_secs(2);
+const PARTIAL_LINE_TIMEOUT: Duration = Duration::from_secs(2);
 /// After this time without output, the writer is sure to mark its next line.
 const IDLE_AFTER: Duration = MARK_EVERY.saturating_mul(5);
 
@@ -107,7 +107,7 @@ impl Backlog {
             let Some(tracked) = self.outputs.get_mut(&output) else { continue };
             tracked.sent = to;
             tracked.was_sent = tracked.end == to;
-            // On a full disk, the position in memory has to do.
+            // If the write fails, as on a full disk, forwarding continues from the position in memory.
             if let Err(error) = (SentPosition { period: self.period, place: to }).write(&tracked.directory) {
                 tracing::debug!(%error, directory = %tracked.directory.display(), "cannot store a position");
             }
@@ -125,7 +125,8 @@ impl Backlog {
         let sent = tracked.sent;
         let is_unchanged = |page: &Page| page.end == sent && page.gaps == 0;
         if is_unchanged(&page) && tracked.changed_at.elapsed() >= IDLE_AFTER {
-            // A line that comes after this second read gets a new mark.
+            // Read again after removing the mark, so that no line is missed. For a later line, the writer marks
+            // the output as active again.
             self.files.control.unmark(output)?;
             page = self.page(output, &tracked)?;
             if is_unchanged(&page) {
@@ -160,7 +161,8 @@ impl Backlog {
             ActiveOutput::Try(_) => stored.unwrap_or_default(),
         };
         if stored.is_none() {
-            // Otherwise the guardian would count older lines as unsent. A full disk only costs that.
+            // Without a stored position, the guardian counts older lines as unsent. That is the only harm if the
+            // write fails.
             let _ = SentPosition { period: self.period, place: sent }.write(&directory);
         }
         Ok(TrackedOutput {
@@ -180,11 +182,12 @@ impl Backlog {
                 pages::of_lines(&tracked.directory, group, name, tracked.sent)
             }
             ActiveOutput::Try(_) if !tracked.directory.exists() => {
+                // The log was deleted. That is a gap, unless the collector had all of it.
                 Ok(Page { gaps: u64::from(!tracked.was_sent), ..unchanged })
             }
             ActiveOutput::Try(name) => {
                 let Some(key) = parse_log_name(name) else { return Ok(unchanged) };
-                let is_idle = tracked.changed_at.elapsed() >= LINE_PATIENCE;
+                let is_idle = tracked.changed_at.elapsed() >= PARTIAL_LINE_TIMEOUT;
                 pages::of_try(&self.files.logs, key, tracked.sent, is_idle)
             }
         }

@@ -25,7 +25,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// The secret is read again after this time, and after each failure.
 const HEADERS_AGE_MAX: Duration = Duration::from_secs(30);
 /// The longest wait for the secret, while the last value still works.
-const HEADERS_PATIENCE: Duration = Duration::from_secs(2);
+const HEADERS_TIMEOUT: Duration = Duration::from_secs(2);
 
 type Headers = Arc<Vec<(HeaderName, HeaderValue)>>;
 
@@ -89,19 +89,19 @@ impl Exporter {
 
     /// Returns the cached headers, or reads their secret again if they are old or the last attempt has failed.
     async fn headers(&self) -> Result<Headers, String> {
-        let (known, has_failed) = self.known_headers();
-        if let Some((headers, read_at)) = &known
+        let (cached, has_failed) = self.cached_headers();
+        if let Some((headers, read_at)) = &cached
             && read_at.elapsed() < HEADERS_AGE_MAX
             && !has_failed
         {
             return Ok(Arc::clone(headers));
         }
-        let read = tokio::time::timeout(HEADERS_PATIENCE, self.link.headers()).await;
+        let read = tokio::time::timeout(HEADERS_TIMEOUT, self.link.headers()).await;
         let read = read.unwrap_or_else(|_| Err(SecretError::NoKey("no server responds".to_owned())));
-        let headers = match (read, known) {
+        let headers = match (read, cached) {
             (Ok(value), _) => Arc::new(parse_headers(&value)?),
             (Err(SecretError::Missing(_)), _) => Headers::default(),
-            // Logs matter most while the servers are down.
+            // Keep using the cached headers, because logs matter most while the servers are down.
             (Err(SecretError::NoKey(_)), Some((headers, _))) => headers,
             (Err(error), _) => return Err(error.to_string()),
         };
@@ -110,7 +110,7 @@ impl Exporter {
     }
 
     /// The cached headers with the time at which they were read, and whether the last attempt to send has failed.
-    fn known_headers(&self) -> (Option<(Headers, Instant)>, bool) {
+    fn cached_headers(&self) -> (Option<(Headers, Instant)>, bool) {
         let state = self.state();
         (state.headers.clone(), !state.pause.is_zero())
     }
@@ -123,11 +123,11 @@ impl Exporter {
 /// Parses lines of the form `Name: value`, and rejects headers that describe the body. The error has no part of the
 /// secret.
 pub(super) fn parse_headers(value: &[u8]) -> Result<Vec<(HeaderName, HeaderValue)>, String> {
-    let of_body =
+    let body_headers =
         [header::CONTENT_TYPE, header::CONTENT_LENGTH, header::CONTENT_ENCODING, header::TRANSFER_ENCODING];
     let parse = |line: &str| {
         let (name, value) = line.split_once(':')?;
-        let name = name.trim().parse::<HeaderName>().ok().filter(|name| !of_body.contains(name))?;
+        let name = name.trim().parse::<HeaderName>().ok().filter(|name| !body_headers.contains(name))?;
         let mut value: HeaderValue = value.trim().parse().ok()?;
         value.set_sensitive(true);
         Some((name, value))

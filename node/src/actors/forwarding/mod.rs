@@ -93,13 +93,13 @@ pub(crate) async fn run(link: Arc<dyn ForwardingLink>, files: ForwardedFiles) {
         };
         tokio::select! {
             changed = changed => if changed.is_none() { return },
-            () = obey(&setting, &link, &files) => {}
+            () = apply_setting(&setting, &link, &files) => {}
         }
     }
 }
 
 /// Forwards logs or turns forwarding off, as the setting says. Never returns.
-async fn obey(setting: &Forwarding, link: &Arc<dyn ForwardingLink>, files: &ForwardedFiles) {
+async fn apply_setting(setting: &Forwarding, link: &Arc<dyn ForwardingLink>, files: &ForwardedFiles) {
     match setting {
         Forwarding::Unknown => {}
         Forwarding::Off => {
@@ -148,7 +148,7 @@ async fn send_batches(
         }
         origins.note_idle(ended);
         let batch_origins = lines.iter().filter_map(|(origin, _)| origin.as_ref()).collect();
-        if let Err(error) = origins.learn(batch_origins, link).await {
+        if let Err(error) = origins.fetch_attributes(batch_origins, link).await {
             exporter.tally.note_failure(format!("no server names its output: {error}"), POLL_INTERVAL);
             sleep(POLL_INTERVAL).await;
             continue;

@@ -29,25 +29,25 @@ impl Origins {
     }
 
     /// Fetches the attributes of new origins, and of idle ones that write again. Fails only if an origin stays unknown.
-    pub(super) async fn learn(
+    pub(super) async fn fetch_attributes(
         &mut self,
         origins: BTreeSet<&OutputOrigin>,
         link: &dyn ForwardingLink,
     ) -> Result<(), LinkError> {
-        let mut asked = Vec::new();
+        let mut to_fetch = Vec::new();
         for origin in origins {
             let was_idle = self.idle.remove(origin);
             if was_idle || !self.known.contains_key(origin) {
-                asked.push(origin.clone());
+                to_fetch.push(origin.clone());
             }
         }
-        if asked.is_empty() {
+        if to_fetch.is_empty() {
             return Ok(());
         }
-        let with_full_guids = asked.iter().map(|origin| with_full_guid(origin, link)).collect();
+        let with_full_guids = to_fetch.iter().map(|origin| with_full_guid(origin, link)).collect();
         match link.describe(with_full_guids).await {
-            Ok(attributes) => self.known.extend(asked.into_iter().zip(attributes)),
-            Err(_) if asked.iter().all(|origin| self.known.contains_key(origin)) => {}
+            Ok(attributes) => self.known.extend(to_fetch.into_iter().zip(attributes)),
+            Err(_) if to_fetch.iter().all(|origin| self.known.contains_key(origin)) => {}
             Err(error) => return Err(error),
         }
         Ok(())

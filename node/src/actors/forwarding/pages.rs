@@ -81,30 +81,30 @@ pub(super) fn of_try(directory: &LogDirectory, key: LogKey, from: Place, is_idle
     let [stdout, stderr] = from;
     let pieces = directory.read(key, OutputPlace { stdout, stderr })?;
     let mut page = Page { end: from, has_more: logs::is_full_page(&pieces), ..Page::default() };
-    let mut cutters = [Lines::default(), Lines::default()];
+    let mut splitters = [Lines::default(), Lines::default()];
     let mut records = Vec::new();
     for piece in &pieces {
-        let side = usize::from(piece.stream == Stream::Stderr);
+        let stream_index = usize::from(piece.stream == Stream::Stderr);
         let mut take =
             |line: &str| records.push(LogRecord::of_stream(piece.at, piece.stream, line.to_owned()));
-        if piece.start > page.end[side] {
+        if piece.start > page.end[stream_index] {
             page.gaps += 1;
-            cutters[side].finish(&mut take);
+            splitters[stream_index].finish(&mut take);
         }
-        cutters[side].push(&piece.bytes, take);
-        page.end[side] = piece.start + piece.bytes.len() as u64;
+        splitters[stream_index].push(&piece.bytes, take);
+        page.end[stream_index] = piece.start + piece.bytes.len() as u64;
     }
 
-    for (side, stream) in [Stream::Stdout, Stream::Stderr].into_iter().enumerate() {
+    for (stream_index, stream) in [Stream::Stdout, Stream::Stderr].into_iter().enumerate() {
         let last_piece = pieces.iter().rfind(|piece| piece.stream == stream);
         if let Some(piece) = last_piece
             && is_idle
             && !page.has_more
         {
-            cutters[side]
+            splitters[stream_index]
                 .finish(|line| records.push(LogRecord::of_stream(piece.at, stream, line.to_owned())));
         }
-        page.next[side] = page.end[side] - cutters[side].partial().len() as u64;
+        page.next[stream_index] = page.end[stream_index] - splitters[stream_index].partial().len() as u64;
     }
     if !records.is_empty() {
         let (request, job, try_no) = key;

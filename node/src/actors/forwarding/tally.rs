@@ -26,7 +26,7 @@ const FAILURE_LASTS_MIN: Duration = Duration::from_secs(15);
 const ATTEMPT_MAX: Duration = Duration::from_secs(15);
 /// Losses are a finding for this time after the last one, also across a restart.
 const LOSSES_SHOWN_FOR: Duration = Duration::from_secs(60 * 60);
-const LOSSES_NOTE: &str = "losses.json";
+const LOSSES_FILE: &str = "losses.json";
 
 pub(super) struct Tally {
     control: ForwardingDirectory,
@@ -91,10 +91,10 @@ impl Tally {
 
     /// Reports the counts and the health at each interval, unless there is nothing to say. Never returns.
     pub(super) async fn report(&self, link: &dyn ForwardingLink) {
-        let note = self.control.note_path(LOSSES_NOTE);
+        let losses_file = self.control.note_path(LOSSES_FILE);
         let stored = blocking({
-            let note = note.clone();
-            move || Ok(serde_json::from_slice(&fs::read(note)?)?)
+            let losses_file = losses_file.clone();
+            move || Ok(serde_json::from_slice(&fs::read(losses_file)?)?)
         });
         let mut losses: Losses = stored.await.unwrap_or_default();
         let mut last_health = ForwardingHealth::default();
@@ -106,10 +106,10 @@ impl Tally {
             let refusal = self.counts().refusal.clone();
             let has_new_losses = losses.add(new, refusal, SystemClock.wall());
             if has_new_losses {
-                let note = note.clone();
+                let losses_file = losses_file.clone();
                 let stored = losses.clone();
                 // If the write fails, a restart forgets these losses.
-                let _ = blocking(move || fs::write(note, serde_json::to_vec(&stored)?)).await;
+                let _ = blocking(move || fs::write(losses_file, serde_json::to_vec(&stored)?)).await;
             }
             let mut report = ForwardingReport { new, health: losses.health.clone() };
             report.health.failure = self.lasting_failure();

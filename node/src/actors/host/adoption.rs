@@ -29,7 +29,7 @@ pub(super) struct Adopter {
     has_reported: bool,
     /// Whether the cluster knew the guardian of an earlier incarnation. If not, all inherited work is stale.
     is_successor: bool,
-    is_settled: bool,
+    is_complete: bool,
 }
 
 impl Adopter {
@@ -38,40 +38,41 @@ impl Adopter {
         mutant!("adopted-before-commit", executor.adopt(inheritance.tries.keys().copied().collect()));
         let guardian = inheritance.guardian;
         let unadopted = inheritance.try_keys().collect();
-        Self { guardian, unadopted, has_reported: false, is_successor: false, is_settled: false }
+        Self { guardian, unadopted, has_reported: false, is_successor: false, is_complete: false }
     }
 
     /// Advances the adoption with a new assignment. Returns `false` as long as the assignment may lack inherited tries
     /// and workspaces.
-    pub(super) fn settle(&mut self, tools: &TryTools, now: &Assignment) -> bool {
-        let is_required = now.status.adoption == Some(Adoption::Required);
-        let is_useful = now.status.adoption == Some(Adoption::Optional) && self.guardian.is_some();
+    pub(super) fn advance(&mut self, tools: &TryTools, assignment: &Assignment) -> bool {
+        let is_required = assignment.status.adoption == Some(Adoption::Required);
+        let is_useful = assignment.status.adoption == Some(Adoption::Optional) && self.guardian.is_some();
         if (is_required || is_useful) && !self.has_reported {
             self.has_reported = true;
             actix::spawn(report(Arc::clone(&tools.host.link), self.guardian));
         }
         self.is_successor |= is_required;
-        if now.status.is_admitted && !is_required && !self.is_settled {
-            self.is_settled = true;
-            self.adopt(tools, now);
+        if assignment.status.is_admitted && !is_required && !self.is_complete {
+            self.is_complete = true;
+            self.adopt(tools, assignment);
         }
         mutant!("workspaces-removed-before-adoption", return true);
-        self.is_settled
+        self.is_complete
     }
 
-    fn adopt(&mut self, tools: &TryTools, now: &Assignment) {
+    fn adopt(&mut self, tools: &TryTools, assignment: &Assignment) {
         let mut adopted = tools.adopted.borrow_mut();
         if self.is_successor {
             failpoint!("adoption: committed");
-            let assigned = now.tries.values().map(|given| TryKey::from(&given.id));
+            let assigned = assignment.tries.values().map(|given| TryKey::from(&given.id));
             for key in assigned {
                 let is_inherited = self.unadopted.remove(&key);
                 if is_inherited {
                     adopted.insert(key);
                 }
             }
-            tracing::info!(tries = adopted.len(), workspaces = now.workspaces.len(), "adopted");
+            tracing::info!(tries = adopted.len(), workspaces = assignment.workspaces.len(), "adopted");
         } else {
+            // All inherited workspaces are stale, so keep none.
             tools.host.executor.keep_workspaces(&|_| false);
         }
         if self.guardian.is_some() {

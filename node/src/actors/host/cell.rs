@@ -88,7 +88,7 @@ pub(crate) struct Cell {
     reporter: Reporter,
     held: BTreeMap<Unit, HeldUnit>,
     /// The number of kept units that are ending. Their volumes and ports are unknown.
-    kept_ending: usize,
+    kept_stopping: usize,
     volume_work: VolumeWork,
     preparations: Preparations,
     /// Whether a transfer may have left data, also in an earlier incarnation.
@@ -120,7 +120,7 @@ impl Cell {
             cell,
             reporter: Reporter::new(Arc::clone(&tools.link)),
             held: BTreeMap::new(),
-            kept_ending: 0,
+            kept_stopping: 0,
             volume_work: VolumeWork::default(),
             preparations: Preparations::default(),
             needs_sweep: true,
@@ -139,14 +139,14 @@ impl Cell {
             return;
         }
         self.known = self.link.assignment();
-        self.reporter.lingering.send_replace(self.lingering());
-        let held = self.held.iter().map(|(unit, holding)| (unit.clone(), holding.view())).collect();
+        self.reporter.lingering.send_replace(self.lingering_indexes());
+        let held = self.held.iter().map(|(unit, held_unit)| (unit.clone(), held_unit.view())).collect();
         let kept: BTreeSet<u128> = self.cell.drivers.kept().into_iter().collect();
-        let knows_all_units = kept.is_empty() && self.kept_ending == 0;
+        let knows_all_units = kept.is_empty() && self.kept_stopping == 0;
         for step in plan(&self.known, self.link.incarnation(), &held, &kept) {
             match step {
                 CellAction::Announce => self.announce(ctx),
-                CellAction::Start(unit) if self.has_to_wait(&unit, knows_all_units) => {
+                CellAction::Start(unit) if self.may_conflict(&unit, knows_all_units) => {
                     sometimes!("an instance waits for the end of one with its volume or its port");
                 }
                 CellAction::Start(unit) => self.start(unit, false, ctx),
@@ -171,7 +171,7 @@ impl Cell {
             self.report_network(ctx);
         }
         if knows_all_units {
-            self.tend_volumes(ctx);
+            self.start_volume_work(ctx);
         }
         let must_poll_again = self.is_announcing || !knows_all_units;
         if must_poll_again && !self.has_timer {
@@ -183,12 +183,12 @@ impl Cell {
         }
     }
 
-    /// The indexes with a copy that has lost its record, but still uses a volume. See [`Reporter::lingering`].
-    fn lingering(&self) -> BTreeSet<ActualKey> {
+    /// The indexes with a copy that has lost its record, but still uses a volume. See [`Reporter::lingering_indexes`].
+    fn lingering_indexes(&self) -> BTreeSet<ActualKey> {
         let with_volumes = self
             .held
             .iter()
-            .filter(|(_, holding)| holding.bindings.as_ref().is_some_and(|it| !it.volumes.is_empty()));
+            .filter(|(_, held_unit)| held_unit.bindings.as_ref().is_some_and(|it| !it.volumes.is_empty()));
         let keys = with_volumes.filter_map(|(unit, _)| match unit {
             Unit::Instance { key, instance }
                 if !self.known.instances.contains_key(&instance.instance_guid) =>
@@ -201,7 +201,7 @@ impl Cell {
     }
 
     /// Whether the assignment differs from that of the last poll in more than tries and networks.
-    fn has_news(&self) -> bool {
+    fn has_assignment_changed(&self) -> bool {
         let known = &self.known;
         let now = self.link.assignment();
         let is_same = now.instances.ptr_eq(&known.instances)
@@ -212,17 +212,17 @@ impl Cell {
     }
 
     /// Whether another unit on this cell may still have a volume or a fixed port of this one.
-    fn has_to_wait(&self, unit: &Unit, knows_all_units: bool) -> bool {
+    fn may_conflict(&self, unit: &Unit, knows_all_units: bool) -> bool {
         mutant!("started-before-old-ended", return false);
         let Some(needs) = self.bindings(unit).filter(|needs| needs.is_exclusive()) else { return false };
         let mut bound =
-            self.held.iter().filter_map(|(other, holding)| Some((other, holding.bindings.as_deref()?)));
+            self.held.iter().filter_map(|(other, held_unit)| Some((other, held_unit.bindings.as_deref()?)));
         !knows_all_units || bound.any(|other| volumes::collides((unit, &needs), other))
     }
 
     /// Starts the due deletions and transfers of volumes, and a sweep of the data that transfers have left.
-    fn tend_volumes(&mut self, ctx: &Context<Self>) {
-        let bound = || self.held.values().filter_map(|holding| holding.bindings.as_deref());
+    fn start_volume_work(&mut self, ctx: &Context<Self>) {
+        let bound = || self.held.values().filter_map(|held_unit| held_unit.bindings.as_deref());
         let is_in_use = |name: &VolumeName| bound().any(|bindings| bindings.volumes.contains(name));
         for (name, volume) in self.volume_work.begin(&self.known, self.link.incarnation().node, is_in_use) {
             let drivers = Arc::clone(&self.cell.drivers);
@@ -257,7 +257,8 @@ impl Cell {
         let mut kept = drivers.kept();
         mutant!("kept-not-announced", kept.clear());
         let network = self.known.status.has_private_network.then(|| Arc::new(drivers.network()));
-        // An earlier attempt may have been committed, and then a repeat changes nothing.
+        // If an earlier announcement was committed, the cluster ignores this one and its network. So after a repeat,
+        // `None` makes `reconcile` report the network separately.
         self.reported_network = if self.has_announced { None } else { network.clone() };
         self.has_announced = true;
         let announced =
@@ -308,9 +309,9 @@ impl Cell {
         ctx: &mut Context<Self>,
     ) {
         let unit = Unit::Instance { key: key.clone(), instance };
-        let given = self.given(instance);
+        let assigned = self.assigned_instance(instance);
         // Without this version of the LRP, its records are gone too, or have to be stopped.
-        let Some(program) = self.known.programs.get(&given.program_key()).cloned() else {
+        let Some(program) = self.known.programs.get(&assigned.program_key()).cloned() else {
             return self.disown(unit, ctx);
         };
         if !continues {
@@ -318,7 +319,7 @@ impl Cell {
         }
         let stop = self.hold(&unit);
         let reporter = self.reporter.clone();
-        let definition = match self.own_volume(&given) {
+        let definition = match self.own_volume(&assigned) {
             Some(volume) => Ok(own_volume::mounted(&program.definition, volume)),
             None if program.definition.sandbox.kept_paths().is_empty() => Ok(Arc::clone(&program.definition)),
             None => {
@@ -341,39 +342,39 @@ impl Cell {
                 tracing::warn!(reason, "cannot create the instance");
                 let reason = format!("failed to initialize container: {reason}");
                 let report = async move { reporter.failed(key, instance, &reason).await };
-                return self.run_to_its_end(unit, report, ctx);
+                return self.spawn_unit(unit, report, ctx);
             }
         };
-        if given.tags_output {
-            driven.driver.tag_output(given.version);
+        if assigned.tags_output {
+            driven.driver.tag_output(assigned.version);
         }
         let (observations, seen) = mpsc::unbounded_channel();
         let subject = Subject { key, instance, net: driven.net };
-        let restarts = given.bindings.as_ref().and_then(|bindings| bindings.restarts).unwrap_or_default();
+        let restarts = assigned.bindings.as_ref().and_then(|bindings| bindings.restarts).unwrap_or_default();
         if restarts.has_run {
-            return self.run_to_its_end(unit, async move { reporter.idle(&subject).await }, ctx);
+            return self.spawn_unit(unit, async move { reporter.idle(&subject).await }, ctx);
         }
         let clearance =
-            self.clearance(&unit, Some(subject.clone()), program.definition.secret_refs(), continues);
+            self.start_permission(&unit, Some(subject.clone()), program.definition.secret_refs(), continues);
         let run = InstanceRun {
             definition: program.definition,
             health: program.health,
-            // Only LRPs with versions have rules.
-            version: given.stop_ms.and(Some(given.version)),
+            // Only a versioned LRP has stop rules, so `stop_ms` shows whether the version counts.
+            version: assigned.stop_ms.and(Some(assigned.version)),
             driver: driven.driver,
             continues,
-            was_healthy: continues && given.net.as_ref() == Some(&subject.net),
+            was_healthy: continues && assigned.net.as_ref() == Some(&subject.net),
             checks: Arc::clone(&self.cell.checks),
             pauses: self.cell.pauses.clone(),
             stop,
-            stop_rules: StopRules::from(&*given),
+            stop_rules: StopRules::from(&*assigned),
             observations,
         };
         let drivers = Arc::clone(&self.cell.drivers);
         let healer =
             Healer { drivers, reporter: reporter.clone(), subject: subject.clone(), restarts, kept_crash };
         let run = tracked.until(healer.supervise(run, clearance));
-        self.run_to_its_end(
+        self.spawn_unit(
             unit,
             async move {
                 let (driver, ()) = futures::join!(run, reporter.follow(&subject, seen));
@@ -392,7 +393,7 @@ impl Cell {
         if !continues {
             self.reporter.counted.tasks.increment(1);
         }
-        let clearance = self.clearance(&unit, None, task.definition.secret_refs(), continues);
+        let clearance = self.start_permission(&unit, None, task.definition.secret_refs(), continues);
         let tracked = self.cell.shutdown.track(RunningUnit { guid: task.instance_guid(), name: unit.name() });
         let driver = self.cell.drivers.task(&task).map_err(|error| error.to_string());
         let definition = Arc::clone(&task.definition);
@@ -410,11 +411,11 @@ impl Cell {
             // The driver must exist until the report: see `Drivers::leave`.
             drop(driver);
         };
-        self.run_to_its_end(unit, run, ctx);
+        self.spawn_unit(unit, run, ctx);
     }
 
     /// Provides the address and the volumes of a held unit, and decrypts its secrets.
-    fn clearance(
+    fn start_permission(
         &self,
         unit: &Unit,
         instance: Option<Subject>,
@@ -423,7 +424,7 @@ impl Cell {
     ) -> StartPermission {
         let HeldUnit { stop, bindings, .. } = &self.held[unit];
         let pauses = self.cell.pauses.clone();
-        // A kept unit has got its volumes before it was opened.
+        // A unit that survived a restart of the node already has its volumes.
         let names = match bindings {
             Some(bindings) if !continues => bindings.volumes.clone(),
             _ => Vec::new(),
@@ -432,19 +433,20 @@ impl Cell {
         let drivers = Arc::clone(&self.cell.drivers);
         let reporter = self.reporter.clone();
         async move {
+            let cancelled = || OpenError::Failed("cancelled".to_owned());
             if let Some(instance) = instance
                 && !continues
                 && instance.net.tunnel_port.is_some()
             {
-                let attached =
-                    stop.run_until_cancelled(reporter.attach(&instance, drivers.address_pool())).await;
-                attached.ok_or_else(|| OpenError::Failed("cancelled".to_owned()))??;
+                let attach = reporter.attach(&instance, drivers.address_pool());
+                let attached = stop.run_until_cancelled(attach).await.ok_or_else(cancelled)?;
+                attached?;
             }
-            let thawed = stop.run_until_cancelled(pauses.await_thaw(&names)).await;
-            thawed.ok_or_else(|| OpenError::Failed("cancelled".to_owned()))?;
+            stop.run_until_cancelled(pauses.await_thaw(&names)).await.ok_or_else(cancelled)?;
             for name in &names {
-                let provided = stop.run_until_cancelled(volumes::provide(name, &*drivers, &reporter)).await;
-                provided.ok_or_else(|| OpenError::Failed("cancelled".to_owned()))??;
+                let provide = volumes::provide(name, &*drivers, &reporter);
+                let provided = stop.run_until_cancelled(provide).await.ok_or_else(cancelled)?;
+                provided?;
             }
             Secrets::reveal(&refs, &*reporter.link, continues).await
         }
@@ -460,7 +462,7 @@ impl Cell {
         let instance = *instance;
         let reporter = self.reporter.clone();
         // A kept instance that has to stop gets SIGTERM first.
-        let StopRules { after, within } = StopRules::from(&*self.given(instance));
+        let StopRules { after, within } = StopRules::from(&*self.assigned_instance(instance));
         let tracked =
             self.cell.shutdown.track(RunningUnit { guid: instance.instance_guid, name: unit.name() });
         let ended = tracked.until(self.cell.drivers.end_kept(instance.instance_guid, after, within));
@@ -469,17 +471,17 @@ impl Cell {
             ended.await;
             reporter.disown(key, instance).await;
         };
-        self.run_to_its_end(unit, disowned, ctx);
+        self.spawn_unit(unit, disowned, ctx);
     }
 
     fn end_kept(&mut self, guid: u128, ctx: &Context<Self>) {
         sometimes!("a restarted node ends an instance that the cluster has replaced");
-        // The default rules are for an instance of an earlier release, which kept none.
-        // The cluster no longer has its record.
+        // The cluster no longer has the record with its stop rules. The defaults apply to an instance that an
+        // earlier release has started, because that stored no rules with it.
         let after = Duration::from_millis(Rules::default().stop_after_ms);
         let tracked = self.cell.shutdown.track(RunningUnit { guid, name: UnitName::Kept });
         let ended = tracked.until(self.cell.drivers.end_kept(guid, after, StopRules::default().within));
-        self.kept_ending += 1;
+        self.kept_stopping += 1;
         self.spawn(ended, CellMessage::KeptOver, ctx);
     }
 
@@ -496,7 +498,7 @@ impl Cell {
         let mounted = &bindings?.volumes;
         let (guid, sandbox) = match unit {
             Unit::Instance { instance, .. } => {
-                let program = self.known.programs.get(&self.given(*instance).program_key());
+                let program = self.known.programs.get(&self.assigned_instance(*instance).program_key());
                 (instance.instance_guid, program.map(|program| &program.definition.sandbox))
             }
             Unit::Task { guid, .. } => {
@@ -511,20 +513,20 @@ impl Cell {
     }
 
     /// An instance that the plan has found in the assignment.
-    fn given(&self, instance: InstanceKey) -> Arc<AssignedInstance> {
+    fn assigned_instance(&self, instance: InstanceKey) -> Arc<AssignedInstance> {
         Arc::clone(&self.known.instances[&instance.instance_guid])
     }
 
     /// The volume on this node that belongs to the index of an instance. An instance that is to run gets it only if it
     /// is attached.
-    fn own_volume(&self, given: &AssignedInstance) -> Option<&VolumeName> {
-        if !given.bindings.as_ref()?.has_own_volume {
+    fn own_volume(&self, assigned: &AssignedInstance) -> Option<&VolumeName> {
+        if !assigned.bindings.as_ref()?.has_own_volume {
             return None;
         }
         let local =
             self.known.volumes.iter().filter(|(_, volume)| volume.node == self.link.incarnation().node);
-        let (name, volume) = own_volume::in_use(local, &given.key)?;
-        let is_usable = volume.is_attached || given.desired != DesiredState::Run;
+        let (name, volume) = own_volume::in_use(local, &assigned.key)?;
+        let is_usable = volume.is_attached || assigned.desired != DesiredState::Run;
         is_usable.then_some(name)
     }
 
@@ -532,9 +534,9 @@ impl Cell {
     fn bindings(&self, unit: &Unit) -> Option<Arc<Bindings>> {
         match unit {
             Unit::Instance { instance, .. } => {
-                let given = self.given(*instance);
-                let mut bindings = given.bindings.clone()?;
-                if let Some(volume) = self.own_volume(&given) {
+                let assigned = self.assigned_instance(*instance);
+                let mut bindings = assigned.bindings.clone()?;
+                if let Some(volume) = self.own_volume(&assigned) {
                     Arc::make_mut(&mut bindings).volumes.push(volume.clone());
                 }
                 Some(bindings)
@@ -543,12 +545,7 @@ impl Cell {
         }
     }
 
-    fn run_to_its_end(
-        &self,
-        unit: Unit,
-        run: impl Future<Output = ()> + Send + 'static,
-        ctx: &Context<Self>,
-    ) {
+    fn spawn_unit(&self, unit: Unit, run: impl Future<Output = ()> + Send + 'static, ctx: &Context<Self>) {
         self.spawn(run.instrument(unit.span()), CellMessage::Over(unit), ctx);
     }
 
@@ -590,13 +587,13 @@ impl Handler<CellMessage> for Cell {
 
     fn handle(&mut self, message: CellMessage, ctx: &mut Self::Context) {
         match message {
-            CellMessage::AssignmentChanged if !self.has_news() => return,
+            CellMessage::AssignmentChanged if !self.has_assignment_changed() => return,
             CellMessage::AssignmentChanged => {}
             CellMessage::Over(unit) => {
                 self.held.remove(&unit);
             }
             CellMessage::PreparationOver(preparation) => self.preparations.finish(&preparation),
-            CellMessage::KeptOver => self.kept_ending -= 1,
+            CellMessage::KeptOver => self.kept_stopping -= 1,
             CellMessage::VolumeWorkOver(name) => {
                 self.volume_work.finish(&name);
                 self.needs_sweep = true;

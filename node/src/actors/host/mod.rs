@@ -55,13 +55,13 @@ pub async fn run(tools: HostTools) {
     let alarm = tools.alarm.clone();
     tokio::select! {
         biased;
-        () = run_beside(tools, None) => {}
-        () = alarm.rings() => tracing::error!("bug: an actor panicked: stopping all actors of this node"),
+        () = run_with_owner(tools, None) => {}
+        () = alarm.wait_for_panic() => tracing::error!("bug: an actor panicked: stopping all actors of this node"),
     }
 }
 
 /// Runs the actors of a host. On a server, `owner` gets the ends of the tries that are not placed.
-pub(super) async fn run_beside(tools: HostTools, owner: Option<&Addr<Owner>>) {
+pub(super) async fn run_with_owner(tools: HostTools, owner: Option<&Addr<Owner>>) {
     let serving = tools.cell.as_ref().map(|cell| cell.drivers.serve_containers(Arc::clone(&tools.link)));
     let serving = async {
         OptionFuture::from(serving).await;
@@ -92,14 +92,14 @@ async fn dispatch(tools: HostTools, owner: Option<&Addr<Owner>>) {
                 }
                 placed.reconcile(link.assignment());
                 if let Some(cell) = &cell {
-                    // With a full mailbox, the cell checks anyway.
+                    // A full mailbox may drop this message, because the queued ones make the cell reconcile too.
                     drop(cell.try_send(CellMessage::AssignmentChanged));
                 }
             }
             event = events.recv() => {
                 let Some(ended) = ended_tries(event, &*executor).await else { return };
                 for (key, outcome) in ended {
-                    let is_placed = placed.take_end(key, &outcome);
+                    let is_placed = placed.route_end(key, &outcome);
                     if is_placed {
                         continue;
                     }

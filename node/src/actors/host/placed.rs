@@ -22,7 +22,8 @@ use crate::{
 /// Runs the jobs that the leader has placed on this machine, with one actor for each request.
 pub(super) struct PlacedJobs {
     tools: Rc<TryTools>,
-    /// The sequences read this one, not that of the link. So none starts a try whose end this could not route.
+    /// The last reconciled assignment. The sequences read it instead of the link's newer one, so that
+    /// [`Self::route_end`] knows every try that they start.
     known: Rc<RefCell<Arc<Assignment>>>,
     sequences: BTreeMap<RequestId, Addr<Sequence>>,
     adopter: Adopter,
@@ -38,18 +39,18 @@ impl PlacedJobs {
     }
 
     /// Takes a newer assignment. The sequences check only the tries that have changed.
-    pub(crate) fn reconcile(&mut self, now: Arc<Assignment>) {
-        if !self.adopter.settle(&self.tools, &now) {
+    pub(crate) fn reconcile(&mut self, current: Arc<Assignment>) {
+        if !self.adopter.advance(&self.tools, &current) {
             return;
         }
-        let before = self.known.replace(Arc::clone(&now));
+        let before = self.known.replace(Arc::clone(&current));
         let mut changed = BTreeMap::<RequestId, Vec<JobId>>::new();
-        for (request, job) in before.changed_tries(&now) {
+        for (request, job) in before.changed_tries(&current) {
             changed.entry(request).or_default().push(job);
         }
         for (request, jobs) in changed {
             let lowest_key = (request, JobId([0; 4]));
-            let has_tries = now
+            let has_tries = current
                 .tries
                 .get_next(&lowest_key)
                 .is_some_and(|((next_request, _), _)| *next_request == request);
@@ -65,22 +66,23 @@ impl PlacedJobs {
                 deliver(&sequence, SequenceMessage::NothingLeft);
             }
         }
-        self.tools.host.executor.keep_workspaces(&|request| now.workspaces.contains(&request));
+        self.tools.host.executor.keep_workspaces(&|request| current.workspaces.contains(&request));
         self.tools.remove_unused_inputs();
     }
 
     /// Passes the end of a try to the sequence of its request. Returns whether the try is or was placed here.
-    pub(super) fn take_end(&self, key: TryKey, outcome: &Arc<Outcome>) -> bool {
-        // It may also hold a try that the cluster has taken away.
+    pub(super) fn route_end(&self, key: TryKey, outcome: &Arc<Outcome>) -> bool {
+        // The sequence gets the end even if the try is no longer assigned, because it may still be tracking it.
         if let Some(sequence) = self.sequences.get(&key.request) {
             deliver(sequence, SequenceMessage::Ended(key, Arc::clone(outcome)));
         }
-        let is_wanted = has_try(&self.known.borrow(), key);
-        let is_rejected = !is_wanted && self.adopter.unadopted.contains(&key);
-        if is_rejected {
+        let is_assigned = has_try(&self.known.borrow(), key);
+        let survived_restart = self.adopter.unadopted.contains(&key);
+        let is_orphan = survived_restart && !is_assigned;
+        if is_orphan {
             self.tools.host.executor.forget(key.into());
         }
-        is_wanted || is_rejected
+        is_assigned || is_orphan
     }
 }
 

@@ -33,22 +33,22 @@ const WINDOW_POLL_BOUNDS: [Duration; 2] = [Duration::from_secs(10), Duration::fr
 
 /// Runs for one term.
 pub(super) async fn run(tools: Tools) {
-    join3(attempt_due(&tools), maintain(&tools), follow_renewal_windows(&tools)).await;
+    join3(order_due_certificates(&tools), maintain(&tools), follow_renewal_windows(&tools)).await;
 }
 
-async fn attempt_due(tools: &Tools) {
+async fn order_due_certificates(tools: &Tools) {
     let mut clock = LogClock::new(tools.clock.monotonic());
     let mut attempts = FuturesUnordered::new();
-    let mut busy = BTreeSet::<String>::new();
+    let mut in_flight = BTreeSet::<String>::new();
     loop {
         let due = {
             let view = tools.cluster.view();
             plan::due(view.state(), &plan::hosts(view.state()), clock.at(&view, tools.clock.monotonic()))
         };
         for (host, source) in due {
-            let has_room = busy.len() < ORDERS_AT_ONCE || !source.is_acme();
-            if has_room && !busy.contains(&host) {
-                busy.insert(host.clone());
+            let has_room = in_flight.len() < ORDERS_AT_ONCE || !source.is_acme();
+            if has_room && !in_flight.contains(&host) {
+                in_flight.insert(host.clone());
                 attempts.push(async move {
                     attempt(tools, &host, source).await;
                     host
@@ -61,7 +61,7 @@ async fn attempt_due(tools: &Tools) {
                 biased;
                 () = &mut poll => break,
                 Some(host) = attempts.next() => {
-                    busy.remove(&host);
+                    in_flight.remove(&host);
                 }
             }
         }
@@ -95,11 +95,12 @@ async fn maintain(tools: &Tools) {
 /// Moves each renewal into the window that its CA suggests, for example before it revokes certificates.
 async fn follow_renewal_windows(tools: &Tools) {
     let mut clock = LogClock::new(tools.clock.monotonic());
-    // A renewal keeps the time of the next question. So a CA that always says "now" causes no burst of orders.
-    let mut asks_at = BTreeMap::<String, Instant>::new();
+    // When to ask the CA about each host again. A renewal does not reset it, so a CA that always says "renew now"
+    // causes no burst of orders.
+    let mut next_poll_at = BTreeMap::<String, Instant>::new();
     loop {
         sleep(POLL_EVERY).await;
-        asks_at.retain(|_, at| *at > Instant::now());
+        next_poll_at.retain(|_, at| *at > Instant::now());
         let view = tools.cluster.view();
         let state = view.state();
         if !state.allows(versions::V6) {
@@ -110,20 +111,21 @@ async fn follow_renewal_windows(tools: &Tools) {
         let wall = tools.clock.wall();
         let is_current =
             |host: &str, source: &CertificateOrigin| plan::source(state, host).as_ref() == Some(source);
-        let due =
-            plan::hosts(state).into_iter().filter(|host| !asks_at.contains_key(host)).filter_map(|host| {
+        let due = plan::hosts(state).into_iter().filter(|host| !next_poll_at.contains_key(host)).filter_map(
+            |host| {
                 let issued = state.certificates.issued(&host).filter(|it| it.source.is_acme())?;
                 let renew_at = issued.renew_at.filter(|at| *at > now && is_current(&host, &issued.source))?;
                 Some((host, wall.after(renew_at.since(now)), issued.expires_at))
-            });
+            },
+        );
         for (host, planned, expires_at) in Vec::from_iter(due.take(ORDERS_AT_ONCE)) {
             let chain = tools.secret_keys.decrypt(state, &host_secret(&host)).await.unwrap_or_default();
             let window = tools.issuer.renewal_window(config.clone(), chain).await;
             let [least, most] = WINDOW_POLL_BOUNDS;
             let retry_after = window.and_then(|it| it.retry_after);
             let poll_interval = retry_after.unwrap_or(WINDOW_POLL_INTERVAL).clamp(least, most);
-            asks_at.insert(host.clone(), Instant::now() + poll_interval);
-            if let Some(at) = window.and_then(|window| time_in(window, planned, expires_at, tools)) {
+            next_poll_at.insert(host.clone(), Instant::now() + poll_interval);
+            if let Some(at) = window.and_then(|window| random_time_in(window, planned, expires_at, tools)) {
                 let wait = at.since(tools.clock.wall());
                 _ = commit(tools, CertificateCommand::Reschedule { host, expires_at, wait }).await;
             }
@@ -132,14 +134,14 @@ async fn follow_renewal_windows(tools: &Tools) {
 }
 
 /// A random time in the window, which spreads the load of the CA. `None` keeps the `planned` one.
-fn time_in(
+fn random_time_in(
     window: RenewalWindow,
     planned: Timestamp,
     expires_at: Timestamp,
     tools: &Tools,
 ) -> Option<Timestamp> {
     let RenewalWindow { start, end, .. } = window;
-    // A renewal needs time for its own failures.
+    // Use at most the first half of the time until the expiry, which leaves time to retry a failed renewal.
     let span = end.since(start).min(expires_at.since(start) / 2).as_nanos();
     if span == 0 || (start..=end).contains(&planned) {
         return None;
@@ -158,9 +160,9 @@ async fn attempt(tools: &Tools, host: &str, source: CertificateOrigin) {
         let error: String =
             reason.chars().take(ERROR_CHARS).map(|c| if c.is_control() { ' ' } else { c }).collect();
         tracing::warn!(host, %error, "cannot get a certificate");
-        let can_wait = tools.cluster.view().state().allows(versions::V6);
+        let supports_retry_after = tools.cluster.view().state().allows(versions::V6);
         let host = host.to_owned();
-        let retry_after = if can_wait { retry_after } else { Duration::ZERO };
+        let retry_after = if supports_retry_after { retry_after } else { Duration::ZERO };
         _ = commit(tools, CertificateCommand::Fail { host, source, error, retry_after }).await;
     }
 }

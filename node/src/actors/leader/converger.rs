@@ -42,7 +42,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(30);
 const EARLY_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The delay of a late convergence in simulations. A silent cell may report again in that time.
-const PUT_OFF: Duration = Duration::from_secs(1);
+const SIMULATED_DELAY: Duration = Duration::from_secs(1);
 
 const PASSES: Metric = Metric::counter(
     "capstan_convergence_passes_total",
@@ -61,12 +61,12 @@ pub(crate) const METRICS: &[Metric] = &[PASSES, STEPS];
 pub(super) struct Converger {
     clock: LogClock,
     /// The next time to replace lost instances, on the monotonic clock.
-    replaces_from: Duration,
+    next_replace_at: Duration,
     /// The next time to look for rows beyond the limits, on the monotonic clock.
-    trims_from: Duration,
+    next_trim_at: Duration,
     /// The end of the rest after the last poll, on the monotonic clock.
     rests_until: Duration,
-    counted: ConvergerMetrics,
+    metrics: ConvergerMetrics,
 }
 
 struct ConvergerMetrics {
@@ -91,7 +91,7 @@ struct NextBatch {
 }
 
 /// Counts the steps of the next convergence; `None` if there is nothing to do.
-fn next(state: &State, at: Timestamp) -> Option<NextBatch> {
+fn next_batch(state: &State, at: Timestamp) -> Option<NextBatch> {
     let mut next = NextBatch { steps: 0, replaced: 0 };
     for step in convergence::steps(state, at).take(STEPS_MAX) {
         next.steps += 1;
@@ -114,7 +114,7 @@ fn next_due(state: &State, at: Timestamp) -> Duration {
 }
 
 /// Commands that remove rows beyond the limits in the settings, at most one of each kind.
-fn trims(view: &View, at: Timestamp) -> Result<Vec<Command>, LoadError> {
+fn trim_commands(view: &View, at: Timestamp) -> Result<Vec<Command>, LoadError> {
     let state = view.state();
     let events = history::trim_below(state, view, at)?.map(|below| Command::TrimEvents { below });
     let requests = archive::trim_requests(state, view, at)?;
@@ -133,9 +133,9 @@ impl Planner for Converger {
         let at = self.clock.at(&view, now);
         let commands = self.plan(tools, &view, at, now);
         if commands.is_empty() {
-            let pause = self.replaces_from.saturating_sub(now);
+            let pause = self.next_replace_at.saturating_sub(now);
             let due = if pause.is_zero() { next_due(view.state(), at) } else { pause };
-            return PlannedStep::Sleep(due.min(self.trims_from.saturating_sub(now)));
+            return PlannedStep::Sleep(due.min(self.next_trim_at.saturating_sub(now)));
         }
         failpoint!("convergence: due, not proposed");
         PlannedStep::Propose(commands)
@@ -147,51 +147,51 @@ impl Converger {
         let now = tools.clock.monotonic();
         Self {
             clock: LogClock::new(now),
-            replaces_from: now,
-            trims_from: now,
+            next_replace_at: now,
+            next_trim_at: now,
             rests_until: now,
-            counted: ConvergerMetrics::new(),
+            metrics: ConvergerMetrics::new(),
         }
     }
 
     fn plan(&mut self, tools: &Tools, view: &View, at: Timestamp, now: Duration) -> Vec<Command> {
         let state = view.state();
         let mut commands = Vec::new();
-        self.counted.passes.increment(1);
-        if now >= self.replaces_from
-            && let Some(next) = next(state, at)
+        self.metrics.passes.increment(1);
+        if now >= self.next_replace_at
+            && let Some(next) = next_batch(state, at)
         {
             if buggify!("buggify: a convergence is put off") {
-                self.replaces_from = now + PUT_OFF;
+                self.next_replace_at = now + SIMULATED_DELAY;
             } else {
-                self.counted.lrp_steps.increment(next.steps.into());
-                self.replaces_from = now + pause_after(next.replaced, state.lrps.open_cells());
+                self.metrics.lrp_steps.increment(next.steps.into());
+                self.next_replace_at = now + pause_after(next.replaced, state.lrps.open_cells());
                 commands.push(Command::Lrp(LrpCommand::Converge { draw: tools.entropy.u128() }));
             }
         }
         let task_steps = task::convergence::steps(state, at).take(STEPS_MAX).count();
         if task_steps > 0 {
-            self.counted.task_steps.increment(task_steps as u64);
+            self.metrics.task_steps.increment(task_steps as u64);
             commands.push(Command::Task(TaskCommand::Converge));
         }
         if state.auth.next_end().is_some_and(|end| end <= at) {
             commands.push(Command::Auth(AuthCommand::DropExpired));
         }
-        // The search for old rows below waits for the disk, and has a timer of its own.
+        // Measure before the search for old rows, which waits for the disk and has a timer of its own.
         let took = tools.clock.monotonic().saturating_sub(now);
         let rest = if took < SHORT_POLL { Duration::ZERO } else { (took * REST_FACTOR).min(REST_MAX) };
         self.rests_until = now + rest;
-        if now >= self.trims_from {
-            match trims(view, at) {
+        if now >= self.next_trim_at {
+            match trim_commands(view, at) {
                 Ok(trims) if trims.is_empty() => {
                     let is_early = buggify!("buggify: old events are looked for early");
                     let interval = if is_early { EARLY_POLL_INTERVAL } else { POLL_INTERVAL };
-                    self.trims_from = now + interval;
+                    self.next_trim_at = now + interval;
                 }
                 Ok(trims) => commands.extend(trims),
                 Err(error) => {
                     tracing::error!(%error, "cannot look for old events and requests");
-                    self.trims_from = now + POLL_INTERVAL;
+                    self.next_trim_at = now + POLL_INTERVAL;
                 }
             }
         }
@@ -283,12 +283,12 @@ mod tests {
     #[test]
     fn lost_instances_are_counted_for_each_command_that_replaces_them() {
         let mut state = busy_cell();
-        assert_eq!(next(&state, state.log_time()), None, "there is nothing to do");
+        assert_eq!(next_batch(&state, state.log_time()), None, "there is nothing to do");
         let silent = LrpCommand::CellSilent { incarnation: INCARNATION, term: state.term() };
         commit(&mut state, Command::Lrp(silent));
         for expected in [Some(256), Some(44), None] {
             let expected = expected.map(|count| NextBatch { steps: count, replaced: count });
-            assert_eq!(next(&state, state.log_time()), expected);
+            assert_eq!(next_batch(&state, state.log_time()), expected);
             commit(&mut state, Command::Lrp(LrpCommand::Converge { draw: 2 }));
         }
     }

@@ -26,7 +26,8 @@ pub(super) async fn run(tools: Tools) {
         let now = tools.clock.monotonic();
         seen_at =
             detached.into_iter().map(|work| (work, seen_at.get(&work).copied().unwrap_or(now))).collect();
-        let due = seen_at.iter().filter(|(work, since)| **since + wait(work.grace, tools.kill) <= now);
+        let due =
+            seen_at.iter().filter(|(work, since)| **since + time_until_killed(work.grace, tools.kill) <= now);
         let commands = due.map(|(work, _)| Command::Adoption(AdoptionCommand::Expire(*work))).collect();
         proposals::commit(&tools.cluster, commands, "the expiry of detached steps").await;
     }
@@ -34,7 +35,7 @@ pub(super) async fn run(tools: Tools) {
 
 /// The time after which a guardian has certainly ended a try. Its clock may be 10 % slow, and this one 10 % fast (ADR
 /// 5).
-fn wait(grace: Duration, kill: Duration) -> Duration {
+fn time_until_killed(grace: Duration, kill: Duration) -> Duration {
     mutant!("expired-too-soon", return grace / 4);
     (grace + kill) * 11 / 9
 }

@@ -22,12 +22,12 @@ pub(super) async fn run(term: u64, tools: Tools) {
         // A poll that waits for an unreachable server must not lengthen the period, or incidents would end early.
         sleep_until(next_poll).await;
         next_poll = Instant::now() + POLL_EVERY;
-        let is_wanted = {
+        let must_poll = {
             let view = cluster.view();
             let state = view.state();
             state.allows(versions::V6) && !state.is_held() && state.triggers.follow_problems()
         };
-        if !is_wanted {
+        if !must_poll {
             continue;
         }
         let Some(api) = tools.api.get() else { continue };

@@ -39,7 +39,7 @@ pub(crate) async fn run(tools: Tools) {
 async fn place(tools: &Tools) {
     let mut requests = tools.cluster.request_changes();
     let mut nodes = tools.cluster.watch_nodes();
-    let mut last: Vec<PartPlacement> = Vec::new();
+    let mut previous_plan: Vec<PartPlacement> = Vec::new();
     loop {
         // No log entry announces the heartbeat of a late machine.
         let mut awaits_heartbeat = false;
@@ -48,7 +48,7 @@ async fn place(tools: &Tools) {
             let plan;
             (plan, awaits_heartbeat) = plan_now(tools);
             let rest = tools.clock.monotonic().saturating_sub(began) * REST_FACTOR;
-            if !plan.is_empty() && plan == last {
+            if !plan.is_empty() && plan == previous_plan {
                 sleep(TRY_AGAIN).await;
             }
             let commands = plan.chunks(BATCH).map(|batch| Command::PlaceParts(batch.to_vec())).collect();
@@ -57,8 +57,8 @@ async fn place(tools: &Tools) {
             if rest >= Duration::from_millis(1) {
                 sleep(rest).await;
             }
-            last = plan;
-            if !last.is_empty() {
+            previous_plan = plan;
+            if !previous_plan.is_empty() {
                 continue;
             }
         }

@@ -72,8 +72,8 @@ impl Driver<'_> {
         let mut failing_since: Option<Instant> = None;
         while self.tools.cluster.view().state().compose.runs().any(|(name, _)| *name == self.stack) {
             let began = Instant::now();
-            let is_last = failing_since.is_some_and(|since| since.elapsed() > RETRY_TIME_MAX);
-            if let AttemptEnd::StageOver = self.attempt(is_last).await {
+            let is_last_attempt = failing_since.is_some_and(|since| since.elapsed() > RETRY_TIME_MAX);
+            if let AttemptEnd::StageOver = self.attempt(is_last_attempt).await {
                 failing_since = None;
                 continue;
             }
@@ -85,7 +85,7 @@ impl Driver<'_> {
         self.stack
     }
 
-    async fn attempt(&self, is_last: bool) -> AttemptEnd {
+    async fn attempt(&self, is_last_attempt: bool) -> AttemptEnd {
         let Tools { cluster, api, entropy, .. } = self.tools;
         let id = random(&**entropy);
         let Some(api) = api.get() else { return AttemptEnd::Interrupted };
@@ -106,7 +106,7 @@ impl Driver<'_> {
         let has_ended = Notify::new();
         let work = async {
             let outcome = match Box::pin(claimed.execute(&client, &journal)).await {
-                Err(error) if error.is_transient() && !is_last => {
+                Err(error) if error.is_transient() && !is_last_attempt => {
                     tracing::info!(stack = %self.stack, %error, "a release continues after an error");
                     None
                 }

@@ -30,13 +30,13 @@ use capstan_raft_store::{
 use futures::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{liveness::misses_server, proposals};
+use super::{liveness::is_server_missing, proposals};
 use crate::actors::{Tools, log_clock::LogClock};
 
 /// The most starts of each kind that are proposed at a time.
 const BATCH: usize = 256;
 /// A request that cannot be built for this long is recorded as missed.
-const PATIENCE: Duration = Duration::from_secs(5 * 60);
+const BUILD_RETRY_TIME_MAX: Duration = Duration::from_secs(5 * 60);
 /// The time for one attempt. Other starts of its batch wait for it.
 const BUILD_MAX: Duration = Duration::from_secs(3);
 const BUILD_AGAIN: Duration = Duration::from_secs(10);
@@ -90,11 +90,11 @@ impl Scheduler {
         if !state.allows(versions::V4) || state.is_held() {
             return STAMP_AGE_MAX;
         }
-        if self.declare(state).await {
+        if self.declare_triggers(state).await {
             return PROPOSE_AGAIN;
         }
         let now = self.clock.at(&view, self.tools.clock.monotonic());
-        let is_resting =
+        let is_backing_off =
             |key: &StartKey| self.failing.get(key).is_some_and(|(_, again)| Instant::now() < *again);
         let due = state
             .triggers
@@ -105,14 +105,14 @@ impl Scheduler {
             .triggers
             .pending()
             .map(|(number, pending)| ((pending.trigger.clone(), Some(number)), Some(&**pending)));
-        let is_ready = |(key, _): &(StartKey, _)| !is_resting(key);
+        let is_ready = |(key, _): &(StartKey, _)| !is_backing_off(key);
         let starts: Vec<_> =
             due.filter(is_ready).take(BATCH).chain(ended.filter(is_ready).take(BATCH)).collect();
         if starts.is_empty() {
             self.failing.retain(|_, (_, again)| Instant::now() < *again);
-            return self.rest(&view, now).await;
+            return self.idle_time(&view, now).await;
         }
-        if misses_server(state, &self.tools.cluster.heartbeats()) {
+        if is_server_missing(state, &self.tools.cluster.heartbeats()) {
             return PROPOSE_AGAIN;
         }
         let specs = self.tools.specs.version(state, None).await;
@@ -137,7 +137,7 @@ impl Scheduler {
 
     /// Returns the time to sleep. Before a schedule or the deadline of a request is due, it commits an entry if the
     /// last one is old, so that the estimate of log time stays good.
-    async fn rest(&self, view: &View, now: Timestamp) -> Duration {
+    async fn idle_time(&self, view: &View, now: Timestamp) -> Duration {
         let state = view.state();
         let scheduled = state.triggers.scheduled().map(|(at, _)| *at).find(|at| *at > now);
         let latest = now.after(view.age() / 20).max(self.tools.clock.wall()).after(STAMP_AGE_MAX);
@@ -146,7 +146,7 @@ impl Scheduler {
         if is_stamp_old
             && (scheduled.is_some_and(is_near) || state.requests.next_deadline().is_some_and(is_near))
         {
-            // It changes nothing unless requests need an owner.
+            // `TakeOver` serves as an empty entry: it changes nothing unless requests need an owner.
             proposals::commit(&self.tools.cluster, vec![Command::TakeOver], "a new stamp of log time").await;
         }
         let until = scheduled.map_or(Duration::MAX, |at| at.since(now) + Duration::from_millis(1));
@@ -154,7 +154,7 @@ impl Scheduler {
     }
 
     /// Proposes the triggers of new specs. Returns whether the state is to change.
-    async fn declare(&mut self, state: &State) -> bool {
+    async fn declare_triggers(&mut self, state: &State) -> bool {
         let is_known = [self.declared, state.triggers.specs()].contains(&state.specs.current_id());
         if is_known {
             return false;
@@ -169,9 +169,9 @@ impl Scheduler {
         let specs =
             if may_have_any { self.tools.specs.version(state, None).await } else { Ok(Arc::default()) };
         let now = self.tools.clock.wall().max(state.log_time());
-        // A time since the push is due, even if the leader changed in between.
-        let triggers =
-            specs.map(|specs| declared(state, &specs, version.pushed_at.max(now.before(PATIENCE))));
+        // Schedules count from the push, so a change of the leader since then skips no start.
+        let triggers = specs
+            .map(|specs| declared(state, &specs, version.pushed_at.max(now.before(BUILD_RETRY_TIME_MAX))));
         let refusal = match triggers {
             Ok(triggers) if triggers.is_empty() && state.triggers.is_empty() => None,
             Ok(triggers) => match self.propose(TriggerCommand::Declare { specs: version.id, triggers }).await
@@ -201,8 +201,10 @@ impl Scheduler {
             Some(number) => (Cause::End(number), None),
             None => due(state, name, now),
         };
-        let may_wait =
-            self.failing.get(key).is_none_or(|(first_failure, _)| first_failure.elapsed() < PATIENCE);
+        let may_wait = self
+            .failing
+            .get(key)
+            .is_none_or(|(first_failure, _)| first_failure.elapsed() < BUILD_RETRY_TIME_MAX);
         let request = match too_late {
             Some(reason) => Err(reason),
             None => match self.build(state, specs, name, pending).await {
@@ -291,7 +293,7 @@ fn due(state: &State, name: &str, now: Timestamp) -> (Cause, Option<String>) {
     };
     let cause = match Schedule::new(cron, zone) {
         Ok(schedule) => schedule.due(first, now),
-        // This node lacks the zone. An hour later, another one may lead.
+        // This node lacks the time zone. Try again in an hour, when another node may lead.
         Err(reason) => {
             return (
                 Cause::Due {

@@ -83,7 +83,7 @@ impl Steward {
             return;
         }
         let has_workers_to_forget = self.has_workers_to_forget();
-        let mut due = Vec::from_iter(self.due());
+        let mut due = Vec::from_iter(self.next_work());
         if has_workers_to_forget {
             due.push(Work::ForgetWorkers);
         }
@@ -114,12 +114,12 @@ impl Steward {
         workers::to_forget(view.state(), self.tools.clock.wall()).next().is_some()
     }
 
-    fn due(&mut self) -> Option<Work> {
+    fn next_work(&mut self) -> Option<Work> {
         let cluster = &self.tools.cluster;
         let view = cluster.view();
         let raft = cluster.raft_members();
         let state = view.state();
-        if let Some(raise) = self.raise(state, &raft) {
+        if let Some(raise) = self.due_raise(state, &raft) {
             return Some(Work::Raise(raise));
         }
         if let Some(token) = token_of_removed(state) {
@@ -142,7 +142,7 @@ impl Steward {
     }
 
     /// The next version, if it is due.
-    fn raise(&self, state: &State, raft: &RaftMembers) -> Option<Raise> {
+    fn due_raise(&self, state: &State, raft: &RaftMembers) -> Option<Raise> {
         let cluster = &self.tools.cluster;
         let now = self.tools.clock.wall();
         // Before the bootstrap there is nothing to raise.
@@ -157,7 +157,7 @@ impl Steward {
         let has_keys = voters.all(|voter| keys.contains_key(voter) || is_left_out(voter));
         let mut may_raise = is_due && has_keys;
         capstan_model::mutant!("raise-not-checked", may_raise = true);
-        if !may_raise || next.to > versions::NEWEST || !self.is_saved(state, now) {
+        if !may_raise || next.to > versions::NEWEST || !self.has_backup_if_needed(state, now) {
             return None;
         }
         let needs_authority = state.members.authority().is_none();
@@ -171,7 +171,7 @@ impl Steward {
     }
 
     /// Whether the raise need not wait for a backup of this node.
-    fn is_saved(&self, state: &State, now: Timestamp) -> bool {
+    fn has_backup_if_needed(&self, state: &State, now: Timestamp) -> bool {
         let is_new = state.cluster.is_some_and(|cluster| now.since(cluster.founded_at) < NEW_FOR);
         is_new || self.tools.backup_first.as_ref().is_none_or(|backup| backup.is_made())
     }
@@ -207,7 +207,7 @@ impl Work {
                         propose(tools, Command::Members(leave)).await?;
                     }
                     MembershipChange::Forget(node) => {
-                        if any_stops_work(tools, vec![*node]).await {
+                        if is_any_stopping_work(tools, vec![*node]).await {
                             return Ok(());
                         }
                         let by = Arc::from("");
@@ -220,13 +220,13 @@ impl Work {
                     | MembershipChange::SetVoters(_)
                     | MembershipChange::Drop(_) => cluster.change_members(&raft, &step).await?,
                 }
-                tracing::info!("{}", done(&step));
+                tracing::info!("{}", describe_change(&step));
                 Ok(())
             }
             Self::ForgetWorkers => {
                 // The command forgets all that are due.
                 let due = workers::to_forget(cluster.view().state(), tools.clock.wall()).collect();
-                if any_stops_work(tools, due).await {
+                if is_any_stopping_work(tools, due).await {
                     return Ok(());
                 }
                 propose(tools, Command::Workers(WorkersCommand::Forget)).await
@@ -237,7 +237,7 @@ impl Work {
 }
 
 /// Whether one of these nodes is still stopping processes, or has yet to say so.
-async fn any_stops_work(tools: &Tools, nodes: Vec<NodeId>) -> bool {
+async fn is_any_stopping_work(tools: &Tools, nodes: Vec<NodeId>) -> bool {
     let Some(api) = tools.api.get() else { return false };
     join_all(nodes.into_iter().map(|node| api.is_stopping_work(node))).await.contains(&true)
 }
@@ -248,7 +248,7 @@ async fn propose(tools: &Tools, command: Command) -> Result<(), StewardError> {
 }
 
 /// A line for the log.
-fn done(step: &MembershipChange) -> String {
+fn describe_change(step: &MembershipChange) -> String {
     let list =
         |nodes: &BTreeSet<NodeId>| nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
     match step {

@@ -79,14 +79,14 @@ impl Owner {
         match touched {
             ChangedRequests::Some(touched) => {
                 for id in touched {
-                    self.pass_on(*id, has_work(id), RequestMessage::JobsChanged);
+                    self.forward(*id, has_work(id), RequestMessage::JobsChanged);
                 }
             }
             ChangedRequests::All => {
                 let owned = requests.owned_by(me).map(LiveRequest::id);
                 let all: BTreeSet<RequestId> = self.requests.keys().copied().chain(owned).collect();
                 for id in all {
-                    self.pass_on(id, has_work(&id), RequestMessage::AnythingChanged);
+                    self.forward(id, has_work(&id), RequestMessage::AnythingChanged);
                 }
             }
         }
@@ -94,7 +94,7 @@ impl Owner {
 
     /// Passes a change to the actor of a request, or starts one if there is work. An actor without work gets
     /// a last message, and then stops the tries that the state no longer wants.
-    fn pass_on(&mut self, id: RequestId, has_work: bool, change: RequestMessage) {
+    fn forward(&mut self, id: RequestId, has_work: bool, change: RequestMessage) {
         match self.requests.entry(id) {
             Entry::Occupied(actor) if has_work => drop(actor.get().try_send(change)),
             Entry::Occupied(actor) => {

@@ -74,7 +74,7 @@ impl Request {
         match known.and_then(|known| live.work_changed_since(&known)) {
             Some(changed) => {
                 for (sequence, jobs) in by_sequence(live, changed) {
-                    self.pass_on(sequence, SequenceMessage::JobsChanged(jobs));
+                    self.forward(sequence, SequenceMessage::JobsChanged(jobs));
                 }
             }
             None => self.reconcile_all(live),
@@ -91,12 +91,12 @@ impl Request {
             keep
         });
         for (sequence, jobs) in work {
-            self.pass_on(sequence, SequenceMessage::AnythingChanged(jobs));
+            self.forward(sequence, SequenceMessage::AnythingChanged(jobs));
         }
     }
 
     /// Passes a change to the actor of a sequence. Starts the actor if there is none.
-    fn pass_on(&mut self, sequence: SequencePlace, change: SequenceMessage) {
+    fn forward(&mut self, sequence: SequencePlace, change: SequenceMessage) {
         let start = || self.span.in_scope(|| Sequence::new(self.id, Rc::clone(&self.tools))).start();
         deliver(self.sequences.entry(sequence).or_insert_with(start), change);
     }

@@ -34,7 +34,7 @@ pub(super) async fn download(
                 tools.staged.borrow_mut().insert(key);
                 tools.host.executor.stage_input(key, id, chunks).await
             };
-            archives.push(while_wanted(tools, key, stage).await.map_err(|error| obstacle(step, &error))?);
+            archives.push(while_assigned(tools, key, stage).await.map_err(|error| obstacle(step, &error))?);
         }
         inputs.push(StagedInput { step: Arc::clone(step), archives });
     }
@@ -45,9 +45,9 @@ fn obstacle(step: &str, error: &ArtifactError) -> Obstacle {
     let reason = format!("inputs: cannot get the artifacts of step {step}: {error}");
     match error {
         ArtifactError::Blob(BlobError::Expired | BlobError::Lost) => {
-            Obstacle::Lasting(format!("{reason}; start a new request"))
+            Obstacle::Permanent(format!("{reason}; start a new request"))
         }
-        _ => Obstacle::Passing(reason),
+        _ => Obstacle::Transient(reason),
     }
 }
 
@@ -57,10 +57,10 @@ pub(super) async fn upload(tools: &TryTools, key: TryKey, grace: Duration, outco
     let put = async {
         let archive = tools.host.executor.packed_artifacts(key).await?;
         let put = || blobs::put(blob_caller(Arc::clone(&tools.host.link)), key.request, Arc::clone(&archive));
-        despite_outages(grace, put).await
+        retry_while_unavailable(grace, put).await
     };
     let is_complete = outcome.end == TryEnd::Complete;
-    match while_wanted(tools, key, put).await {
+    match while_assigned(tools, key, put).await {
         Ok(blob) => {
             sometimes!("a try that did not complete keeps its artifacts", !is_complete);
             outcome.artifact = Some(Box::new(blob));
@@ -71,7 +71,7 @@ pub(super) async fn upload(tools: &TryTools, key: TryKey, grace: Duration, outco
 }
 
 /// Repeats an upload while the servers are unavailable, for at most `grace`.
-pub(super) async fn despite_outages<T, F: Future<Output = Result<T, BlobError>>>(
+pub(super) async fn retry_while_unavailable<T, F: Future<Output = Result<T, BlobError>>>(
     grace: Duration,
     put: impl Fn() -> F,
 ) -> Result<T, ArtifactError> {
@@ -85,7 +85,7 @@ pub(super) async fn despite_outages<T, F: Future<Output = Result<T, BlobError>>>
 }
 
 /// Cancels a transfer when the cluster takes its try away.
-pub(super) async fn while_wanted<T>(
+pub(super) async fn while_assigned<T>(
     tools: &TryTools,
     key: TryKey,
     transfer: impl Future<Output = Result<T, ArtifactError>>,

@@ -44,7 +44,7 @@ impl Default for ChildStarts {
 /// wants the try.
 pub(super) async fn prepare(source: &WorkSource, id: TryId) -> Option<Result<PreparedTry, Obstacle>> {
     let WorkSource::Owner(tools, starts) = source else {
-        return Some(Err(Obstacle::Lasting("only the owner of the request can run this step".to_owned())));
+        return Some(Err(Obstacle::Permanent("only the owner of the request can run this step".to_owned())));
     };
     loop {
         let mut permits = Vec::new();
@@ -112,7 +112,7 @@ impl Delegation<'_> {
     /// Builds a request from the specs of its parent.
     async fn build(&self, request_type: &str, args: &JsonMap) -> Result<BuiltRequest, Obstacle> {
         let specs = self.tools.specs.version(self.view.state(), self.running.live.created.specs).await;
-        let specs = specs.map_err(|error| Obstacle::Lasting(error.to_string()))?;
+        let specs = specs.map_err(|error| Obstacle::Permanent(error.to_string()))?;
         let built = build_request(
             &self.tools.jobs,
             &self.tools.entropy,
@@ -123,9 +123,9 @@ impl Delegation<'_> {
         .await;
         built.map_err(|error| match error {
             BuildError::NotCreated { error: CreateError::Unavailable(_), .. } => {
-                Obstacle::Passing(error.to_string())
+                Obstacle::Transient(error.to_string())
             }
-            _ => Obstacle::Lasting(format!("request {request_type}: {error}")),
+            _ => Obstacle::Permanent(format!("request {request_type}: {error}")),
         })
     }
 
@@ -142,7 +142,7 @@ impl Delegation<'_> {
                 (archive::retry_of_child(&view, (&live, job), &built), built)
             });
             let lookup;
-            (lookup, built) = read.await.map_err(|error| Obstacle::Passing(error.to_string()))?;
+            (lookup, built) = read.await.map_err(|error| Obstacle::Transient(error.to_string()))?;
             retry = lookup.map_err(|error| error.to_string())?;
         }
         let id = generate_request_id(&*self.tools.clock, &*self.tools.entropy);

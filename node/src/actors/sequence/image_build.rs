@@ -17,7 +17,7 @@ use capstan_types::Image;
 
 use super::{
     TryTools,
-    artifacts::{despite_outages, while_wanted},
+    artifacts::{retry_while_unavailable, while_assigned},
 };
 use crate::{
     net::{blobs, link::blob_caller},
@@ -68,7 +68,7 @@ pub(super) async fn push(tools: &TryTools, key: TryKey, grace: Duration, outcome
             host.executor.built_image(key),
         )
     };
-    if let Err(error) = while_wanted(tools, key, despite_outages(grace, put)).await {
+    if let Err(error) = while_assigned(tools, key, retry_while_unavailable(grace, put)).await {
         outcome.job_data.clear();
         outcome.fail(&format!("build: cannot store the image: {error}"));
     }

@@ -61,7 +61,7 @@ const STOP_GRACE: Duration = Duration::from_secs(10);
 /// The wait before another attempt, after a start was refused for the moment or a report found no leader.
 const TRY_AGAIN: Duration = Duration::from_millis(200);
 /// The delay of late steps in simulations.
-const PUT_OFF: Duration = Duration::from_millis(60);
+const SIMULATED_DELAY: Duration = Duration::from_millis(60);
 
 /// A message to the actor that runs a sequence, a group of jobs that are retried together.
 #[derive(Debug, Message)]
@@ -80,7 +80,7 @@ pub enum SequenceMessage {
     /// The report of a try is committed, or refused for good.
     Reported(TryKey),
     /// A retry was proposed.
-    Woken(TryKey),
+    RetryProposed(TryKey),
     /// This sequence has no more work for this node.
     NothingLeft,
 }
@@ -98,7 +98,7 @@ pub struct Sequence {
     alarm: Alarm,
     held: BTreeMap<TryKey, StartedTry>,
     /// Retries that wait, with the ends of their waits; `None` once the retry is proposed.
-    waking: BTreeMap<TryKey, Option<Instant>>,
+    retry_timers: BTreeMap<TryKey, Option<Instant>>,
     waits: Waits,
     /// Set by [`SequenceMessage::NothingLeft`]. The actor ends after its last report.
     dismissed: bool,
@@ -128,14 +128,14 @@ enum Stage {
 
 impl Sequence {
     pub(super) fn new(request: RequestId, tools: Rc<TryTools>) -> Self {
-        let (held, waking, waits) = Default::default();
+        let (held, retry_timers, waits) = Default::default();
         let alarm = tools.host.alarm.clone();
-        Self { request, span: Span::current(), tools, alarm, held, waking, waits, dismissed: false }
+        Self { request, span: Span::current(), tools, alarm, held, retry_timers, waits, dismissed: false }
     }
 
     /// Compares all tries with the state, in which only these jobs have work.
     fn reconcile_all(&mut self, mut jobs: Vec<JobId>, ctx: &mut Context<Self>) {
-        jobs.extend(self.held.keys().chain(self.waking.keys()).map(|key| key.job));
+        jobs.extend(self.held.keys().chain(self.retry_timers.keys()).map(|key| key.job));
         jobs.sort_unstable();
         jobs.dedup();
         self.reconcile(&jobs, ctx);
@@ -147,16 +147,16 @@ impl Sequence {
         let snapshot = self.tools.snapshot();
         let WantedWork { tries: wanted, retries } = self.tools.wanted(&snapshot, self.request, jobs);
         let mut held = BTreeMap::new();
-        let mut waking = BTreeSet::new();
+        let mut retry_timers = BTreeSet::new();
         for job in jobs {
             held.extend(of_job(&self.held, self.request, *job).map(|(key, held)| (*key, held.view())));
-            waking.extend(of_job(&self.waking, self.request, *job).map(|(key, _)| *key));
+            retry_timers.extend(of_job(&self.retry_timers, self.request, *job).map(|(key, _)| *key));
         }
         let due = retries.keys().copied().collect();
-        for step in plan(&wanted, &due, &held, &waking) {
+        for step in plan(&wanted, &due, &held, &retry_timers) {
             match step {
                 SequenceAction::Start(key) if buggify!("buggify: a start is put off") => {
-                    ctx.run_later(PUT_OFF, move |sequence, ctx| sequence.reconcile(&[key.job], ctx));
+                    ctx.run_later(SIMULATED_DELAY, move |sequence, ctx| sequence.reconcile(&[key.job], ctx));
                 }
                 SequenceAction::Start(key) => self.start(key, wanted[&key], &snapshot, ctx),
                 SequenceAction::Stop(key) => {
@@ -164,15 +164,16 @@ impl Sequence {
                     self.stop(key, ctx);
                 }
                 SequenceAction::Forget(key) => self.forget(key),
-                SequenceAction::Wake(key) => self.wake_after(retries[&key], key),
-                SequenceAction::CancelWake(key) => {
-                    if let Some(Some(end)) = self.waking.remove(&key) {
+                SequenceAction::ScheduleRetry(key) => self.schedule_retry(retries[&key], key),
+                SequenceAction::CancelRetry(key) => {
+                    let pending_timer = self.retry_timers.remove(&key).flatten();
+                    if let Some(end) = pending_timer {
                         self.waits.cancel(end, Wait::Retry(key));
                     }
                 }
             }
         }
-        self.end_waits(ctx);
+        self.fire_timers(ctx);
     }
 
     fn start(&mut self, key: TryKey, stop_requested: bool, snapshot: &Snapshot, ctx: &mut Context<Self>) {
@@ -202,7 +203,7 @@ impl Sequence {
             let node = words::machine(id.incarnation.node, Some(&tools.host.link.assignment().name));
             let reason = format!("no job type {} on node {node}", job.job_type);
             self.held.insert(key, hold(Stage::Reporting));
-            return self.ended(key, Outcome::not_started(&reason), ctx);
+            return self.report_end(key, Outcome::not_started(&reason), ctx);
         };
         let mut is_stopped = stop_requested;
         capstan_model::mutant!("stop-not-checked-at-start", is_stopped = false);
@@ -210,7 +211,7 @@ impl Sequence {
             sometimes!("a try is stopped before it is started");
             let now = tools.host.clock.wall();
             self.held.insert(key, hold(Stage::Reporting));
-            return self.ended(key, Outcome::plain(TryEnd::Stopped, now, now), ctx);
+            return self.report_end(key, Outcome::plain(TryEnd::Stopped, now, now), ctx);
         }
         if !snapshot.is_ready(&**job_type) {
             ctx.run_later(TRY_AGAIN, move |sequence, ctx| sequence.reconcile(&[key.job], ctx));
@@ -259,17 +260,17 @@ impl Sequence {
     }
 
     fn prepared(&mut self, key: TryKey, prepared: Option<PreparedTry>, ctx: &mut Context<Self>) {
-        // A stop may have come first.
+        // The try may have been stopped while it was being prepared.
         if !matches!(self.held.get(&key), Some(StartedTry { stage: Stage::Preparing, .. })) {
             return;
         }
         match prepared {
             Some(_) if self.tools.is_stop_requested(key) => self.stop(key, ctx),
             Some(PreparedTry::Run(run)) => self.run(key, run, ctx),
-            Some(PreparedTry::Child(start, permits)) => self.delegate(key, start, permits, ctx),
+            Some(PreparedTry::Child(start, permits)) => self.start_child(key, start, permits, ctx),
             None => drop(self.held.remove(&key)),
         }
-        self.end_waits(ctx);
+        self.fire_timers(ctx);
     }
 
     fn run(&mut self, key: TryKey, run: Run, ctx: &mut Context<Self>) {
@@ -292,7 +293,7 @@ impl Sequence {
                     end: self.waits.begin(duration, Wait::Try(key)),
                 };
             }
-            Run::Done(outcome) => self.ended(key, outcome, ctx),
+            Run::Done(outcome) => self.report_end(key, outcome, ctx),
         }
     }
 
@@ -323,7 +324,7 @@ impl Sequence {
             Ok(StartOutcome::Now | StartOutcome::Before(ProcessStatus::Running)) => {
                 failpoint!("try: started");
             }
-            Ok(StartOutcome::Before(ProcessStatus::Ended(outcome))) => self.ended(key, outcome, ctx),
+            Ok(StartOutcome::Before(ProcessStatus::Ended(outcome))) => self.report_end(key, outcome, ctx),
             Err(StartRefused::Settled { .. }) => {
                 // It ran, and its end was committed. The state of this node shows that already, or soon.
                 if let Some(held) = self.held.get_mut(&key) {
@@ -332,7 +333,7 @@ impl Sequence {
                 self.reconcile(&[key.job], ctx);
             }
             Err(refused @ StartRefused::TooLarge { .. }) => {
-                self.ended(key, Outcome::not_started(&refused.to_string()), ctx);
+                self.report_end(key, Outcome::not_started(&refused.to_string()), ctx);
             }
             Err(refused) => {
                 sometimes!("a start is refused for a passing reason");
@@ -360,11 +361,11 @@ impl Sequence {
                 sometimes!("a timer job is stopped");
                 self.waits.cancel(*end, Wait::Try(key));
                 let outcome = Outcome::plain(TryEnd::Stopped, *began, self.tools.host.clock.wall());
-                self.ended(key, outcome, ctx);
+                self.report_end(key, outcome, ctx);
             }
             Stage::Preparing => {
                 let now = self.tools.host.clock.wall();
-                self.ended(key, Outcome::plain(TryEnd::Stopped, now, now), ctx);
+                self.report_end(key, Outcome::plain(TryEnd::Stopped, now, now), ctx);
             }
             Stage::Reporting => {}
         }
@@ -391,8 +392,8 @@ fn of_job<V>(
     request: RequestId,
     job: JobId,
 ) -> impl Iterator<Item = (&TryKey, &V)> {
-    let first = TryKey { request, job, try_no: TryNo(0), epoch: Epoch(0) };
-    tries.range(first..).take_while(move |(key, _)| key.job == job)
+    let lowest_key = TryKey { request, job, try_no: TryNo(0), epoch: Epoch(0) };
+    tries.range(lowest_key..).take_while(move |(key, _)| key.job == job)
 }
 
 impl Actor for Sequence {
@@ -408,17 +409,18 @@ impl Handler<SequenceMessage> for Sequence {
             SequenceMessage::AnythingChanged(jobs) => self.reconcile_all(jobs, ctx),
             SequenceMessage::Ended(key, outcome) => {
                 if matches!(self.held.get(&key), Some(StartedTry { stage: Stage::Process { .. }, .. })) {
-                    self.ended(key, outcome, ctx);
+                    self.report_end(key, outcome, ctx);
                 }
             }
             SequenceMessage::Prepared(key, prepared) => self.prepared(key, prepared, ctx),
-            SequenceMessage::ChildRefused(key, reason) => self.ended(key, Outcome::refused(reason), ctx),
+            SequenceMessage::ChildRefused(key, reason) => self.report_end(key, Outcome::refused(reason), ctx),
             SequenceMessage::StartAnswered(key, response) => self.start_answered(key, response, ctx),
             SequenceMessage::Reported(key) => self.reconcile(&[key.job], ctx),
-            SequenceMessage::Woken(key) => {
-                // After a pause it may wait again.
-                if matches!(self.waking.get(&key), Some(None)) {
-                    self.waking.remove(&key);
+            SequenceMessage::RetryProposed(key) => {
+                // If the request was paused and resumed meanwhile, the retry has a new timer, which must stay.
+                let is_proposed = self.retry_timers.get(&key).is_some_and(Option::is_none);
+                if is_proposed {
+                    self.retry_timers.remove(&key);
                 }
                 self.reconcile(&[key.job], ctx);
             }
@@ -427,7 +429,7 @@ impl Handler<SequenceMessage> for Sequence {
                 self.reconcile_all(Vec::new(), ctx);
             }
         }
-        // The processes that still run have their order to stop. The executor kills them after the grace.
+        // Wait only for reports. Running processes were told to stop, and the executor kills them after the grace.
         if self.dismissed && !self.held.values().any(|held| matches!(held.stage, Stage::Reporting)) {
             ctx.stop();
         }

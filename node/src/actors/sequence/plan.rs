@@ -11,9 +11,9 @@ use crate::work::executor::TryKey;
 pub(super) enum SequenceAction {
     Start(TryKey),
     Stop(TryKey),
-    Wake(TryKey),
+    ScheduleRetry(TryKey),
     /// The retry was started, or its request was paused, stopped or taken over.
-    CancelWake(TryKey),
+    CancelRetry(TryKey),
     Forget(TryKey),
 }
 
@@ -24,13 +24,13 @@ pub(super) struct HeldView {
     pub(super) stopping: bool,
 }
 
-/// Chooses the actions. `wanted` has the tries of the state, each with whether it must stop. `held` and `waking` are
-/// the tries and the retry timers that the actor has.
+/// Chooses the actions. `wanted` has the tries of the state, each with whether it must stop. `held` and
+/// `retry_timers` are those that the actor has.
 pub(super) fn plan(
     wanted: &BTreeMap<TryKey, bool>,
     retries: &BTreeSet<TryKey>,
     held: &BTreeMap<TryKey, HeldView>,
-    waking: &BTreeSet<TryKey>,
+    retry_timers: &BTreeSet<TryKey>,
 ) -> Vec<SequenceAction> {
     let mut steps = Vec::new();
     for (key, stop_requested) in wanted {
@@ -51,8 +51,8 @@ pub(super) fn plan(
             HeldView { stopping: true, .. } => {}
         }
     }
-    steps.extend(waking.difference(retries).map(|key| SequenceAction::CancelWake(*key)));
-    steps.extend(retries.difference(waking).map(|key| SequenceAction::Wake(*key)));
+    steps.extend(retry_timers.difference(retries).map(|key| SequenceAction::CancelRetry(*key)));
+    steps.extend(retries.difference(retry_timers).map(|key| SequenceAction::ScheduleRetry(*key)));
     steps
 }
 
@@ -103,7 +103,7 @@ mod tests {
         let a = key(b'a', 1);
         let b = key(b'b', 1);
         let steps = plan(&BTreeMap::new(), &[a, b].into(), &BTreeMap::new(), &[a].into());
-        assert_eq!(steps, [SequenceAction::Wake(b)]);
+        assert_eq!(steps, [SequenceAction::ScheduleRetry(b)]);
     }
 
     #[test]
@@ -111,6 +111,6 @@ mod tests {
         let a = key(b'a', 1);
         let b = key(b'b', 1);
         let steps = plan(&BTreeMap::new(), &[b].into(), &BTreeMap::new(), &[a, b].into());
-        assert_eq!(steps, [SequenceAction::CancelWake(a)]);
+        assert_eq!(steps, [SequenceAction::CancelRetry(a)]);
     }
 }

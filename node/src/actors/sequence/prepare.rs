@@ -40,7 +40,7 @@ use crate::{
 
 /// The longest wait for a key, a plugin or a workspace. A longer grace period replaces it. Then the try fails, and
 /// its retries apply.
-const PATIENCE: Duration = Duration::from_secs(30);
+const PREPARE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The only variables that the job of a project can give to a helper process. These run on the host, where the C library
 /// and others read files and load code by names in the environment.
 const PROXY_VARIABLES: [&str; 4] = ["HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY", "NO_PROXY"];
@@ -57,8 +57,8 @@ pub enum PreparedTry {
 /// Why a try cannot be prepared: a permanent or a transient error.
 pub(super) enum Obstacle {
     /// Another try would meet it too.
-    Lasting(String),
-    Passing(String),
+    Permanent(String),
+    Transient(String),
 }
 
 impl PreparedTry {
@@ -92,15 +92,15 @@ pub(super) async fn prepare(tools: &TryTools, id: TryId, mut job: Arc<AssignedJo
         };
         match prepared {
             Ok(prepared) => return Some(prepared),
-            Err(Obstacle::Lasting(reason)) => break Outcome::refused(reason),
-            Err(Obstacle::Passing(reason)) if began.elapsed() > PATIENCE.max(job.grace) => {
+            Err(Obstacle::Permanent(reason)) => break Outcome::refused(reason),
+            Err(Obstacle::Transient(reason)) if began.elapsed() > PREPARE_TIMEOUT.max(job.grace) => {
                 break Outcome {
                     started_at: began_at,
                     finished_at: tools.host.clock.wall(),
                     ..Outcome::refused(reason)
                 };
             }
-            Err(Obstacle::Passing(reason)) => tracing::debug!(reason, "cannot prepare the try yet"),
+            Err(Obstacle::Transient(reason)) => tracing::debug!(reason, "cannot prepare the try yet"),
         }
         sleep(TRY_AGAIN).await;
         (job, _) = tools.snapshot().job(id)?;
@@ -127,10 +127,11 @@ struct Preparation<'a> {
 
 impl Preparation<'_> {
     async fn step(&self, run: &StepRun) -> Result<PreparedTry, Obstacle> {
-        if self.evaluate(run, |run| run.is_skipped()).await?? {
+        let is_skipped = self.evaluate(run, |run| run.is_skipped()).await?;
+        if is_skipped? {
             return Ok(PreparedTry::skipped(self.tools.host.clock.wall()));
         }
-        let mut launch = self.reveal().await?;
+        let mut launch = self.launch_with_secrets().await?;
         launch.lacks_grace = run.step.has_grace() && self.job.grace.is_zero();
         if !run.step.inputs().is_empty() {
             launch.inputs = Box::pin(artifacts::download(self.tools, self.key, run)).await?;
@@ -147,8 +148,8 @@ impl Preparation<'_> {
         if !run.step.caches.is_empty() {
             let store = self.tools.host.jobs.caches.clone();
             let user = run.cache_user;
-            launch.caches =
-                Some(Caches { store, user, paths: self.evaluate(run, |run| run.caches()).await?? });
+            let paths = self.evaluate(run, |run| run.caches()).await?;
+            launch.caches = Some(Caches { store, user, paths: paths? });
         }
         launch.umask = if run.step.action.has_process() { run.step.environment.umask } else { None };
         let secrets = launch.secrets.variables.clone();
@@ -174,7 +175,7 @@ impl Preparation<'_> {
                 unreachable!("the work of a `StepRun` is no child")
             }
         };
-        self.surround(run, launch, process).await
+        self.add_environment(run, launch, process).await
     }
 
     /// Evaluates expressions of a step. Expensive ones run off the thread of the actors, one at a time, so they delay
@@ -210,10 +211,10 @@ impl Preparation<'_> {
         args: &JsonMap,
         secrets: Option<&JobSecrets>,
     ) -> Result<PreparedTry, Obstacle> {
-        let launch = self.reveal().await?;
+        let launch = self.launch_with_secrets().await?;
         if self.job_type().needs_images() {
             let (words, process) = container::work(args).map_err(|error| error.to_string())?;
-            return self.surround(self.program(words), launch, process).await;
+            return self.add_environment(self.program(words), launch, process).await;
         }
         let mut bytes = bytes.clone();
         let Some(JobSecrets { templates, .. }) = secrets else {
@@ -235,15 +236,15 @@ impl Preparation<'_> {
             }
             bytes = self.create(args, &launch).await?;
         }
-        self.surround(self.run(bytes, Arc::clone(data)), launch, Process::default()).await
+        self.add_environment(self.run(bytes, Arc::clone(data)), launch, Process::default()).await
     }
 
     /// Fetches the secrets of the job, and returns a launch that has only these.
-    async fn reveal(&self) -> Result<JobLaunch, Obstacle> {
+    async fn launch_with_secrets(&self) -> Result<JobLaunch, Obstacle> {
         let Some(refs) = self.job.secret_refs() else { return Ok(JobLaunch::default()) };
         let reveal = async |name: &SecretName| match self.tools.host.link.secret(name.clone()).await {
-            Err(error @ SecretError::NoKey(_)) => Err(Obstacle::Passing(error.to_string())),
-            revealed => revealed.map_err(|error| Obstacle::Lasting(error.to_string())),
+            Err(error @ SecretError::NoKey(_)) => Err(Obstacle::Transient(error.to_string())),
+            revealed => revealed.map_err(|error| Obstacle::Permanent(error.to_string())),
         };
         let mut secrets = SecretValues::default();
         for (variable, name) in &refs.env {
@@ -262,8 +263,8 @@ impl Preparation<'_> {
     async fn create(&self, args: JsonMap, launch: &JobLaunch) -> Result<Bytes, Obstacle> {
         match self.job_type().create(args).await {
             Ok(created) => Ok(created.bytes),
-            Err(CreateError::Unavailable(reason)) => Err(Obstacle::Passing(launch.masks().text(&reason))),
-            Err(error) => Err(Obstacle::Lasting(launch.masks().text(&error.to_string()))),
+            Err(CreateError::Unavailable(reason)) => Err(Obstacle::Transient(launch.masks().text(&reason))),
+            Err(error) => Err(Obstacle::Permanent(launch.masks().text(&error.to_string()))),
         }
     }
 
@@ -273,7 +274,7 @@ impl Preparation<'_> {
 
     /// Adds the environment, the workspace, the services and the container to a run. A run without a process stays as
     /// it is.
-    async fn surround(
+    async fn add_environment(
         &self,
         run: Run,
         mut launch: JobLaunch,
@@ -293,7 +294,7 @@ impl Preparation<'_> {
         let workspace = match workspace {
             Some(request) => {
                 let path = self.tools.host.executor.workspace(request).await;
-                Some(path.map_err(|error| Obstacle::Passing(error.to_string()))?)
+                Some(path.map_err(|error| Obstacle::Transient(error.to_string()))?)
             }
             None => None,
         };
@@ -301,7 +302,7 @@ impl Preparation<'_> {
             && !owns_workspace
         {
             let reclaimed = containers.reclaim(Path::new(workspace).join(WORK_DIRECTORY)).await;
-            reclaimed.map_err(|error| Obstacle::Passing(error.to_string()))?;
+            reclaimed.map_err(|error| Obstacle::Transient(error.to_string()))?;
         }
         let services = services.into_iter().map(|service| self.service(service)).collect::<Result<_, _>>()?;
         let launch = JobLaunch { owns_workspace, services, ..launch };
@@ -309,7 +310,7 @@ impl Preparation<'_> {
         if let Some(containers) = self.tools.host.jobs.containers()
             && (container.is_some() || !launch.services.is_empty())
         {
-            containers.refresh_networks().await.map_err(|error| Obstacle::Passing(error.to_string()))?;
+            containers.refresh_networks().await.map_err(|error| Obstacle::Transient(error.to_string()))?;
         }
         Ok(PreparedTry::Run(Run::Process(
             JobLaunch {
@@ -346,12 +347,12 @@ impl Preparation<'_> {
 
 impl From<StepError> for Obstacle {
     fn from(error: StepError) -> Self {
-        Self::Lasting(error.to_string())
+        Self::Permanent(error.to_string())
     }
 }
 
 impl From<String> for Obstacle {
     fn from(reason: String) -> Self {
-        Self::Lasting(reason)
+        Self::Permanent(reason)
     }
 }

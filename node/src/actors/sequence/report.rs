@@ -14,7 +14,7 @@ use capstan_raft_store::handle::{ProposeError, ProposeOptions};
 use tokio::sync::OwnedSemaphorePermit;
 use tracing::Instrument;
 
-use super::{PUT_OFF, Sequence, SequenceMessage, Stage, TRY_AGAIN, artifacts, image_build};
+use super::{SIMULATED_DELAY, Sequence, SequenceMessage, Stage, TRY_AGAIN, artifacts, image_build};
 use crate::{
     net::link::ReportOutcome,
     work::executor::{Outcome, TryKey},
@@ -22,7 +22,12 @@ use crate::{
 
 impl Sequence {
     /// Reports the end of a try until the report is committed or refused.
-    pub(super) fn ended(&mut self, key: TryKey, outcome: impl Into<Arc<Outcome>>, ctx: &mut Context<Self>) {
+    pub(super) fn report_end(
+        &mut self,
+        key: TryKey,
+        outcome: impl Into<Arc<Outcome>>,
+        ctx: &mut Context<Self>,
+    ) {
         let Some(held) = self.held.get_mut(&key) else { return };
         held.stage = Stage::Reporting;
         let mut stream_bytes_max = held.stream_bytes_max;
@@ -44,15 +49,15 @@ impl Sequence {
             }
             failpoint!("try: ended, not reported");
             if buggify!("buggify: the report of a try is late") {
-                tokio::time::sleep(PUT_OFF).await;
+                tokio::time::sleep(SIMULATED_DELAY).await;
             }
-            let cut_to = |stream_bytes_max| {
+            let truncated_report = |stream_bytes_max| {
                 if outcome.needs_log(stream_bytes_max) {
                     tools.host.executor.write_log(key, &outcome);
                 }
                 outcome.to_report(stream_bytes_max)
             };
-            let mut report = cut_to(stream_bytes_max);
+            let mut report = truncated_report(stream_bytes_max);
             loop {
                 let ended =
                     HostReport::TryEnded { request, job, try_no, epoch, report: Box::new(report.clone()) };
@@ -63,9 +68,9 @@ impl Sequence {
                         sometimes!("the report of a try is refused");
                         tracing::info!(%rejection, "the report of a try was refused");
                         let ReportOutcome::Rejected(rejection) = reported else { break };
-                        let Some(lower_limit) = cut_after(&rejection, stream_bytes_max) else { break };
+                        let Some(lower_limit) = reduced_limit(&rejection, stream_bytes_max) else { break };
                         stream_bytes_max = lower_limit;
-                        report = cut_to(stream_bytes_max);
+                        report = truncated_report(stream_bytes_max);
                     }
                     Err(error) if actor.connected() => {
                         capstan_model::mutant!("report-sent-once", break);
@@ -83,7 +88,7 @@ impl Sequence {
     }
 
     /// Proposes the child of a try until that is committed. If the child is too large, the try fails.
-    pub(super) fn delegate(
+    pub(super) fn start_child(
         &mut self,
         key: TryKey,
         start: Box<StartChild>,
@@ -106,7 +111,7 @@ impl Sequence {
                     Err(_) => break None,
                 }
             };
-            // Most refusals only say that the try has its child, or is over.
+            // A refusal fails only a try that still runs. Most just mean that it already has its child, or has ended.
             let still_runs = || {
                 cluster
                     .view()
@@ -125,7 +130,7 @@ impl Sequence {
 
 /// The limit for each stream in the report that follows a refused one; `None` if the refusal is final. While
 /// a try ran, other tries of its request may have used up the room for output.
-fn cut_after(rejection: &Rejection, stream_bytes_max: usize) -> Option<usize> {
+fn reduced_limit(rejection: &Rejection, stream_bytes_max: usize) -> Option<usize> {
     let may_be_cut = matches!(rejection, Rejection::TooLarge { .. }) && stream_bytes_max > STREAM_BYTES_LEFT;
     may_be_cut.then_some(STREAM_BYTES_LEFT)
 }
@@ -139,9 +144,9 @@ mod tests {
     #[test]
     fn a_report_is_cut_once_if_it_is_too_large_and_every_other_refusal_is_final() {
         let too_large = Rejection::TooLarge { what: "stdout".to_owned(), bytes: 9_000, bytes_max: 1_280 };
-        assert_eq!(cut_after(&too_large, 64 * 1024), Some(STREAM_BYTES_LEFT));
-        assert_eq!(cut_after(&too_large, STREAM_BYTES_LEFT), None);
+        assert_eq!(reduced_limit(&too_large, 64 * 1024), Some(STREAM_BYTES_LEFT));
+        assert_eq!(reduced_limit(&too_large, STREAM_BYTES_LEFT), None);
         let over = Rejection::TryOver { job: JobId([b'a'; 4]), try_no: TryNo(1) };
-        assert_eq!(cut_after(&over, 64 * 1024), None);
+        assert_eq!(reduced_limit(&over, 64 * 1024), None);
     }
 }

@@ -9,24 +9,24 @@ use capstan_model::{
 use capstan_raft_store::handle::ProposeOptions;
 use tracing::Instrument;
 
-use super::{PUT_OFF, Sequence, SequenceMessage, TRY_AGAIN, Wait};
+use super::{SIMULATED_DELAY, Sequence, SequenceMessage, TRY_AGAIN, Wait};
 use crate::work::executor::{StartSpec, TryKey};
 
 impl Sequence {
     /// Proposes the retry of a failed try after its wait. The timer only wakes this actor: apply decides
     /// whether the retry is due.
-    pub(super) fn wake_after(&mut self, wait: Duration, key: TryKey) {
+    pub(super) fn schedule_retry(&mut self, wait: Duration, key: TryKey) {
         let wait = match wait {
             wait if buggify!("buggify: a retry is woken early") => wait / 2,
-            wait if buggify!("buggify: a retry is woken late") => wait + PUT_OFF,
+            wait if buggify!("buggify: a retry is woken late") => wait + SIMULATED_DELAY,
             wait => wait,
         };
         let end = self.waits.begin(wait, Wait::Retry(key));
-        self.waking.insert(key, Some(end));
+        self.retry_timers.insert(key, Some(end));
     }
 
-    pub(super) fn wake(&mut self, key: TryKey, ctx: &mut Context<Self>) {
-        self.waking.insert(key, None);
+    pub(super) fn propose_retry(&mut self, key: TryKey, ctx: &mut Context<Self>) {
+        self.retry_timers.insert(key, None);
         let id = self.tools.id(key);
         let tools = Rc::clone(&self.tools);
         let actor = ctx.address();
@@ -45,7 +45,7 @@ impl Sequence {
                 Err(error) => tracing::debug!(%error, "a retry is not committed yet"),
             }
             tokio::time::sleep(TRY_AGAIN).await;
-            let _ = actor.send(SequenceMessage::Woken(key)).await;
+            let _ = actor.send(SequenceMessage::RetryProposed(key)).await;
         };
         actix::spawn(retry.instrument(self.span_of(key)));
     }

@@ -34,7 +34,7 @@ pub(super) struct Waits {
 }
 
 impl Waits {
-    /// Returns the end of the wait. The caller then calls [`Sequence::end_waits`], which sets the timer.
+    /// Returns the end of the wait. The caller then calls [`Sequence::fire_timers`], which sets the timer.
     pub(super) fn begin(&mut self, duration: Duration, wait: Wait) -> Instant {
         let end = Instant::now() + duration;
         self.open.insert((end, wait));
@@ -54,12 +54,12 @@ impl Waits {
 
 impl Sequence {
     /// Ends the waits that are over, and sets the timer for the next one.
-    pub(super) fn end_waits(&mut self, ctx: &mut Context<Self>) {
+    pub(super) fn fire_timers(&mut self, ctx: &mut Context<Self>) {
         let now = Instant::now();
         for _ in 0..ENDS_MAX {
             match self.waits.pop(now) {
                 Some(Wait::Try(key)) => self.wait_ended(key, ctx),
-                Some(Wait::Retry(key)) => self.wake(key, ctx),
+                Some(Wait::Retry(key)) => self.propose_retry(key, ctx),
                 None => break,
             }
         }
@@ -72,7 +72,7 @@ impl Sequence {
         }
         let timer = ctx.run_later(end.saturating_duration_since(now), |sequence, ctx| {
             sequence.waits.timer = None;
-            sequence.end_waits(ctx);
+            sequence.fire_timers(ctx);
         });
         self.waits.timer = Some((end, timer));
     }
@@ -80,7 +80,7 @@ impl Sequence {
     fn wait_ended(&mut self, key: TryKey, ctx: &mut Context<Self>) {
         if let Some(StartedTry { stage: Stage::Timer { began, .. }, .. }) = self.held.get(&key) {
             let outcome = Outcome::plain(TryEnd::Complete, *began, self.tools.host.clock.wall());
-            self.ended(key, outcome, ctx);
+            self.report_end(key, outcome, ctx);
         }
     }
 }

@@ -52,8 +52,8 @@ pub(crate) async fn export(cluster: ClusterHandle, collector: String) {
     let sent = SPANS.as_counter(&["sent"]);
     let refused = SPANS.as_counter(&["refused"]);
     let collector = Collector::new(&collector, Signal::Traces);
-    let place = EventCursor::after_all(cluster.view().state(), cluster.node_id());
-    let mut exporter = Exporter { cluster, collector, place, sent, refused };
+    let cursor = EventCursor::after_all(cluster.view().state(), cluster.node_id());
+    let mut exporter = Exporter { cluster, collector, cursor, sent, refused };
     loop {
         sleep(POLL_INTERVAL).await;
         if let Err(reason) = exporter.catch_up().await {
@@ -66,7 +66,7 @@ pub(crate) async fn export(cluster: ClusterHandle, collector: String) {
 struct Exporter {
     cluster: ClusterHandle,
     collector: Collector,
-    place: EventCursor,
+    cursor: EventCursor,
     sent: Counter,
     refused: Counter,
 }
@@ -88,21 +88,21 @@ impl Exporter {
         loop {
             let view = self.cluster.view();
             let history = view.state().history;
-            if self.place.next < history.first() {
+            if self.cursor.next < history.first() {
                 warn!("some requests have no trace: the cluster has deleted their events");
-                self.place = EventCursor::after_all(view.state(), me);
+                self.cursor = EventCursor::after_all(view.state(), me);
             }
-            if self.place.next >= history.next() {
+            if self.cursor.next >= history.next() {
                 return Ok(());
             }
-            let place = self.place.clone();
-            let read = spawn_blocking(move || read(&view, place, me)).await;
-            let (place, spans) =
+            let cursor = self.cursor.clone();
+            let read = spawn_blocking(move || read_spans(&view, cursor, me)).await;
+            let (cursor, spans) =
                 read.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
             for batch in spans.chunks(SPANS_MAX) {
                 self.send(batch).await;
             }
-            self.place = place;
+            self.cursor = cursor;
         }
     }
 
@@ -142,18 +142,22 @@ impl Exporter {
 }
 
 /// Reads the next events, and makes the spans of the requests that finished under this node.
-fn read(view: &View, mut place: EventCursor, me: NodeId) -> Result<(EventCursor, Vec<Value>), LoadError> {
-    let events = events_from(view, place.next, EVENTS_MAX)?;
-    let mut made = Vec::new();
-    for request in place.pass(&events, me) {
+fn read_spans(
+    view: &View,
+    mut cursor: EventCursor,
+    me: NodeId,
+) -> Result<(EventCursor, Vec<Value>), LoadError> {
+    let events = events_from(view, cursor.next, EVENTS_MAX)?;
+    let mut new_spans = Vec::new();
+    for request in cursor.advance(&events, me) {
         // The cluster may have deleted it since.
         let Some(finished) = archive::finished_request(view, request)? else { continue };
         let parent = finished.created.trace_parent;
-        made.push(spans::of_request(&finished.summary, parent));
+        new_spans.push(spans::of_request(&finished.summary, parent));
         let logs = archive::job_logs(view, request)?;
-        made.extend(logs.iter().map(|log| spans::of_try(&finished.summary, log, parent)));
+        new_spans.extend(logs.iter().map(|log| spans::of_try(&finished.summary, log, parent)));
     }
-    Ok((place, made))
+    Ok((cursor, new_spans))
 }
 
 impl EventCursor {
@@ -166,7 +170,7 @@ impl EventCursor {
     }
 
     /// Moves behind these events. Returns the requests that have finished and that this node owned last.
-    fn pass(&mut self, events: &[RecordedEvent], me: NodeId) -> Vec<RequestId> {
+    fn advance(&mut self, events: &[RecordedEvent], me: NodeId) -> Vec<RequestId> {
         let mut finished = Vec::new();
         for recorded in events {
             self.next = recorded.number + 1;
@@ -230,9 +234,9 @@ mod tests {
         };
         let events: Vec<RecordedEvent> = news.into_iter().enumerate().map(recorded).collect();
         let pass = |node| {
-            let mut place = EventCursor { next: 5, owned: Arc::default() };
-            let finished = place.pass(&events, NodeId(node));
-            assert_eq!((place.next, place.owned.len()), (16, 0));
+            let mut cursor = EventCursor { next: 5, owned: Arc::default() };
+            let finished = cursor.advance(&events, NodeId(node));
+            assert_eq!((cursor.next, cursor.owned.len()), (16, 0));
             finished
         };
         assert_eq!((pass(1), pass(2)), (vec![id(4), id(1)], vec![id(3), id(2)]));

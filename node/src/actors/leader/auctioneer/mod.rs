@@ -32,7 +32,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(30);
 /// The time between looks for returning cells after a restart of the cluster.
 const RETURN_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The time between searches for work that fits into freed room or a new cell, and between polls of the brake.
-const SEEK_EVERY: Duration = Duration::from_secs(1);
+const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 
 const AUCTIONS: Metric =
     Metric::counter("capstan_auctions_total", &[], "Auctions that this node held as the leader");
@@ -50,8 +50,8 @@ pub(crate) const METRICS: &[Metric] = &[AUCTIONS, OUTCOMES, PLAN_SECONDS];
 pub(super) struct Auctioneer {
     clock: LogClock,
     returning: ReturningCells,
-    round: Round,
-    counted: AuctionMetrics,
+    round: AuctionState,
+    metrics: AuctionMetrics,
 }
 
 struct AuctionMetrics {
@@ -83,20 +83,20 @@ impl AuctionMetrics {
 
 /// The memory of an auctioneer between two polls.
 #[derive(Debug, Default)]
-struct Round {
+struct AuctionState {
     /// The cells as of the last poll.
     auction: Auction,
     /// Work that found no cell before this moment goes into another auction, because a cell has opened since.
-    again_before: Timestamp,
+    retry_failed_before: Timestamp,
     /// Whether a cell has opened after that moment.
     has_new_cell: bool,
     /// Whether a cell has freed room, for which no search was made yet.
     has_freed_room: bool,
     /// The time of the last such search.
-    sought_at: Timestamp,
+    searched_at: Timestamp,
 }
 
-impl Round {
+impl AuctionState {
     /// The work for the next auction.
     fn work(&mut self, state: &State, at: Timestamp, is_braked: bool) -> Vec<AuctionWork> {
         let openings = self.auction.follow(state, is_braked);
@@ -105,12 +105,12 @@ impl Round {
         self.has_freed_room = has_unplaced && (self.has_freed_room || openings.has_freed_room);
         if self.retry_due().is_some_and(|due| due <= at) {
             self.has_new_cell = false;
-            self.again_before = at;
+            self.retry_failed_before = at;
         }
-        let mut work = work(state, self.again_before.max(at.before(AGAIN_AFTER)), BATCH_MAX);
-        if self.room_due().is_some_and(|due| due <= at) {
+        let mut work = work(state, self.retry_failed_before.max(at.before(AGAIN_AFTER)), BATCH_MAX);
+        if self.search_due().is_some_and(|due| due <= at) {
             self.has_freed_room = false;
-            self.sought_at = at;
+            self.searched_at = at;
             work.extend(self.auction.work_that_fits(BATCH_MAX));
         }
         work
@@ -130,13 +130,13 @@ impl Round {
     /// The time at which all work without a cell gets another auction. Not for each new cell, because thousands may
     /// join together.
     fn retry_due(&self) -> Option<Timestamp> {
-        self.has_new_cell.then(|| self.again_before.after(SEEK_EVERY))
+        self.has_new_cell.then(|| self.retry_failed_before.after(SEARCH_INTERVAL))
     }
 
     /// The time of the next search for work that fits into freed room. Not at once, because many instances
     /// may end together.
-    fn room_due(&self) -> Option<Timestamp> {
-        self.has_freed_room.then(|| self.sought_at.after(SEEK_EVERY))
+    fn search_due(&self) -> Option<Timestamp> {
+        self.has_freed_room.then(|| self.searched_at.after(SEARCH_INTERVAL))
     }
 }
 
@@ -145,7 +145,7 @@ impl Auctioneer {
         let now = tools.clock.monotonic();
         let clock = LogClock::new(now);
         let returning = ReturningCells::new(tools.cluster.view().state(), tools.cluster.incarnation(), now);
-        Self { clock, returning, round: Round::default(), counted: AuctionMetrics::new() }
+        Self { clock, returning, round: AuctionState::default(), metrics: AuctionMetrics::new() }
     }
 }
 
@@ -156,7 +156,7 @@ impl Planner for Auctioneer {
         let view = tools.cluster.view();
         let state = view.state();
         let now = tools.clock.monotonic();
-        if let Some(left) = self.returning.left(state, &tools.cluster.heartbeats(), now) {
+        if let Some(left) = self.returning.remaining_wait(state, &tools.cluster.heartbeats(), now) {
             return PlannedStep::Sleep(left.min(RETURN_POLL_INTERVAL));
         }
         let at = self.clock.at(&view, now);
@@ -166,14 +166,14 @@ impl Planner for Auctioneer {
         let begun = tools.clock.monotonic();
         let outcomes = self.round.plan(work, is_braked);
         if outcomes.is_empty() {
-            let due = [next_again(state), self.round.retry_due(), self.round.room_due()]
+            let due = [next_again(state), self.round.retry_due(), self.round.search_due()]
                 .into_iter()
                 .flatten()
                 .min();
-            let sleep_max = if is_braked { SEEK_EVERY } else { POLL_INTERVAL };
+            let sleep_max = if is_braked { SEARCH_INTERVAL } else { POLL_INTERVAL };
             return PlannedStep::Sleep(due.map_or(sleep_max, |due| due.since(at).min(sleep_max)));
         }
-        self.counted.record(&outcomes, tools.clock.monotonic().saturating_sub(begun));
+        self.metrics.record(&outcomes, tools.clock.monotonic().saturating_sub(begun));
         failpoint!("auction: over, not proposed");
         PlannedStep::Propose(auction::commands(outcomes, || as_uuid_v4(tools.entropy.u128())))
     }
@@ -257,7 +257,7 @@ mod tests {
     }
 
     /// Holds an auction and commits its outcome. Returns the amount of work in it.
-    fn hold(round: &mut Round, state: &mut State, at: u64) -> usize {
+    fn hold(round: &mut AuctionState, state: &mut State, at: u64) -> usize {
         let work = round.work(state, secs(at), false);
         let count = work.len();
         let outcomes = round.plan(work, false);
@@ -273,7 +273,7 @@ mod tests {
         let mut state = State::default();
         add_cell(&mut state, secs(100), incarnation(1));
         desire(&mut state, secs(200), "lrp", MEMORY_MB + 1);
-        let mut round = Round::default();
+        let mut round = AuctionState::default();
         assert_eq!(hold(&mut round, &mut state, 300), 1, "new work");
         assert_eq!(hold(&mut round, &mut state, 300), 0);
         assert_eq!(hold(&mut round, &mut state, 330), 0, "not again within half a minute");
@@ -284,7 +284,7 @@ mod tests {
         assert_eq!(round.work(&state, secs(335), false).len(), 1, "the new cell has not been tried");
         assert_eq!(round.work(&state, secs(336), false).len(), 1, "and still has not");
         assert_eq!(
-            Round::default().work(&state, secs(332), false).len(),
+            AuctionState::default().work(&state, secs(332), false).len(),
             1,
             "a new leader has tried no cell"
         );
@@ -296,7 +296,7 @@ mod tests {
         add_cell(&mut state, secs(100), incarnation(1));
         let task = DesireTask { guid: "task".parse().unwrap(), definition: Arc::default() };
         commit(&mut state, secs(200), Command::Task(TaskCommand::Desire(Arc::new(task))));
-        let mut round = Round::default();
+        let mut round = AuctionState::default();
         let failures = [true, false].map(|is_braked| {
             let work = round.work(&state, secs(300), is_braked);
             round.plan(work, is_braked).iter().filter(|outcome| outcome.result.is_err()).count()
@@ -308,7 +308,7 @@ mod tests {
     fn freed_room_goes_to_waiting_work_that_fits() {
         let mut state = State::default();
         add_cell(&mut state, secs(100), incarnation(1));
-        let mut round = Round::default();
+        let mut round = AuctionState::default();
         desire(&mut state, secs(200), "first", MEMORY_MB / 2);
         desire(&mut state, secs(200), "second", MEMORY_MB / 2);
         assert_eq!(hold(&mut round, &mut state, 300), 2);

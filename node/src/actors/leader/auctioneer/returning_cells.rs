@@ -31,7 +31,12 @@ impl ReturningCells {
     }
 
     /// The time left to wait; `None` once all cells have returned or the time is up.
-    pub(super) fn left(&mut self, state: &State, seen: &[SeenNode], now: Duration) -> Option<Duration> {
+    pub(super) fn remaining_wait(
+        &mut self,
+        state: &State,
+        seen: &[SeenNode],
+        now: Duration,
+    ) -> Option<Duration> {
         if self.is_over {
             return None;
         }
@@ -44,11 +49,11 @@ impl ReturningCells {
 
 /// Whether the leader still waits for the cell of this node.
 fn is_missing(state: &State, seen: &[SeenNode], node: NodeId) -> bool {
-    let is_wanted = state.nodes.get(&node).is_some_and(|record| !record.lost && !record.draining);
+    let is_expected = state.nodes.get(&node).is_some_and(|record| !record.lost && !record.draining);
     let is_back = seen
         .iter()
         .any(|seen| seen.incarnation.node == node && state.lrps.cell_of(seen.incarnation).is_some());
-    is_wanted && !is_back
+    is_expected && !is_back
 }
 
 #[cfg(test)]
@@ -96,12 +101,12 @@ mod tests {
         let mut returning = ReturningCells::new(&state, next_incarnation(1), NOW);
         let mut seen = Vec::new();
         for node in 1..=3 {
-            assert_eq!(returning.left(&state, &seen, NOW), Some(WAIT_MAX), "without node {node}");
+            assert_eq!(returning.remaining_wait(&state, &seen, NOW), Some(WAIT_MAX), "without node {node}");
             seen.push(reporting(next_incarnation(node)));
             add_cell(&mut state, secs(200), next_incarnation(node));
         }
-        assert_eq!(returning.left(&state, &seen, NOW), None);
-        assert_eq!(returning.left(&stopped(), &[], NOW), None, "once");
+        assert_eq!(returning.remaining_wait(&state, &seen, NOW), None);
+        assert_eq!(returning.remaining_wait(&stopped(), &[], NOW), None, "once");
     }
 
     #[test]
@@ -112,9 +117,9 @@ mod tests {
         commit(&mut state, secs(200), Command::NodeLost { incarnation: incarnation(3), term });
         let seen = [reporting(next_incarnation(1))];
         let mut returning = ReturningCells::new(&state, next_incarnation(1), NOW);
-        assert!(returning.left(&state, &seen, NOW).is_some(), "its own cell is missing");
+        assert!(returning.remaining_wait(&state, &seen, NOW).is_some(), "its own cell is missing");
         add_cell(&mut state, secs(200), next_incarnation(1));
-        assert_eq!(returning.left(&state, &seen, NOW), None);
+        assert_eq!(returning.remaining_wait(&state, &seen, NOW), None);
     }
 
     #[test]
@@ -122,12 +127,12 @@ mod tests {
         let state = stopped();
         let mut returning = ReturningCells::new(&state, next_incarnation(1), NOW);
         let last = NOW + WAIT_MAX - Duration::from_millis(1);
-        assert_eq!(returning.left(&state, &[], last), Some(Duration::from_millis(1)));
-        assert_eq!(returning.left(&state, &[], NOW + WAIT_MAX), None);
+        assert_eq!(returning.remaining_wait(&state, &[], last), Some(Duration::from_millis(1)));
+        assert_eq!(returning.remaining_wait(&state, &[], NOW + WAIT_MAX), None);
 
         let mut returning = ReturningCells::new(&state, incarnation(1), NOW);
-        assert_eq!(returning.left(&state, &[], NOW), None, "a new leader without a restart");
+        assert_eq!(returning.remaining_wait(&state, &[], NOW), None, "a new leader without a restart");
         let mut returning = ReturningCells::new(&State::default(), incarnation(1), NOW);
-        assert_eq!(returning.left(&State::default(), &[], NOW), None, "a new cluster");
+        assert_eq!(returning.remaining_wait(&State::default(), &[], NOW), None, "a new cluster");
     }
 }

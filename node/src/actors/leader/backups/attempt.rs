@@ -67,7 +67,7 @@ struct JournalContent {
 }
 
 /// Claims a job and runs attempts until it has ended. Then returns its number.
-pub(super) async fn drive(number: u64, term: u64, tools: &Tools) -> u64 {
+pub(super) async fn run_job(number: u64, term: u64, tools: &Tools) -> u64 {
     let mut failures = 0;
     loop {
         let (job, is_blocked) = {
@@ -140,15 +140,16 @@ async fn report_while_claimed(id: u128, tools: &Tools, journal: &Journal) {
     loop {
         sleep(POLL_INTERVAL).await;
         let Some(job) = tools.cluster.view().state().backups.job_of(id).cloned() else { return };
-        let interval = if job.by.is_some() { PROGRESS_INTERVAL } else { SCHEDULED_PROGRESS_INTERVAL };
+        let is_manual = job.by.is_some();
+        let interval = if is_manual { PROGRESS_INTERVAL } else { SCHEDULED_PROGRESS_INTERVAL };
         let progress = journal.content().progress.clone();
         let is_due = reported_at.elapsed() >= interval;
-        // Nobody waits for the lines of a scheduled job.
-        let lines = if is_due || job.by.is_some() { journal.take_lines() } else { Vec::new() };
+        // A user waits for the lines of a manual job. Those of a scheduled one can wait for the interval.
+        let lines = if is_due || is_manual { journal.take_lines() } else { Vec::new() };
         let is_progress_due = is_due && progress != job.progress;
         if !lines.is_empty() || is_progress_due {
             reported_at = Instant::now();
-            // The result does not depend on the log.
+            // A failed report only loses log lines, so the job continues.
             let _ =
                 commit(tools, BackupsCommand::report(id, AttemptReport::Progress { lines, progress })).await;
         }
@@ -207,9 +208,11 @@ impl Attempt {
 
     async fn execute(self) -> Result<JobOutcome, JobError> {
         match self.job.kind {
-            BackupJobKind::Backup => detached(async move { save::run(&self).await }).await,
+            BackupJobKind::Backup => spawn_on_runtime(async move { save::run(&self).await }).await,
             BackupJobKind::Restore => restore::run(&self).await.map(|()| JobOutcome::Succeeded),
-            _ => detached(async move { maintenance::run(&self).await }).await.map(|()| JobOutcome::Succeeded),
+            _ => spawn_on_runtime(async move { maintenance::run(&self).await })
+                .await
+                .map(|()| JobOutcome::Succeeded),
         }
     }
 
@@ -245,7 +248,7 @@ impl Attempt {
 
 /// Runs work that copies and hashes much data on the runtime of the node, so that it does not delay the other actors.
 /// Dropping the future ends the work.
-pub(super) fn detached<T: Send + 'static>(
+pub(super) fn spawn_on_runtime<T: Send + 'static>(
     work: impl Future<Output = T> + Send + 'static,
 ) -> impl Future<Output = T> {
     let (remote, handle) = work.boxed().remote_handle();

@@ -34,9 +34,9 @@ use super::{
 };
 
 /// A command or a copy that yields nothing for so long has hung.
-const SILENCE_MAX: Duration = Duration::from_secs(60 * 60);
+const STALL_TIMEOUT: Duration = Duration::from_secs(60 * 60);
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
-const ON_THE_NODE: &str = "capstan cluster doctor; the next backup tries again";
+const NODE_REMEDY: &str = "capstan cluster doctor; the next backup tries again";
 
 /// The method of each volume. One without a safe method fails the backup, unless nothing writes to it.
 pub(super) async fn methods(
@@ -47,7 +47,7 @@ pub(super) async fn methods(
     let allows_pauses = state.backups.repository().is_some_and(|repository| repository.allows_pauses);
     let mut methods = BTreeMap::new();
     for name in names {
-        let node = record(state, name)?.node;
+        let node = volume_record(state, name)?.node;
         if !state.allows_on(node, versions::V7) {
             let message = format!(
                 "the volume {name} is on the worker {}, which runs an earlier release",
@@ -60,7 +60,7 @@ pub(super) async fn methods(
             None => {
                 let facts = attempt.ports.captures.survey(node, vec![name.clone()]).await;
                 let facts =
-                    facts.map_err(|error| failure(&error).during(&format!("read the volume {name}")))?;
+                    facts.map_err(|error| to_job_error(&error).during(&format!("read the volume {name}")))?;
                 method::by_facts(state, name, facts.first().copied().unwrap_or_default(), allows_pauses)
             }
         };
@@ -74,7 +74,7 @@ pub(super) async fn methods(
     Ok(methods)
 }
 
-fn record(state: &State, name: &VolumeName) -> Result<Volume, JobError> {
+fn volume_record(state: &State, name: &VolumeName) -> Result<Volume, JobError> {
     state
         .volumes
         .get(name.as_str())
@@ -117,10 +117,10 @@ pub(super) async fn take(
 
 async fn capture(attempt: &Attempt, names: &[VolumeName], mode: CaptureMode) -> Result<Vec<Part>, JobError> {
     let state = attempt.confirmed_state().await?;
-    let node = record(&state, &names[0])?.node;
+    let node = volume_record(&state, &names[0])?.node;
     let has_step = names.iter().any(|name| !volumes::placed_users(&state, name).requests.is_empty());
     if has_step && mode != CaptureMode::Live {
-        return Err(failure(&CaptureError::Written));
+        return Err(to_job_error(&CaptureError::Written));
     }
     let request = CaptureRequest {
         session: attempt.tools.entropy.u128(),
@@ -138,14 +138,14 @@ async fn capture(attempt: &Attempt, names: &[VolumeName], mode: CaptureMode) -> 
                 method,
                 directory: "".into(),
                 is_of_host: false,
-                revision: record(&state, name)?.revision,
+                revision: volume_record(&state, name)?.revision,
                 is_empty: false,
             };
-            let output = session.output(offset, ON_THE_NODE);
+            let output = session.output(offset, NODE_REMEDY);
             parts.push(tokio::select! {
                 biased;
                 part = upload(attempt, name, output, source, None) => part?,
-                Err(error) = watch_idle(attempt, node, &request) => return Err(error),
+                Err(error) = fail_on_write(attempt, node, &request) => return Err(error),
             });
         }
         if mode == CaptureMode::Idle {
@@ -164,7 +164,7 @@ async fn capture(attempt: &Attempt, names: &[VolumeName], mode: CaptureMode) -> 
 async fn await_ready(attempt: &Attempt, node: NodeId, request: &CaptureRequest) -> Result<u64, JobError> {
     let began_at = Instant::now();
     let mut state =
-        attempt.ports.captures.begin(node, request.clone()).await.map_err(|error| failure(&error))?;
+        attempt.ports.captures.begin(node, request.clone()).await.map_err(|error| to_job_error(&error))?;
     loop {
         match state {
             CaptureState::Ready { offset, pause } => {
@@ -184,23 +184,24 @@ async fn await_ready(attempt: &Attempt, node: NodeId, request: &CaptureRequest) 
                     next,
                 ));
             }
-            CaptureState::Failed(error) => return Err(failure(&error)),
-            CaptureState::Preparing if began_at.elapsed() > SILENCE_MAX => return Err(hung()),
+            CaptureState::Failed(error) => return Err(to_job_error(&error)),
+            CaptureState::Preparing if began_at.elapsed() > STALL_TIMEOUT => return Err(hung()),
             CaptureState::Preparing => {}
         }
-        state = attempt.ports.captures.poll(node, request.session).await.map_err(|error| failure(&error))?;
+        state =
+            attempt.ports.captures.poll(node, request.session).await.map_err(|error| to_job_error(&error))?;
     }
 }
 
 async fn poll(attempt: &Attempt, node: NodeId, request: &CaptureRequest) -> Result<(), JobError> {
     match attempt.ports.captures.poll(node, request.session).await {
-        Ok(CaptureState::Failed(error)) | Err(error) => Err(failure(&error)),
+        Ok(CaptureState::Failed(error)) | Err(error) => Err(to_job_error(&error)),
         Ok(_) => Ok(()),
     }
 }
 
 /// Fails as soon as something writes to a volume that is read as idle.
-async fn watch_idle(
+async fn fail_on_write(
     attempt: &Attempt,
     node: NodeId,
     request: &CaptureRequest,
@@ -214,7 +215,7 @@ async fn watch_idle(
     }
 }
 
-fn failure(error: &CaptureError) -> JobError {
+fn to_job_error(error: &CaptureError) -> JobError {
     match error {
         CaptureError::Unreachable(_) | CaptureError::Unknown | CaptureError::Written => {
             JobError::transient(error.to_string())
@@ -223,12 +224,12 @@ fn failure(error: &CaptureError) -> JobError {
             error.to_string(),
             "restart the services that write to it; if that does not help, run the node with the supplied units, or choose another method",
         ),
-        _ => JobError::failed(error.to_string(), ON_THE_NODE),
+        _ => JobError::failed(error.to_string(), NODE_REMEDY),
     }
 }
 
 fn hung() -> JobError {
-    JobError::failed("it has yielded nothing for an hour", ON_THE_NODE)
+    JobError::failed("it has yielded nothing for an hour", NODE_REMEDY)
 }
 
 /// Streams a volume's archive into the repository, and checks it on the way. `dumped` is the directory whose content a
@@ -245,9 +246,9 @@ async fn upload(
     };
     let mut writer = PartWriter::begin(attempt, PartKind::Volume, name.as_str()).await?;
     let mut check = ArchiveCheck::default();
-    let mut heard_at = Instant::now();
+    let mut last_output_at = Instant::now();
     while let Some(piece) = output.next().await? {
-        if piece.is_empty() && heard_at.elapsed() > SILENCE_MAX {
+        if piece.is_empty() && last_output_at.elapsed() > STALL_TIMEOUT {
             return Err(hung());
         }
         if !piece.is_empty() {
@@ -262,7 +263,7 @@ async fn upload(
                 ));
             }
             writer.write(piece).await?;
-            heard_at = Instant::now();
+            last_output_at = Instant::now();
         }
     }
     let files = check.finish();
@@ -284,7 +285,7 @@ fn instance_of(state: &State, guid: &str) -> Result<(InstanceKey, Arc<Definition
     found.ok_or_else(|| JobError::transient(format!("{guid} has no healthy instance for its command")))
 }
 
-async fn start(
+async fn start_exec(
     attempt: &Attempt,
     instance: InstanceKey,
     command: &[String],
@@ -316,10 +317,10 @@ async fn dump(attempt: &Attempt, name: &VolumeName, command: &BackupCommand) -> 
         method: BackupMethod::Command,
         directory: directory.into(),
         is_of_host: Image::from_rootfs(&definition.rootfs).is_none(),
-        revision: record(&state, name)?.revision,
+        revision: volume_record(&state, name)?.revision,
         is_empty: false,
     };
-    let session = start(attempt, instance, &command.command, command.user.clone()).await?;
+    let session = start_exec(attempt, instance, &command.command, command.user.clone()).await?;
     tokio::select! {
         biased;
         part = upload(attempt, name, session.output(0, &remedy), source, Some(path)) => part,
@@ -333,7 +334,7 @@ async fn dump_postgres(attempt: &Attempt, name: &VolumeName, guid: &ProcessGuid)
     let mount = method::mount_path(&definition.sandbox, name);
     let mount = mount.ok_or_else(|| JobError::transient(format!("{guid} does not mount it yet")))?;
     let probe = ["sh", "-c", method::POSTGRES_PROBE, mount].map(str::to_owned);
-    let session = start(attempt, instance, &probe, None).await?;
+    let session = start_exec(attempt, instance, &probe, None).await?;
     let remedy =
         format!("choose a method with x-capstan.backup of the volume, or with capstan backup set {name}");
     let mut output = session.output(0, &remedy);
@@ -341,7 +342,7 @@ async fn dump_postgres(attempt: &Attempt, name: &VolumeName, guid: &ProcessGuid)
     let began_at = Instant::now();
     while let Some(piece) = output.next().await? {
         printed.extend_from_slice(&piece);
-        if printed.len() > 4_096 || began_at.elapsed() > SILENCE_MAX {
+        if printed.len() > 4_096 || began_at.elapsed() > STALL_TIMEOUT {
             return Err(hung());
         }
     }

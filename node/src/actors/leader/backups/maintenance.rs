@@ -19,7 +19,7 @@ use super::{
 };
 
 /// So many changes of the catalog fit into one command.
-const CHANGES_AT_ONCE: usize = 500;
+const CHANGES_PER_COMMAND: usize = 500;
 
 pub(super) async fn run(attempt: &Attempt) -> Result<(), JobError> {
     match attempt.job.backup {
@@ -56,7 +56,7 @@ async fn scan(attempt: &Attempt, before: &State) -> Result<Listing, JobError> {
     let is_missing = |record: &&BackupRecord| !record.is_expired && !listed.contains(&record.id);
     let missing = Vec::from_iter(before.backups.records().filter(is_missing).map(|record| record.id));
 
-    for found in found.chunks(CHANGES_AT_ONCE) {
+    for found in found.chunks(CHANGES_PER_COMMAND) {
         attempt.report(AttemptReport::Scanned { found: found.to_vec(), missing: Vec::new() }).await?;
     }
     drop_records(attempt, &missing).await?;
@@ -70,7 +70,7 @@ async fn scan(attempt: &Attempt, before: &State) -> Result<Listing, JobError> {
 }
 
 async fn drop_records(attempt: &Attempt, ids: &[SnapshotId]) -> Result<(), JobError> {
-    for missing in ids.chunks(CHANGES_AT_ONCE) {
+    for missing in ids.chunks(CHANGES_PER_COMMAND) {
         attempt.report(AttemptReport::Scanned { found: Vec::new(), missing: missing.to_vec() }).await?;
     }
     Ok(())
@@ -79,7 +79,7 @@ async fn drop_records(attempt: &Attempt, ids: &[SnapshotId]) -> Result<(), JobEr
 async fn prune(attempt: &Attempt) -> Result<(), JobError> {
     attempt.report(AttemptReport::Tidy).await?;
     let state = attempt.confirmed_state().await?;
-    // If this server no longer leads, later jobs may save parts meanwhile.
+    // Parts of this job and later ones are not garbage: a new leader may be saving them during the prune.
     let first_open_job = state.backups.open_jobs().next().map_or(0, |job| job.number);
     let expired = BTreeSet::from_iter(
         state.backups.records().filter(|record| record.is_expired).map(|record| record.id),

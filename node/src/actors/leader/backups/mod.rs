@@ -81,7 +81,7 @@ async fn execute_jobs(term: u64, tools: &Tools) {
     loop {
         for job in tools.cluster.view().state().backups.open_jobs() {
             if driven.insert(job.number) {
-                drivers.push(attempt::drive(job.number, term, tools));
+                drivers.push(attempt::run_job(job.number, term, tools));
             }
         }
         tokio::select! {

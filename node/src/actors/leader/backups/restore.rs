@@ -33,7 +33,7 @@ use capstan_types::cluster::{BackupMethod, BackupPolicy, BackupSubject};
 use tokio::time::{Instant, sleep};
 
 use super::{
-    attempt::{self, Attempt, Journal, detached},
+    attempt::{self, Attempt, Journal, spawn_on_runtime},
     failure::JobError,
     images, parts,
     stage::{self, RestoredVolume},
@@ -138,7 +138,7 @@ impl Restorer<'_> {
             }
             let attempt = self.attempt.clone();
             let staged = volumes.clone();
-            detached(async move { stage::stage_all(&attempt, staged).await }).await?;
+            spawn_on_runtime(async move { stage::stage_all(&attempt, staged).await }).await?;
             self.attempt.report(AttemptReport::BeginStop).await?;
         }
         if self.order.stage != RestoreStage::Committed {
@@ -172,7 +172,7 @@ impl Restorer<'_> {
                 }
                 _ => continue,
             };
-            // An admin may have given a stack of the project a volume from outside.
+            // Check each volume, because an admin may have given the stack one from outside the caller's project.
             let rights = restore::check_rights(&state, &caller, &BackupSubject::Volume(name.to_string()));
             rights.map_err(|rejection| attempt::refused(&self.attempt.tools, &rejection))?;
             let too_long = |_| {
@@ -231,10 +231,10 @@ impl Restorer<'_> {
             Some(_) => !self.order.only_lost || !is_present(&volume.name),
             None => is_lost(&volume.name),
         };
-        let filled = Vec::from_iter(wanted.iter().filter(needs_filling));
+        let to_fill = Vec::from_iter(wanted.iter().filter(needs_filling));
 
         let mut cells = BTreeMap::new();
-        for name in filled.iter().map(|volume| &volume.name) {
+        for name in to_fill.iter().map(|volume| &volume.name) {
             let receiver = own_transfer(name).as_ref().and_then(Transfer::receiver);
             cells.insert(name.to_string(), receiver.map(cell_id));
         }
@@ -251,7 +251,7 @@ impl Restorer<'_> {
             let node = parse_cell_id(cells.get(volume.name.as_str())?)?;
             Some(RestoredVolume { name: volume.name.clone(), part: volume.part.clone(), node })
         };
-        filled
+        to_fill
             .into_iter()
             .map(restored)
             .collect::<Option<_>>()
@@ -263,7 +263,7 @@ impl Restorer<'_> {
         let state = self.attempt.state();
         for RestoredVolume { name, node, part } in volumes {
             self.check_users(&state, name)?;
-            self.report_age(name, part.as_ref());
+            self.warn_about_old_data(name, part.as_ref());
             let is_present = state.volumes.get(name.as_str()).is_some_and(|it| it.was_used);
             if self.is_copy() && is_present {
                 return Err(JobError::failed(
@@ -302,7 +302,7 @@ impl Restorer<'_> {
 
     /// Warns if the backup has no data of a volume, or only older data. A volume with a longer interval may be older
     /// than the rest of its backup.
-    fn report_age(&self, name: &VolumeName, part: Option<&IndexedPart>) {
+    fn warn_about_old_data(&self, name: &VolumeName, part: Option<&IndexedPart>) {
         match part {
             None => {
                 self.attempt.journal.warn(format!("the backup has no data of {name}, so that begins empty"));
@@ -374,7 +374,7 @@ impl Restorer<'_> {
         for part in self.index.parts_of(PartKind::Image) {
             let id: ImageId = part.name.parse()?;
             let is_needed = match self.order.source {
-                // It brings back no image that somebody has removed.
+                // Restore only the images that the cluster still lists, not those that somebody has removed.
                 BackupSubject::Cluster => state.blobs.image(&id).is_ok(),
                 BackupSubject::Stack(_) => true,
                 _ => false,
@@ -395,7 +395,7 @@ impl Restorer<'_> {
             let work = format!("restore the image {id}");
             let attempt = self.attempt.clone();
             let part = part.clone();
-            detached(async move { images::restore(&attempt, &id, &part).await })
+            spawn_on_runtime(async move { images::restore(&attempt, &id, &part).await })
                 .await
                 .map_err(|error| error.during(&work))?;
         }

@@ -94,7 +94,8 @@ async fn check_repository(attempt: &Attempt, state: &State) -> Result<(), JobErr
 
 async fn save_state(attempt: &Attempt) -> Result<Part, JobError> {
     let cluster = &attempt.tools.cluster;
-    let keys = attempt.tools.secret_keys.for_backup(cluster, true);
+    let with_keys = true;
+    let keys = attempt.tools.secret_keys.for_backup(cluster, with_keys);
     let begun = cluster.backup_with(Consistency::Linearizable, keys).await;
     let mut pieces = begun.map_err(|error| JobError::transient(error.to_string()))?.pieces;
     let mut writer = PartWriter::begin(attempt, PartKind::State, "state").await?;
@@ -125,7 +126,7 @@ impl Backup<'_> {
         let stack = self.state.compose.get(name);
         let mut record = stack.and_then(|stack| stack.record().cloned()).unwrap_or_default();
         record.releases.clear();
-        let plain = "wire types are plain data with string keys";
+        let serializable = "wire types are plain data with string keys";
         Ok(Some(IndexedStack {
             release: self.release,
             commit: stack
@@ -134,9 +135,9 @@ impl Backup<'_> {
             manifests: self
                 .manifests
                 .iter()
-                .map(|manifest| to_raw_value(&manifest.to_wire()).expect(plain))
+                .map(|manifest| to_raw_value(&manifest.to_wire()).expect(serializable))
                 .collect(),
-            record: to_raw_value(&record).expect(plain),
+            record: to_raw_value(&record).expect(serializable),
             secrets,
         }))
     }
@@ -162,7 +163,8 @@ impl Backup<'_> {
         for group in groups {
             let (first_volume, _) = &group[0];
             let is_idle = methods.get(first_volume).is_some_and(Result::is_err);
-            let may_reuse = attempt.job.by.is_none() && !is_idle;
+            let is_scheduled = attempt.job.by.is_none();
+            let may_reuse = is_scheduled && !is_idle;
             match schedule::reusable_group(state, subject, self.volumes(), &group) {
                 Some(earlier) if may_reuse => parts.extend(earlier),
                 _ => parts.extend(capture::take(attempt, &group, is_idle).await?),
@@ -258,12 +260,14 @@ impl Backup<'_> {
             Some(last) if !catalog::breaks_lineage(before, &parts) => last.lineage,
             _ => at,
         };
+        // The repository chooses the id when it saves the index.
+        let placeholder_id = SnapshotId([0; 32]);
         let mut record = BackupRecord {
             lineage,
             bytes: parts.iter().map(|part| part.bytes).sum(),
             release: self.release,
             is_manual: attempt.job.by.is_some(),
-            ..BackupRecord::new(SnapshotId([0; 32]), (*subject).clone(), at, attempt.cluster)
+            ..BackupRecord::new(placeholder_id, (*subject).clone(), at, attempt.cluster)
         };
         let mut index = Index::new(record.subject.clone(), at, state.version(), &parts);
         let policy = |name: &VolumeName| {

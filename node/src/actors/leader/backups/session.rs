@@ -89,15 +89,15 @@ impl SessionOutput<'_> {
         self.offset = output.offset;
         self.errors.extend(output.stderr.0);
         self.errors.drain(..self.errors.len().saturating_sub(ERROR_BYTES_MAX));
-        let said = String::from_utf8_lossy(&self.errors);
+        let stderr_tail = String::from_utf8_lossy(&self.errors);
         let reason = match output.end {
             None => return Ok(Some(output.stdout.0.into())),
             Some(ExecEnd::ExitCode(0)) => return Ok(None),
-            Some(ExecEnd::ExitCode(code)) if said.trim().is_empty() => {
+            Some(ExecEnd::ExitCode(code)) if stderr_tail.trim().is_empty() => {
                 format!("its process has exited with {code}")
             }
             Some(ExecEnd::ExitCode(_)) => {
-                Vec::from_iter(said.lines().map(str::trim).filter(|line| !line.is_empty())).join("; ")
+                Vec::from_iter(stderr_tail.lines().map(str::trim).filter(|line| !line.is_empty())).join("; ")
             }
             Some(ExecEnd::Failure(reason)) => reason,
         };

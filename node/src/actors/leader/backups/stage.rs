@@ -93,7 +93,7 @@ async fn stage(attempt: &Attempt, volume: &RestoredVolume) -> Result<(), JobErro
     let deadline = Instant::now() + CELL_WAIT;
     while !session.ping().await {
         transfer()?;
-        pause_until(deadline).await?;
+        sleep_or_time_out(deadline).await?;
     }
 
     let follow = async {
@@ -104,7 +104,7 @@ async fn stage(attempt: &Attempt, volume: &RestoredVolume) -> Result<(), JobErro
     let (reader, ()) = tokio::try_join!(biased; send(attempt, &session, part.as_ref()), follow)?;
     let deadline = Instant::now() + CELL_WAIT;
     while transfer()?.phase != TransferPhase::Staged {
-        pause_until(deadline).await?;
+        sleep_or_time_out(deadline).await?;
     }
     if let Some(reader) = reader {
         reader.log("fetched");
@@ -112,7 +112,7 @@ async fn stage(attempt: &Attempt, volume: &RestoredVolume) -> Result<(), JobErro
     Ok(())
 }
 
-async fn pause_until(deadline: Instant) -> Result<(), JobError> {
+async fn sleep_or_time_out(deadline: Instant) -> Result<(), JobError> {
     if Instant::now() >= deadline {
         return Err(JobError::transient("its node does not respond"));
     }
@@ -137,7 +137,7 @@ async fn send(
     }
     let mut is_open = session.write(0, &start).await?;
     let mut offset = start.len() as u64;
-    // After a failure of the cell, its output has the reason.
+    // A cell that fails closes the input. That is no error here: the caller reads the reason from the output.
     while is_open && let Some(reader) = reader.as_mut() {
         let Some(piece) = reader.next(EXEC_BYTES_MAX).await? else { break };
         is_open = session.write(offset, &piece).await?;

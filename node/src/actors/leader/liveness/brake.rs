@@ -7,9 +7,9 @@ use capstan_model::sometimes;
 use capstan_raft_store::timing::WorkerTiming;
 
 /// From this many workers on, more than half of them make an outage.
-const HALF_OF_MIN: usize = 10;
+const WORKERS_MIN_FOR_MAJORITY: usize = 10;
 /// From this many on, all of them do.
-const ALL_OF_MIN: usize = 3;
+const WORKERS_MIN_FOR_ALL: usize = 3;
 
 /// The state of the circuit breaker that keeps the leader from declaring many workers lost at once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,8 +33,8 @@ impl MassLossBrake {
 
     /// The brake after a poll that found `unreachable` of `all` running workers.
     pub(super) fn next(self, unreachable: usize, all: usize, now: Duration, timing: WorkerTiming) -> Self {
-        let are_most_unreachable = all >= HALF_OF_MIN && unreachable * 2 > all;
-        let are_all_unreachable = all >= ALL_OF_MIN && unreachable == all;
+        let are_most_unreachable = all >= WORKERS_MIN_FOR_MAJORITY && unreachable * 2 > all;
+        let are_all_unreachable = all >= WORKERS_MIN_FOR_ALL && unreachable == all;
         let is_outage = are_most_unreachable || are_all_unreachable;
         match self {
             Self::Off if is_outage => {

@@ -17,7 +17,7 @@ use actix::{Actor, ActorContext, AsyncContext, Context, Handler, Message};
 use capstan_model::{buggify, failpoint, machine::state::State};
 use capstan_raft_store::{handle::ProposeOptions, timing::Timing};
 
-pub(crate) use self::plan::misses_server;
+pub(crate) use self::plan::is_server_missing;
 pub use self::step::StepKey;
 use self::{
     plan::{HeartbeatView, plan},

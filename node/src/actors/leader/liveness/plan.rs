@@ -37,7 +37,7 @@ pub(super) struct HeartbeatView<'a> {
 
 impl HeartbeatView<'_> {
     /// The time without heartbeats of an incarnation; `None` for some time after reports may have been missed.
-    fn of(&self, incarnation: Incarnation) -> Option<Duration> {
+    fn silence_of(&self, incarnation: Incarnation) -> Option<Duration> {
         let report = self.seen.iter().find(|node| node.incarnation == incarnation);
         let mut without_report = self.leading_for;
         capstan_model::mutant!("new-leader-judges-at-once", without_report = Duration::MAX);
@@ -45,8 +45,8 @@ impl HeartbeatView<'_> {
         (self.receiving_for >= RECEIVING_MIN).then_some(silence)
     }
 
-    fn is_longer(&self, incarnation: Incarnation, patience: Duration) -> bool {
-        self.of(incarnation).is_some_and(|silence| silence > patience)
+    fn is_silent_longer_than(&self, incarnation: Incarnation, timeout: Duration) -> bool {
+        self.silence_of(incarnation).is_some_and(|silence| silence > timeout)
     }
 
     fn has_report_of(&self, incarnation: Incarnation) -> bool {
@@ -55,9 +55,9 @@ impl HeartbeatView<'_> {
 
     /// Whether the last report of this incarnation is recent enough for a cell.
     fn has_recent_report_of(&self, incarnation: Incarnation) -> bool {
-        let is_near =
+        let is_recent =
             |node: &SeenNode| node.incarnation == incarnation && node.silence <= self.cell_silent_after;
-        self.seen.iter().any(is_near)
+        self.seen.iter().any(is_recent)
     }
 }
 
@@ -75,7 +75,7 @@ pub(super) fn plan(silence: &HeartbeatView<'_>, state: &State, at: Timestamp) ->
         slots: node.facts.slots,
         job_types: node.facts.job_types.clone(),
     };
-    // The last report of a node stays for the whole term, also if the node has been removed since.
+    // `seen` keeps the last report of a node even after its removal, so check that the node may join.
     let joining = silence.seen.iter().filter(|node| !is_recorded(node)).map(joined);
     let joining: Vec<_> = joining.filter(|joined| nodes::join(state, joined).is_ok()).collect();
     let admitted = joining.iter().cloned().map(LivenessChange::Admit);
@@ -84,7 +84,9 @@ pub(super) fn plan(silence: &HeartbeatView<'_>, state: &State, at: Timestamp) ->
     let lost = state
         .nodes
         .iter()
-        .filter(|(_, record)| !record.lost && silence.is_longer(record.incarnation, silence.lost_after))
+        .filter(|(_, record)| {
+            !record.lost && silence.is_silent_longer_than(record.incarnation, silence.lost_after)
+        })
         .filter(|(node, _)| !is_replaced(node))
         .map(|(_, record)| LivenessChange::Lose(record.incarnation));
     let needs_takeover = state.requests.to_take_over(state).next().is_some();
@@ -100,7 +102,7 @@ pub(super) fn plan(silence: &HeartbeatView<'_>, state: &State, at: Timestamp) ->
     let cells = cells.filter_map(|cell| {
         let incarnation = cell.incarnation;
         match cell.silent {
-            false if silence.is_longer(incarnation, silence.cell_silent_after) => {
+            false if silence.is_silent_longer_than(incarnation, silence.cell_silent_after) => {
                 Some(LivenessChange::Silence(incarnation))
             }
             true if silence.has_recent_report_of(incarnation) => {
@@ -114,7 +116,7 @@ pub(super) fn plan(silence: &HeartbeatView<'_>, state: &State, at: Timestamp) ->
 
 /// Whether a server that could own a new request has not reported to this leader. After an outage of the whole
 /// cluster, State still has the dead incarnations, and a start that catches up would be lost with one of them.
-pub(crate) fn misses_server(state: &State, seen: &[SeenNode]) -> bool {
+pub(crate) fn is_server_missing(state: &State, seen: &[SeenNode]) -> bool {
     let mut owners =
         state.nodes.values().filter(|record| record.is_available()).map(|record| record.incarnation);
     owners
@@ -127,10 +129,10 @@ fn is_owner_reporting(silence: &HeartbeatView<'_>, state: &State, expire: &Expir
     let Some(live) = state.requests.get(&expire.request) else { return true };
     let Some((job, _)) = expire.try_of else {
         // The deadline is that of the whole request.
-        return live.starts_at().is_none() || !misses_server(state, silence.seen);
+        return live.starts_at().is_none() || !is_server_missing(state, silence.seen);
     };
     let Some(job) = live.chain().place(job).filter(|job| live.job_at(*job).phase.runs()) else { return true };
-    // A try with a grace period outlasts that loss, and is stopped at its adoption.
+    // A try with a grace period survives the loss of its node, so it expires anyway, and stops when it is adopted.
     !live.grace(job).is_zero() || live.runs_on(job).is_some_and(|owner| silence.has_report_of(owner))
 }
 
@@ -235,10 +237,10 @@ mod tests {
         let mut state = joined();
         let back = [seen(1, 2), seen(2, 2)];
         for (index, step) in (10..).zip(plan(&old_leader(&back), &state, Timestamp::ZERO)) {
-            assert!(misses_server(&state, &back), "before {step:?}");
+            assert!(is_server_missing(&state, &back), "before {step:?}");
             commit(&mut state, index, step.into_command(0));
         }
-        assert!(!misses_server(&state, &back));
+        assert!(!is_server_missing(&state, &back));
     }
 
     #[test]

@@ -32,7 +32,7 @@ const NAMES_MAX: usize = 10;
 pub(super) struct WorkerJudge {
     timing: WorkerTiming,
     /// The last poll. There is none without a quorum.
-    polled: Duration,
+    polled_at: Duration,
     scan_due: Duration,
     /// This leader has received heartbeats without a break since then.
     receiving_since: Duration,
@@ -45,7 +45,7 @@ impl WorkerJudge {
     pub(super) fn new(timing: WorkerTiming, now: Duration) -> Self {
         Self {
             timing,
-            polled: now,
+            polled_at: now,
             scan_due: now,
             receiving_since: now,
             judging_since: now,
@@ -62,12 +62,13 @@ impl WorkerJudge {
         room: usize,
         proposed: &BTreeSet<StepKey>,
     ) -> Vec<LivenessChange> {
+        // After a long break between polls, workers may be changing gateways, so count their silence from now.
         // A shorter break makes no worker leave its gateway.
-        if now.saturating_sub(self.polled) > self.timing.response_max() / 2 {
+        if now.saturating_sub(self.polled_at) > self.timing.response_max() / 2 {
             self.receiving_since = now;
             self.judging_since = now;
         }
-        self.polled = now;
+        self.polled_at = now;
         let mut steps = Vec::new();
         if now >= self.scan_due {
             self.scan_due = now + self.timing.heartbeat / SCANS;
@@ -75,7 +76,7 @@ impl WorkerJudge {
             table.summary = self.survey(table, state, now);
             let records = state.workers.iter().filter_map(|(_, worker)| worker.record.as_ref());
             let judged = records.filter_map(|record| {
-                self.judge(table, state, record, now).or_else(|| alarm(table, state, record))
+                self.judge(table, state, record, now).or_else(|| alarm_change(table, state, record))
             });
             steps.extend(judged.filter(|step| !proposed.contains(&step.key())).take(room));
         }
@@ -110,11 +111,11 @@ impl WorkerJudge {
                 (&mut health.other_binary, heard.is_some_and(|heard| heard.has_other_binary)),
             ];
             if is_silent || record.lost {
-                count(&mut health.unreachable, state, node);
+                add_worker(&mut health.unreachable, state, node);
             } else {
                 for (workers, has_problem) in problems {
                     if has_problem {
-                        count(workers, state, node);
+                        add_worker(workers, state, node);
                     }
                 }
             }
@@ -153,22 +154,22 @@ impl WorkerJudge {
             return is_back.then_some(LivenessChange::EndSilence(incarnation));
         }
         let is_gone = counted.is_some_and(|heard| heard.is_gone);
-        let mut patience_max = self.timing.silent_after() * 2;
-        mutant!("gateway-loss-counts-as-silence", patience_max = self.timing.response_max());
-        let patience = if is_gone { self.timing.silent_after() } else { patience_max };
-        (may_judge && silence > patience).then_some(LivenessChange::Silence(incarnation))
+        let mut timeout_max = self.timing.silent_after() * 2;
+        mutant!("gateway-loss-counts-as-silence", timeout_max = self.timing.response_max());
+        let timeout = if is_gone { self.timing.silent_after() } else { timeout_max };
+        (may_judge && silence > timeout).then_some(LivenessChange::Silence(incarnation))
     }
 }
 
 /// The change to propose if the alarm in a worker's last heartbeat differs from its record.
-fn alarm(table: &RosterTable, state: &State, record: &NodeRecord) -> Option<LivenessChange> {
+fn alarm_change(table: &RosterTable, state: &State, record: &NodeRecord) -> Option<LivenessChange> {
     let heard =
         table.heard(record.incarnation.node).filter(|heard| heard.incarnation == record.incarnation)?;
-    let is_news = heard.has_alarm != record.is_impaired && state.allows(versions::V5);
-    is_news.then_some(LivenessChange::SetImpaired(record.incarnation, heard.has_alarm))
+    let must_record = heard.has_alarm != record.is_impaired && state.allows(versions::V5);
+    must_record.then_some(LivenessChange::SetImpaired(record.incarnation, heard.has_alarm))
 }
 
-fn count(workers: &mut WorkerCount, state: &State, node: NodeId) {
+fn add_worker(workers: &mut WorkerCount, state: &State, node: NodeId) {
     workers.count += 1;
     if workers.names.len() < NAMES_MAX {
         workers.names.push(state.name(node).to_string());
