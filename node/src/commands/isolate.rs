@@ -50,11 +50,11 @@ pub enum IsolateError {
 /// # Errors
 /// An argument is wrong, and nothing was changed; or the error names the step that failed.
 pub fn run(args: &IsolateArgs) -> Result<(), IsolateError> {
-    let is_of_units = args.data.is_none() && args.config.is_none() && Path::new(UNITS_CONFIG).exists();
-    let config = if is_of_units { Some(Path::new(UNITS_CONFIG)) } else { args.config.as_deref() };
+    let uses_units_config = args.data.is_none() && args.config.is_none() && Path::new(UNITS_CONFIG).exists();
+    let config = if uses_units_config { Some(Path::new(UNITS_CONFIG)) } else { args.config.as_deref() };
     let data = data_directory(args.data.as_deref(), config)?;
-    let data = data.canonicalize().map_err(at(&data))?;
-    if !directory::has_owner(&data).map_err(at(&data))? {
+    let data = data.canonicalize().map_err(file_error(&data))?;
+    if !directory::has_owner(&data).map_err(file_error(&data))? {
         return Err(IsolateError::Other(format!(
             "no node has used {}: name its directory with --data",
             data.display()
@@ -66,28 +66,28 @@ pub fn run(args: &IsolateArgs) -> Result<(), IsolateError> {
             "the configuration has work.isolate = false: remove that line".to_owned(),
         ));
     }
-    let node = fs::metadata(&data).map_err(at(&data))?;
+    let node = fs::metadata(&data).map_err(file_error(&data))?;
     let name = args.user.clone().or(settings.work.user).unwrap_or_else(default_user);
     let user = work_user(&name, Uid::from_raw(node.uid()))?;
-    let directories = args.directories.iter().map(|directory| outside(directory, &data));
+    let directories = args.directories.iter().map(|directory| check_outside_data(directory, &data));
     let directories = directories.collect::<Result<Vec<_>, _>>()?;
 
     let change = || {
-        if is_of_units && let Some(directory) = config.and_then(Path::parent) {
+        if uses_units_config && let Some(directory) = config.and_then(Path::parent) {
             // The configuration may hold passwords and the key of a certificate.
-            chown(directory, None, Some(node.gid())).map_err(at(directory))?;
-            fs::set_permissions(directory, Permissions::from_mode(0o750)).map_err(at(directory))?;
+            chown(directory, None, Some(node.gid())).map_err(file_error(directory))?;
+            fs::set_permissions(directory, Permissions::from_mode(0o750)).map_err(file_error(directory))?;
         }
         for directory in &directories {
             // GNU chown follows no symlink below the directory, even if work replaces one meanwhile.
             let from = format!("--from={}", node.uid());
             let to = format!("{}:{}", user.uid, user.gid);
-            succeed(Command::new("chown").args(["-R", "-P", "-h", &from, &to, "--"]).arg(directory))?;
+            run_checked(Command::new("chown").args(["-R", "-P", "-h", &from, &to, "--"]).arg(directory))?;
         }
-        directory::note_work_user(&data, &user.name).map_err(at(&data))
+        directory::note_work_user(&data, &user.name).map_err(file_error(&data))
     };
-    let systemctl = |args: &[&str]| succeed(Command::new("systemctl").args(args));
-    let has_systemd = is_of_units && Path::new("/run/systemd/system").exists();
+    let systemctl = |args: &[&str]| run_checked(Command::new("systemctl").args(args));
+    let has_systemd = uses_units_config && Path::new("/run/systemd/system").exists();
     if has_systemd && systemctl(&["is-active", "--quiet", "capstan-guardian"]).is_ok() {
         // The node first moves its work to other nodes. Only a new guardian gets the capabilities.
         systemctl(&["stop", "capstan-guardian"])?;
@@ -125,8 +125,8 @@ fn work_user(name: &str, node: Uid) -> Result<User, IsolateError> {
 }
 
 /// The canonical path of a directory that has no file of the node.
-fn outside(directory: &Path, data: &Path) -> Result<PathBuf, IsolateError> {
-    let directory = directory.canonicalize().map_err(at(directory))?;
+fn check_outside_data(directory: &Path, data: &Path) -> Result<PathBuf, IsolateError> {
+    let directory = directory.canonicalize().map_err(file_error(directory))?;
     if directory.starts_with(data) || data.starts_with(&directory) {
         let directory = directory.display();
         return Err(IsolateError::Other(format!(
@@ -136,7 +136,7 @@ fn outside(directory: &Path, data: &Path) -> Result<PathBuf, IsolateError> {
     Ok(directory)
 }
 
-fn succeed(command: &mut Command) -> Result<(), IsolateError> {
+fn run_checked(command: &mut Command) -> Result<(), IsolateError> {
     let words = [command.get_program()].into_iter().chain(command.get_args());
     let line = words.map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" ");
     match command.status() {
@@ -146,6 +146,6 @@ fn succeed(command: &mut Command) -> Result<(), IsolateError> {
     }
 }
 
-fn at(path: &Path) -> impl Fn(io::Error) -> IsolateError {
+fn file_error(path: &Path) -> impl Fn(io::Error) -> IsolateError {
     move |source| IsolateError::File { path: path.to_owned(), source }
 }

@@ -77,7 +77,7 @@ impl LocalNode for TemporaryNode {
     }
 
     fn failure(&mut self) -> Option<String> {
-        let status = self.process.try_wait().ok()??;
+        let status = self.process.try_wait().ok().flatten()?;
         // Without the log, the status is all there is to say.
         let log = fs::read_to_string(self.directory.join("log")).unwrap_or_default();
         Some(format!("{status}: {}", log.trim()))

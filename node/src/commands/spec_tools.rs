@@ -57,11 +57,11 @@ impl SpecTools for NodeTools {
             let Some(directory) = directory else {
                 return Ok(Box::new(Factory { types, _plugins: None }) as Box<dyn JobFactory>);
             };
-            let workshop = TemporaryGuardian::open().await.map_err(ToolError::Guardian)?;
-            let executor = Arc::clone(&workshop.executor) as Arc<dyn Executor>;
+            let guardian = TemporaryGuardian::open().await.map_err(ToolError::Guardian)?;
+            let executor = Arc::clone(&guardian.executor) as Arc<dyn Executor>;
             plugin::discover(&directory, &executor, &mut types)
                 .map_err(|error| ToolError::Plugins(error.into()))?;
-            Ok(Box::new(Factory { types, _plugins: Some(workshop) }) as _)
+            Ok(Box::new(Factory { types, _plugins: Some(guardian) }) as _)
         }
         .boxed()
     }

@@ -37,11 +37,11 @@ pub(crate) enum HostError {
 /// There are several, and none was used before.
 pub(crate) fn choose(last: Option<&str>) -> Result<String, HostError> {
     let all = getifaddrs().map_err(HostError::Unlisted)?;
-    among(&all.filter_map(own).collect::<Vec<_>>(), last)
+    choose_among(&all.filter_map(reachable_address).collect::<Vec<_>>(), last)
 }
 
 /// The address, if other machines may reach it.
-fn own(address: InterfaceAddress) -> Option<LocalAddress> {
+fn reachable_address(address: InterfaceAddress) -> Option<LocalAddress> {
     let InterfaceAddress { interface_name: interface, flags, address, .. } = address;
     let is_running = flags.contains(InterfaceFlags::IFF_RUNNING);
     let ip = ip_of(&address?)?;
@@ -60,15 +60,15 @@ pub(crate) fn ip_of(address: &SockaddrStorage) -> Option<IpAddr> {
 }
 
 /// Chooses the host to advertise: the `last` one if it is still usable, or else the only candidate among `all`.
-fn among(all: &[LocalAddress], last: Option<&str>) -> Result<String, HostError> {
-    // A name may stand for any address, but version 0.2.0 also kept that of an interface. A machine
-    // without an address has no network now, and may get its last address again.
+fn choose_among(all: &[LocalAddress], last: Option<&str>) -> Result<String, HostError> {
+    // An IP address is usable if the machine still has it, or has no network yet. A name is usable unless it is
+    // the name of an interface, which version 0.2.0 stored too.
     let is_usable = |host: &&str| match host.parse::<IpAddr>() {
         Ok(ip) => all.is_empty() || all.iter().any(|own| own.ip == ip),
         Err(_) => all.iter().all(|own| own.interface != *host),
     };
-    // Bridges for containers are idle until one starts. Addresses of IPv6 change, and most machines have
-    // several.
+    // Prefer running interfaces, because bridges for containers are idle until one starts. Then prefer IPv4,
+    // because IPv6 addresses change, and most machines have several.
     let candidates = preferred(all.iter().collect(), |own| own.is_running);
     let candidates = preferred(candidates, |own| own.ip.is_ipv4());
     match (last.filter(is_usable), &*candidates) {
@@ -132,7 +132,7 @@ mod tests {
         ];
         for (all, last, expected) in cases {
             let all: Vec<_> = all.iter().map(|text| own(text)).collect();
-            match (among(&all, last), expected) {
+            match (choose_among(&all, last), expected) {
                 (Ok(chosen), expected) => assert_eq!(Ok(&*chosen), expected, "{all:?}"),
                 (Err(error), Err(expected)) => assert!(error.to_string().contains(expected), "{error}"),
                 (Err(error), Ok(expected)) => panic!("{error}, not {expected}"),

@@ -84,7 +84,7 @@ impl Directory {
             file.try_exists().map_err(|error| unreadable(&file, &error))
         };
         let owner = if exists(IDENTITY)? { owner(path)? } else { None };
-        let join = text(&path.join(JOIN_WANTED))?.map(|token| {
+        let join = read_trimmed(&path.join(JOIN_WANTED))?.map(|token| {
             let token = token.parse::<JoinToken>();
             token.map_err(|error| DirectoryError::Token(path.join(JOIN_WANTED), error.to_string()))
         });
@@ -98,7 +98,7 @@ impl Directory {
             has_state: exists(&format!("{STATE}/{STATE_POINTER}"))?,
             wants_to_found: exists(FOUND_WANTED)?,
             join: join.transpose()?,
-            host: text(&path.join(HOST))?,
+            host: read_trimmed(&path.join(HOST))?,
         })
     }
 }
@@ -110,7 +110,7 @@ fn owner(path: &Path) -> Result<Option<NodeId>, DirectoryError> {
 }
 
 /// The trimmed text of a small file; `None` if the file is missing or empty.
-fn text(path: &Path) -> Result<Option<String>, DirectoryError> {
+fn read_trimmed(path: &Path) -> Result<Option<String>, DirectoryError> {
     match fs::read_to_string(path) {
         Ok(text) => Ok(Some(text.trim().to_owned()).filter(|text| !text.is_empty())),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -141,30 +141,30 @@ pub(crate) fn is_removed(data: &Path) -> bool {
 
 /// Notes the host that the node advertises, for its next start.
 pub(crate) fn keep_host(data: &Path, host: &str) -> io::Result<()> {
-    keep(data, HOST, host)
+    write_if_changed(data, HOST, host)
 }
 
 /// The user of the node's work; `None` if that work was never isolated.
 pub(crate) fn work_user(data: &Path) -> io::Result<Option<String>> {
-    text(&data.join(WORK_USER)).map_err(io::Error::other)
+    read_trimmed(&data.join(WORK_USER)).map_err(io::Error::other)
 }
 
 /// Notes that the node isolates its work from now on.
 pub(crate) fn note_work_user(data: &Path, user: &str) -> io::Result<()> {
-    keep(data, WORK_USER, user)
+    write_if_changed(data, WORK_USER, user)
 }
 
 /// Whether [`note_own_address`] has recorded this address as one of this machine.
 pub(crate) fn was_own_address(data: &Path, address: &str) -> bool {
-    text(&data.join(OWN_ADDRESS)).is_ok_and(|kept| kept.is_some_and(|kept| kept.trim() == address))
+    read_trimmed(&data.join(OWN_ADDRESS)).is_ok_and(|kept| kept.is_some_and(|kept| kept.trim() == address))
 }
 
 pub(crate) fn note_own_address(data: &Path, address: &str) -> io::Result<()> {
-    keep(data, OWN_ADDRESS, address)
+    write_if_changed(data, OWN_ADDRESS, address)
 }
 
 /// Writes a file of one line, unless it has that line already. So a full disk does not prevent a restart.
-fn keep(data: &Path, name: &str, line: &str) -> io::Result<()> {
+fn write_if_changed(data: &Path, name: &str, line: &str) -> io::Result<()> {
     match fs::read_to_string(data.join(name)) {
         Ok(kept) if kept.trim() == line => Ok(()),
         _ => write(data, name, &format!("{line}\n")),

@@ -18,9 +18,9 @@ const PREFIX: &str = "CAPSTAN_";
 pub const MACHINE_NAME: &str = "CAPSTAN_MACHINE_NAME";
 
 /// The guardian sets it for its processes. One of them may start a node, which must not report it.
-const OF_PROCESSES: &str = "CAPSTAN_NODE_DIR";
+const NODE_DIR_VARIABLE: &str = "CAPSTAN_NODE_DIR";
 /// The beginning of a variable for client commands. It is not a section of the settings.
-const OF_TOKENS: &str = "CAPSTAN_TOKEN_";
+const TOKEN_PREFIX: &str = "CAPSTAN_TOKEN_";
 /// The most added, missing, wrong or swapped letters of a misspelt name; at most half of a short one.
 const TYPOS_MAX: usize = 2;
 
@@ -68,8 +68,8 @@ pub fn misspelt_variables() -> Vec<String> {
 fn misspelt_among(given: impl Iterator<Item = (String, String)>) -> Vec<String> {
     let known = known();
     let mut problems: Vec<String> = given
-        .filter(|(name, value)| !value.is_empty() && !is_of_a_service(name, value))
-        .filter(|(name, _)| name != OF_PROCESSES && !known.contains(name))
+        .filter(|(name, value)| !value.is_empty() && !is_kubernetes_variable(name, value))
+        .filter(|(name, _)| name != NODE_DIR_VARIABLE && !known.contains(name))
         .filter_map(|(name, _)| problem(&name, &known))
         .collect();
     problems.sort_unstable();
@@ -103,13 +103,13 @@ fn problem(name: &str, known: &BTreeSet<String>) -> Option<String> {
     let beginning = format!("{PREFIX}{section}_");
     let neighbours: Vec<_> =
         known.iter().map(|known| &**known).filter(|it| it.starts_with(&beginning)).collect();
-    let is_a_section = !neighbours.is_empty() && beginning != OF_TOKENS;
+    let is_a_section = !neighbours.is_empty() && beginning != TOKEN_PREFIX;
     is_a_section.then(|| format!("{name} is not a setting; similar ones are {}", neighbours.join(", ")))
 }
 
 /// Whether Kubernetes has set this variable, as it does for each service in a container's namespace. Those of a service
 /// `capstan-http` begin like settings.
-fn is_of_a_service(name: &str, value: &str) -> bool {
+fn is_kubernetes_variable(name: &str, value: &str) -> bool {
     let is_number = |port: &str| port.starts_with(|c: char| c.is_ascii_digit());
     let has_port_number = name.split("_PORT_").skip(1).any(is_number);
     let is_port_url = name.ends_with("_PORT") && value.contains("://");

@@ -55,9 +55,9 @@ pub(super) enum LevelError {
 ///
 /// # Errors
 /// A part of it is neither a level nor a module with a level.
-pub(super) fn understand(text: &str) -> Result<String, LevelError> {
+pub(super) fn to_filter(text: &str) -> Result<String, LevelError> {
     let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
-    let filter = parts.map(|part| understand_part(&relocate(part))).collect::<Result<Vec<_>, _>>()?.join(",");
+    let filter = parts.map(|part| to_directive(&relocate(part))).collect::<Result<Vec<_>, _>>()?.join(",");
     if filter.is_empty() {
         return Err(LevelError::Empty);
     }
@@ -69,7 +69,7 @@ pub(super) fn understand(text: &str) -> Result<String, LevelError> {
 
 /// Whether earlier versions accepted this text. They took any word for a module, and logged that module
 /// alone.
-pub(super) fn was_taken(text: &str) -> bool {
+pub(super) fn was_accepted_before(text: &str) -> bool {
     EnvFilter::builder().parse(text).is_ok()
 }
 
@@ -90,7 +90,7 @@ fn relocate(part: &str) -> String {
     part.to_owned()
 }
 
-fn understand_part(part: &str) -> Result<String, LevelError> {
+fn to_directive(part: &str) -> Result<String, LevelError> {
     match part.rsplit_once('=') {
         // The `=` is one of a span's fields, as in `capstan_node[call{id=1}]`.
         Some((_, behind)) if behind.contains(']') => Ok(part.to_owned()),
@@ -138,7 +138,7 @@ mod tests {
             ("warn,openraft,hyper_util::client", "warn,openraft,hyper_util::client"),
         ];
         for (text, expected) in cases {
-            assert_eq!(understand(text).as_deref(), Ok(expected), "{text}");
+            assert_eq!(to_filter(text).as_deref(), Ok(expected), "{text}");
         }
     }
 
@@ -150,7 +150,7 @@ mod tests {
             ("peer_net::dialer=off", "net::peer::dialer=off"),
             ("server::worker=info", "server::worker=info"),
         ] {
-            assert_eq!(understand(&format!("capstan_node::{old}")), Ok(format!("capstan_node::{new}")));
+            assert_eq!(to_filter(&format!("capstan_node::{old}")), Ok(format!("capstan_node::{new}")));
         }
         for (_, to, names) in MOVED {
             for name in names.split(' ').filter_map(|name| name.rsplit('>').next()) {
@@ -163,7 +163,7 @@ mod tests {
     #[test]
     fn an_unknown_level_is_refused_with_the_list() {
         for text in ["loud", "debgu", "capstan=loud", "info,verbose", "", " , ", "info=", "5.5"] {
-            let error = understand(text).expect_err(text).to_string();
+            let error = to_filter(text).expect_err(text).to_string();
             assert!(error.contains("off, error, warn, info, debug, trace"), "{text}: {error}");
         }
     }

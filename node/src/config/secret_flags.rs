@@ -19,12 +19,12 @@ const PLACEHOLDER: &str = "<hidden>";
 /// Returns the arguments as they were given. Call it first, because it may start this process anew.
 pub fn hide() -> Vec<OsString> {
     let args: Vec<OsString> = env::args_os().collect();
-    if (0..args.len()).any(|at| is_secret(&args, at)) {
+    if (0..args.len()).any(|index| is_secret(&args, index)) {
         // With `/proc/self/exe`, the name of the process would become `exe`.
         let mut command = Command::new(env::current_exe().unwrap_or_else(|_| args[0].clone().into()));
-        for (at, arg) in args.iter().enumerate().skip(1) {
-            if is_secret(&args, at) {
-                command.arg(PLACEHOLDER).env(variable(at), arg);
+        for (index, arg) in args.iter().enumerate().skip(1) {
+            if is_secret(&args, index) {
+                command.arg(PLACEHOLDER).env(variable(index), arg);
             } else {
                 command.arg(arg);
             }
@@ -34,19 +34,19 @@ pub fn hide() -> Vec<OsString> {
         let _ =
             writeln!(io::stderr(), "capstan: warning: cannot hide the secrets in the command line: {error}");
     }
-    let given = |(at, arg): (usize, OsString)| {
-        if arg == PLACEHOLDER { env::var_os(variable(at)).unwrap_or(arg) } else { arg }
+    let given = |(index, arg): (usize, OsString)| {
+        if arg == PLACEHOLDER { env::var_os(variable(index)).unwrap_or(arg) } else { arg }
     };
     args.into_iter().enumerate().map(given).collect()
 }
 
-fn variable(at: usize) -> String {
-    format!("CAPSTAN_HIDDEN_ARGUMENT_{at}")
+fn variable(index: usize) -> String {
+    format!("CAPSTAN_HIDDEN_ARGUMENT_{index}")
 }
 
 /// Whether the argument at this position has a secret: as `--flag=SECRET`, or as the value after such a flag.
-fn is_secret(args: &[OsString], at: usize) -> bool {
-    let [.., before, arg] = &args[..=at] else { return false };
+fn is_secret(args: &[OsString], index: usize) -> bool {
+    let [.., before, arg] = &args[..=index] else { return false };
     let has_value = arg.to_string_lossy().split_once('=').is_some_and(|(flag, _)| FLAGS.contains(&flag));
     let is_value = arg != PLACEHOLDER && FLAGS.iter().any(|flag| before == flag);
     has_value || is_value

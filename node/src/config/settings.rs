@@ -457,7 +457,7 @@ impl TimingSettings {
 }
 
 /// A section with the default of every setting.
-fn unset<T: Args>() -> T {
+fn with_defaults<T: Args>() -> T {
     let section = T::augment_args(Command::new("section"));
     let unset = section.try_get_matches_from(["section"]).and_then(|unset| T::from_arg_matches(&unset));
     unset.expect("every default is a value of its setting")
@@ -467,7 +467,7 @@ macro_rules! unset_by_default {
     ($($section:ident)+) => {
         $(impl Default for $section {
             fn default() -> Self {
-                unset()
+                with_defaults()
             }
         })+
     };

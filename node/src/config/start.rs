@@ -105,7 +105,7 @@ impl RestoreSource {
 impl StartFlags {
     /// The flag that has no effect on this start, with the remedy. The server checks a join token later,
     /// because only the cluster that issued it knows whether the node is a member.
-    pub(super) fn unmet(&self, start: &Start) -> Option<&'static str> {
+    pub(super) fn ignored_flag(&self, start: &Start) -> Option<&'static str> {
         match start {
             Start::Node(_) | Start::Worker(_) | Start::Found if self.restore.is_some() => Some(
                 "--restore: the data directory is in use, so the backup is NOT restored: to restore it, stop \
@@ -153,7 +153,7 @@ impl Start {
     }
 
     /// Decides how a node starts. On a directory in use, requests to bootstrap, join or restore have no effect:
-    /// see [`StartFlags::unmet`].
+    /// see [`StartFlags::ignored_flag`].
     ///
     /// # Errors
     /// The node has no way to start, or two that exclude each other, or its directory is damaged.
@@ -177,29 +177,29 @@ impl Start {
             && !directory.has_state
         {
             // The directory may have an owner already, if an earlier restore was interrupted.
-            return restore(id, voters, restoration);
+            return start_by_restore(id, voters, restoration);
         }
         if let Some(owner) = directory.owner {
             // The store refuses another id than the owner's.
             return Ok(Self::Node(id.unwrap_or(owner)));
         }
         let join = if flags.found { None } else { flags.join.as_ref().or(directory.join.as_ref()) };
-        let founds_by_marker = directory.wants_to_found && join.is_none();
-        let founds = flags.found || founds_by_marker;
-        let starts_as_voter = !founds && join.is_none() && !voters.is_empty();
+        let bootstraps_by_marker = directory.wants_to_found && join.is_none();
+        let bootstraps = flags.found || bootstraps_by_marker;
+        let starts_as_voter = !bootstraps && join.is_none() && !voters.is_empty();
         if directory.is_incomplete && !starts_as_voter {
             return Err(StartError::NoIdentity);
         }
         match (join, id) {
             (Some(token), None) => Ok(Self::Join(token.clone())),
             (Some(_), Some(id)) => Err(StartError::JoinWithId(id)),
-            (None, id) if founds => found(id, voters),
-            (None, id) => vote(id, voters),
+            (None, id) if bootstraps => start_by_bootstrap(id, voters),
+            (None, id) => start_as_voter(id, voters),
         }
     }
 }
 
-fn found(id: Option<NodeId>, voters: &[Voter]) -> Result<Start, StartError> {
+fn start_by_bootstrap(id: Option<NodeId>, voters: &[Voter]) -> Result<Start, StartError> {
     match id {
         _ if !voters.is_empty() => Err(StartError::BootstrapWithVoters),
         Some(id) if id != FOUNDER => Err(StartError::BootstrapWithId(id)),
@@ -207,7 +207,11 @@ fn found(id: Option<NodeId>, voters: &[Voter]) -> Result<Start, StartError> {
     }
 }
 
-fn restore(id: Option<NodeId>, voters: &[Voter], restoration: &RestoreSource) -> Result<Start, StartError> {
+fn start_by_restore(
+    id: Option<NodeId>,
+    voters: &[Voter],
+    restoration: &RestoreSource,
+) -> Result<Start, StartError> {
     match id {
         Some(id) => Err(StartError::RestoreWithId(id)),
         None if !voters.is_empty() => Err(StartError::RestoreWithVoters),
@@ -216,7 +220,7 @@ fn restore(id: Option<NodeId>, voters: &[Voter], restoration: &RestoreSource) ->
 }
 
 /// Starts as one of the voters that bootstrap a cluster together.
-fn vote(id: Option<NodeId>, voters: &[Voter]) -> Result<Start, StartError> {
+fn start_as_voter(id: Option<NodeId>, voters: &[Voter]) -> Result<Start, StartError> {
     match id {
         None if voters.is_empty() => Err(StartError::NoVotersOrId),
         Some(_) if voters.is_empty() => Err(StartError::NoVoters),
@@ -317,7 +321,7 @@ mod tests {
             (&join, Start::Node(NodeId(3)), None),
             (&join, Start::Worker(NodeId(3)), Some("--join")),
         ] {
-            assert_eq!(flags.unmet(&start).and_then(|text| text.split(':').next()), flag, "{start:?}");
+            assert_eq!(flags.ignored_flag(&start).and_then(|text| text.split(':').next()), flag, "{start:?}");
         }
     }
 

@@ -25,22 +25,22 @@ pub(super) fn text(
     let verb = if layout.is_restart { "back" } else { "ready" };
     let data = output::short(&layout.directory);
     let mut text = format!("\n{nodes} {verb} after {:.2} s, data in {data}\n", took.as_secs_f64());
-    for place in &layout.nodes {
-        let _ = writeln!(text, "  node n{}  {}", place.id, place.url());
+    for machine in &layout.nodes {
+        let _ = writeln!(text, "  node n{}  {}", machine.id, machine.url());
     }
-    for place in layout.workers.iter().filter(|place| place.id().is_some()) {
-        let _ = writeln!(text, "  node {}  worker", place.name());
+    for machine in layout.workers.iter().filter(|machine| machine.id().is_some()) {
+        let _ = writeln!(text, "  node {}  worker", machine.name());
     }
     let first = &layout.nodes[0];
     let second = &layout.nodes[1 % servers];
-    let addresses: Vec<_> = layout.nodes.iter().map(|place| place.http.to_string()).collect();
+    let addresses: Vec<_> = layout.nodes.iter().map(|machine| machine.http.to_string()).collect();
     let addr = if first.http.port() == DEFAULT_BASE_PORT && context.is_none() {
         String::new()
     } else {
         format!(" --addr {}", addresses.join(","))
     };
     text += "\nTry, in another terminal:\n";
-    for request in requests.iter().filter(|request| runs_as_named(request)).take(REQUESTS_SHOWN) {
+    for request in requests.iter().filter(|request| runs_by_name_alone(request)).take(REQUESTS_SHOWN) {
         let _ = writeln!(text, "  {program} request start {} --wait{addr}", request.name);
     }
     let _ = write!(
@@ -67,7 +67,7 @@ pub(super) fn text(
 }
 
 /// Whether a request needs no args, and its name no quotes in a shell.
-fn runs_as_named(request: &RequestListEntry) -> bool {
+fn runs_by_name_alone(request: &RequestListEntry) -> bool {
     let is_plain = |c: char| c.is_alphanumeric() || matches!(c, '-' | '_' | '.' | '/' | ':');
     let is_word = !request.name.starts_with('-') && request.name.chars().all(is_plain);
     is_word && request.args.iter().all(|arg| arg.kind != ArgKind::Required)

@@ -74,14 +74,14 @@ impl ClusterLayout {
         if !(1..=VOTERS_MAX).contains(&nodes) {
             return Err(DevError::NodeCount { nodes });
         }
-        fs::create_dir_all(directory).map_err(|source| cannot(directory, source))?;
-        let directory = directory.canonicalize().map_err(|source| cannot(directory, source))?;
+        fs::create_dir_all(directory).map_err(|source| file_error(directory, source))?;
+        let directory = directory.canonicalize().map_err(|source| file_error(directory, source))?;
         let lock = lock(&directory)?;
         let found = (1..=VOTERS_MAX).filter(|id| directory.join(format!("n{id}")).is_dir()).count();
         if found != 0 && found != nodes {
             return Err(DevError::OtherSize { directory, found, wanted: nodes });
         }
-        let nodes = places(&directory, nodes, base_port)?;
+        let nodes = node_layouts(&directory, nodes, base_port)?;
         Ok(Self { nodes, workers: Vec::new(), is_restart: found != 0, directory, _lock: lock })
     }
 
@@ -107,10 +107,10 @@ impl ClusterLayout {
         let of_workers =
             self.workers.iter().map(|place| (&place.directory, given.text_for_worker(place, self)));
         for (directory, text) in of_nodes.chain(of_workers) {
-            fs::create_dir_all(directory).map_err(|source| cannot(directory, source))?;
+            fs::create_dir_all(directory).map_err(|source| file_error(directory, source))?;
             let path = directory.join(CONFIG);
             // The file may have passwords.
-            write_whole(&path, text.as_bytes(), 0o600).map_err(|source| cannot(&path, source))?;
+            write_atomically(&path, text.as_bytes(), 0o600).map_err(|source| file_error(&path, source))?;
         }
         Ok(())
     }
@@ -125,10 +125,10 @@ pub(super) fn delete(directory: &Path) -> Result<(), DevError> {
     let servers = (1..=VOTERS_MAX).map(|id| format!("n{id}"));
     for name in servers.chain((1..=WORKERS_MAX).map(|number| format!("w{number}"))) {
         for path in [directory.join(format!("{name}-volumes")), directory.join(&name)] {
-            remove_tree(&path).map_err(|source| cannot(&path, source))?;
+            remove_tree(&path).map_err(|source| file_error(&path, source))?;
         }
     }
-    fs::remove_file(directory.join(LOCK)).map_err(|source| cannot(directory, source))?;
+    fs::remove_file(directory.join(LOCK)).map_err(|source| file_error(directory, source))?;
     // This fails if other files are left.
     let _ = fs::remove_dir(directory);
     Ok(())
@@ -146,11 +146,11 @@ fn remove_tree(path: &Path) -> io::Result<()> {
     }
 }
 
-fn cannot(path: &Path, source: io::Error) -> DevError {
+fn file_error(path: &Path, source: io::Error) -> DevError {
     DevError::File { path: path.to_owned(), source }
 }
 
-fn places(directory: &Path, nodes: usize, base_port: u16) -> Result<Vec<NodeLayout>, DevError> {
+fn node_layouts(directory: &Path, nodes: usize, base_port: u16) -> Result<Vec<NodeLayout>, DevError> {
     let address = |id: usize, after: u16| {
         let offset = u16::try_from(id - 1).ok()?.checked_add(after)?;
         Some(SocketAddr::from((Ipv4Addr::LOCALHOST, base_port.checked_add(offset)?)))
@@ -171,13 +171,13 @@ fn places(directory: &Path, nodes: usize, base_port: u16) -> Result<Vec<NodeLayo
 fn lock(directory: &Path) -> Result<Flock<File>, DevError> {
     let path = directory.join(LOCK);
     let file = File::options().create(true).write(true).truncate(false).open(&path);
-    let file = file.map_err(|source| cannot(&path, source))?;
+    let file = file.map_err(|source| file_error(&path, source))?;
     Flock::lock(file, FlockArg::LockExclusiveNonblock)
         .map_err(|(_, _)| DevError::Running { directory: directory.to_owned() })
 }
 
 /// Replaces a file in one step, so that readers never see a part. `mode` is for a new file.
-pub(super) fn write_whole(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
+pub(super) fn write_atomically(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
     let mut name = path.file_name().unwrap_or_default().to_owned();
     name.push(".new");
     DraftFile::create(path.with_file_name(name), mode, content)?.rename(path)

@@ -49,7 +49,7 @@ pub(super) fn write(path: &Path, layout: &ClusterLayout, pids: &BTreeMap<Machine
     if path.symlink_metadata().is_ok_and(|found| !found.is_file()) {
         return fs::write(path, text);
     }
-    layout::write_whole(path, &text, 0o644)
+    layout::write_atomically(path, &text, 0o644)
 }
 
 #[cfg(test)]

@@ -100,13 +100,13 @@ impl UserSettings {
         // The servers may have other ports than at the last start.
         let servers: Vec<_> = layout.nodes.iter().map(|node| node.peer.to_string()).collect();
         put(&mut table, "peer", "members", Value::from(servers));
-        with_head(&table, &place.directory)
+        with_header(&table, &place.directory)
     }
 
     /// The file of one server. `secret` is for the peers, and the same for all.
     pub(super) fn text_for(&self, place: &NodeLayout, layout: &ClusterLayout, secret: &str) -> String {
         let mut table = self.shared(&place.directory, place.id - 1, layout);
-        for (section, key, decided) in [
+        for (section, key, value) in [
             ("node", "id", number(place.id)),
             ("node", "name", Value::from(format!("n{}", place.id))),
             ("http", "listen", Value::from(place.http.to_string())),
@@ -115,7 +115,7 @@ impl UserSettings {
             ("peer", "members", Value::Array(Vec::new())),
             ("peer", "secret", Value::from(secret)),
         ] {
-            put(&mut table, section, key, decided);
+            put(&mut table, section, key, value);
         }
         let voter = |place: &NodeLayout| {
             let addresses = [("peer", place.peer), ("http", place.http)];
@@ -123,11 +123,11 @@ impl UserSettings {
             Value::Table([("id".to_owned(), number(place.id))].into_iter().chain(addresses).collect())
         };
         table.insert("voter".to_owned(), layout.nodes.iter().map(voter).collect::<Vec<_>>().into());
-        with_head(&table, &place.directory)
+        with_header(&table, &place.directory)
     }
 }
 
-fn with_head(table: &Table, directory: &Path) -> String {
+fn with_header(table: &Table, directory: &Path) -> String {
     format!(
         "# Written by capstan dev at every start; changes are lost.\n\
          # capstan server --config {} starts this node alone.\n{table}",
@@ -151,8 +151,8 @@ fn remove(table: &mut Table, section: &str, key: &str) {
 fn instance_ports(position: usize, layout: &ClusterLayout) -> String {
     let all = CellSettings::default().ports;
     let machines = layout.nodes.len() + layout.workers.last().map_or(0, |worker| worker.number);
-    let size = (all.end() - all.start()) / part(machines.max(VOTERS_MAX));
-    let first = all.start() + part(position) * size;
+    let size = (all.end() - all.start()) / to_u16(machines.max(VOTERS_MAX));
+    let first = all.start() + to_u16(position) * size;
     format!("{first}-{}", first + size - 1)
 }
 
@@ -161,11 +161,11 @@ fn text(path: &Path) -> Value {
 }
 
 fn number(id: usize) -> Value {
-    Value::from(i64::from(part(id)))
+    Value::from(i64::from(to_u16(id)))
 }
 
 /// Converts a count or a position of machines to `u16`.
-fn part(number: usize) -> u16 {
+fn to_u16(number: usize) -> u16 {
     u16::try_from(number).expect("a development cluster has few machines")
 }
 

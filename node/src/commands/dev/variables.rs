@@ -7,7 +7,7 @@ use clap::{Args, Command};
 use crate::config::ServerArgs;
 
 /// Settings that `capstan dev` sets for each node.
-const DECIDED: [&str; 13] = [
+const SET_PER_NODE: [&str; 13] = [
     "CAPSTAN_NODE_ID",
     "CAPSTAN_NODE_NAME",
     "CAPSTAN_NODE_DATA",
@@ -24,7 +24,7 @@ const DECIDED: [&str; 13] = [
 ];
 
 /// Settings that `capstan dev` reads itself and writes to the configuration files of the nodes.
-const TAKEN: [&str; 3] = ["CAPSTAN_CONFIG", "CAPSTAN_SPECS_DIRECTORY", "CAPSTAN_JOBS_DIRECTORY"];
+const READ_BY_DEV: [&str; 3] = ["CAPSTAN_CONFIG", "CAPSTAN_SPECS_DIRECTORY", "CAPSTAN_JOBS_DIRECTORY"];
 
 /// The variables that the nodes do not inherit.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -42,12 +42,12 @@ impl WithheldVariables {
         let mut withheld = Self::default();
         for name in names {
             let text = name.to_string_lossy();
-            let is_decided = DECIDED.contains(&&*text);
-            if is_decided {
+            let is_set_per_node = SET_PER_NODE.contains(&&*text);
+            if is_set_per_node {
                 withheld.without_effect.push(text.to_string());
             }
             let reaches_nodes = !text.starts_with("CAPSTAN_") || settings.contains(&&*name);
-            if is_decided || TAKEN.contains(&&*text) || !reaches_nodes {
+            if is_set_per_node || READ_BY_DEV.contains(&&*text) || !reaches_nodes {
                 withheld.all.push(name);
             }
         }
@@ -78,7 +78,7 @@ mod tests {
     #[test]
     fn every_setting_named_here_exists() {
         let server = ServerArgs::augment_args(Command::new("server"));
-        for name in DECIDED.iter().chain(&TAKEN) {
+        for name in SET_PER_NODE.iter().chain(&READ_BY_DEV) {
             assert!(server.get_arguments().any(|arg| arg.get_env() == Some(name.as_ref())), "{name}");
         }
     }

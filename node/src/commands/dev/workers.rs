@@ -38,7 +38,8 @@ impl WorkerLayout {
 
     /// `None` before it has joined.
     pub(super) fn id(&self) -> Option<NodeId> {
-        Some(WorkerIdentity::read(&self.directory).ok()??.node)
+        let identity = WorkerIdentity::read(&self.directory).ok().flatten()?;
+        Some(identity.node)
     }
 
     /// Whether the cluster shows this worker as up. `age` is the time since its process started. If the API needs a

@@ -42,10 +42,11 @@ const LOG_KEPT_FOR_BACKUPS: u64 = 16 * 1024;
 /// Turns settings into a configuration, or returns a message for each problem.
 pub(super) fn check(mut settings: Settings, flags: &StartFlags) -> Result<Config, Vec<String>> {
     let mut problems = Vec::new();
-    directories(&mut settings, &mut problems);
+    check_directories(&mut settings, &mut problems);
     let mut voters = voters(&settings.voter, &mut problems);
-    let (start, directory) = start(&settings, &voters, flags, &mut problems);
-    let mut doubts = Vec::from_iter(start.as_ref().and_then(|start| flags.unmet(start)).map(str::to_owned));
+    let (start, directory) = choose_start(&settings, &voters, flags, &mut problems);
+    let mut doubts =
+        Vec::from_iter(start.as_ref().and_then(|start| flags.ignored_flag(start)).map(str::to_owned));
     let is_worker = start.as_ref().is_some_and(Start::is_worker);
     if is_worker {
         doubts.extend(worker::drop_server_settings(&mut settings, flags));
@@ -56,14 +57,14 @@ pub(super) fn check(mut settings: Settings, flags: &StartFlags) -> Result<Config
             problems.push(format!("{name} = {value}: it must be at least {least}"));
         }
     }
-    restoration(start.as_ref(), &mut problems);
+    check_restore(start.as_ref(), &mut problems);
     let me = start.as_ref().and_then(|start| voters.iter().find(|voter| Some(voter.id) == start.node()));
     // Only configured voters need a secret. The cluster recognises all other nodes by their keys.
     let may_be_voter = start.is_none() && !voters.is_empty();
     let is_voter = me.is_some() || may_be_voter;
     let [http_listen, peer_listen] = listeners(&settings, me, is_voter, &mut problems);
-    let is_open = |address: &SocketAddr| !address.ip().is_loopback() && !flags.insecure;
-    if let Some(address) = peer_listen.filter(is_open)
+    let is_exposed = |address: &SocketAddr| !address.ip().is_loopback() && !flags.insecure;
+    if let Some(address) = peer_listen.filter(is_exposed)
         && is_voter
         && settings.peer.secret.is_none()
     {
@@ -74,8 +75,8 @@ pub(super) fn check(mut settings: Settings, flags: &StartFlags) -> Result<Config
         ));
     }
     peer(&settings.peer, &mut problems);
-    certificate(&mut settings, &mut problems);
-    telemetry(&settings.telemetry, &mut problems);
+    check_certificate(&mut settings, &mut problems);
+    check_telemetry(&settings.telemetry, &mut problems);
     let own_host = match &settings.cell.address {
         // Only the instances of a worker have an address.
         Some(address) if is_worker => Ok(Some(address.clone())),
@@ -87,15 +88,15 @@ pub(super) fn check(mut settings: Settings, flags: &StartFlags) -> Result<Config
     });
     let unlisted = if me.is_none() { own_host.clone() } else { None };
     let http_names = http_names(&settings.http.names, &voters, unlisted, &mut problems);
-    let receptor = receptor(&settings.receptor, &mut problems);
+    let receptor = check_receptor(&settings.receptor, &mut problems);
     let node = start.as_ref().and_then(Start::node);
     dial(&settings.peer.dial, node, &voters, peer_listen, &mut problems);
     let http_host = http_listen.map(|address| address.ip()).filter(|ip| !ip.is_unspecified());
     let http_host = http_host.map(|ip| ip.to_string()).or_else(|| me.and_then(|me| host_of(&me.http)));
     let cell_address = settings.cell.address.clone().or(http_host).or_else(|| own_host.clone());
     if settings.cell.enabled {
-        cell(&settings.cell, cell_address.as_deref(), &mut problems);
-        cell_paths(&settings.cell, settings.node.data.as_deref(), &mut problems);
+        check_cell(&settings.cell, cell_address.as_deref(), &mut problems);
+        check_cell_paths(&settings.cell, settings.node.data.as_deref(), &mut problems);
     }
     let mut timing = settings.timing.timing();
     if settings.backup.log && settings.backup.directory.is_some() {
@@ -104,7 +105,7 @@ pub(super) fn check(mut settings: Settings, flags: &StartFlags) -> Result<Config
     if let Err(error) = timing.check() {
         problems.push(format!("timing: {error}"));
     }
-    backup(&mut settings.backup, &mut problems, &mut doubts);
+    check_backup(&mut settings.backup, &mut problems, &mut doubts);
     if settings.node.data.is_none() {
         problems.push("node.data is missing: set the directory for the data of this node".to_owned());
     }
@@ -114,7 +115,7 @@ pub(super) fn check(mut settings: Settings, flags: &StartFlags) -> Result<Config
     if settings.jobs.token.as_ref().is_some_and(|token| !is_token(token)) {
         problems.push("jobs.token is not ID.SECRET, as capstan token create prints it".to_owned());
     }
-    level(&mut settings.log, &mut problems, &mut doubts);
+    check_log_level(&mut settings.log, &mut problems, &mut doubts);
     let cores = thread::available_parallelism().map_or(1, usize::from);
     let (Some(start), Some(data), Some(http_listen), Some(peer_listen), []) =
         (start, settings.node.data.clone(), http_listen, peer_listen, problems.as_slice())
@@ -132,7 +133,7 @@ pub(super) fn check(mut settings: Settings, flags: &StartFlags) -> Result<Config
         invitation,
         host: own_host,
         http_listen,
-        http_needs_auth: is_open(&http_listen),
+        http_needs_auth: is_exposed(&http_listen),
         http_names,
         receptor,
         peer_listen,
@@ -150,7 +151,7 @@ pub(super) fn check(mut settings: Settings, flags: &StartFlags) -> Result<Config
 }
 
 /// Replaces `~` by the home directory. The node makes its data directory; the others must exist.
-fn directories(settings: &mut Settings, problems: &mut Vec<String>) {
+fn check_directories(settings: &mut Settings, problems: &mut Vec<String>) {
     for (name, directory) in settings.directories() {
         expand_home(name, directory, problems);
         if let Some(directory) = directory.as_ref().filter(|path| name != "node.data" && !path.is_dir()) {
@@ -158,7 +159,7 @@ fn directories(settings: &mut Settings, problems: &mut Vec<String>) {
         }
     }
     expand_home("work.directory", &mut settings.work.directory, problems);
-    // The processes that use it have other working directories.
+    // Make it absolute, because the processes that use it have other working directories.
     settings.work.directory =
         settings.work.directory.take().map(|work| path::absolute(&work).unwrap_or(work));
 }
@@ -172,7 +173,7 @@ fn expand_home(name: &str, path: &mut Option<PathBuf>, problems: &mut Vec<String
 }
 
 /// Decides how the node starts. Reads the data directory, unless the configuration alone decides.
-fn start(
+fn choose_start(
     settings: &Settings,
     voters: &[Voter],
     flags: &StartFlags,
@@ -199,7 +200,7 @@ fn start(
 }
 
 /// Checks that the backups of a restore are there.
-fn restoration(start: Option<&Start>, problems: &mut Vec<String>) {
+fn check_restore(start: Option<&Start>, problems: &mut Vec<String>) {
     let Some(Start::Restore(restoration @ RestoreSource { from, until, backup })) = start else { return };
     if restoration.is_repository() {
         return;
@@ -220,7 +221,7 @@ fn restoration(start: Option<&Start>, problems: &mut Vec<String>) {
 }
 
 /// Checks that the files of the certificate exist. The node reads them when it serves callers.
-fn certificate(settings: &mut Settings, problems: &mut Vec<String>) {
+fn check_certificate(settings: &mut Settings, problems: &mut Vec<String>) {
     for (name, file) in settings.files() {
         expand_home(name, file, problems);
         if let Some(file) = file.as_ref().filter(|path| !path.is_file()) {
@@ -235,7 +236,7 @@ fn certificate(settings: &mut Settings, problems: &mut Vec<String>) {
     problems.push(format!("{missing} is missing: set it together with {given}"));
 }
 
-fn telemetry(given: &TelemetrySettings, problems: &mut Vec<String>) {
+fn check_telemetry(given: &TelemetrySettings, problems: &mut Vec<String>) {
     let Some(otlp) = &given.otlp else { return };
     let is_base = |url: &Url| matches!(url.scheme(), "http" | "https") && url.query().is_none();
     match Url::parse(otlp) {
@@ -251,7 +252,7 @@ fn telemetry(given: &TelemetrySettings, problems: &mut Vec<String>) {
     }
 }
 
-fn receptor(given: &ReceptorSettings, problems: &mut Vec<String>) -> Access {
+fn check_receptor(given: &ReceptorSettings, problems: &mut Vec<String>) -> Access {
     let credentials = match (&given.username, &given.password) {
         (None, None) => None,
         (Some(username), _) if username.is_empty() || username.contains(':') => {
@@ -274,14 +275,14 @@ fn receptor(given: &ReceptorSettings, problems: &mut Vec<String>) -> Access {
     Access { credentials, cors: given.cors }
 }
 
-fn cell(given: &CellSettings, address: Option<&str>, problems: &mut Vec<String>) {
+fn check_cell(given: &CellSettings, address: Option<&str>, problems: &mut Vec<String>) {
     if given.zone.trim().is_empty() {
         problems
             .push("cell.zone is empty: name the zone of this machine, or leave the setting out".to_owned());
     }
-    let is_nowhere =
+    let is_unreachable =
         |address: &str| address.is_empty() || address.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified());
-    if let Some(address) = address.filter(|address| is_nowhere(address)) {
+    if let Some(address) = address.filter(|address| is_unreachable(address)) {
         problems.push(format!(
             "cell.address = \"{address}\": callers cannot reach instances there; use another one"
         ));
@@ -298,7 +299,7 @@ fn cell(given: &CellSettings, address: Option<&str>, problems: &mut Vec<String>)
 }
 
 /// Checks the paths of a cell. Processes with other working directories use them.
-fn cell_paths(given: &CellSettings, data: Option<&Path>, problems: &mut Vec<String>) {
+fn check_cell_paths(given: &CellSettings, data: Option<&Path>, problems: &mut Vec<String>) {
     let directories = given.folders.iter().map(|path| ("cell.folders", path));
     let devices = given.devices.iter().map(|path| ("cell.devices", path));
     let volumes = given.volumes.iter().map(|path| ("cell.volumes", path));
@@ -322,7 +323,7 @@ fn cell_paths(given: &CellSettings, data: Option<&Path>, problems: &mut Vec<Stri
 
 /// Checks the settings of backups. A missing directory is only a doubt: its disk may be away for a while, and
 /// the node must run without it.
-fn backup(given: &mut BackupSettings, problems: &mut Vec<String>, doubts: &mut Vec<String>) {
+fn check_backup(given: &mut BackupSettings, problems: &mut Vec<String>, doubts: &mut Vec<String>) {
     expand_home("backup.directory", &mut given.directory, problems);
     let Some(directory) = &given.directory else { return };
     if !(BACKUP_EVERY_MIN..=BACKUP_EVERY_MAX).contains(&*given.every) {
@@ -335,14 +336,14 @@ fn backup(given: &mut BackupSettings, problems: &mut Vec<String>, doubts: &mut V
 
 /// Replaces the level by the filter for the log. A wrong level that earlier versions accepted is a doubt, not
 /// a problem.
-fn level(log: &mut LogSettings, problems: &mut Vec<String>, doubts: &mut Vec<String>) {
+fn check_log_level(log: &mut LogSettings, problems: &mut Vec<String>, doubts: &mut Vec<String>) {
     let default = LogSettings::default().level;
     if log.level.trim().is_empty() {
         log.level = default;
         return;
     }
-    log.level = log_level::understand(&log.level).unwrap_or_else(|problem| {
-        let list = if log_level::was_taken(&log.level) { doubts } else { problems };
+    log.level = log_level::to_filter(&log.level).unwrap_or_else(|problem| {
+        let list = if log_level::was_accepted_before(&log.level) { doubts } else { problems };
         list.push(format!("log.level = \"{}\": {problem}", log.level));
         default
     });

@@ -86,7 +86,7 @@ pub async fn put_image(caller: BlobCaller, name: &str, open: ImageFiles) -> Resu
         String::from_utf8(bytes.to_vec()).map_err(io::Error::other)
     };
     let push = blocking(move || ImagePush::read(&name, text)).await?;
-    let declared = retried(&caller, BlobCall::DeclareImage(push), UNAVAILABLE_MAX).await?;
+    let declared = call_with_retries(&caller, BlobCall::DeclareImage(push), UNAVAILABLE_MAX).await?;
     let BlobReply::Declared { image, missing } = declared else { return Err(unexpected()) };
     for BlobId { sha256, bytes, .. } in missing {
         let file = if sha256 == image.sha256 { ImagePush::MANIFEST_FILE.to_owned() } else { hex(sha256) };
@@ -109,7 +109,7 @@ async fn upload(
     loop {
         let offset = wanted.start;
         let chunk = with_source(source, move |source| source.read_range(wanted)).await?;
-        match retried(caller, call(offset, chunk), UNAVAILABLE_MAX).await? {
+        match call_with_retries(caller, call(offset, chunk), UNAVAILABLE_MAX).await? {
             BlobReply::Committed => return Ok(()),
             BlobReply::Wanted(next) if next.start <= next.end && next.end <= bytes => wanted = next,
             _ => return Err(unexpected()),
@@ -125,16 +125,17 @@ pub fn get(caller: BlobCaller, blob: BlobId) -> BoxStream<'static, Result<Bytes,
 pub(super) fn download(
     caller: BlobCaller,
     blob: BlobId,
-    patience: Duration,
+    timeout: Duration,
 ) -> BoxStream<'static, Result<Bytes, BlobError>> {
     let next = move |(caller, mut read): (BlobCaller, BlobHasher)| async move {
         if read.bytes() >= blob.bytes {
             return Ok(None);
         }
-        let chunk = match retried(&caller, BlobCall::Read { blob, offset: read.bytes() }, patience).await? {
-            BlobReply::Chunk(chunk) if !chunk.is_empty() => chunk,
-            _ => return Err(unexpected()),
-        };
+        let chunk =
+            match call_with_retries(&caller, BlobCall::Read { blob, offset: read.bytes() }, timeout).await? {
+                BlobReply::Chunk(chunk) if !chunk.is_empty() => chunk,
+                _ => return Err(unexpected()),
+            };
         read.update(&chunk);
         if read.bytes() >= blob.bytes && read.id(blob.request) != blob {
             return Err(BlobError::Mismatch);
@@ -148,8 +149,12 @@ fn unexpected() -> BlobError {
     BlobError::unavailable("the reply of the server does not fit the call")
 }
 
-async fn retried(caller: &BlobCaller, call: BlobCall, patience: Duration) -> Result<BlobReply, BlobError> {
-    let until = Instant::now() + patience;
+async fn call_with_retries(
+    caller: &BlobCaller,
+    call: BlobCall,
+    timeout: Duration,
+) -> Result<BlobReply, BlobError> {
+    let until = Instant::now() + timeout;
     loop {
         match caller(call.clone()).await {
             Err(BlobError::Unavailable(reason)) if Instant::now() < until => {

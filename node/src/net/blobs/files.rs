@@ -129,11 +129,11 @@ impl BlobFiles {
         let part = path(blob) + PART;
         if !self.disk.exists(&path(blob))? {
             let appended = self.append(blob, partial.remove(&blob), offset, chunk);
-            // A failed cleanup is ignored: the first error says more, and the remainder goes with the row of its blob.
+            // Ignore a failed cleanup: the first error says more, and the repair deletes the rest with its blob.
             let written = appended.inspect_err(|_| _ = self.disk.remove_dir_all(&part))?;
             if written.bytes() < blob.bytes {
                 let wanted = self.chunk_at(blob, written.bytes());
-                // Without a directory, nothing would remove the entry.
+                // Track only a blob that has a directory, because the repair finds stale entries by their directories.
                 if written.bytes() > 0 {
                     partial.insert(blob, written);
                 }

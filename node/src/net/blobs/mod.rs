@@ -139,7 +139,7 @@ impl BlobStore {
         for source in sources {
             match self.call(*source, &READ_BLOB, (blob, offset), READ_MAX).await {
                 Ok(chunk) => return Ok(chunk),
-                // The server that did not respond may have a sound copy.
+                // Keep `Unavailable`, so that the caller retries: that server may have a sound copy.
                 Err(_) if matches!(failure, BlobError::Unavailable(_)) => {}
                 Err(error) => failure = error,
             }
@@ -214,7 +214,7 @@ impl BlobStore {
 impl BlobTransfers for BlobStore {
     fn read(&self, blob: BlobId) -> BoxStream<'static, Result<Bytes, BlobError>> {
         let store = self.clone();
-        // A person waits for it.
+        // The timeout is short, because a person waits for this download.
         client::download(Arc::new(move |call| store.serve(call)), blob, Duration::from_secs(2))
     }
 

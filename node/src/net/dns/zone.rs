@@ -43,7 +43,7 @@ pub(super) fn look_up(table: Option<&EndpointTable>, question: &Query, response:
         return;
     };
     response.metadata.authoritative = true;
-    let name_data = data(table, name);
+    let name_data = records_of(table, name);
     if name_data.is_none() {
         response.metadata.response_code = ResponseCode::NXDomain;
     }
@@ -53,13 +53,13 @@ pub(super) fn look_up(table: Option<&EndpointTable>, question: &Query, response:
     let is_wanted = |record: &Record| asked == RecordType::ANY || record.record_type() == asked;
     let mut records: Vec<_> = records.filter(is_wanted).collect();
     if records.is_empty() {
-        response.add_authority(Record::from_rdata(full_name(""), TTL, authority(table)));
+        response.add_authority(Record::from_rdata(full_name(""), TTL, soa_record(table)));
         return;
     }
     records.truncate(RECORDS_MAX);
     let cells: BTreeSet<IpAddr> = records.iter().filter_map(cell_of).collect();
     for address in cells.into_iter().take(RECORDS_MAX - records.len()) {
-        response.add_additional(Record::from_rdata(name_of(address), TTL, data_of(address)));
+        response.add_additional(Record::from_rdata(name_of(address), TTL, address_record(address)));
     }
     response.answers = records;
 }
@@ -80,13 +80,13 @@ fn labels_of(question: &Query) -> Vec<String> {
 }
 
 /// The data under a name, which is without the zone. `None` if there is no such name.
-fn data(table: &EndpointTable, name: &[&str]) -> Option<Vec<RData>> {
+fn records_of(table: &EndpointTable, name: &[&str]) -> Option<Vec<RData>> {
     match name {
         // As in RFC 6303, the zone is the name of its own server.
-        [] => Some(vec![authority(table), RData::NS(NS(full_name("")))]),
+        [] => Some(vec![soa_record(table), RData::NS(NS(full_name("")))]),
         // An LRP with such a name must not get the calls for a cell.
         [name] => match address_in(name) {
-            Some(address) => Some(vec![data_of(address)]),
+            Some(address) => Some(vec![address_record(address)]),
             None => table.list(name).map(|list| cells(table, list)),
         },
         ["_tcp", name] => table.list(name).map(|_| vec![]),
@@ -100,7 +100,7 @@ fn data(table: &EndpointTable, name: &[&str]) -> Option<Vec<RData>> {
                 None => endpoint.is_first,
                 Some(port) => endpoint.port.container_port == port,
             };
-            Some(table.endpoints(list).filter(is_wanted).filter_map(service).collect())
+            Some(table.endpoints(list).filter(is_wanted).filter_map(srv_record).collect())
         }
         _ => None,
     }
@@ -109,11 +109,11 @@ fn data(table: &EndpointTable, name: &[&str]) -> Option<Vec<RData>> {
 /// The addresses of the cells with healthy instances, each once.
 fn cells(table: &EndpointTable, list: &List) -> Vec<RData> {
     let addresses = table.endpoints(list).filter_map(|endpoint| endpoint.address.parse().ok());
-    addresses.collect::<BTreeSet<IpAddr>>().into_iter().map(data_of).collect()
+    addresses.collect::<BTreeSet<IpAddr>>().into_iter().map(address_record).collect()
 }
 
 /// `None` if the cell has an address that DNS cannot express.
-fn service(endpoint: Endpoint<'_>) -> Option<RData> {
+fn srv_record(endpoint: Endpoint<'_>) -> Option<RData> {
     let cell = match endpoint.address.parse() {
         Ok(address) => name_of(address),
         // The cell has a name of its own.
@@ -140,14 +140,14 @@ fn address_in(label: &str) -> Option<IpAddr> {
     parsed.or_else(|_| text.replace('-', ":").parse().map(IpAddr::V6)).ok()
 }
 
-fn data_of(address: IpAddr) -> RData {
+fn address_record(address: IpAddr) -> RData {
     match address.to_canonical() {
         IpAddr::V4(address) => RData::A(A(address)),
         IpAddr::V6(address) => RData::AAAA(AAAA(address)),
     }
 }
 
-fn authority(table: &EndpointTable) -> RData {
+fn soa_record(table: &EndpointTable) -> RData {
     // Serial numbers start again after the last one.
     let serial = table.index() as u32;
     let server = full_name("");

@@ -56,7 +56,9 @@ impl Gateway {
         }
         let (worker, request, time_max) = CALL_WORKER.read_request(message)?;
         let shared = Arc::clone(&self.0);
-        Some(async move { CALL_WORKER.reply(&shared.call_own(worker, request, time_max).await) }.boxed())
+        Some(
+            async move { CALL_WORKER.reply(&shared.call_connected(worker, request, time_max).await) }.boxed(),
+        )
     }
 }
 
@@ -80,7 +82,7 @@ impl Transport for WithWorkers {
         async move {
             let reply =
                 timeout(deadline, shared.call(node, (request.number, request.content), deadline)).await;
-            match reply.unwrap_or_else(|_| Err(late(deadline))) {
+            match reply.unwrap_or_else(|_| Err(timed_out(deadline))) {
                 Ok((number, content)) => Ok(PeerReply::Application(Opaque { number, content })),
                 Err(CallError::Failed(reason)) => Ok(PeerReply::Failed(reason)),
                 Err(CallError::Unreachable(reason)) => Err(PeerError::Unreachable { node, reason }),
@@ -102,16 +104,16 @@ impl GatewayState {
         request: NumberedPayload,
         time_max: Duration,
     ) -> Result<NumberedPayload, CallError> {
-        let gateway = self.find(worker, time_max).await?;
+        let gateway = self.find_gateway(worker, time_max).await?;
         if gateway == self.parts.cluster.node_id() {
-            return self.call_own(worker, request, time_max).await;
+            return self.call_connected(worker, request, time_max).await;
         }
         let reply = CALL_WORKER.call(&*self.parts.transport, gateway, &(worker, request, time_max), time_max);
         reply.await.map_err(|reason| CallError::NoResponse(format!("its server fails: {reason}")))?
     }
 
     /// The gateway of a worker.
-    async fn find(&self, worker: NodeId, time_max: Duration) -> Result<NodeId, RelayError> {
+    async fn find_gateway(&self, worker: NodeId, time_max: Duration) -> Result<NodeId, RelayError> {
         let me = self.parts.cluster.node_id();
         if self.sessions.get(worker).is_some() {
             return Ok(me);
@@ -132,7 +134,7 @@ impl GatewayState {
     }
 
     /// Calls a worker of this gateway.
-    async fn call_own(
+    async fn call_connected(
         &self,
         worker: NodeId,
         request: NumberedPayload,
@@ -142,7 +144,7 @@ impl GatewayState {
         let session = self.sessions.get(worker).ok_or(RelayError::NotConnected)?;
         session.post(|mail| mail.calls.push(Call { request, time_max, reply }));
         drop(session);
-        match timeout(time_max, replied).await.map_err(|_| late(time_max))? {
+        match timeout(time_max, replied).await.map_err(|_| timed_out(time_max))? {
             Ok(reply) => reply.map_err(CallError::Failed),
             Err(_dropped) => Err(CallError::NoResponse("its connection has ended".to_owned())),
         }
@@ -155,6 +157,6 @@ impl From<RelayError> for CallError {
     }
 }
 
-fn late(time_max: Duration) -> CallError {
+fn timed_out(time_max: Duration) -> CallError {
     CallError::NoResponse(format!("no reply within {:.1} s", time_max.as_secs_f64()))
 }

@@ -121,10 +121,10 @@ impl Queue {
 
 pub(super) async fn run(shared: Arc<GatewayState>) {
     loop {
-        // If a batch fails, the workers in `gone` only get more patience.
+        // `gone` is not sent again if the batch fails. The leader then only waits longer for those workers.
         let (gone, waiting) = shared.queue.next().await;
         let pause = sleep(shared.roster.timing().heartbeat / BATCHES);
-        let relayed = match shared.check_current() {
+        let relayed = match shared.check_state_is_fresh() {
             Ok(()) => Ok(shared.ask_leader(shared.batch(gone, &waiting)).await),
             Err(closure) => Err(closure),
         };

@@ -175,7 +175,7 @@ impl Gateway {
 
 impl GatewayState {
     async fn identify(&self, key: KeyHash) -> Result<NodeId, Closure> {
-        self.check_current()?;
+        self.check_state_is_fresh()?;
         let mut view = self.parts.cluster.view();
         if view.state().workers.by_key(key).is_none() {
             // It may have joined through another server a moment ago.
@@ -189,7 +189,7 @@ impl GatewayState {
     }
 
     /// Fails if the state of this server is too old for assignments: a worker would miss stops.
-    fn check_current(&self) -> Result<(), Closure> {
+    fn check_state_is_fresh(&self) -> Result<(), Closure> {
         let age_max = self.parts.timing.lag_max().max(self.roster.timing().heartbeat);
         match self.parts.cluster.silence() {
             Some(age) if age <= age_max => Ok(()),

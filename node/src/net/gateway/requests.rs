@@ -152,7 +152,7 @@ impl GatewayState {
             Request::Report(report) => self.report(from, report).await,
             Request::Secret(name) => self.secret(from, &sent, &name).await,
             Request::Endpoints(name) => self.endpoints(from, &name),
-            Request::Blob(call) if self.may_call(from, &sent, &call) => {
+            Request::Blob(call) if self.may_access_blob(from, &sent, &call) => {
                 Ok(Response::Blob(self.parts.blobs.serve(call).await))
             }
             Request::Blob(_) => Ok(Response::Blob(Err(BlobError::NotAssigned))),
@@ -205,9 +205,9 @@ impl GatewayState {
 
     /// Whether a worker may make this call. It reads only the inputs and images of its work, and uploads only for tries
     /// with artifacts and for builds.
-    fn may_call(&self, from: Incarnation, sent: &Assignment, call: &BlobCall) -> bool {
+    fn may_access_blob(&self, from: Incarnation, sent: &Assignment, call: &BlobCall) -> bool {
         mutant!("any-blob-served", return true);
-        let assigned = trusted_with(self.parts.cluster.view().state(), from, sent);
+        let assigned = authorized_work(self.parts.cluster.view().state(), from, sent);
         let mut tries = assigned.tries.values();
         match call {
             BlobCall::Put { blob, .. } => {
@@ -229,7 +229,7 @@ impl GatewayState {
     ) -> Result<Response, String> {
         let view = self.parts.cluster.view();
         let state = view.state();
-        if !trusted_with(state, from, sent).has_secret(name) {
+        if !authorized_work(state, from, sent).has_secret(name) {
             return Err(format!("no work of worker {} uses the secret {name}", from.node));
         }
         Ok(Response::Secret(self.parts.secret_keys.reveal(state, name).await))
@@ -246,7 +246,7 @@ impl GatewayState {
 
 /// The work whose secrets and blobs a worker may use. The newest state decides, because a worker that does not read
 /// could keep an old assignment.
-fn trusted_with(state: &State, worker: Incarnation, sent: &Assignment) -> Assignment {
+fn authorized_work(state: &State, worker: Incarnation, sent: &Assignment) -> Assignment {
     let is_trusted = state.workers.get(worker.node).is_some_and(|worker| !worker.is_revoked);
     if is_trusted { sent.refreshed(state, worker) } else { Assignment::default() }
 }
