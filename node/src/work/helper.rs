@@ -90,13 +90,13 @@ pub(super) fn serve<R: DeserializeOwned>(run: impl FnOnce(R) -> ExitCode) -> Exi
 /// this, because it reports the start of its program instead.
 pub(super) fn serve_unreported<R: DeserializeOwned>(run: impl FnOnce(R) -> ExitCode) -> ExitCode {
     let request = serde_json::from_reader(io::stdin().lock());
-    // The error of a parser may quote a secret.
+    // The parse error is not printed, because it may quote a secret.
     request.map_or_else(|_| fail(1, "the helper process cannot read its request").into(), run)
 }
 
 /// Reports a failure, and returns the exit `code`.
 pub(super) fn fail(code: u8, reason: impl Display) -> u8 {
-    // Nobody may be reading.
+    // The write fails if nobody reads standard error any more.
     let _ = writeln!(io::stderr(), "{reason}");
     code
 }

@@ -13,14 +13,15 @@ const LATE: Duration = Duration::from_millis(20);
 /// Passes on every new end of the lease, until the store is gone. `lease` is the time since boot on
 /// CLOCK_BOOTTIME.
 ///
-/// The call itself sets a lease that is over. So a node runs no jobs before it has a lease, even if the
-/// cluster knows it already.
+/// The call itself sets an expired lease, before the future is polled. So a node runs no jobs before it has a
+/// lease, even if the cluster knows it already.
 pub fn follow(
     mut lease: watch::Receiver<Option<Duration>>,
     executor: Arc<dyn Executor>,
 ) -> impl Future<Output = ()> {
     if !capstan_model::mutant!("lease-unlimited-at-start") {
-        executor.renew_lease(BootTime(0));
+        let expired = BootTime(0);
+        executor.renew_lease(expired);
     }
     async move {
         loop {

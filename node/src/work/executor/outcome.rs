@@ -102,13 +102,13 @@ impl Outcome {
         result: Result<Option<ResultFile>, ResultError>,
     ) -> Self {
         let (exit, error) = exit_of(context, report.end);
-        let own_end = if report.end == End::Exited(0) { TryEnd::Complete } else { TryEnd::Failed };
+        let end_by_exit_status = if report.end == End::Exited(0) { TryEnd::Complete } else { TryEnd::Failed };
         let mut outcome = Self {
             exit,
             error: error.into(),
             stdout: report.stdout,
             stderr: report.stderr,
-            ..Self::plain(own_end, report.started_at, report.finished_at)
+            ..Self::plain(end_by_exit_status, report.started_at, report.finished_at)
         };
         let mut says_complete = matches!(&result, Ok(Some(result)) if result.state == Some(TryEnd::Complete));
         match result {
@@ -122,7 +122,7 @@ impl Outcome {
         mutant!("stopped-taken-for-complete", says_complete |= outcome.end == TryEnd::Complete);
         match report.cut {
             Some(KillReason::Stopped) if says_complete => {}
-            cut => outcome.apply_cut(context, cut),
+            reason => outcome.apply_kill_reason(context, reason),
         }
         outcome
     }
@@ -159,11 +159,13 @@ impl Outcome {
         [stdout, stderr].into_iter().flatten().collect()
     }
 
-    /// Whether a report with this limit drops output that no log has. The guardian logs the tries that it cuts itself.
+    /// Whether a report with this limit drops output that no log has. If the guardian has truncated a stream itself, it
+    /// has already written a log.
     pub fn needs_log(&self, stream_bytes_max: usize) -> bool {
         let streams = [&self.stdout, &self.stderr];
-        streams.iter().any(|stream| stream.bytes.len() > stream_bytes_max)
-            && streams.iter().all(|stream| stream.dropped == 0)
+        let exceeds_report = streams.iter().any(|stream| stream.bytes.len() > stream_bytes_max);
+        let is_logged_by_guardian = streams.iter().any(|stream| stream.dropped != 0);
+        exceeds_report && !is_logged_by_guardian
     }
 
     /// Adds a failure that came after the end of the process.
@@ -191,9 +193,9 @@ impl Outcome {
         self.created = CreateOutput { args: result.args, bytes: result.bytes, ..CreateOutput::default() };
     }
 
-    /// Replaces the end and the error if the guardian has stopped or killed the process. `cut` is its reason.
-    fn apply_cut(&mut self, context: &Context<'_>, cut: Option<KillReason>) {
-        let (end, error) = match cut {
+    /// Replaces the end and the error if the guardian has stopped or killed the process.
+    fn apply_kill_reason(&mut self, context: &Context<'_>, reason: Option<KillReason>) {
+        let (end, error) = match reason {
             None => return,
             Some(KillReason::Stopped) => (TryEnd::Stopped, None),
             Some(KillReason::Killed) => {

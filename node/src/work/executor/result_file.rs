@@ -149,8 +149,8 @@ fn json_map<'de, D: Deserializer<'de>>(deserializer: D) -> Result<JsonMap, D::Er
     let values = Option::<BTreeMap<Arc<str>, Box<RawValue>>>::deserialize(deserializer)?.unwrap_or_default();
     let keep = |(name, value): (Arc<str>, Box<RawValue>)| {
         let kept = JsonText::try_from(Arc::<str>::from(value.get()));
-        // The error ends with its place in the value. At the end of this message, serde_json would take that
-        // for the place in the file.
+        // The error ends with a line and column within the value. It must not come last in this message, or serde_json
+        // would take that for the position in the file.
         let kept = kept.map_err(|error| D::Error::custom(format!("{error} in the value of {name}")))?;
         Ok((name, kept))
     };

@@ -64,9 +64,9 @@ pub struct Images {
     pub(crate) networks: NetworkFiles,
     pub(crate) pulls: Pulls,
     pub(crate) socket: ImageSocket,
-    /// The turn of [`Self::discard`]. It comes after the trial, because a starting node ends each process of its
-    /// guardian that it does not know.
-    discarding: Semaphore,
+    /// Lets one [`Self::discard`] run at a time. It has no permit until the trial container has run, because a starting
+    /// node ends each process of its guardian that it does not know.
+    discard_permit: Semaphore,
     cluster_dns: Option<(SocketAddr, String)>,
     link_local: bool,
     pub(crate) uses_slirp: bool,
@@ -96,7 +96,7 @@ impl Images {
             networks,
             pulls: Pulls::default(),
             socket,
-            discarding: Semaphore::new(0),
+            discard_permit: Semaphore::new(0),
             cluster_dns,
             link_local: settings.link_local,
             uses_slirp: settings.slirp4netns,
@@ -163,13 +163,13 @@ impl Images {
     /// Checks that this machine can run containers, and creates the store. The error has the remedy.
     pub(crate) async fn try_out(&self) -> Result<(), ProgramFailed> {
         self.run(capstan_container::trial(self.store.dir.join("trial"), self.uses_slirp), TRIAL_MAX).await?;
-        self.discarding.add_permits(1);
+        self.discard_permit.add_permits(1);
         Ok(())
     }
 
     /// The present digest of a tag, or the configuration of an image.
     pub(crate) async fn resolve(&self, query: ImageQuery, image: String) -> Result<String, ResolveError> {
-        // The caller's message names the image.
+        // The prefix is removed from errors, because the caller's message already names the image.
         let store = self.store.clone();
         let (prefix, request) = match query {
             ImageQuery::Digest => {
@@ -195,7 +195,7 @@ impl Images {
     }
 
     /// Gives the work user the files of a directory, unless a container still uses it.
-    pub(crate) async fn take_back(&self, dir: PathBuf) -> io::Result<()> {
+    pub(crate) async fn reclaim_files(&self, dir: PathBuf) -> io::Result<()> {
         let checked_dir = dir.clone();
         let may_have_container_files = spawn_blocking(move || is_lent(&checked_dir)).await?;
         if may_have_container_files {
@@ -207,7 +207,7 @@ impl Images {
 
     /// As [`Self::remove`], for the background: one directory at a time.
     pub(crate) async fn discard(self: Arc<Self>, dir: PathBuf) {
-        let _turn = self.discarding.acquire().await;
+        let _permit = self.discard_permit.acquire().await;
         if let Err(error) = self.remove(dir).await {
             tracing::warn!(%error, "cannot remove the files of a container");
         }

@@ -118,7 +118,8 @@ impl NetworkFiles {
     pub(crate) async fn prepare_start(&self) -> io::Result<()> {
         let Err(error) = self.refresh().await else { return Ok(()) };
         let policy = self.link.get().and_then(|link| link.network_policy()).unwrap_or_default();
-        let may_need_filter = policy.scopes.values().any(|scope| scope.restricts(true));
+        let may_have_diego_rules = true;
+        let may_need_filter = policy.scopes.values().any(|scope| scope.restricts(may_have_diego_rules));
         if may_need_filter {
             return Err(io::Error::new(error.kind(), format!("cannot write the network policy: {error}")));
         }
@@ -159,12 +160,13 @@ fn update(written: &mut WrittenFiles, directory: &Path, link: &dyn Link) -> io::
     let networks = link.networks();
     for (network, members) in &networks {
         if written.networks.get(network) != Some(members) {
-            replace(network, serde_json::to_vec(&file_of(members))?)?;
+            replace(network, serde_json::to_vec(&network_file(members))?)?;
             written.networks.insert(Arc::clone(network), Arc::clone(members));
         }
     }
-    // A worker's assignment lacks the networks of instances that stop, or that wait for the announcement of the cell.
-    // The same holds for steps before their adoption.
+    // Removes no files while the assignment may lack networks that are still in use. On a worker, it lacks those of
+    // instances until the cell has announced itself, those of steps until their adoption, and those of instances
+    // that are stopping.
     if !assignment.status.is_cell || assignment.status.adoption == Some(Adoption::Required) {
         return Ok(());
     }
@@ -175,7 +177,8 @@ fn update(written: &mut WrittenFiles, directory: &Path, link: &dyn Link) -> io::
         for entry in fs::read_dir(directory)? {
             let entry = entry?;
             let name = entry.file_name().to_string_lossy().into_owned();
-            if !written.networks.contains_key(&*name) && ![POLICY, PLAIN_GUESTS].contains(&&*name) {
+            let is_in_use = written.networks.contains_key(&*name) || [POLICY, PLAIN_GUESTS].contains(&&*name);
+            if !is_in_use {
                 fs::remove_file(entry.path())?;
             }
         }
@@ -184,7 +187,7 @@ fn update(written: &mut WrittenFiles, directory: &Path, link: &dyn Link) -> io::
 }
 
 /// Builds the file of a network: the tunnel ports that serve each name, and each instance with all its names.
-fn file_of(members: &Members) -> NetworkFile {
+fn network_file(members: &Members) -> NetworkFile {
     let tunnel_port = |Peer { address, tunnel_port, .. }: &Peer| {
         let actual::TunnelPort { port, token, secret } = *tunnel_port;
         Some(TunnelPort { address: address.parse().ok()?, port, token, secret })

@@ -37,7 +37,7 @@ impl Environment {
     /// first of these, unless the definition sets it.
     pub fn of_process(&self, own: &[EnvVar]) -> Vec<(String, String)> {
         let mut variables = self.identity.as_ref().map(Identity::variables).unwrap_or_default();
-        variables.extend(self.ports.first().map(|first| ("PORT".to_owned(), self.listened_on(first))));
+        variables.extend(self.ports.first().map(|first| ("PORT".to_owned(), self.listen_port(first))));
         variables.extend(self.env.iter().map(pair));
         variables.extend(self.in_container(own));
         variables
@@ -53,8 +53,10 @@ impl Environment {
         Self { inside: address.or(self.inside), ..self.clone() }
     }
 
-    fn listened_on(&self, port: &PortMapping) -> String {
-        if self.inside.is_some() { port.container } else { port.host }.to_string()
+    fn listen_port(&self, port: &PortMapping) -> String {
+        let has_own_network = self.inside.is_some();
+        let number = if has_own_network { port.container } else { port.host };
+        number.to_string()
     }
 
     fn network(&self) -> Vec<(String, String)> {
@@ -73,9 +75,9 @@ impl Environment {
             ("CF_INSTANCE_ADDR".to_owned(), address),
             ("CF_INSTANCE_PORTS".to_owned(), format!("[{}]", ports.join(","))),
         ];
-        let single =
-            |port: &PortMapping| (format!("CAPSTAN_PORT_{}", port.container), self.listened_on(port));
-        variables.extend(self.ports.iter().map(single));
+        let port_variable =
+            |port: &PortMapping| (format!("CAPSTAN_PORT_{}", port.container), self.listen_port(port));
+        variables.extend(self.ports.iter().map(port_variable));
         variables
     }
 }

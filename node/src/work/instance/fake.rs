@@ -234,7 +234,7 @@ impl Driver for Fake {
             if Instant::now() < ends_at {
                 tokio::select! {
                     () = sleep_until(ends_at) => {}
-                    never = scope.runs() => match never {},
+                    never = scope.end_replay_and_wait_forever() => match never {},
                 }
             }
             fetched

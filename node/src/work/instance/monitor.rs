@@ -64,7 +64,7 @@ impl Monitor<'_> {
     /// this never succeeds. Calls `healthy` after the first successful check. The output of a check goes to
     /// the output of the instance if that check ends the instance, or has a new reason to hold up its start.
     pub async fn watch(&self, driver: &dyn Driver, scope: Scope, healthy: impl FnOnce()) -> ActionResult {
-        let start_by = self.start_by(driver, &scope).await;
+        let start_deadline = self.start_deadline(driver, &scope).await;
         // `None` once the instance has been healthy.
         let mut on_first_success = if self.was_healthy { None } else { Some(healthy) };
         let mut wait = if self.was_healthy { Duration::ZERO } else { UNHEALTHY_INTERVAL };
@@ -79,12 +79,12 @@ impl Monitor<'_> {
             }
             let begun = Instant::now();
             let held = HeldOutput::default();
-            let result = self.check(driver, scope.clone().holding(held.clone())).await;
+            let result = self.check(driver, scope.clone().for_health_check(held.clone())).await;
             if scope.is_cancelled() {
                 return Err(ActionFailure::cancelled());
             }
             let has_been_healthy = on_first_success.is_none();
-            let is_start_overdue = start_by.is_some_and(|deadline| begun >= deadline);
+            let is_start_overdue = start_deadline.is_some_and(|deadline| begun >= deadline);
             match result {
                 Ok(()) => {
                     failures = 0;
@@ -96,13 +96,13 @@ impl Monitor<'_> {
                 Err(failure) if has_been_healthy => {
                     failures += 1;
                     if failures >= self.check.failures_max() {
-                        show(driver, &scope, &held);
+                        print_check_output(driver, &scope, &held);
                         scope.say(driver, Stream::Stdout, "Container became unhealthy\n", "unhealthy");
                         return Err(failure);
                     }
                 }
                 Err(failure) if is_start_overdue => {
-                    show(driver, &scope, &held);
+                    print_check_output(driver, &scope, &held);
                     let waited = go_duration::format(i64::from(self.start_timeout_secs) * 1_000_000_000);
                     let text = format!("Timed out after {waited}: health check never passed.\n");
                     scope.say(driver, Stream::Stderr, &text, "late");
@@ -126,7 +126,7 @@ impl Monitor<'_> {
 
     /// The time by which a check must have succeeded. It counts from the first start of the monitor, so a
     /// restart of the node does not extend it.
-    async fn start_by(&self, driver: &dyn Driver, scope: &Scope) -> Option<Instant> {
+    async fn start_deadline(&self, driver: &dyn Driver, scope: &Scope) -> Option<Instant> {
         if self.start_timeout_secs == 0 {
             return None;
         }
@@ -196,8 +196,8 @@ async fn call(driver: &dyn Driver, health: &Health, scope: &Scope) -> ActionResu
         answered = timeout(CALL_MAX, driver.check(health)) => answered,
     };
     match answered {
-        Ok(checked) => checked.or_else(|error| unhealthy(scope, &error.to_string())),
-        Err(_) => unhealthy(scope, &format!("no response within {} s", CALL_MAX.as_secs())),
+        Ok(checked) => checked.or_else(|error| fail_as_unhealthy(scope, &error.to_string())),
+        Err(_) => fail_as_unhealthy(scope, &format!("no response within {} s", CALL_MAX.as_secs())),
     }
 }
 
@@ -207,7 +207,7 @@ async fn call_ports(driver: &dyn Driver, calls: &[PortCall], scope: &Scope) -> A
         () = scope.cancelled() => return Err(ActionFailure::cancelled()),
         checked = try_join_all(calls.iter().map(|call| driver.check_port(call))) => checked,
     };
-    checked.map(drop).or_else(|error| unhealthy(scope, &error.to_string()))
+    checked.map(drop).or_else(|error| fail_as_unhealthy(scope, &error.to_string()))
 }
 
 /// Runs a health command. After its time limit, it is killed with its process group.
@@ -233,16 +233,16 @@ async fn run(driver: &dyn Driver, process: Process, limit: Duration, scope: &Sco
             format!("{path} timed out after {}", humantime::format_duration(limit))
         }
     };
-    unhealthy(scope, &failure)
+    fail_as_unhealthy(scope, &failure)
 }
 
-fn unhealthy(scope: &Scope, reason: &str) -> ActionResult {
+fn fail_as_unhealthy(scope: &Scope, reason: &str) -> ActionResult {
     let text = format!("unhealthy: {reason}");
     scope.hold(text.as_bytes());
     Err(ActionFailure::quotable(text))
 }
 
-fn show(driver: &dyn Driver, scope: &Scope, held: &HeldOutput) {
+fn print_check_output(driver: &dyn Driver, scope: &Scope, held: &HeldOutput) {
     scope.say(driver, Stream::Stderr, &format!("{}\n", held.text()), "check");
 }
 

@@ -119,7 +119,8 @@ impl Pauses {
     pub(crate) async fn await_no_pause(&self) -> PauseCount {
         let mut states = self.0.subscribe();
         // The wait cannot fail, because `self` keeps the channel open.
-        PauseCount(states.wait_for(|state| state.paused.is_none()).await.map_or(0, |state| state.count))
+        let count = states.wait_for(|state| state.paused.is_none()).await.map_or(0, |state| state.count);
+        PauseCount(count)
     }
 
     pub(crate) fn has_paused_since(&self, before: PauseCount) -> bool {

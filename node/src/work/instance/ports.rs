@@ -93,7 +93,7 @@ impl HostPorts {
             if hosts.len() == containers.len() {
                 break;
             }
-            if let Some(port) = pool.look_at_next() {
+            if let Some(port) = pool.try_next_port() {
                 hosts.push(port);
             }
         }
@@ -128,7 +128,7 @@ impl HostPorts {
 impl Pool {
     /// Advances to the next port of the range, wrapping around. Returns the port that it has passed, if that is
     /// free.
-    fn look_at_next(&mut self) -> Option<u16> {
+    fn try_next_port(&mut self) -> Option<u16> {
         let port = self.next;
         self.next = if port == *self.range.end() { *self.range.start() } else { port + 1 };
         let is_free = !self.taken.contains(&port) && (self.is_free)(SocketAddr::new(self.address, port));

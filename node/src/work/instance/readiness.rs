@@ -37,17 +37,17 @@ impl Readiness {
     }
 
     /// Notes that a program was executed.
-    pub(super) fn executed(&self) {
-        self.happened(|awaited| &mut awaited.program);
+    pub(super) fn note_executed(&self) {
+        self.clear_pending(|awaited| &mut awaited.program);
     }
 
     /// Notes that a check has succeeded, or that the instance has none.
-    pub(super) fn healthy(&self) {
-        self.happened(|awaited| &mut awaited.check);
+    pub(super) fn note_healthy(&self) {
+        self.clear_pending(|awaited| &mut awaited.check);
     }
 
     /// Clears the flag that `pending_flag` selects. Sends [`Observation::Running`] if it was the last one.
-    fn happened(&self, pending_flag: impl FnOnce(&mut PendingSignals) -> &mut bool) {
+    fn clear_pending(&self, pending_flag: impl FnOnce(&mut PendingSignals) -> &mut bool) {
         let mut awaited = self.awaited.lock().expect("no holder panics");
         let was_awaited = std::mem::take(pending_flag(&mut awaited));
         if was_awaited && !awaited.program && !awaited.check {

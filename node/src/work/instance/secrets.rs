@@ -73,7 +73,7 @@ impl Secrets {
     }
 
     /// The value of a variable for a header, without the line ending of the file that it came from.
-    pub(super) fn in_header(&self, variable: &str) -> Option<String> {
+    pub(super) fn header_value(&self, variable: &str) -> Option<String> {
         let value = match self.values.variables.get(variable) {
             Some(value) => value.as_str(),
             // A restarted node may only be repeating a step that has long ended.

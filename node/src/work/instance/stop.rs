@@ -34,18 +34,18 @@ impl From<&AssignedInstance> for StopRules {
     }
 }
 
-/// Cancels all steps of `scope` when `stop` is cancelled and the time of `after` has passed. Never completes.
-pub(super) async fn pass_on(
+/// Cancels all steps of `scope` when `stop` is cancelled and `drain_delay` has passed. Never completes.
+pub(super) async fn cancel_on_stop(
     stop: &CancellationToken,
     scope: &Scope,
-    after: impl Fn() -> Duration,
+    drain_delay: impl Fn() -> Duration,
 ) -> Infallible {
     stop.cancelled().await;
     // The steps must know their processes, so that these get SIGTERM and not only SIGKILL.
     scope.replay_ended().await;
-    let after = after();
-    if !after.is_zero() {
-        sleep(after).await;
+    let delay = drain_delay();
+    if !delay.is_zero() {
+        sleep(delay).await;
     }
     scope.cancel();
     pending().await

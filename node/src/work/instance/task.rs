@@ -9,7 +9,7 @@ use super::{
     actions::{ActionFailure, Scope, perform, user_of},
     driver::{Driver, FileReader, OutputEvent, ProcessEnd, StepId, Stream},
     run::{StartPermission, bounded, open, prepare, say_creating, scope_of},
-    stop::pass_on,
+    stop::cancel_on_stop,
 };
 
 /// The reason if the result cannot be read or is too large.
@@ -30,12 +30,12 @@ impl TaskRun {
     ///
     /// Dropping this early ends nothing, so that the next incarnation of the node can continue the task.
     /// Other callers have to call [`Driver::close`] then.
-    pub async fn finish(self, clearance: StartPermission) -> Option<TaskResult> {
+    pub async fn finish(self, permission: StartPermission) -> Option<TaskResult> {
         let scope = scope_of(&self.definition.log_source, self.continues);
         if !self.continues {
             say_creating(&*self.driver, &self.definition.log_source);
         }
-        let ended = match open(&*self.driver, clearance).await {
+        let ended = match open(&*self.driver, permission).await {
             Err(reason) => {
                 scope.say(&*self.driver, Stream::Stderr, "Failed to create container\n", "failed");
                 Err(ActionFailure::plain(format!("failed to initialize container: {reason}")))
@@ -59,15 +59,15 @@ impl TaskRun {
         scope.report(&*self.driver, OutputEvent::Created, "Successfully created container\n");
         tokio::select! {
             biased;
-            never = pass_on(&self.stop, scope, || Duration::ZERO) => match never {},
+            never = cancel_on_stop(&self.stop, scope, || Duration::ZERO) => match never {},
             result = self.run_steps(scope) => result,
         }
     }
 
     async fn run_steps(&self, scope: &Scope) -> Result<String, ActionFailure> {
         prepare(&*self.driver, scope).await?;
-        let acting = scope.at(StepId::ROOT.named("action"));
-        perform(&*self.driver, &self.definition.action, acting).await?;
+        let action_scope = scope.at(StepId::ROOT.named("action"));
+        perform(&*self.driver, &self.definition.action, action_scope).await?;
         match &*self.definition.result_file {
             "" => Ok(String::new()),
             file => self.read(file).await.ok_or_else(|| ActionFailure::plain(NO_RESULT)),

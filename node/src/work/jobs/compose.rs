@@ -76,7 +76,7 @@ impl JobType for ComposeJob {
         };
         Run::Process(StartSpec {
             args: Subcommand::Compose.args(),
-            // The scratch directory is deleted even after a stop.
+            // Temporary files go to the scratch directory, which is deleted even after a stop.
             env: vec![("TMPDIR".to_owned(), "..".to_owned())],
             is_trusted: api_config.is_some(),
             stdin: helper::encode(&Input {
@@ -110,6 +110,7 @@ fn run(input: &Input) -> Result<(), Box<dyn std::error::Error>> {
     // The file of the outputs is in the scratch directory.
     let outputs = PathBuf::from(env::var_os(OUTPUT).ok_or("only a compose step can use this job type")?);
     let Some(api_config) = &input.api_config else {
+        // Only the job that deploys has an API configuration. This is the one that packs the files.
         return Ok(step.pack(&top, &outputs.with_file_name(PACKED), &mut io::stderr())?);
     };
     let client = &api_config.client()?;

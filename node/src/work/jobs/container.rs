@@ -59,7 +59,7 @@ impl Containers for Images {
     }
 
     fn reclaim(&self, dir: PathBuf) -> BoxFuture<'_, io::Result<()>> {
-        self.take_back(dir).boxed()
+        self.reclaim_files(dir).boxed()
     }
 }
 

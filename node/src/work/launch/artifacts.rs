@@ -59,23 +59,26 @@ pub(super) fn pack(launch: &JobLaunch, scratch: &Path, top: &Path) -> Result<(),
         return Ok(());
     }
     if launch.container.is_some() {
-        // The files of containers may be closed to the work user.
+        // Outside this namespace, the work user may be unable to read the files of containers.
         enter_launcher_namespace().map_err(ArchiveError::Io)?;
     }
     let mut selection = Selection::new(&launch.artifacts);
-    let mut lone_link = None;
+    let mut link_without_target = None;
     // A second selection checks links, so that this does not mark any pattern of the first as matched.
     let mut link_selection = Selection::new(&launch.artifacts);
     let top = &top.canonicalize().map_err(ArchiveError::Io)?;
     let mut select = |path: &Path| {
         let is_taken = selection.select(&path.to_string_lossy());
-        if is_taken == Some(true) && lone_link.is_none() && is_lone_link(&mut link_selection, top, path) {
-            lone_link = Some(path.display().to_string());
+        if is_taken == Some(true)
+            && link_without_target.is_none()
+            && is_link_without_target(&mut link_selection, top, path)
+        {
+            link_without_target = Some(path.display().to_string());
         }
         is_taken
     };
     write_archive(&mut select, top, &scratch.join(PACKED))?;
-    if let Some(link) = lone_link {
+    if let Some(link) = link_without_target {
         return Err(TransferError::ThroughLink(link));
     }
     if let Some(pattern) = selection.unmatched.first() {
@@ -91,7 +94,7 @@ fn write_archive(
     top: &Path,
     to: &Path,
 ) -> Result<(), ArchiveError> {
-    // The node has another user. No third one can enter the scratch directory.
+    // Readable by all, because the node runs as another user. No third user can enter the scratch directory.
     let mut draft = DraftFile::create(to.with_extension("part"), 0o644, &[])?.ignore_umask()?;
     let (entries, skipped) = Packer::pack(top, &[top, Path::new(WORK)], select, &mut draft.file)?;
     if entries > 0 {
@@ -101,7 +104,7 @@ fn write_archive(
 }
 
 /// Whether a selected path is a link that comes without its directory and without its target.
-fn is_lone_link(selection: &mut Selection<'_>, top: &Path, path: &Path) -> bool {
+fn is_link_without_target(selection: &mut Selection<'_>, top: &Path, path: &Path) -> bool {
     let mut is_selected = |path: &Path| selection.select(&path.to_string_lossy()) == Some(true);
     let link = top.join(path);
     if path.parent().is_some_and(&mut is_selected) || !link.is_symlink() {

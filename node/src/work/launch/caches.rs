@@ -47,7 +47,7 @@ pub(super) struct TakenCache<'a> {
     /// The top directory of the step.
     top: File,
     /// All steps that use this path in a workspace have a shared lock on it.
-    users: Option<File>,
+    workspace_lock: Option<File>,
     condition: CopyCondition,
 }
 
@@ -65,8 +65,9 @@ pub(super) enum CacheUse {
 impl CacheUse {
     pub(super) fn of(end: End, is_stopped: bool) -> Self {
         // Shells and containers report a signal as 128 plus its number.
+        const KILLED: u8 = 128 + 9;
         match (exit_code(end), is_stopped) {
-            (137, _) => Self::Abandoned,
+            (KILLED, _) => Self::Abandoned,
             (129..=192, _) | (_, true) => Self::Interrupted,
             (0, _) => Self::Succeeded,
             _ => Self::Failed,
@@ -75,7 +76,7 @@ impl CacheUse {
 
     /// The condition of a copy after this use. `None` if the copy must be dropped, so that a damaged one fails one
     /// try at most.
-    fn leaves(self, before: CopyCondition) -> Option<CopyCondition> {
+    fn condition_after(self, before: CopyCondition) -> Option<CopyCondition> {
         match (self, before) {
             (Self::Unused, _) => Some(before),
             (Self::Succeeded, _) | (Self::Failed, CopyCondition::Sound) => Some(CopyCondition::Sound),
@@ -98,13 +99,13 @@ pub(super) fn take<'a>(
 ) -> Result<Vec<TakenCache<'a>>, NoCache> {
     let Some(caches @ Caches { store, user, paths }) = &launch.caches else { return Ok(Vec::new()) };
     let take_one = |name: &'a str, path: &'a str| -> io::Result<_> {
-        let mut users = None;
+        let mut workspace_lock = None;
         if let Some(workspace) = &launch.workspace
             && !path.starts_with('/')
         {
             let lock_file = File::create(entry_for(Path::new(workspace), path))?;
             lock_file.lock_shared()?;
-            users = Some(lock_file);
+            workspace_lock = Some(lock_file);
         }
         let directory = entry_for(scratch, path);
         fs::create_dir(&directory)?;
@@ -117,7 +118,7 @@ pub(super) fn take<'a>(
             }
         };
         let top = File::open(top)?;
-        Ok(TakenCache { caches, name, path: Path::new(path), directory, top, users, condition })
+        Ok(TakenCache { caches, name, path: Path::new(path), directory, top, workspace_lock, condition })
     };
     let mut taken = Vec::new();
     for (name, path) in paths {
@@ -164,7 +165,7 @@ pub(super) fn mounts(launch: &JobLaunch, scratch: &Path) -> Vec<Bind> {
 /// Returns the caches that are still of use to the store. A failure is only printed, and does not fail the step.
 pub(super) fn save(caches: &[TakenCache<'_>], cache_use: CacheUse, masks: &Masks) {
     for cache in caches {
-        let condition = cache_use.leaves(cache.condition);
+        let condition = cache_use.condition_after(cache.condition);
         let condition = condition.ok_or_else(|| io::Error::other("an interrupted try may have damaged it"));
         if let Err(error) = condition.and_then(|condition| cache.save(condition)) {
             let error = masks.text(&error.to_string());
@@ -175,10 +176,10 @@ pub(super) fn save(caches: &[TakenCache<'_>], cache_use: CacheUse, masks: &Masks
 
 /// Explains two mistakes with relative paths, which only the end of the step shows.
 pub(super) fn print_hints(launch: &JobLaunch, top: &Path, end: End) {
-    let clones = || launch.command.join(" ").contains("git clone") && !top.join(".git").exists();
+    let has_clone_failed = || launch.command.join(" ").contains("git clone") && !top.join(".git").exists();
     let is_empty = |path: &str| fs::read_dir(top.join(path)).is_ok_and(|mut files| files.next().is_none());
     for path in relative_paths(launch) {
-        if end == End::Exited(GIT_FATAL) && clones() {
+        if end == End::Exited(GIT_FATAL) && has_clone_failed() {
             eprintln!(
                 "capstan: git clones only into an empty directory, and the cache at {path} exists from the start\n\
                  next: clone in an earlier step of a workspace, or use git init && git pull URL"
@@ -210,7 +211,7 @@ impl TakenCache<'_> {
         if self.path.is_relative() {
             files.set_file_name("saved");
             let source = open_directory(&self.top, self.path)?;
-            match self.users.as_ref().map(File::try_lock) {
+            match self.workspace_lock.as_ref().map(File::try_lock) {
                 // Another step of the workspace still uses the cache.
                 Some(Err(TryLockError::WouldBlock)) => return Ok(()),
                 // Copies the files, because later steps of the workspace still need them.

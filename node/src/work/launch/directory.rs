@@ -46,15 +46,15 @@ pub(super) enum DirectoryError {
 /// Writes the files, and returns their directory.
 pub(super) fn prepare_top(launch: &JobLaunch, scratch: &Path) -> Result<PathBuf, DirectoryError> {
     let top = launch.workspace.as_ref().map_or(scratch, Path::new).join(WORK_DIRECTORY);
-    // Tells a deleted workspace from a new one.
-    let used = launch.workspace.as_ref().map(|workspace| Path::new(workspace).join("used"));
-    if !used.as_deref().is_some_and(Path::exists) {
+    // This marker file tells a workspace whose files a step has deleted from a new one.
+    let used_marker = launch.workspace.as_ref().map(|workspace| Path::new(workspace).join("used"));
+    if !used_marker.as_deref().is_some_and(Path::exists) {
         // Steps of a workspace may start side by side. The first complete directory wins.
         let new = scratch.join("new");
         write_files(launch, &new).map_err(DirectoryError::Write)?;
         rename_new(&new, &top).map_err(DirectoryError::Write)?;
-        if let Some(used) = used {
-            fs::write(used, "").map_err(DirectoryError::Write)?;
+        if let Some(used_marker) = used_marker {
+            fs::write(used_marker, "").map_err(DirectoryError::Write)?;
         }
     }
     if top.is_symlink() || !top.join(".").is_dir() {

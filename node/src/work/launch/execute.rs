@@ -19,8 +19,8 @@ pub(super) const STATUS: &str = "CAPSTAN_STATUS";
 const STATUS_PERIOD_MS: u16 = 500;
 /// A process that runs for this long after SIGTERM may get SIGKILL, which also ends its launcher.
 const HANGS_AFTER: Duration = Duration::from_secs(2);
-/// It goes to the log, because a timeout replaces the error of the try.
-const PACKING: &str =
+/// Printed to the log of the try, because a timeout replaces the error of the try.
+const PACKING_NOTICE: &str =
     "capstan: packing the artifacts of the stopped step; they are lost if SIGKILL comes first";
 
 /// How the process of a job ended, with the output and cache status that its launcher needs.
@@ -53,12 +53,12 @@ pub(super) fn execute(
         }
     };
     program.stdout_bytes_max = if keeps_stdout { JOB_DATA_BYTES_MAX + 1 } else { 0 };
-    program.stops_all = launch.container.is_none();
+    program.stops_descendants = launch.container.is_none();
     let mut status = String::new();
     let mut copied_at = Instant::now();
-    let mut lacks_archive = !launch.artifacts.is_empty();
+    let mut needs_packing = !launch.artifacts.is_empty();
     // Polls only while there is a status to mask, or an archive to pack if the program hangs.
-    while lacks_archive || !masks.is_empty() {
+    while needs_packing || !masks.is_empty() {
         let has_ended = program.poll(STATUS_PERIOD_MS.into())?.is_some();
         if has_ended {
             break;
@@ -67,9 +67,9 @@ pub(super) fn execute(
             copy_status(status_file, launch.variable(STATUS), &mut status, masks);
             copied_at = Instant::now();
         }
-        if lacks_archive && program.stopped_at.is_some_and(|at| at.elapsed() >= HANGS_AFTER) {
-            lacks_archive = false;
-            eprintln!("{PACKING}");
+        if needs_packing && program.stopped_at.is_some_and(|at| at.elapsed() >= HANGS_AFTER) {
+            needs_packing = false;
+            eprintln!("{PACKING_NOTICE}");
             if let Err(error) = artifacts::pack(launch, scratch, top) {
                 eprintln!("capstan: {}", masks.text(&error.to_string()));
             }
@@ -77,14 +77,17 @@ pub(super) fn execute(
     }
     let end = program.wait()?;
     // A daemon must not write to a cache that the next try has, or to the artifacts of a stopped one.
-    let must_be_alone = launch.caches.is_some() || program.stopped_at.is_some();
-    let kill_result = if must_be_alone { program.kill_descendants() } else { Ok(()) };
-    let is_in_use = kill_result.is_err();
-    let cache_use =
-        if is_in_use { CacheUse::Abandoned } else { CacheUse::of(end, program.stopped_at.is_some()) };
+    let must_kill_descendants = launch.caches.is_some() || program.stopped_at.is_some();
+    let kill_result = if must_kill_descendants { program.kill_descendants() } else { Ok(()) };
+    let may_have_survivors = kill_result.is_err();
+    let cache_use = if may_have_survivors {
+        CacheUse::Abandoned
+    } else {
+        CacheUse::of(end, program.stopped_at.is_some())
+    };
     program.flush()?;
-    if lacks_archive && program.stopped_at.is_some() {
-        eprintln!("{PACKING}");
+    if needs_packing && program.stopped_at.is_some() {
+        eprintln!("{PACKING_NOTICE}");
     }
     Ok(ExecutionResult { end, stdout: program.stdout, cache_use })
 }
@@ -96,7 +99,7 @@ fn copy_status(from: &Path, to: Option<&OsStr>, last: &mut String, masks: &Masks
     {
         let is_whole = status.chars().count() < STATUS_CHARS_MAX;
         // The try does not depend on its status.
-        let _ = fs::write(to, masks.take(&mut status.clone().into_bytes(), is_whole));
+        let _ = fs::write(to, masks.drain_masked(&mut status.clone().into_bytes(), is_whole));
         *last = status;
     }
 }

@@ -42,7 +42,7 @@ pub(super) fn command(
         words.insert(0, "sh".to_owned());
     }
     request.container.entrypoint = has_command.then_some(words);
-    // Process 1 gets no signal that it has no handler for, so a shell would ignore a stop.
+    // Adds an init, because process 1 gets no signal that it has no handler for. A shell would ignore a stop.
     request.container.init = true;
     request.step.umask = launch.umask;
     // The program of an image gets the stop signal of that image.
@@ -107,7 +107,7 @@ pub(super) fn command(
 
 /// Lets git in a host step accept a workspace whose files containers may own, and prints a note. While a container
 /// runs beside the step, the files of earlier containers still have their owners.
-pub(super) fn adapt_to_loan(command: &mut Command, launch: &JobLaunch, work: &Path) {
+pub(super) fn allow_git_in_lent_workspace(command: &mut Command, launch: &JobLaunch, work: &Path) {
     if launch.workspace.is_some() && is_lent(work) {
         eprintln!("capstan: {SHARING_NOTE}");
         let work = work.to_string_lossy();

@@ -35,7 +35,7 @@ use super::{
 use crate::work::helper;
 
 /// With the id of a process, the name of the directory with its secret files.
-const LINKS: &str = ".secrets-";
+const SECRETS_PREFIX: &str = ".secrets-";
 
 /// The request to the launcher (`capstan __launch`) to start a process of an instance or a task.
 #[derive(Serialize, Deserialize)]
@@ -52,12 +52,12 @@ pub struct InstanceLaunch {
 }
 
 pub(super) fn main(launch: &InstanceLaunch) -> ExitCode {
-    split(launch).unwrap_or_else(|error| helper::fail(EXIT_NOT_FOUND, error)).into()
+    fork_supervisor(launch).unwrap_or_else(|error| helper::fail(EXIT_NOT_FOUND, error)).into()
 }
 
 /// Forks into the stand-in and the supervisor. Returns the exit code in each of them.
 #[expect(unsafe_code, reason = "the second process needs the request, and the pipe of the keeper")]
-fn split(launch: &InstanceLaunch) -> io::Result<u8> {
+fn fork_supervisor(launch: &InstanceLaunch) -> io::Result<u8> {
     let start = StartReport::inherit()?;
     let (status, status_end) = io::pipe()?;
     SigSet::from(Signal::SIGTERM).thread_block()?;
@@ -65,7 +65,7 @@ fn split(launch: &InstanceLaunch) -> io::Result<u8> {
     match unsafe { fork() }? {
         ForkResult::Parent { child } => {
             drop((start, status_end));
-            stand_in(child, status)
+            run_stand_in(child, status)
         }
         ForkResult::Child => {
             if let Err(error) = supervise(launch, start, &status_end) {
@@ -77,8 +77,9 @@ fn split(launch: &InstanceLaunch) -> io::Result<u8> {
 }
 
 /// The oldest directory with secret files that this process can read.
-fn oldest_links() -> Option<PathBuf> {
-    let is_of_secrets = |entry: &fs::DirEntry| entry.file_name().to_string_lossy().starts_with(LINKS);
+fn oldest_secrets_directory() -> Option<PathBuf> {
+    let is_of_secrets =
+        |entry: &fs::DirEntry| entry.file_name().to_string_lossy().starts_with(SECRETS_PREFIX);
     let is_usable = |entry: &fs::DirEntry| {
         let Ok(links) = fs::read_dir(entry.path()) else { return false };
         links.flatten().any(|link| link.path().exists())
@@ -90,7 +91,7 @@ fn oldest_links() -> Option<PathBuf> {
 }
 
 /// Forwards SIGTERM to the supervisor, and returns the exit code that it writes to `status`.
-fn stand_in(supervisor: Pid, mut status: PipeReader) -> io::Result<u8> {
+fn run_stand_in(supervisor: Pid, mut status: PipeReader) -> io::Result<u8> {
     let forward = move || SigSet::from(Signal::SIGTERM).wait().and_then(|signal| kill(supervisor, signal));
     thread::Builder::new().spawn(move || while forward().is_ok() {})?;
     // If the supervisor dies, the kernel kills the program. Nothing is read then, so the code of SIGKILL stays.
@@ -110,14 +111,15 @@ fn supervise(launch: &InstanceLaunch, start: StartReport, mut status: &PipeWrite
     let stdin = launch.stdin.as_ref().map(|request| memory_file::with(request.as_bytes())).transpose()?;
     command.stdin(stdin.map_or_else(Stdio::null, Stdio::from));
     command.args(&launch.args).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let links = env::current_dir()?.join(format!("{LINKS}{}", process::id()));
-    // A killed process with the same id may have left them. They go with the instance at the latest.
+    let links = env::current_dir()?.join(format!("{SECRETS_PREFIX}{}", process::id()));
+    // A killed process with the same id may have left its links. A failed removal is ignored, because the directory of
+    // the instance is removed in the end.
     let remove_links = || drop(fs::remove_dir_all(&links));
     remove_links();
     let _files = launch.secrets.provide(&mut command, &links, launch.is_container).or_else(|error| {
         // On a full disk, a health check or a command of `capstan exec` uses the files of the instance's first process.
         remove_links();
-        command.env(SECRETS_DIRECTORY, oldest_links().ok_or(error)?);
+        command.env(SECRETS_DIRECTORY, oldest_secrets_directory().ok_or(error)?);
         io::Result::Ok(Vec::new())
     })?;
     let entered = if launch.directory.is_empty() { Ok(()) } else { env::set_current_dir(&launch.directory) };

@@ -159,6 +159,7 @@ impl JobLaunch {
 
 pub(super) fn main(launch: &JobLaunch) -> ExitCode {
     if launch.lacks_grace {
+        // Only prints the warning. The step still runs.
         helper::fail(0, NO_GRACE);
     }
     let masks = launch.masks();
@@ -203,7 +204,7 @@ fn run(launch: &JobLaunch, masks: &Masks) -> Result<ExitCode, Box<dyn std::error
             command.arg(&path);
         }
         command.args(args).current_dir(&directory);
-        in_image::adapt_to_loan(&mut command, launch, &top);
+        in_image::allow_git_in_lent_workspace(&mut command, launch, &top);
         command.envs(launch.env.iter().cloned()).envs(reports);
         command
     };
@@ -216,7 +217,7 @@ fn run(launch: &JobLaunch, masks: &Masks) -> Result<ExitCode, Box<dyn std::error
     caches::print_hints(launch, &top, end);
     let has_lent_caches = launch.lends_workspace() && caches::relative_paths(launch).next().is_some();
     if launch.build.is_some() || has_lent_caches {
-        // The work user could neither measure the layers, nor copy the files of a container.
+        // Outside this namespace, the work user could neither measure the layers, nor copy the files of a container.
         enter_launcher_namespace()?;
     }
     caches::save(&caches, cache_use, masks);
@@ -234,6 +235,7 @@ fn run(launch: &JobLaunch, masks: &Masks) -> Result<ExitCode, Box<dyn std::error
         data.extend(outputs::parse(&read(&output_file, "$CAPSTAN_OUTPUT")?)?);
         data = step.job_data(data, &stdout, masks)?;
     } else if launch.step.is_some() {
+        // A step passes on no job data unless it has succeeded and another step reads its outputs.
         data.clear();
     } else if let Some((name, _)) = data.iter().find(|(_, value)| masks.withhold_json(value) != **value) {
         let reason = format!("the job data '{name}' contains a secret; give later jobs the secret itself");

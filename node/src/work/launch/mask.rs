@@ -37,7 +37,9 @@ impl Masks {
     }
 
     pub fn text(&self, text: &str) -> String {
-        String::from_utf8_lossy(&self.take(&mut text.as_bytes().to_vec(), true)).into_owned()
+        let has_ended = true;
+        let masked = self.drain_masked(&mut text.as_bytes().to_vec(), has_ended);
+        String::from_utf8_lossy(&masked).into_owned()
     }
 
     /// Replaces the secrets in a value for later steps by [`WITHHELD`].
@@ -54,7 +56,7 @@ impl Masks {
 
     /// Takes bytes out of a stream's buffer, and masks them. Unless the stream has ended, an end that may be
     /// the beginning of a secret stays.
-    pub(crate) fn take(&self, buffer: &mut Vec<u8>, has_ended: bool) -> Vec<u8> {
+    pub(crate) fn drain_masked(&self, buffer: &mut Vec<u8>, has_ended: bool) -> Vec<u8> {
         let longest = self.patterns.iter().map(Vec::len).max().unwrap_or(0);
         // The first offset at or after `from` where an incomplete secret may begin, or else the end of the buffer.
         let find_held_start = |from: usize| {
@@ -62,7 +64,7 @@ impl Masks {
                 return buffer.len();
             }
             let mut starts = from.max(buffer.len().saturating_sub(longest))..buffer.len();
-            starts.find(|start| self.begins_with(&buffer[*start..])).unwrap_or(buffer.len())
+            starts.find(|start| self.is_prefix_of_secret(&buffer[*start..])).unwrap_or(buffer.len())
         };
         let mut masked = Vec::new();
         let mut copied = 0;
@@ -83,7 +85,7 @@ impl Masks {
     }
 
     /// Whether a longer pattern begins with these bytes.
-    fn begins_with(&self, bytes: &[u8]) -> bool {
+    fn is_prefix_of_secret(&self, bytes: &[u8]) -> bool {
         // The patterns are sorted, so only the first greater one needs a check.
         let first_greater = self.patterns.partition_point(|pattern| **pattern <= *bytes);
         self.patterns.get(first_greater).is_some_and(|pattern| pattern.starts_with(bytes))
@@ -106,9 +108,9 @@ mod tests {
             let mut masked = Vec::new();
             for piece in stream.chunks(size) {
                 buffer.extend(piece);
-                masked.extend(masks.take(&mut buffer, false));
+                masked.extend(masks.drain_masked(&mut buffer, false));
             }
-            masked.extend(masks.take(&mut buffer, true));
+            masked.extend(masks.drain_masked(&mut buffer, true));
             assert_eq!(
                 String::from_utf8(masked).unwrap(),
                 "a *** b *** c hunter2-lo short\n***! *** ***",
@@ -144,6 +146,6 @@ mod tests {
     #[test]
     fn output_without_a_secret_is_not_held_back() {
         let masks = Masks::new([&b"hunter2-long"[..]].into_iter());
-        assert_eq!(masks.take(&mut b"progress: 10 %".to_vec(), false), b"progress: 10 %");
+        assert_eq!(masks.drain_masked(&mut b"progress: 10 %".to_vec(), false), b"progress: 10 %");
     }
 }

@@ -38,6 +38,8 @@ use super::{JobLaunch, Masks};
 
 /// The signal that makes the helper kill the process group of its program.
 pub(super) const KILL_GROUP: Signal = Signal::SIGPWR;
+/// The index of standard output in the pipes and buffers of a [`Program`].
+const STDOUT: usize = 0;
 
 /// A running program that a launcher supervises.
 pub(crate) struct Program {
@@ -54,7 +56,7 @@ pub(crate) struct Program {
     /// When it got its first SIGTERM.
     pub(super) stopped_at: Option<Instant>,
     /// Whether a stop reaches more than its process group, and waits for all. A container does that by itself.
-    pub(super) stops_all: bool,
+    pub(super) stops_descendants: bool,
     end: Option<End>,
     has_descendants: bool,
 }
@@ -65,7 +67,7 @@ impl Program {
     #[expect(unsafe_code, reason = "`Command` can neither start a session nor unblock signals")]
     pub(crate) fn start(mut command: Command, masks: Masks) -> Result<Self, StartFailure> {
         let signals = handle_signals()?;
-        let lead = || {
+        let become_session_leader = || {
             setsid()?;
             if rustix::termios::isatty(rustix::stdio::stdin()) {
                 process::ioctl_tiocsctty(rustix::stdio::stdin())?;
@@ -73,8 +75,8 @@ impl Program {
             prctl::set_pdeathsig(Signal::SIGKILL)?;
             Ok(SigSet::empty().thread_set_mask()?)
         };
-        // SAFETY: `lead` only makes system calls.
-        let child = unsafe { command.pre_exec(lead) }.spawn();
+        // SAFETY: `become_session_leader` only makes system calls.
+        let child = unsafe { command.pre_exec(become_session_leader) }.spawn();
         let mut child = child.map_err(|error| why_not_started(&error, &command))?;
         let pipes = [child.stdout.take().map(OwnedFd::from), child.stderr.take().map(OwnedFd::from)];
         Ok(Self::new(Pid::from_raw(child.id().cast_signed()), signals, pipes, masks))
@@ -129,7 +131,7 @@ impl Program {
             stdout: Vec::new(),
             stdout_bytes_max: 0,
             stopped_at: None,
-            stops_all: false,
+            stops_descendants: false,
             end: None,
             has_descendants: true,
         }
@@ -150,8 +152,8 @@ impl Program {
     /// The end of the program; `None` while it runs. After a stop, also `None` while its descendants run, for up to
     /// `STOP_WAIT`: the tool below a script may need longer than its shell.
     fn outcome(&self) -> Option<End> {
-        let is_early = self.stopped_at.is_some_and(|at| at.elapsed() < STOP_WAIT);
-        let awaits_descendants = self.stops_all && is_early && self.has_descendants;
+        let is_within_stop_wait = self.stopped_at.is_some_and(|at| at.elapsed() < STOP_WAIT);
+        let awaits_descendants = self.stops_descendants && is_within_stop_wait && self.has_descendants;
         if awaits_descendants { None } else { self.end }
     }
 
@@ -159,11 +161,11 @@ impl Program {
     pub(super) fn poll(&mut self, timeout: PollTimeout) -> io::Result<Option<End>> {
         self.copy_output(timeout)?;
         while let Some(signal) = self.signals.read_signal()? {
-            // The group may have only processes of other users.
+            // Errors of `killpg` are ignored: it fails if the group has only processes of other users.
             match Signal::try_from(signal.ssi_signo.cast_signed())? {
                 Signal::SIGTERM if self.end.is_none() => {
                     self.stopped_at.get_or_insert_with(Instant::now);
-                    if self.stops_all {
+                    if self.stops_descendants {
                         terminate_all(self.pid);
                     } else {
                         _ = killpg(self.pid, Signal::SIGTERM);
@@ -200,7 +202,8 @@ impl Program {
 
     /// Writes the bytes that were held back.
     pub(super) fn flush(&mut self) -> io::Result<()> {
-        (0..2).try_for_each(|stream| self.write(stream, true))
+        let has_ended = true;
+        (0..2).try_for_each(|stream| self.write(stream, has_ended))
     }
 
     fn reap(&mut self) -> io::Result<()> {
@@ -240,9 +243,10 @@ impl Program {
             }
             let held = &mut self.held[stream];
             let count = pipe.take(rustix::io::ioctl_fionread(pipe)?).read_to_end(held)?;
-            if stream == 0 {
+            if stream == STDOUT {
                 let room = self.stdout_bytes_max - self.stdout.len();
-                self.stdout.extend(held[held.len() - count..].iter().take(room));
+                let new_bytes = &held[held.len() - count..];
+                self.stdout.extend(new_bytes.iter().take(room));
             }
             let has_ended = count == 0;
             if has_ended {
@@ -254,8 +258,8 @@ impl Program {
     }
 
     fn write(&mut self, stream: usize, has_ended: bool) -> io::Result<()> {
-        let to: &mut dyn Write = if stream == 0 { &mut io::stdout() } else { &mut io::stderr() };
-        to.write_all(&self.masks.take(&mut self.held[stream], has_ended))?;
+        let to: &mut dyn Write = if stream == STDOUT { &mut io::stdout() } else { &mut io::stderr() };
+        to.write_all(&self.masks.drain_masked(&mut self.held[stream], has_ended))?;
         to.flush()
     }
 }

@@ -14,21 +14,21 @@ pub(super) fn forms(value: &[u8]) -> BTreeSet<Vec<u8>> {
     let text = &*String::from_utf8_lossy(value);
     let json = serde_json::Value::from(text).to_string();
     let json = &json[1..json.len() - 1];
-    let mut forms = vec![text.to_owned(), json.to_owned(), in_url(value, "-._~", false)];
+    let mut forms = vec![text.to_owned(), json.to_owned(), percent_encode(value, "-._~", false)];
     if value.len() <= VARIED_BYTES_MAX {
-        // Python, PHP and Go.
-        let ascii = escape(json, |c| (!c.is_ascii()).then(|| in_utf16(c)));
+        // JSON as PHP, Python and Go write it.
+        let ascii = escape(json, |c| (!c.is_ascii()).then(|| unicode_escape(c)));
         forms.extend([
             ascii.replace('/', r"\/"),
             ascii,
-            escape(json, |c| "<>&".contains(c).then(|| in_utf16(c))),
+            escape(json, |c| "<>&".contains(c).then(|| unicode_escape(c))),
         ]);
-        // RFC 3986, Python, JavaScript and HTML forms.
+        // The characters that URL encoders leave as they are: RFC 3986, Python, JavaScript and HTML forms.
         for kept in ["-._~", "-._~/", "-._~!*'()", "-._*"] {
-            let encoded = [false, true].map(|is_lower| in_url(value, kept, is_lower));
+            let encoded = [false, true].map(|is_lower| percent_encode(value, kept, is_lower));
             forms.extend(encoded.into_iter().flat_map(|form| [form.replace("%20", "+"), form]));
         }
-        // A trace shows each of those in single quotes.
+        // A shell trace (`set -x`) shows each of the forms above in single quotes, and escapes the quotes inside.
         let traced =
             forms.iter().flat_map(|form| [r"'\''", r#"'"'"'"#].map(|quote| form.replace('\'', quote)));
         forms.extend(Vec::from_iter(traced));
@@ -36,7 +36,7 @@ pub(super) fn forms(value: &[u8]) -> BTreeSet<Vec<u8>> {
         for special in ["\"$\\`", " !\"$&'()*,;<>?[\\]^`{|}"] {
             forms.push(escape(text, |c| special.contains(c).then(|| format!("\\{c}"))));
         }
-        forms.extend([false, true].map(|is_ascii| escape(text, |c| in_ansi_c(c, is_ascii))));
+        forms.extend([false, true].map(|is_ascii| escape(text, |c| ansi_c_escape(c, is_ascii))));
     }
     forms.into_iter().map(String::into_bytes).chain([value.to_vec()]).collect()
 }
@@ -45,7 +45,7 @@ fn escape(text: &str, replacement: impl Fn(char) -> Option<String>) -> String {
     text.chars().map(|c| replacement(c).unwrap_or_else(|| c.into())).collect()
 }
 
-fn in_url(value: &[u8], kept: &str, is_lower: bool) -> String {
+fn percent_encode(value: &[u8], kept: &str, is_lower: bool) -> String {
     let encode = |byte: &u8| match char::from(*byte) {
         c if c.is_ascii_alphanumeric() || kept.contains(c) => c.into(),
         _ if is_lower => format!("%{byte:02x}"),
@@ -54,13 +54,13 @@ fn in_url(value: &[u8], kept: &str, is_lower: bool) -> String {
     value.iter().map(encode).collect()
 }
 
-fn in_utf16(c: char) -> String {
+fn unicode_escape(c: char) -> String {
     c.encode_utf16(&mut [0; 2]).iter().map(|unit| format!("\\u{unit:04x}")).collect()
 }
 
 /// The escape sequence of a character in bash's `$'…'`; `None` if it needs none. `is_ascii`: whether the locale has
 /// only ASCII characters.
-fn in_ansi_c(c: char, is_ascii: bool) -> Option<String> {
+fn ansi_c_escape(c: char, is_ascii: bool) -> Option<String> {
     match c {
         '\t' | '\n' | '\r' | '\'' | '\\' => Some(c.escape_default().to_string()),
         _ if c.is_control() || (is_ascii && !c.is_ascii()) => {

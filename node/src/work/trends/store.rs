@@ -66,15 +66,16 @@ impl TrendStore {
     pub(crate) fn read(&self, query: &TrendQuery, now: Minute) -> Trends {
         let mut trends = Trends::default();
         for site in &query.sites {
-            let minutes = ring(&self.path("site", site), now, |[requests, errors, median_ms, p95_ms]| {
-                SiteMinute { requests, errors, median_ms, p95_ms }
-            });
+            let minutes =
+                read_ring(&self.path("site", site), now, |[requests, errors, median_ms, p95_ms]| {
+                    SiteMinute { requests, errors, median_ms, p95_ms }
+                });
             trends.sites.insert(site.clone(), minutes);
         }
         for guid in &query.services {
             let usage =
                 |[cpu_millicores, memory_mib, ..]: Values| ServiceMinute { cpu_millicores, memory_mib };
-            trends.services.insert(guid.clone(), ring(&self.path("service", guid), now, usage));
+            trends.services.insert(guid.clone(), read_ring(&self.path("service", guid), now, usage));
             trends.troubles.insert(guid.clone(), self.troubles(guid, now));
         }
         trends
@@ -117,7 +118,7 @@ fn is_current(minute: Minute, now: Minute) -> bool {
 }
 
 /// Reads the slots of a ring file that lie within the two days up to `now`.
-fn ring<T>(path: &Path, now: Minute, decode: impl Fn(Values) -> T) -> BTreeMap<Minute, T> {
+fn read_ring<T>(path: &Path, now: Minute, decode: impl Fn(Values) -> T) -> BTreeMap<Minute, T> {
     let bytes = fs::read(path).unwrap_or_default();
     let numbers: Vec<u32> = bytes.as_chunks().0.iter().copied().map(u32::from_le_bytes).collect();
     let slots = numbers.as_chunks::<5>().0.iter().filter(|[minute, ..]| is_current(*minute, now));

@@ -44,9 +44,10 @@ impl ExecutorState {
     async fn make_workspace(self: Arc<Self>, request: RequestId) -> io::Result<PathBuf> {
         let args = ["-m", "700", WORKSPACE].map(str::to_owned).into();
         let spec = StartSpec { args, ..StartSpec::new(ProcessKey::Call(0), "mkdir") };
-        let call = Arc::clone(&self).call(spec, Duration::from_secs(10), true);
+        let keeps_directory = true;
+        let call = Arc::clone(&self).call(spec, Duration::from_secs(10), keeps_directory);
         let (key, outcome) = call.await.map_err(io::Error::other)?;
-        let draft = scratch::directory(self.jobs_in(), &key);
+        let draft = scratch::directory(self.scratch_parent(), &key);
         let made = spawn_blocking(move || {
             if outcome.end != TryEnd::Complete {
                 return Err(io::Error::other(outcome.error.to_string()));
@@ -63,9 +64,9 @@ impl ExecutorState {
 
     pub(super) fn keep_workspaces(self: &Arc<Self>, is_kept: &dyn Fn(RequestId) -> bool) {
         // A workspace that a caller still holds may not have its directory yet, so it stays.
-        let is_over =
+        let is_unused =
             |request: &RequestId, cell: &mut Arc<_>| !is_kept(*request) && Arc::strong_count(cell) == 1;
-        let ended: Vec<_> = self.known().workspaces.extract_if(.., is_over).collect();
+        let ended: Vec<_> = self.known().workspaces.extract_if(.., is_unused).collect();
         for directory in ended.iter().filter_map(|(_, cell)| cell.get().cloned()) {
             let shared = Arc::clone(self);
             spawn_blocking(move || shared.remove_directory(&directory));
@@ -73,15 +74,15 @@ impl ExecutorState {
     }
 
     /// Keeps the directories of `tries`, and the workspaces if the guardian is the same. Removes all others. Blocks.
-    pub(super) fn inherit_directories(&self, tries: &BTreeSet<String>, is_continued: bool) {
-        let root = scratch::root(self.jobs_in());
+    pub(super) fn inherit_directories(&self, tries: &BTreeSet<String>, is_same_guardian: bool) {
+        let root = scratch::root(self.scratch_parent());
         let Ok(entries) = fs::read_dir(root) else { return };
         // Listed first, because a removal may rename a directory.
         let paths: Vec<_> = entries.flatten().map(|entry| entry.path()).collect();
         for path in paths {
             let name = path.file_stem().and_then(|name| name.to_str()).unwrap_or_default();
             match name.strip_prefix(WORKSPACE_PREFIX).and_then(|id| id.parse().ok()) {
-                Some(request) if is_continued => {
+                Some(request) if is_same_guardian => {
                     self.known().workspaces.insert(request, Arc::new(OnceCell::from(path)));
                 }
                 _ if tries.contains(name) => {}

@@ -26,7 +26,8 @@ use crate::{
 impl Executor for HostExecutor {
     fn begin(&self, incarnation: Incarnation) -> BoxFuture<'static, Result<(), GuardianGone>> {
         let shared = Arc::clone(&self.shared);
-        async move { shared.begin(incarnation, false).await }.boxed()
+        let keeps_instances = false;
+        async move { shared.begin(incarnation, keeps_instances).await }.boxed()
     }
 
     fn inheritance(&self) -> InheritedJobs {
@@ -64,13 +65,13 @@ impl Executor for HostExecutor {
         let shared = Arc::clone(&self.shared);
         async move {
             let entries = shared.client.register().await?;
-            Ok(shared.known().standing_of(entries))
+            Ok(shared.known().to_register_entries(entries))
         }
         .boxed()
     }
 
     fn status(&self, key: ProcessKey) -> BoxFuture<'static, Option<String>> {
-        let paths = scratch::status_files(self.shared.jobs_in(), &key);
+        let paths = scratch::status_files(self.shared.scratch_parent(), &key);
         let read = move || paths.iter().rev().find_map(|path| result_file::last_status(path).ok().flatten());
         async move { spawn_blocking(read).await.ok().flatten() }.boxed()
     }
@@ -80,8 +81,9 @@ impl Executor for HostExecutor {
         async move {
             match shared.client.output(key, after).await {
                 Ok(Some(pieces)) => pieces,
-                // If the process has ended, this node has noted its outcome before this response.
-                Ok(None) | Err(GuardianGone) => shared.known().rest_of(key, after),
+                // The guardian reports the end of a process before it sends this response, so the outcome of an
+                // ended process is already stored here.
+                Ok(None) | Err(GuardianGone) => shared.known().output_after(key, after),
             }
         }
         .boxed()
@@ -96,7 +98,8 @@ impl Executor for HostExecutor {
         spec: StartSpec,
         deadline: Duration,
     ) -> BoxFuture<'static, Result<Arc<Outcome>, StartRefused>> {
-        let call = Arc::clone(&self.shared).call(spec, deadline, false);
+        let keeps_directory = false;
+        let call = Arc::clone(&self.shared).call(spec, deadline, keeps_directory);
         call.map(|result| result.map(|(_key, outcome)| outcome)).boxed()
     }
 
@@ -114,24 +117,26 @@ impl Executor for HostExecutor {
         blob: BlobId,
         chunks: Chunks,
     ) -> BoxFuture<'static, Result<PathBuf, ArtifactError>> {
-        artifacts::stage(artifacts::inputs_directory(self.shared.jobs_in(), key), blob, chunks).boxed()
+        artifacts::stage(artifacts::inputs_directory(self.shared.scratch_parent(), key), blob, chunks).boxed()
     }
 
     fn remove_inputs(&self, key: TryKey) {
         let shared = Arc::clone(&self.shared);
-        spawn_blocking(move || shared.remove_directory(&artifacts::inputs_directory(shared.jobs_in(), key)));
+        spawn_blocking(move || {
+            shared.remove_directory(&artifacts::inputs_directory(shared.scratch_parent(), key))
+        });
     }
 
     fn packed_artifacts(
         &self,
         key: TryKey,
     ) -> BoxFuture<'static, Result<Arc<dyn BlobSource>, ArtifactError>> {
-        let scratch = scratch::directory(self.shared.jobs_in(), &ProcessKey::Try(key));
+        let scratch = scratch::directory(self.shared.scratch_parent(), &ProcessKey::Try(key));
         async { Ok(Arc::new(artifacts::open_packed(scratch).await?) as Arc<dyn BlobSource>) }.boxed()
     }
 
     fn built_image(&self, key: TryKey) -> ImageFiles {
-        let scratch = scratch::directory(self.shared.jobs_in(), &ProcessKey::Try(key));
+        let scratch = scratch::directory(self.shared.scratch_parent(), &ProcessKey::Try(key));
         Arc::new(move |name: &str| {
             let file = result_file::open(&Build::file(&scratch, name))?.ok_or(io::ErrorKind::NotFound)?;
             Ok(Arc::new(file) as Arc<dyn BlobSource>)

@@ -148,12 +148,17 @@ impl HostExecutor {
         }
     }
 
-    /// As [`super::Executor::begin`]. With `keeps`, a guardian service spares the instances of earlier incarnations.
+    /// As [`super::Executor::begin`]. With `keeps_instances`, a guardian service spares the instances of earlier
+    /// incarnations.
     ///
     /// # Errors
     /// The guardian is gone.
-    pub async fn begin_with(&self, incarnation: Incarnation, keeps: bool) -> Result<(), GuardianGone> {
-        self.shared.begin(incarnation, keeps).await
+    pub async fn begin_with(
+        &self,
+        incarnation: Incarnation,
+        keeps_instances: bool,
+    ) -> Result<(), GuardianGone> {
+        self.shared.begin(incarnation, keeps_instances).await
     }
 
     /// Ends every process. Waits until a guardian of this node alone has exited, and returns its exit status.
@@ -189,7 +194,7 @@ impl Drop for HostExecutor {
 
 impl ExecutorState {
     /// The directory that holds the scratch directories.
-    fn jobs_in(&self) -> &Path {
+    fn scratch_parent(&self) -> &Path {
         self.work.get().unwrap_or(&self.data)
     }
 

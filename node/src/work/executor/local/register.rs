@@ -27,11 +27,11 @@ use crate::work::executor::{
 #[derive(Debug, Default)]
 pub(super) struct KnownProcesses {
     pub(super) node: NodeId,
-    /// Until then, the data directory and its processes may belong to another node.
+    /// Whether an incarnation has begun. Before that, the data directory and its processes may belong to another node.
     pub(super) has_begun: bool,
-    /// Each with whether its scratch directory stays.
+    /// The running one-shot calls: the channel to the caller, and whether the scratch directory stays after the end.
     pub(super) calls: BTreeMap<ProcessKey, (oneshot::Sender<Arc<Outcome>>, bool)>,
-    /// Every process that has not ended, with the words for its outcome.
+    /// Every process that has not ended, with the program and directory that its error message would name.
     pub(super) started: BTreeMap<ProcessKey, StartContext>,
     pub(super) ended: BTreeMap<ProcessKey, Arc<Outcome>>,
     /// The ended tries whose scratch directories are gone.
@@ -44,10 +44,14 @@ pub(super) struct KnownProcesses {
 }
 
 impl ExecutorState {
-    pub(super) async fn begin(&self, incarnation: Incarnation, keeps: bool) -> Result<(), GuardianGone> {
+    pub(super) async fn begin(
+        &self,
+        incarnation: Incarnation,
+        keeps_instances: bool,
+    ) -> Result<(), GuardianGone> {
         self.known().node = incarnation.node;
         self.known().has_begun = true;
-        self.client.begin(incarnation, keeps).await
+        self.client.begin(incarnation, keeps_instances).await
     }
 
     /// Runs a process under a new key, and returns that key with the outcome. With `keeps_directory`, the scratch
@@ -80,7 +84,7 @@ impl ExecutorState {
         // Records the process before the response arrives, because its end may be reported first.
         self.known().started.entry(key).or_insert(origin);
         let response = response.await?;
-        self.known().started_as(key, response)
+        self.known().record_start_response(key, response)
     }
 
     /// Removes an ended process from the guardian's register and from the disk.
@@ -90,7 +94,7 @@ impl ExecutorState {
         if is_directory_gone {
             return;
         }
-        let directory = scratch::directory(self.jobs_in(), &key);
+        let directory = scratch::directory(self.scratch_parent(), &key);
         let shared = Arc::clone(self);
         spawn_blocking(move || shared.remove_directory(&directory));
     }
@@ -99,7 +103,11 @@ impl ExecutorState {
 impl KnownProcesses {
     /// Turns the guardian's response to a start into its outcome. Removes the process from `started` unless it
     /// runs.
-    fn started_as(&mut self, key: ProcessKey, response: StartResponse) -> Result<StartOutcome, StartRefused> {
+    fn record_start_response(
+        &mut self,
+        key: ProcessKey,
+        response: StartResponse,
+    ) -> Result<StartOutcome, StartRefused> {
         let refused = match response {
             StartResponse::Started => return Ok(StartOutcome::Now),
             StartResponse::Registered(ProcessStage::Running) => {
@@ -123,13 +131,13 @@ impl KnownProcesses {
     }
 
     /// The output of an ended process after a place.
-    pub(super) fn rest_of(&self, key: ProcessKey, after: OutputPlace) -> Vec<OutputPiece> {
+    pub(super) fn output_after(&self, key: ProcessKey, after: OutputPlace) -> Vec<OutputPiece> {
         self.ended.get(&key).map(|outcome| outcome.output(after)).unwrap_or_default()
     }
 
     /// Joins the list of the guardian with the outcomes. Omits calls, and ends that were acknowledged
     /// meanwhile.
-    pub(super) fn standing_of(&self, entries: Vec<(ProcessKey, ProcessStage)>) -> Vec<RegisterEntry> {
+    pub(super) fn to_register_entries(&self, entries: Vec<(ProcessKey, ProcessStage)>) -> Vec<RegisterEntry> {
         let tries = entries.into_iter().filter(|(key, _)| matches!(key, ProcessKey::Try(_)));
         let status = |(key, stage)| {
             let status = match stage {

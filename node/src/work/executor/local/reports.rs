@@ -56,7 +56,7 @@ impl ExecutorState {
             self.known().removed.insert(key);
             Ok(None)
         } else {
-            let path = scratch::result_file(self.jobs_in(), &key);
+            let path = scratch::result_file(self.scratch_parent(), &key);
             result_of(spawn_blocking(move || result_file::read(&path))).await
         };
         let (outcome, call) = {

@@ -8,7 +8,7 @@ use super::{ActionFailure, ActionResult, Scope, perform_all};
 use crate::work::instance::driver::Driver;
 
 pub(super) async fn perform(driver: &dyn Driver, list: &List, scope: Scope) -> ActionResult {
-    let scope = scope.sourced(&list.log_source).child();
+    let scope = scope.with_log_source(&list.log_source).child();
     let mut steps = perform_all(driver, list, &scope);
     let mut failures = Vec::new();
     while let Some(ended) = steps.next().await {

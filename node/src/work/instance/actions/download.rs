@@ -6,10 +6,11 @@ use super::{ActionFailure, ActionResult, Scope, byte_size::byte_size};
 use crate::work::instance::driver::{Driver, Stream};
 
 pub(super) async fn perform(driver: &dyn Driver, download: &Download, scope: Scope) -> ActionResult {
-    let scope = scope.sourced(&download.log_source);
-    let say = |name, text: String| {
+    let scope = scope.with_log_source(&download.log_source);
+    // Only a download that names its artifact appears in the output.
+    let say = |line_name, text: String| {
         if !download.artifact.is_empty() {
-            scope.say(driver, Stream::Stdout, &text, name);
+            scope.say(driver, Stream::Stdout, &text, line_name);
         }
     };
     let artifact = &download.artifact;

@@ -8,10 +8,10 @@ use crate::work::instance::driver::{Driver, Stream};
 /// Runs the action between its start message and its end message. As in Diego, the action does not inherit the log
 /// source of these messages.
 pub(super) async fn perform(driver: &dyn Driver, progress: &EmitProgress, scope: Scope) -> ActionResult {
-    let message_scope = scope.sourced(&progress.log_source);
-    let say = |name, stream, text: &str| {
+    let message_scope = scope.with_log_source(&progress.log_source);
+    let say = |line_name, stream, text: &str| {
         if !text.is_empty() {
-            message_scope.say(driver, stream, &format!("{text}\n"), name);
+            message_scope.say(driver, stream, &format!("{text}\n"), line_name);
         }
     };
     say("start", Stream::Stdout, &progress.start_message);

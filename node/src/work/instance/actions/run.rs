@@ -18,16 +18,16 @@ pub const GRACE: Duration = Duration::from_secs(10);
 pub const DEATH_WAIT: Duration = Duration::from_secs(60);
 
 pub(super) async fn perform(driver: &dyn Driver, run: &Run, scope: Scope) -> ActionResult {
-    let scope = scope.sourced(&run.log_source);
+    let scope = scope.with_log_source(&run.log_source);
     if scope.is_cancelled() {
         return Err(ActionFailure::cancelled());
     }
     let RunningProcess { process, executed, mut end } = driver.start(process(run, &scope)).await?;
     let (end, cancelled) = tokio::select! {
         biased;
-        never = announce(executed, &scope) => match never {},
+        never = track_execution(executed, &scope) => match never {},
         end = &mut end => (end, false),
-        never = scope.runs() => match never {},
+        never = scope.end_replay_and_wait_forever() => match never {},
         () = scope.cancelled() => match stop(driver, process, scope.grace(), &mut end).await {
             Some(end) => (end, true),
             None => return Err(ActionFailure::plain("process did not exit")),
@@ -60,9 +60,9 @@ pub(super) async fn perform(driver: &dyn Driver, run: &Run, scope: Scope) -> Act
 }
 
 /// Notes in the scope when the program was executed. Never completes.
-async fn announce(executed: BoxFuture<'static, bool>, scope: &Scope) -> Infallible {
+async fn track_execution(executed: BoxFuture<'static, bool>, scope: &Scope) -> Infallible {
     if executed.await {
-        scope.executed();
+        scope.note_executed();
     }
     std::future::pending().await
 }

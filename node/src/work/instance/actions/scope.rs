@@ -96,20 +96,20 @@ impl Scope {
     /// The same for a health check: its output goes to `held`, and no other incarnation of the node continues
     /// it.
     #[must_use]
-    pub fn holding(self, held: HeldOutput) -> Self {
+    pub fn for_health_check(self, held: HeldOutput) -> Self {
         Self { held: Some(held), step: None, replays: vec![], version: None, ..self }
     }
 
     /// The same for the steps of the action itself. Their first program counts for the readiness of the
     /// instance.
     #[must_use]
-    pub fn announcing(self, readiness: Arc<Readiness>) -> Self {
+    pub fn with_readiness(self, readiness: Arc<Readiness>) -> Self {
         Self { readiness: Some(readiness), ..self }
     }
 
     /// The same with another source; with the same one if `source` is empty.
     #[must_use]
-    pub fn sourced(&self, source: &Arc<str>) -> Self {
+    pub fn with_log_source(&self, source: &Arc<str>) -> Self {
         let mut scope = self.clone();
         if !source.is_empty() {
             scope.source = Arc::clone(source);
@@ -182,16 +182,17 @@ impl Scope {
         }
     }
 
-    /// Notes that a process of the step runs now. Never completes.
-    pub async fn runs(&self) -> Infallible {
+    /// A branch for a biased `select!`, after the branch that awaits the step's process. It is polled only if that
+    /// process still runs, so no earlier results are left to replay.
+    pub async fn end_replay_and_wait_forever(&self) -> Infallible {
         self.end_replay();
         pending().await
     }
 
     /// Notes that a program of these steps was executed.
-    pub(super) fn executed(&self) {
+    pub(super) fn note_executed(&self) {
         if let Some(readiness) = &self.readiness {
-            readiness.executed();
+            readiness.note_executed();
         }
     }
 

@@ -8,14 +8,14 @@ use super::{ActionFailure, ActionResult, Scope, VALIDATED, perform as perform_ac
 use crate::work::instance::{driver::Driver, go_duration};
 
 pub(super) async fn perform(driver: &dyn Driver, timeout: &Timeout, scope: Scope) -> ActionResult {
-    let scope = scope.sourced(&timeout.log_source).child();
+    let scope = scope.with_log_source(&timeout.log_source).child();
     let action = timeout.action.as_deref().expect(VALIDATED);
     let mut inner = perform_action(driver, action, scope.inside(0));
-    let wait = Duration::from_nanos(u64::try_from(timeout.timeout_ns).expect(VALIDATED));
+    let limit = Duration::from_nanos(u64::try_from(timeout.timeout_ns).expect(VALIDATED));
     tokio::select! {
         biased;
         ended = &mut inner => ended,
-        () = is_over(driver, &scope, wait) => {
+        () = wait_for_timeout(driver, &scope, limit) => {
             scope.cancel();
             let mut text = format!("exceeded {} timeout", go_duration::format(timeout.timeout_ns));
             if let Err(failure) = inner.await
@@ -30,8 +30,8 @@ pub(super) async fn perform(driver: &dyn Driver, timeout: &Timeout, scope: Scope
 
 /// Ready when the time is over. It counts from the first start of the step, so a restart of the node does not
 /// extend it.
-async fn is_over(driver: &dyn Driver, scope: &Scope, wait: Duration) {
+async fn wait_for_timeout(driver: &dyn Driver, scope: &Scope, limit: Duration) {
     let passed = scope.since(driver).await;
-    tokio::time::sleep(wait.saturating_sub(passed)).await;
+    tokio::time::sleep(limit.saturating_sub(passed)).await;
     scope.replay_ended().await;
 }

@@ -7,7 +7,7 @@ use crate::work::instance::driver::{Driver, Stream, UploadError};
 
 /// Uploads a file of the instance, unless the action is cancelled first.
 pub(super) async fn perform(driver: &dyn Driver, upload: &Upload, scope: Scope) -> ActionResult {
-    let scope = scope.sourced(&upload.log_source);
+    let scope = scope.with_log_source(&upload.log_source);
     let artifact = &upload.artifact;
     // Only an upload that names its artifact appears in the output.
     let print = |line_name, text: String| {

@@ -14,7 +14,7 @@ use nix::{
 /// The index of the loopback, the same in every network.
 const LOOPBACK: u32 = 1;
 /// The routing table for replies to relayed callers. Any number from 1 to 252 would do.
-const REPLIES: u8 = 100;
+const REPLY_TABLE: u8 = 100;
 /// From linux/fib_rules.h: the action of a rule that names a table, and the attribute with its source.
 const FR_ACT_TO_TBL: u8 = 1;
 const FRA_SRC: u16 = 2;
@@ -31,17 +31,18 @@ const HEADER_BYTES: usize = 16;
 pub(super) fn raise(address: Ipv4Addr) -> io::Result<()> {
     let link =
         socket(AddressFamily::Netlink, SockType::Raw, SockFlag::SOCK_CLOEXEC, SockProtocol::NetlinkRoute)?;
-    ask(&link, &message(libc::RTM_NEWLINK, 0, &up()))?;
-    let create =
-        |kind, body: Vec<u8>| ask(&link, &message(kind, libc::NLM_F_CREATE | libc::NLM_F_EXCL, &body));
-    create(libc::RTM_NEWADDR, has(address))?;
-    create(libc::RTM_NEWROUTE, all_is_local())?;
-    create(libc::RTM_NEWRULE, replies_from(address))?;
-    create(libc::RTM_NEWRULE, replies_from(Ipv4Addr::LOCALHOST))
+    send_and_await_ack(&link, &message(libc::RTM_NEWLINK, 0, &link_up()))?;
+    let create = |kind, body: Vec<u8>| {
+        send_and_await_ack(&link, &message(kind, libc::NLM_F_CREATE | libc::NLM_F_EXCL, &body))
+    };
+    create(libc::RTM_NEWADDR, loopback_address(address))?;
+    create(libc::RTM_NEWROUTE, local_default_route())?;
+    create(libc::RTM_NEWRULE, source_rule(address))?;
+    create(libc::RTM_NEWRULE, source_rule(Ipv4Addr::LOCALHOST))
 }
 
 /// Sends a message and waits for its acknowledgement.
-fn ask(link: &OwnedFd, message: &[u8]) -> io::Result<()> {
+fn send_and_await_ack(link: &OwnedFd, message: &[u8]) -> io::Result<()> {
     send(link.as_raw_fd(), message, MsgFlags::empty())?;
     let mut response = [0; 1024];
     let length = recv(link.as_raw_fd(), &mut response, MsgFlags::empty())?;
@@ -65,29 +66,29 @@ fn message(kind: u16, flags: libc::c_int, body: &[u8]) -> Vec<u8> {
 }
 
 /// "Loopback: up", an `ifinfomsg`; see rtnetlink(7).
-fn up() -> Vec<u8> {
+fn link_up() -> Vec<u8> {
     let up = u32::try_from(libc::IFF_UP).expect("it is one bit").to_ne_bytes();
     // The flags, and the mask of the flags to change.
     [[0; 4], LOOPBACK.to_ne_bytes(), up, up].concat()
 }
 
 /// "Loopback: has this address and no neighbours", an `ifaddrmsg` with two attributes.
-fn has(address: Ipv4Addr) -> Vec<u8> {
+fn loopback_address(address: Ipv4Addr) -> Vec<u8> {
     let subject = [[family(), 32, 0, libc::RT_SCOPE_UNIVERSE], LOOPBACK.to_ne_bytes()].concat();
     let octets = address.octets();
     [subject, attribute(libc::IFA_LOCAL, octets), attribute(libc::IFA_ADDRESS, octets)].concat()
 }
 
-/// `ip route add local default dev lo table REPLIES`, an `rtmsg`.
-fn all_is_local() -> Vec<u8> {
+/// `ip route add local default dev lo table REPLY_TABLE`, an `rtmsg`.
+fn local_default_route() -> Vec<u8> {
     let route =
-        [[family(), 0, 0, 0], [REPLIES, libc::RTPROT_BOOT, libc::RT_SCOPE_HOST, libc::RTN_LOCAL], [0; 4]];
+        [[family(), 0, 0, 0], [REPLY_TABLE, libc::RTPROT_BOOT, libc::RT_SCOPE_HOST, libc::RTN_LOCAL], [0; 4]];
     [route.concat(), attribute(libc::RTA_OIF, LOOPBACK.to_ne_bytes())].concat()
 }
 
-/// `ip rule add from SOURCE lookup REPLIES`, a `fib_rule_hdr`.
-fn replies_from(source: Ipv4Addr) -> Vec<u8> {
-    let rule = [[family(), 0, 32, 0], [REPLIES, 0, 0, FR_ACT_TO_TBL], [0; 4]];
+/// `ip rule add from SOURCE lookup REPLY_TABLE`, a `fib_rule_hdr`.
+fn source_rule(source: Ipv4Addr) -> Vec<u8> {
+    let rule = [[family(), 0, 32, 0], [REPLY_TABLE, 0, 0, FR_ACT_TO_TBL], [0; 4]];
     [rule.concat(), attribute(FRA_SRC, source.octets())].concat()
 }
 

@@ -70,12 +70,12 @@ fn relay(order: &RelayOrder) -> Result<Infallible, RelayFailure> {
 
 /// Listens on all host ports. Each comes with its port inside.
 fn listen(order: &RelayOrder) -> Result<Vec<(TcpListener, u16)>, RelayFailure> {
-    let one = |port: &PortMapping| {
+    let bind_port = |port: &PortMapping| {
         let address = SocketAddr::new(order.listen, port.host);
         let listening = TcpListener::bind(address).map(|listener| (listener, port.container));
         listening.map_err(|error| (format!("listening on {address}"), error))
     };
-    order.ports.iter().map(one).collect()
+    order.ports.iter().map(bind_port).collect()
 }
 
 fn report_ready(pipe: &Path) -> io::Result<()> {

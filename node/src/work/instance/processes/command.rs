@@ -17,7 +17,7 @@ use capstan_model::processes::lrp::action::EnvVar;
 use futures::future::FutureExt;
 use serde::Serialize;
 
-use super::{HostDriver, ended, resumable::FIRST_INSIDE, transfer::Transfer};
+use super::{HostDriver, ended, resumable::FIRST_NUMBER_IN_NETWORK, transfer::Transfer};
 use crate::work::{
     helper::{self, Subcommand},
     instance::driver::{
@@ -52,7 +52,7 @@ impl Command {
     }
 
     /// Lets a helper run in place of the program, with the same environment.
-    fn delegate(&mut self, subcommand: Subcommand, request: &impl Serialize) {
+    fn replace_with_helper(&mut self, subcommand: Subcommand, request: &impl Serialize) {
         self.program = PROGRAM.to_owned();
         self.invocation.args = subcommand.args();
         self.request = Some(helper::encode(request));
@@ -75,13 +75,14 @@ impl HostDriver {
         if process.path.is_empty() {
             return self.launch(process.keep, process.step).await;
         }
-        let mut command = self.command(&process, false)?;
-        // With sockets, the only step is the program.
+        let has_terminal = false;
+        let mut command = self.command(&process, has_terminal)?;
+        // An instance with sockets has only one step, its program. Health commands have no step, and get no sockets.
         if let Some(sockets) = self.sockets()
             && process.step.is_some()
         {
             let request = (sockets, command.program.clone(), command.invocation.args.clone());
-            command.delegate(Subcommand::Sockets, &request);
+            command.replace_with_helper(Subcommand::Sockets, &request);
         }
         self.start_command(command, process).await
     }
@@ -94,7 +95,7 @@ impl HostDriver {
         let container = self.enter(&reader.user);
         let user = self.images()?.user.name.clone();
         let mut command = Command::of_binary(Invocation::of_host(Vec::new(), Vec::new()), user);
-        command.delegate(
+        command.replace_with_helper(
             Subcommand::Transfer,
             &Transfer::Read { file, bytes_max: reader.bytes_max as u64, container },
         );
@@ -112,7 +113,7 @@ impl HostDriver {
         let process = Process { env: env.collect(), ..Process::held(path.as_str().into(), args, user) };
         let mut command = self.command(&process, terminal)?;
         let line: Vec<_> = [&command.program].into_iter().chain(&command.invocation.args).cloned().collect();
-        command.delegate(Subcommand::Exec, &(invitation, line));
+        command.replace_with_helper(Subcommand::Exec, &(invitation, line));
         self.start_command(command, process).await
     }
 
@@ -157,11 +158,12 @@ impl HostDriver {
                 secrets,
                 is_container: self.contents.container.is_some(),
             };
-            command.delegate(Subcommand::Launch, &LaunchRequest::Instance(launch));
+            command.replace_with_helper(Subcommand::Launch, &LaunchRequest::Instance(launch));
         }
         if self.has_namespace() {
+            // The number shows the next incarnation of the node that the guardian has opened the network.
             let mut next = self.next_number.lock().expect("no holder panics");
-            *next = next.map(|next| next.max(FIRST_INSIDE));
+            *next = next.map(|next| next.max(FIRST_NUMBER_IN_NETWORK));
         }
         let Command { program, invocation, request, directory, user, open_files } = command;
         let spec = InstanceSpec {
@@ -178,7 +180,7 @@ impl HostDriver {
         let (id, started) = self.spawn(spec, process.step)?;
         let InstanceStarted { executed, end } = started.await?;
         // The process also fails if the relay or the idle container of its instance ends.
-        let cut_off = match self.cut_off.get() {
+        let helper_failure = match self.helper_failure.get() {
             Some(reason) => reason.clone().boxed(),
             None => std::future::pending().boxed(),
         };
@@ -186,7 +188,7 @@ impl HostDriver {
             tokio::select! {
                 biased;
                 end = end => ended(end.ok(), &process),
-                reason = cut_off => ProcessEnd::Failed(reason),
+                reason = helper_failure => ProcessEnd::Failed(reason),
             }
         };
         let eviction = Arc::clone(&self.eviction);

@@ -49,7 +49,7 @@ impl HostDriver {
         let pulled = self.pull_all(contents, scope).await?;
         images.networks.prepare_start().await?;
         let image = Image { digest: Some(pulled.digest), ..contents.image.clone() };
-        self.launch.get_or_init(|| self.describe(images, &image, contents, mounts));
+        self.launch.get_or_init(|| self.launch_request(images, &image, contents, mounts));
         if !contents.is_idle {
             return Ok(pulled.health.map(health_of));
         }
@@ -59,12 +59,12 @@ impl HostDriver {
         let is_started = tokio::select! {
             biased;
             is_started = executed => is_started,
-            never = scope.runs() => match never {},
+            never = scope.end_replay_and_wait_forever() => match never {},
         };
         if !is_started {
             return Err(DriverError::Process(end.await));
         }
-        self.cut_off.get_or_init(|| end);
+        self.helper_failure.get_or_init(|| end);
         Ok(None)
     }
 
@@ -79,7 +79,7 @@ impl HostDriver {
         let process = Process { keep, step, ..Process::held(PROGRAM.into(), vec![], "".into()) };
         let launcher =
             self.start_command(Command::of_binary(launch.invocation(), user.clone()), process).await?;
-        // Without a command, it only waits for the container.
+        // A process that enters the container without a command exits as soon as the container has started.
         let waiter = self.spec(PROGRAM, self.enter("").invocation(), user);
         let (_, waiter) = self.spawn(waiter, Some(StepId::ROOT.named("started")))?;
         let started = waiter.await?.end;
@@ -136,10 +136,12 @@ impl HostDriver {
         });
         let mut names: Vec<String> = first.names.iter().map(ToString::to_string).collect();
         names.extend(further.iter().flat_map(|network| network.names.clone()));
-        if tunnel_port.is_some() {
+        let accepts_calls = tunnel_port.is_some();
+        if accepts_calls {
             names.push(self.contents.name.clone());
         }
-        // The networks of a compose stack begin with its name, as its services do.
+        // Ranks the networks of the container's own compose stack first. Their names begin with that of the stack, as
+        // the name of the service does.
         let common_prefix_len = |name: &str| {
             name.bytes().zip(self.contents.name.bytes()).take_while(|(one, other)| one == other).count()
         };
@@ -154,13 +156,13 @@ impl HostDriver {
             file: images.networks.file(&first.name),
             names,
             tunnel_port,
-            address: if tunnel_port.is_some() { address } else { Some(images.range.of_guest(self.id.0)) },
+            address: if accepts_calls { address } else { Some(images.range.of_guest(self.id.0)) },
             further: further.iter().map(|network| images.networks.file(&network.name)).collect(),
         })
     }
 
     /// Builds the request for the launcher of the container.
-    fn describe(
+    fn launch_request(
         &self,
         images: &Images,
         image: &Image,
@@ -200,9 +202,9 @@ impl HostDriver {
             closable: self.ports.ports().iter().map(|port| port.host).collect(),
         });
         let name = name.unwrap_or_else(|| self.contents.name.clone());
-        let usual = images.launch(image.to_string(), self.container_directory(), name);
+        let node_defaults = images.launch(image.to_string(), self.container_directory(), name);
         Launch {
-            egress: Egress { diego_rules: contents.diego_rules.clone(), ..usual.egress },
+            egress: Egress { diego_rules: contents.diego_rules.clone(), ..node_defaults.egress },
             proxy_port,
             guid: self.contents.name.clone(),
             container: contents.options.clone(),
@@ -215,7 +217,7 @@ impl HostDriver {
             sockets,
             network,
             extras,
-            ..usual
+            ..node_defaults
         }
     }
 }

@@ -99,7 +99,10 @@ impl HostDriver {
         let mounts = self.mounts().await?;
         let health = match &self.contents.container {
             Some(container) => self.prepare_container(container, mounts, scope).await?,
-            None => self.provide(mounts, &scope.at(StepId::ROOT.named("files"))).await.map(|()| None)?,
+            None => self
+                .create_links_and_files(mounts, &scope.at(StepId::ROOT.named("files")))
+                .await
+                .map(|()| None)?,
         };
         self.is_prepared.get_or_init(|| ());
         Ok(health)
@@ -117,7 +120,8 @@ impl HostDriver {
             self.tag_output(version);
             self.open(Secrets::default()).await.map_err(|error| DriverError::Process(error.to_string()))?;
             self.mounts().await?;
-            self.pull_all(container, &scope_of(log_source, false)).await.map(drop)
+            let continues = false;
+            self.pull_all(container, &scope_of(log_source, continues)).await.map(drop)
         };
         let result = stop.run_until_cancelled(rehearsal).await;
         self.close().await;
@@ -128,13 +132,14 @@ impl HostDriver {
     /// already starts an instance only after the earlier ones have ended, but the locks also cover one that this
     /// node does not know.
     async fn lock_volumes(&self, scope: &Scope) -> Result<(), DriverError> {
-        let file = |mount: &Mount| match &mount.source {
-            MountOrigin::Volume(name) if self.environment.identity.is_some() => {
+        let is_task = self.environment.identity.is_none();
+        let lock_file = |mount: &Mount| match &mount.source {
+            MountOrigin::Volume(name) if !is_task => {
                 Some(self.cell.volumes.lock_file(name.as_str(), &self.contents.name).display().to_string())
             }
             MountOrigin::Volume(_) | MountOrigin::Host(_) => None,
         };
-        let files: BTreeSet<String> = self.contents.mounts.iter().filter_map(file).collect();
+        let files: BTreeSet<String> = self.contents.mounts.iter().filter_map(lock_file).collect();
         if files.is_empty() || self.contents.overlaps {
             return Ok(());
         }
@@ -152,12 +157,16 @@ impl HostDriver {
         let mounts = self.contents.mounts.clone();
         let volumes = self.cell.volumes.clone();
         let host_user = self.contents.container.is_none().then(|| Arc::clone(&self.contents.user));
-        let path_options =
-            self.contents.container.as_ref().map(|it| it.extras.paths.clone()).unwrap_or_default();
+        let path_options = self
+            .contents
+            .container
+            .as_ref()
+            .map(|container| container.extras.paths.clone())
+            .unwrap_or_default();
         let bind = move |mount: Mount| {
             if let (MountOrigin::Volume(name), Some(user)) = (&mount.source, &host_user) {
-                let handed = volumes.hand_over(name.as_str(), user);
-                handed.map_err(|error| DriverError::Volume(name.clone(), Box::new(error.into())))?;
+                let chowned = volumes.chown_if_new(name.as_str(), user);
+                chowned.map_err(|error| DriverError::Volume(name.clone(), Box::new(error.into())))?;
             }
             let may_be_missing = path_options.get(&*mount.path).is_some_and(|options| options.directory);
             volumes.bind(&mount, may_be_missing)
@@ -166,13 +175,13 @@ impl HostDriver {
     }
 
     /// Creates the symlinks and files of a host process, as its user.
-    async fn provide(&self, mounts: Vec<Bind>, scope: &Scope) -> Result<(), DriverError> {
+    async fn create_links_and_files(&self, mounts: Vec<Bind>, scope: &Scope) -> Result<(), DriverError> {
         let files = self.contents.files.clone();
         if mounts.is_empty() && files.is_empty() {
             return Ok(());
         }
         let json = serde_json::to_vec(&Provision { mounts, files }).map_err(io::Error::other)?;
-        let provision = self.share("files", json, 0o644).await;
+        let provision = self.create_shared_file("files", json, 0o644).await;
         let provision = provision.map_err(|error| DriverError::Setup("cannot create its files", error))?;
         let user = self.cell.user(&self.contents.user)?;
         match self.run(self.helper(Subcommand::Transfer, &Transfer::Provide(provision), user), scope).await? {
@@ -184,7 +193,12 @@ impl HostDriver {
 
     /// Creates a file that a process of another user can open, unless an earlier incarnation of the node did.
     /// It is removed with the instance.
-    pub(super) async fn share(&self, name: &str, content: Vec<u8>, mode: u32) -> io::Result<PathBuf> {
+    pub(super) async fn create_shared_file(
+        &self,
+        name: &str,
+        content: Vec<u8>,
+        mode: u32,
+    ) -> io::Result<PathBuf> {
         let file = self.cell.directories.downloads.join(format!("{}-{name}", self.id));
         spawn_blocking(move || downloads::create_once(&file, &content, mode).map(|()| file)).await?
     }

@@ -81,7 +81,7 @@ impl CellDirectories {
         age_max: Duration,
         mut running: impl Iterator<Item = &'a Path>,
     ) -> io::Result<()> {
-        running.try_for_each(|output| renew(&self.outputs.join(output)))?;
+        running.try_for_each(|output| touch_newest_file(&self.outputs.join(output)))?;
         output::remove_old(&self.outputs, age_max, &self.forwarding)
     }
 
@@ -108,7 +108,7 @@ impl CellDirectories {
 }
 
 /// Marks an output as new. Its instance runs, but may have written nothing for long.
-fn renew(output: &Path) -> io::Result<()> {
+fn touch_newest_file(output: &Path) -> io::Result<()> {
     let Some(newest) = entries(output)?.into_iter().max() else { return Ok(()) };
     match File::open(newest) {
         // The guardian may remove old files meanwhile.

@@ -51,7 +51,7 @@ pub(super) fn create_once(file: &Path, content: &[u8], mode: u32) -> io::Result<
 }
 
 /// Removes the archives and other files of one instance.
-pub(super) fn remove_of(directory: &Path, instance: InstanceId) -> io::Result<()> {
+pub(super) fn remove_instance_files(directory: &Path, instance: InstanceId) -> io::Result<()> {
     let prefix = instance.to_string();
     remove_files(directory, |name| name.starts_with(&prefix))
 }
@@ -131,7 +131,7 @@ mod tests {
         for file in [&own, &cached, &part, &other] {
             fs::write(file, "").unwrap();
         }
-        remove_of(directory.path(), INSTANCE).unwrap();
+        remove_instance_files(directory.path(), INSTANCE).unwrap();
         assert_eq!([&own, &cached, &part, &other].map(|file| file.exists()), [false, true, false, true]);
         remove_uncached(directory.path(), &BTreeSet::from([InstanceId(8).to_string()])).unwrap();
         assert_eq!([&cached, &other].map(|file| file.exists()), [true, true]);

@@ -41,7 +41,7 @@ impl HostDriver {
             downloads::path(directory, &format!("{cache_key}{checksum}"), self.id)
         };
         let part = downloads::part(directory, self.id, rand::random());
-        let headers = download.headers_with(|variable| self.secrets().in_header(variable));
+        let headers = download.headers_with(|variable| self.secrets().header_value(variable));
         let fetch = Transfer::Fetch(Fetch {
             url: from.to_string(),
             headers: headers?,
@@ -87,7 +87,7 @@ impl HostDriver {
         const SCRIPT: &str = "mkdir -p -- \"$2\" && case $(head -c 2 -- \"$1\") in \
              PK) exec unzip -q -o \"$1\" -d \"$2\";; *) exec tar -xzf \"$1\" -C \"$2\";; esac";
         let archive = fetched.archive.to_string_lossy();
-        let (container, user) = self.access_as(&download.user)?;
+        let (container, user) = self.file_access_for(&download.user)?;
         let spec = if let Some(container) = container {
             let unpack = Transfer::Unpack { archive: archive.into(), to: download.to.to_string(), container };
             self.helper(Subcommand::Transfer, &unpack, user)
@@ -108,7 +108,7 @@ impl HostDriver {
 
     pub(super) async fn upload(&self, upload: &Upload, scope: &Scope) -> Result<u64, UploadError> {
         let _permit = permit(&self.cell.uploads, scope).await;
-        let (container, user) = self.access_as(&upload.user)?;
+        let (container, user) = self.file_access_for(&upload.user)?;
         let send = Transfer::Send { file: upload.from.to_string(), url: upload.to.to_string(), container };
         let (status, output) = self.run(self.helper(Subcommand::Transfer, &send, user), scope).await?;
         match status {
@@ -120,11 +120,13 @@ impl HostDriver {
     }
 
     /// The container, if any, and the user on the machine, for access to files as a user of the instance.
-    fn access_as(&self, user: &str) -> Result<(Option<Enter>, Option<String>), DriverError> {
-        Ok(match self.contents.container {
-            Some(_) => (Some(self.enter(user)), self.images()?.user.name.clone()),
-            None => (None, self.cell.user(user)?),
-        })
+    fn file_access_for(&self, user: &str) -> Result<(Option<Enter>, Option<String>), DriverError> {
+        if self.contents.container.is_none() {
+            return Ok((None, self.cell.user(user)?));
+        }
+        let enter = self.enter(user);
+        let work_user = self.images()?.user.name.clone();
+        Ok((Some(enter), work_user))
     }
 
     /// Runs a process of the cell in the instance, or continues that of the step. Dropping the future kills
@@ -140,7 +142,7 @@ impl HostDriver {
         let end = tokio::select! {
             biased;
             end = end => end,
-            never = scope.runs() => match never {},
+            never = scope.end_replay_and_wait_forever() => match never {},
         };
         guard.process = None;
         match ended(end.ok(), &process) {

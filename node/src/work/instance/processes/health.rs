@@ -21,17 +21,17 @@ pub(super) async fn call(
     call: &PortCall,
     is_relayed: bool,
 ) -> Result<(), DriverError> {
-    let late = |_| {
+    let timeout_error = |_| {
         io::Error::new(io::ErrorKind::TimedOut, format!("no response within {} ms", call.timeout.as_millis()))
     };
     match &call.path {
         Some(path) => {
             let checked = timeout(call.timeout, http(addresses, None, path, 200..=200)).await;
-            checked.map_err(|elapsed| DriverError::HttpCheck(path.clone(), late(elapsed)))?
+            checked.map_err(|elapsed| DriverError::HttpCheck(path.clone(), timeout_error(elapsed)))?
         }
         None => {
             let checked = timeout(call.timeout + RESET_MAX, tcp(addresses, is_relayed)).await;
-            checked.map_err(late).flatten().map_err(|error| DriverError::TcpCheck(call.port, error))
+            checked.map_err(timeout_error).flatten().map_err(|error| DriverError::TcpCheck(call.port, error))
         }
     }
 }

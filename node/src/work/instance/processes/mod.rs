@@ -133,7 +133,7 @@ pub struct HostDriver {
     /// Set when its processes can start.
     is_prepared: OnceLock<()>,
     /// Ready when its relay or its idle container has ended, with a message for the owner.
-    cut_off: OnceLock<Shared<BoxFuture<'static, String>>>,
+    helper_failure: OnceLock<Shared<BoxFuture<'static, String>>>,
     /// Set when the instance has ended, and released when this is dropped.
     end: OnceLock<OwnedRwLockReadGuard<()>>,
     /// Why the cell has ended it to save the disk.
@@ -207,7 +207,7 @@ impl HostCell {
         }
         let downloads = self.directories.downloads.clone();
         let removed = async {
-            spawn_blocking(move || downloads::remove_of(&downloads, id)).await??;
+            spawn_blocking(move || downloads::remove_instance_files(&downloads, id)).await??;
             self.remove(self.directories.instance(id)).await
         };
         if let Err(error) = removed.await {
@@ -270,7 +270,7 @@ impl HostDriver {
             namespace: OnceLock::new(),
             launch: OnceLock::new(),
             is_prepared: OnceLock::new(),
-            cut_off: OnceLock::new(),
+            helper_failure: OnceLock::new(),
             end: OnceLock::new(),
             eviction: Arc::default(),
         }
@@ -292,14 +292,14 @@ impl HostDriver {
 
     /// Kills all processes at once, and lets the instance fail for this reason. Returns `false` if it is ending already.
     pub(crate) fn evict(&self, reason: &str) -> bool {
-        let runs = self.next_number.lock().expect("no holder panics").take().is_some();
-        if runs {
+        let was_running = self.next_number.lock().expect("no holder panics").take().is_some();
+        if was_running {
             self.eviction.get_or_init(|| reason.to_owned());
             let host = self.cell.host.clone();
             let id = self.id;
             tokio::spawn(async move { host.end(id).await });
         }
-        runs
+        was_running
     }
 
     fn note(&self) -> Note {
@@ -376,7 +376,7 @@ impl HostDriver {
     fn addresses(&self, port: u16) -> Option<Vec<SocketAddr>> {
         let port = self.environment.ports.iter().find(|mapping| mapping.container == port)?.host;
         if !self.contents.sockets.is_empty() {
-            // Callers use its sockets, so it may keep its other ports to its machine.
+            // Callers use its sockets, so it may listen on its other ports only on loopback.
             return Some(vec![(Ipv4Addr::LOCALHOST, port).into()]);
         }
         let address = self.environment.address;
@@ -388,7 +388,7 @@ impl HostDriver {
         // Another machine may translate the address for callers, so that the cell cannot use it.
         let mut addresses = vec![SocketAddr::new(local, port), SocketAddr::new(address, port)];
         addresses.dedup();
-        // A launcher listens on all addresses, and may close the port to all but the first.
+        // Checks a container only at the local address: its launcher listens on all, but may close the port to others.
         if self.contents.container.is_some() {
             addresses.truncate(1);
         }
@@ -402,7 +402,8 @@ impl HostDriver {
                 health::http(&addresses(*port)?, self.contents.health_host.as_deref(), path, 200..=399).await
             }
             Health::Tcp { port } => {
-                let checked = health::tcp(&addresses(*port)?, self.environment.inside.is_some()).await;
+                let is_relayed = self.environment.inside.is_some();
+                let checked = health::tcp(&addresses(*port)?, is_relayed).await;
                 checked.map_err(|error| DriverError::TcpCheck(*port, error))
             }
             Health::Command { .. } => unreachable!("the monitor starts a command as a process"),
@@ -411,7 +412,8 @@ impl HostDriver {
 
     async fn check_port(&self, call: &PortCall) -> Result<(), DriverError> {
         let addresses = self.addresses(call.port).ok_or(DriverError::NoSuchPort(call.port))?;
-        health::call(&addresses, call, self.environment.inside.is_some()).await
+        let is_relayed = self.environment.inside.is_some();
+        health::call(&addresses, call, is_relayed).await
     }
 }
 
@@ -423,10 +425,10 @@ impl Driver for HostDriver {
             if self.cell.host.is_gone() {
                 return Err(OpenError::Refused("the guardian is gone".to_owned()));
             }
-            if self.last_number.is_none() {
-                self.cell
-                    .host
-                    .open(self.id, self.note().to_bytes(self.stop_rules.get().copied(), self.crash.get()));
+            let is_resumed = self.last_number.is_some();
+            if !is_resumed {
+                let note = self.note().to_bytes(self.stop_rules.get().copied(), self.crash.get());
+                self.cell.host.open(self.id, note);
             }
             let made = spawn_blocking(move || directories.make()).await.map_err(io::Error::other).flatten();
             made.map_err(|error| OpenError::Failed(format!("making its folders: {error}")))?;
@@ -444,7 +446,7 @@ impl Driver for HostDriver {
             *self.next_number.lock().expect("no holder panics") = None;
             let end = Arc::clone(&self.cell.ends).read_owned().await;
             self.cell.end(self.id).await;
-            // An instance ends once.
+            // A repeated close keeps the guard of the first.
             let _ = self.end.set(end);
         }
         .boxed()

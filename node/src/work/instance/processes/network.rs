@@ -7,7 +7,7 @@ use capstan_guardian::protocol::instance::{InstanceEnd, InstanceSpec, ProcessPla
 use futures::future::{BoxFuture, FutureExt, Shared};
 use tokio::{io::AsyncReadExt, net::unix::pipe, sync::oneshot, task::spawn_blocking};
 
-use super::{HostDriver, ended, resumable::FIRST_INSIDE};
+use super::{HostDriver, ended, resumable::FIRST_NUMBER_IN_NETWORK};
 use crate::work::{
     helper::Subcommand,
     instance::{
@@ -43,7 +43,7 @@ impl HostDriver {
         if !self.has_namespace() {
             return Ok(());
         }
-        let is_kept = self.last_number.is_some_and(|number| number >= FIRST_INSIDE);
+        let is_kept = self.last_number.is_some_and(|number| number >= FIRST_NUMBER_IN_NETWORK);
         let namespace = if is_kept {
             None
         } else {
@@ -53,14 +53,14 @@ impl HostDriver {
         let relay = match (self.ports.ports(), &namespace) {
             ([], _) => None,
             (_, Some(namespace)) => Some(self.start_relay(namespace).await?),
-            // The guardian has its process, so it needs no order.
+            // The guardian has kept the relay process, so continuing it needs no `RelayOrder`.
             (_, None) => Some(self.relay(None).await?),
         };
         if let Some(namespace) = namespace {
             self.namespace.get_or_init(|| namespace);
         }
         if let Some(relay) = relay {
-            self.cut_off.get_or_init(|| relay);
+            self.helper_failure.get_or_init(|| relay);
         }
         Ok(())
     }

@@ -47,7 +47,9 @@ impl PrivateLease {
     pub fn new(pool: &HostPorts, needs: PrivateNeeds) -> Result<Self, DriverError> {
         let has_proxy_port = needs.has_tcp_port && needs.has_tls;
         let port_count = usize::from(needs.is_member) + usize::from(has_proxy_port);
-        let lease = pool.lease(&vec![0; port_count])?;
+        // These host ports map to no port of the container.
+        let container_ports = vec![0; port_count];
+        let lease = pool.lease(&container_ports)?;
         let for_tunnel = if needs.is_member { lease.ports().first() } else { None };
         let for_proxy = if has_proxy_port { lease.ports().last() } else { None };
         let ports = PrivatePorts {

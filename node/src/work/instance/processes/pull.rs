@@ -60,7 +60,7 @@ impl HostDriver {
             Some(digest) if image.is_stored() => digest,
             _ => "pull",
         };
-        let file = self.share(name, Vec::new(), 0o622).await.map_err(|error| failed(&error))?;
+        let file = self.create_shared_file(name, Vec::new(), 0o622).await.map_err(|error| failed(&error))?;
         let request = ImageRequest::Pull {
             store: images.store.clone(),
             image: image.to_string(),
@@ -93,7 +93,7 @@ impl Progress<'_> {
 
     /// Copies the new, complete lines of the file to the output of the instance and to the status of the node.
     async fn read(&mut self) {
-        // The pull works without its progress.
+        // A read error is ignored, because the pull does not depend on its progress file.
         let bytes = tokio::fs::read(self.file).await.unwrap_or_default();
         let text = String::from_utf8_lossy(&bytes);
         for line in text.split_inclusive('\n').filter(|line| line.ends_with('\n')).skip(self.lines_read) {

@@ -12,7 +12,7 @@ use crate::work::instance::{driver::Crash, ports::PortMapping, stop::StopRules};
 /// The first process in the network of its instance has at least this number; a download before it has a
 /// lower one. With that process the guardian opens the network. So the number of the last process shows the
 /// next incarnation of the node whether the guardian has the network.
-pub(super) const FIRST_INSIDE: u32 = 1 << 16;
+pub(super) const FIRST_NUMBER_IN_NETWORK: u32 = 1 << 16;
 
 /// An instance or a task that a driver can continue.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -136,7 +136,7 @@ impl ResumableInstance {
             crash,
         };
         let has_relay = kept.own_network && !kept.ports.is_empty();
-        let can_continue = !has_relay || kept.last_number >= FIRST_INSIDE;
+        let can_continue = !has_relay || kept.last_number >= FIRST_NUMBER_IN_NETWORK;
         can_continue.then_some(kept)
     }
 
@@ -222,8 +222,8 @@ mod tests {
     #[test]
     fn an_instance_without_a_way_into_its_network_is_not_continued() {
         let port = || vec![PortMapping { container: 1, host: 2 }];
-        assert!(read(&note(true, port()), FIRST_INSIDE - 1).is_none(), "only its relay is there");
-        assert!(read(&note(true, port()), FIRST_INSIDE).is_some());
+        assert!(read(&note(true, port()), FIRST_NUMBER_IN_NETWORK - 1).is_none(), "only its relay is there");
+        assert!(read(&note(true, port()), FIRST_NUMBER_IN_NETWORK).is_some());
         assert!(read(&note(true, vec![]), 1).is_some(), "it gets another network");
         assert!(read(&note(false, port()), 1).is_some());
         let later = KeptInstance { id: ID, note: vec![9, 9], last_number: 1 };

@@ -80,7 +80,7 @@ impl Volumes {
     pub(crate) async fn create(&self, name: &str) -> Result<(), DriverError> {
         // Under root, host processes run as the users in their manifests, who have to pass through.
         let mode = if geteuid().is_root() { 711 } else { 700 };
-        // An existing directory may belong to a user of containers.
+        // Syncs the volume only if it is readable: an existing directory may belong to a user of containers.
         let script = format!(
             r#"chmod {mode} . && mkdir -p -m 700 "$1" && {{ [ ! -r "$1" ] || sync "$1"; }} && sync ."#
         );
@@ -125,7 +125,7 @@ impl Volumes {
     }
 
     /// Gives a new volume to the user of the first host process. Has an effect only under root. Blocks.
-    pub(super) fn hand_over(&self, name: &str, user: &str) -> io::Result<()> {
+    pub(super) fn chown_if_new(&self, name: &str, user: &str) -> io::Result<()> {
         let account = match user.parse::<u32>() {
             Ok(uid) => User::from_uid(uid.into())?,
             Err(_) => User::from_name(user)?,
@@ -137,7 +137,7 @@ impl Volumes {
         let volume = self.path(name);
         let has_first_owner = fs::symlink_metadata(&volume)?.uid() == fs::metadata(&self.directory)?.uid();
         if has_first_owner && fs::read_dir(&volume)?.next().is_none() {
-            // The user could not create the record beside the volume.
+            // Creates the record here, because the user may not create files beside the volume.
             let record = record_of(&volume);
             if !record.is_symlink() && !record.exists() {
                 File::create_new(&record)?;

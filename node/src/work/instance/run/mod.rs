@@ -17,7 +17,7 @@ use super::{
     monitor::{Check, Monitor},
     observation::Observation,
     readiness::Readiness,
-    stop::{StopRules, pass_on},
+    stop::{StopRules, cancel_on_stop},
 };
 use crate::work::instance::pauses::Pauses;
 
@@ -58,7 +58,7 @@ impl InstanceRun {
     ///
     /// Dropping this early ends nothing, so that the next incarnation of the node can continue the instance.
     /// Other callers have to call [`Driver::close`] then.
-    pub async fn finish(self, clearance: StartPermission) {
+    pub async fn finish(self, permission: StartPermission) {
         let scope = scope_of(&self.definition.log_source, self.continues)
             .with_grace(self.stop_rules.within)
             .with_version(self.version);
@@ -69,18 +69,20 @@ impl InstanceRun {
         if let Some(health) = &self.health {
             self.driver.expect_health(health);
         }
-        let last = match open(&*self.driver, clearance).await {
+        let last = match open(&*self.driver, permission).await {
             Err(OpenError::Refused(reason)) => Observation::Refused { reason },
             Err(OpenError::NoKey(reason)) => Observation::NoKey { reason },
             Err(OpenError::Failed(reason)) => {
                 scope.say(&*self.driver, Stream::Stderr, "Failed to create container\n", "failed");
                 self.driver.close().await;
-                self.ended(Err(ActionFailure::plain(format!("failed to initialize container: {reason}"))))
+                self.final_observation(Err(ActionFailure::plain(format!(
+                    "failed to initialize container: {reason}"
+                ))))
             }
             Ok(()) => {
                 let ended = self.run(&scope).await;
                 self.driver.close().await;
-                self.ended(ended)
+                self.final_observation(ended)
             }
         };
         // The receiver may be gone.
@@ -97,7 +99,7 @@ impl InstanceRun {
         };
         tokio::select! {
             biased;
-            never = pass_on(&self.stop, scope, drain_delay) => match never {},
+            never = cancel_on_stop(&self.stop, scope, drain_delay) => match never {},
             ended = self.run_steps(scope, &readiness) => ended,
         }
     }
@@ -111,7 +113,7 @@ impl InstanceRun {
         if scope.is_cancelled() {
             return Err(ActionFailure::cancelled());
         }
-        let acting = scope.at(StepId::ROOT.named("action")).announcing(Arc::clone(readiness));
+        let action_scope = scope.at(StepId::ROOT.named("action")).with_readiness(Arc::clone(readiness));
         let user = user_of(&self.definition.action);
         let declared = self.definition.sandbox.to_extras().check_definition;
         let calls: Vec<PortCall> = match &declared {
@@ -122,12 +124,12 @@ impl InstanceRun {
         let check = if declared.is_some() {
             Some(Check::Ports(&calls))
         } else {
-            self.check(image_health.as_ref(), &user)
+            self.choose_check(image_health.as_ref(), &user)
         };
         match check {
             None => {
-                readiness.healthy();
-                perform(&*self.driver, &self.definition.action, acting).await
+                readiness.note_healthy();
+                perform(&*self.driver, &self.definition.action, action_scope).await
             }
             Some(check) => {
                 let monitor = Monitor {
@@ -137,29 +139,30 @@ impl InstanceRun {
                     checks: &self.checks,
                     pauses: &self.pauses,
                 };
-                let mut watching = scope.at(StepId::ROOT.named("monitor")).child();
+                let mut monitor_scope = scope.at(StepId::ROOT.named("monitor")).child();
                 if let Some(declared) = &declared {
-                    watching = watching
-                        .sourced(&checks::LOG_SOURCE.into())
-                        .sourced(&declared.log_source.as_str().into());
+                    monitor_scope = monitor_scope
+                        .with_log_source(&checks::LOG_SOURCE.into())
+                        .with_log_source(&declared.log_source.as_str().into());
                 }
-                self.run_watched(&monitor, watching, acting.child(), readiness).await
+                self.run_with_monitor(&monitor, monitor_scope, action_scope.child(), readiness).await
             }
         }
     }
 
     /// Runs the action and the monitor side by side. If either fails, it ends the other. An action that succeeds
     /// may have become a daemon, so the monitor then continues alone.
-    async fn run_watched(
+    async fn run_with_monitor(
         &self,
         monitor: &Monitor<'_>,
-        watching: Scope,
-        acting: Scope,
+        monitor_scope: Scope,
+        action_scope: Scope,
         readiness: &Readiness,
     ) -> ActionResult {
-        let is_as_diego = matches!(monitor.check, Check::Action(_));
-        let mut action = perform(&*self.driver, &self.definition.action, acting.clone());
-        let mut monitor = Box::pin(monitor.watch(&*self.driver, watching.clone(), || readiness.healthy()));
+        let reports_all_failures = matches!(monitor.check, Check::Action(_));
+        let mut action = perform(&*self.driver, &self.definition.action, action_scope.clone());
+        let mut monitor =
+            Box::pin(monitor.watch(&*self.driver, monitor_scope.clone(), || readiness.note_healthy()));
         let mut failures = Vec::new();
         tokio::select! {
             biased;
@@ -167,26 +170,26 @@ impl InstanceRun {
                 match &ended {
                     // A container ends with its process 1, so that leaves no daemon.
                     Ok(()) if self.idles_after_success() || self.definition.action.is_image_command() => {
-                        watching.cancel();
+                        monitor_scope.cancel();
                         return monitor.await.or(Ok(()));
                     }
                     Ok(()) => {
-                        readiness.executed();
-                        acting.end_replay();
+                        readiness.note_executed();
+                        action_scope.end_replay();
                     }
-                    Err(_) => watching.cancel(),
+                    Err(_) => monitor_scope.cancel(),
                 }
                 failures.extend(ended.err());
                 failures.extend(monitor.await.err());
             }
             ended = &mut monitor => {
-                acting.cancel();
+                action_scope.cancel();
                 failures.extend(ended.err());
                 failures.extend(action.await.err());
             }
         }
         // The first failure is the cause. The other step was only cancelled, but Diego lists both.
-        Err(if is_as_diego { ActionFailure::all(&failures) } else { failures.swap_remove(0) })
+        Err(if reports_all_failures { ActionFailure::all(&failures) } else { failures.swap_remove(0) })
     }
 
     fn idles_after_success(&self) -> bool {
@@ -195,7 +198,7 @@ impl InstanceRun {
 
     /// Chooses the health check: the manifest's `health`, else its monitor, else the check of the image. An empty
     /// command counts as no check.
-    fn check<'a>(&'a self, of_image: Option<&'a Health>, user: &'a Arc<str>) -> Option<Check<'a>> {
+    fn choose_check<'a>(&'a self, of_image: Option<&'a Health>, user: &'a Arc<str>) -> Option<Check<'a>> {
         let monitor = self.definition.monitor.as_ref();
         let image_health = if monitor.is_none() { of_image } else { None };
         match self.health.as_ref().or(image_health) {
@@ -206,7 +209,7 @@ impl InstanceRun {
     }
 
     /// Returns the last observation of the run. After a stop it is never a crash, even if a step has failed.
-    fn ended(&self, ended: ActionResult) -> Observation {
+    fn final_observation(&self, ended: ActionResult) -> Observation {
         if self.stop.is_cancelled() {
             return Observation::Stopped;
         }
@@ -217,8 +220,8 @@ impl InstanceRun {
     }
 }
 
-pub(super) async fn open(driver: &dyn Driver, clearance: StartPermission) -> Result<(), OpenError> {
-    driver.open(clearance.await?).await
+pub(super) async fn open(driver: &dyn Driver, permission: StartPermission) -> Result<(), OpenError> {
+    driver.open(permission.await?).await
 }
 
 /// Waits for [`Driver::prepare`], unless the scope is cancelled. No time limit counts meanwhile.

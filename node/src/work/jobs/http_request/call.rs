@@ -25,45 +25,45 @@ const REDIRECTS_MAX: u32 = 10;
 /// Runs `capstan __http-request`. Exits with 0 if the status is an expected one, else with 1 and the reason
 /// in the file that `CAPSTAN_RESULT` names.
 pub fn main() -> ExitCode {
-    helper::serve(|stored| helper::end_job(run(&stored)))
+    helper::serve(|job| helper::end_job(run(&job)))
 }
 
-fn run(stored: &HttpJob) -> Result<(), String> {
-    let target = AuthenticatedUrl::of(&stored.url);
-    let response = call(stored, &target)?;
+fn run(job: &HttpJob) -> Result<(), String> {
+    let target = AuthenticatedUrl::of(&job.url);
+    let response = call(job, &target)?;
     let status = response.status();
     copy_body(response)?;
     if let Some(path) = std::env::var_os(crate::work::launch::OUTPUT) {
         let written = std::fs::write(path, format!("status:={}\n", status.as_u16()));
         written.map_err(|error| format!("cannot write the outputs: {error}"))?;
     }
-    if stored.expected_status.contains(status.as_u16()) {
+    if job.expected_status.contains(status.as_u16()) {
         Ok(())
     } else {
-        Err(format!("{} {}: got {status}, expected {}", stored.method, target.url, stored.expected_status))
+        Err(format!("{} {}: got {status}, expected {}", job.method, target.url, job.expected_status))
     }
 }
 
 /// Sends the request, and returns the last response. Follows redirections, unless the job expects one.
-fn call(stored: &HttpJob, target: &AuthenticatedUrl<'_>) -> Result<Response<ureq::Body>, String> {
+fn call(job: &HttpJob, target: &AuthenticatedUrl<'_>) -> Result<Response<ureq::Body>, String> {
     let started = Instant::now();
-    let timeout = Duration::from_millis(stored.timeout_ms);
-    let failed = |error: &dyn fmt::Display| format!("{} {}: {error}", stored.method, target.url);
+    let timeout = Duration::from_millis(job.timeout_ms);
+    let failed = |error: &dyn fmt::Display| format!("{} {}: {error}", job.method, target.url);
     let agent = Agent::new_with_config(
         http_client::config().max_redirects(0).allow_non_standard_methods(true).build(),
     );
-    let request = request(stored, target).map_err(|error| failed(&error))?;
-    let mut response = match &stored.body {
+    let request = request(job, target).map_err(|error| failed(&error))?;
+    let mut response = match &job.body {
         Some(body) => send(&agent, request.clone().map(|()| body.as_str()), timeout),
         None => send(&agent, request.clone(), timeout),
     }
     .map_err(|error| failed(&error))?;
-    if !stored.expected_status.contains_redirection() {
+    if !job.expected_status.contains_redirection() {
         let mut last = request;
         let mut redirects = 0;
         loop {
             // Only the first request has a body.
-            let had_body = stored.body.is_some() && redirects == 0;
+            let had_body = job.body.is_some() && redirects == 0;
             let redirected = redirect::after(&last, had_body, &response).map_err(|error| failed(&error))?;
             let Some(next) = redirected else { break };
             if redirects == REDIRECTS_MAX {
@@ -77,7 +77,7 @@ fn call(stored: &HttpJob, target: &AuthenticatedUrl<'_>) -> Result<Response<ureq
     }
     eprintln!(
         "{} {}: {} after {} ms",
-        stored.method,
+        job.method,
         target.url,
         response.status(),
         started.elapsed().as_millis()
@@ -86,14 +86,14 @@ fn call(stored: &HttpJob, target: &AuthenticatedUrl<'_>) -> Result<Response<ureq
 }
 
 /// The first call, without its body.
-fn request(stored: &HttpJob, target: &AuthenticatedUrl<'_>) -> Result<Request<()>, http::Error> {
-    let mut request = Request::builder().method(stored.method.as_str()).uri(&*target.url);
-    for (name, value) in &stored.headers {
+fn request(job: &HttpJob, target: &AuthenticatedUrl<'_>) -> Result<Request<()>, http::Error> {
+    let mut request = Request::builder().method(job.method.as_str()).uri(&*target.url);
+    for (name, value) in &job.headers {
         request = request.header(name, value);
     }
     let is_authorization = |name: &String| name.eq_ignore_ascii_case(header::AUTHORIZATION.as_str());
     if let Some(authorization) = &target.authorization
-        && !stored.headers.keys().any(is_authorization)
+        && !job.headers.keys().any(is_authorization)
     {
         request = request.header(header::AUTHORIZATION, authorization);
     }

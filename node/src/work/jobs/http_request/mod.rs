@@ -120,9 +120,10 @@ fn parse(args: &JsonMap) -> Result<HttpJob, ArgError> {
 fn optional_body(args: &JsonMap, headers: &mut BTreeMap<String, String>) -> Option<String> {
     let body = args.get("body").filter(|body| body.as_str() != "null")?;
     let text = body.to_text();
-    let names_type = |name: &String| name.eq_ignore_ascii_case(header::CONTENT_TYPE.as_str());
-    let is_form =
-        headers.iter().any(|(name, value)| names_type(name) && value.to_lowercase().starts_with(FORM_TYPE));
+    let is_content_type = |name: &String| name.eq_ignore_ascii_case(header::CONTENT_TYPE.as_str());
+    let is_form = headers
+        .iter()
+        .any(|(name, value)| is_content_type(name) && value.to_lowercase().starts_with(FORM_TYPE));
     if is_form && let Some(fields) = body.fields() {
         let mut form = url::form_urlencoded::Serializer::new(String::new());
         for (name, field) in fields.into_iter().filter(|(_, field)| field.as_str() != "null") {
@@ -131,7 +132,8 @@ fn optional_body(args: &JsonMap, headers: &mut BTreeMap<String, String>) -> Opti
         }
         return Some(form.finish());
     }
-    if text.is_none() && !headers.keys().any(names_type) {
+    let is_json = text.is_none();
+    if is_json && !headers.keys().any(is_content_type) {
         headers.insert("Content-Type".to_owned(), "application/json".to_owned());
     }
     Some(text.unwrap_or_else(|| body.as_str().to_owned()))

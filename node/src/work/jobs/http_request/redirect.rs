@@ -12,7 +12,7 @@ use url::Url;
 use super::credentials::AuthenticatedUrl;
 
 /// The headers that are sent only to the same origin: scheme, host and port.
-const OF_ORIGIN: [http::HeaderName; 4] = [AUTHORIZATION, PROXY_AUTHORIZATION, COOKIE, HOST];
+const SAME_ORIGIN_HEADERS: [http::HeaderName; 4] = [AUTHORIZATION, PROXY_AUTHORIZATION, COOKIE, HOST];
 
 /// Why a redirection is not followed.
 #[derive(Debug, thiserror::Error)]
@@ -60,7 +60,7 @@ pub(super) fn after<A>(
     headers.clone_from(last.headers());
     headers.remove(CONTENT_TYPE);
     if from.origin() != to.origin() {
-        for name in OF_ORIGIN {
+        for name in SAME_ORIGIN_HEADERS {
             headers.remove(name);
         }
     }
@@ -107,7 +107,7 @@ mod tests {
         for (location, called, is_same) in cases {
             let next = next("GET", 302, location).unwrap();
             assert_eq!(next.uri(), called, "{location}");
-            for name in OF_ORIGIN {
+            for name in SAME_ORIGIN_HEADERS {
                 assert_eq!(next.headers().contains_key(&name), is_same, "{location}: {name}");
             }
             assert_eq!(next.headers()["x-own"], "z", "{location}");

@@ -77,7 +77,7 @@ fn apply(args: &JsonMap) -> Result<LrpOrder, ArgError> {
 
 fn manifest_arg<T>(args: &JsonMap, read: fn(&str) -> Result<T, ParseError>) -> Result<T, ArgError> {
     let text = json_text(args, "lrp").ok_or(ArgError::Missing("lrp"))?;
-    // Only a string still has the lines that its author wrote.
+    // The position of an error helps only in a string, which still has the lines that its author wrote.
     let is_string = args["lrp"].as_str().starts_with('"');
     read(&text).map_err(|error| {
         let at = if is_string { error.at } else { None };

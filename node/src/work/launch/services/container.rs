@@ -39,8 +39,8 @@ impl ServiceContainer {
         let launcher = command(launch.invocation()).stdout(writer.try_clone()?).stderr(writer).spawn()?;
         let tail = Arc::new(Mutex::new(Vec::new()));
         let masks = masks.clone();
-        let kept = Arc::clone(&tail);
-        let reader = thread::Builder::new().spawn(move || keep_tail(output, &masks, &kept))?;
+        let reader_tail = Arc::clone(&tail);
+        let reader = thread::Builder::new().spawn(move || keep_tail(output, &masks, &reader_tail))?;
         Ok(Self { name: launch.name.clone(), launcher, is_idle: launch.idle, tail, reader })
     }
 
@@ -104,7 +104,7 @@ fn keep_tail(mut output: PipeReader, masks: &Masks, tail: &Mutex<Vec<u8>>) {
         let count = output.read(&mut buffer).unwrap_or(0);
         held.extend_from_slice(&buffer[..count]);
         let mut tail = tail.lock().expect("no holder panics");
-        tail.extend(masks.take(&mut held, count == 0));
+        tail.extend(masks.drain_masked(&mut held, count == 0));
         let excess = tail.len().saturating_sub(TAIL_BYTES_MAX);
         tail.drain(..excess);
         if count == 0 {

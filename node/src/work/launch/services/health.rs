@@ -23,7 +23,7 @@ const QUOTED_BYTES: u64 = 500;
 /// Repeats each check until it has succeeded once. The time limit begins when the container runs.
 pub(super) async fn wait(service: &ServiceLaunch) -> Result<(), ServiceError> {
     let ServiceLaunch { container, checks, start_timeout, .. } = service;
-    // If it cannot start, the caller sees its exit.
+    // Waits for the container to start. If it cannot, the caller sees its exit and drops this future.
     while run(container, &[]).await.is_err() {
         sleep(PAUSE).await;
     }

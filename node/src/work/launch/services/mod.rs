@@ -73,7 +73,7 @@ impl ServiceLaunch {
     pub(crate) fn new(mut launch: Launch, service: ServiceRun) -> Self {
         let ServiceRun { command, env, checks, start_timeout, localhost_ports, .. } = service;
         launch.container.args = Some(command).filter(|command| !command.is_empty());
-        // None of its data outlives it.
+        // A service needs no graceful stop, because none of its data outlives it.
         launch.container.stop_signal = "SIGKILL".to_owned();
         Self { container: Launch { env, ..launch }, checks, start_timeout, localhost_ports }
     }
@@ -144,7 +144,7 @@ fn connect(
         container.step.forwards = forwards(services);
         return Ok((network, LaunchRequest::Job(job)));
     }
-    // It runs no program of its image, so any image will do.
+    // A host step joins the network of an idle container. That runs no program of its image, so any image will do.
     let mut holder =
         Launch { idle: true, name: NETWORK_HOLDER.into(), dir: dir.join(NETWORK_HOLDER), ..first.container };
     let network = PrivateNetwork::create(file, members, &mut holder)?;

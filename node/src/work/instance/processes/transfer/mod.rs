@@ -126,7 +126,7 @@ fn agent() -> Agent {
 
 /// Fetches an archive, unless the existing one is up to date. Returns its length in bytes.
 fn fetch(Fetch { url, headers, checksum: expected, archive, part }: &Fetch) -> Result<u64, TransferFailure> {
-    let known = known_of(archive);
+    let known = stored_validators(archive);
     let mut request = agent().get(url);
     for (name, value) in headers {
         request = request.header(name, value);
@@ -206,7 +206,7 @@ fn remove_if_there(path: &Path) -> io::Result<()> {
 }
 
 /// The validators of an archive; none if it does not exist.
-fn known_of(archive: &Path) -> Validators {
+fn stored_validators(archive: &Path) -> Validators {
     if !archive.exists() {
         return Validators::default();
     }

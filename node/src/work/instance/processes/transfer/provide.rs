@@ -26,7 +26,7 @@ pub(super) fn run(file: &Path) -> io::Result<()> {
     let Provision { mounts, mut files } = serde_json::from_slice(&fs::read(file)?)?;
     for Bind { source, path, .. } in &mounts {
         let (BindSource::Volume(target) | BindSource::Host(target)) = source else { continue };
-        at(path, |path| symlink(target, path))?;
+        create_with_parents(path, |path| symlink(target, path))?;
         if matches!(source, BindSource::Volume(_)) {
             // The files below a volume are copied into it, with paths relative to it.
             let relative = |file: FileContent| {
@@ -39,7 +39,7 @@ pub(super) fn run(file: &Path) -> io::Result<()> {
         }
     }
     files.iter().try_for_each(|file| {
-        at(&file.path, |path| {
+        create_with_parents(&file.path, |path| {
             fs::write(path, STANDARD.decode(&file.base64).map_err(io::Error::other)?)?;
             fs::set_permissions(path, Permissions::from_mode(file.mode))
         })
@@ -47,7 +47,7 @@ pub(super) fn run(file: &Path) -> io::Result<()> {
 }
 
 /// Creates something at a path, after the directories above it.
-fn at(path: &str, create: impl FnOnce(&Path) -> io::Result<()>) -> io::Result<()> {
+fn create_with_parents(path: &str, create: impl FnOnce(&Path) -> io::Result<()>) -> io::Result<()> {
     let above = Path::new(path).parent().map_or(Ok(()), fs::create_dir_all);
     above
         .and_then(|()| create(path.as_ref()))

@@ -9,7 +9,7 @@ use capstan_client::{
 };
 use humantime::format_duration;
 
-use super::{LrpJobError, ProgressSink, Watch, show_output};
+use super::{LrpJobError, ProgressPoller, ProgressSink, show_output};
 
 /// Applies the manifest, and waits for the update. After a lost try, the API changes nothing and responds with the
 /// version of that try. `origin` has the ids of the request and the job.
@@ -42,13 +42,13 @@ async fn wait(
     wait_max: Duration,
     report: &mut impl ProgressSink,
 ) -> Result<(), LrpJobError> {
-    let mut watch = Watch::new(wait_max);
+    let mut poller = ProgressPoller::new(wait_max);
     loop {
         let poll = || async {
             let deployment = client.deployment(guid, version).await;
             deployment.map(|deployment| (deployment.update, (deployment.has_succeeded, deployment.failure)))
         };
-        let (update, (has_succeeded, failure)) = watch.next(poll, report).await?;
+        let (update, (has_succeeded, failure)) = poller.next(poll, report).await?;
         if has_succeeded {
             report.done(&format!("{guid}: {update}"));
             return Ok(());
@@ -74,7 +74,7 @@ async fn wait(
             Some(DeploymentFailure::NoMachine(reason)) => {
                 LrpJobError::NoMachine(words::runs_nowhere(&guid, &reason))
             }
-            _ if watch.is_late => LrpJobError::NotUpdated {
+            _ if poller.has_timed_out => LrpJobError::NotUpdated {
                 guid,
                 waited: format_duration(wait_max),
                 update: update.into(),

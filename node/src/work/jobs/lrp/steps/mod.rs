@@ -20,7 +20,7 @@ use tokio::time::timeout;
 
 use self::{
     error::LrpJobError,
-    steady::{StabilityTimer, steady_for},
+    steady::{StabilityTimer, required_stable_time},
 };
 use super::order::{LrpOrder, OnFailure};
 
@@ -124,13 +124,13 @@ async fn wait_running(
     stable_for: Option<Duration>,
     report: &mut impl ProgressSink,
 ) -> Result<(), LrpJobError> {
-    let mut watch = Watch::new(wait_max);
-    let mut steady = StabilityTimer::default();
+    let mut poller = ProgressPoller::new(wait_max);
+    let mut stability = StabilityTimer::default();
     loop {
-        let (rollout, (desired, instances)) = watch.next(|| poll(client, guid), report).await?;
+        let (rollout, (desired, instances)) = poller.next(|| poll(client, guid), report).await?;
         if !rollout.is_done() {
-            steady.end();
-        } else if steady.see(&instances) >= steady_for(stable_for, &desired, wait_max) {
+            stability.reset();
+        } else if stability.observe(&instances) >= required_stable_time(stable_for, &desired, wait_max) {
             if let Some(reason) = client.runs_nowhere(&desired.manifest).await? {
                 return Err(LrpJobError::NoMachine(reason));
             }
@@ -144,7 +144,7 @@ async fn wait_running(
                 reason: crashed.crash_reason.clone(),
             });
         }
-        if watch.is_late {
+        if poller.has_timed_out {
             let waiting = instances.into_iter().filter(|it| it.state != ActualLrpState::Running).collect();
             return Err(LrpJobError::NotRunning {
                 guid: guid.into(),
@@ -173,15 +173,18 @@ async fn delete(
         Err(error) if error.is_not_found() => report.done(&format!("{guid} did not exist")),
         Err(error) => return Err(error.into()),
     }
-    let mut watch = Watch::new(wait_max);
+    let mut poller = ProgressPoller::new(wait_max);
     loop {
-        let (rollout, ()) = watch
-            .next(|| async { Ok((Rollout::of(0, &client.instances_of(guid).await?), ())) }, report)
-            .await?;
+        let poll_rollout = || async {
+            let instances = client.instances_of(guid).await?;
+            let desired_instances = 0;
+            Ok::<_, CallError>((Rollout::of(desired_instances, &instances), ()))
+        };
+        let (rollout, ()) = poller.next(poll_rollout, report).await?;
         if rollout.is_done() {
             report.done(&format!("all instances of {guid} have stopped"));
             return Ok(());
-        } else if watch.is_late {
+        } else if poller.has_timed_out {
             return Err(LrpJobError::NotStopped {
                 guid: guid.into(),
                 waited: format_duration(wait_max),
@@ -225,18 +228,18 @@ async fn roll_back(client: &Client, guid: &str, reason: LrpJobError) -> LrpJobEr
     }
 }
 
-/// Reports the progress of a wait.
-struct Watch {
+/// Polls the cluster during a wait, and reports the progress.
+struct ProgressPoller {
     poller: Poller,
     wait_max: Duration,
     shown: Option<String>,
-    /// Whether the newest poll was the last one.
-    is_late: bool,
+    /// Whether the time limit has passed, so that the newest poll was the last one.
+    has_timed_out: bool,
 }
 
-impl Watch {
+impl ProgressPoller {
     fn new(wait_max: Duration) -> Self {
-        Self { poller: Poller::new(wait_max), wait_max, shown: None, is_late: false }
+        Self { poller: Poller::new(wait_max), wait_max, shown: None, has_timed_out: false }
     }
 
     /// Polls with `call` until the cluster responds, and reports the progress if it has changed. `call` returns the
@@ -246,9 +249,9 @@ impl Watch {
         call: impl Fn() -> F,
         report: &mut impl ProgressSink,
     ) -> Result<(P, T), LrpJobError> {
-        while !self.is_late {
+        while !self.has_timed_out {
             let is_in_time = self.poller.tick().await;
-            self.is_late = !is_in_time || self.wait_max.is_zero();
+            self.has_timed_out = !is_in_time || self.wait_max.is_zero();
             let Some((progress, seen)) = self.poller.read(call()).await? else { continue };
             let status = progress.to_string();
             if self.shown.as_ref() != Some(&status) {

@@ -17,7 +17,11 @@ pub(super) struct StabilityTimer {
 
 /// The time for which the instances of an LRP must run: `given` by the spec; else, without a monitor,
 /// [`UNMONITORED`] or half of the time limit.
-pub(super) fn steady_for(given: Option<Duration>, desired: &DesiredLrp, wait_max: Duration) -> Duration {
+pub(super) fn required_stable_time(
+    given: Option<Duration>,
+    desired: &DesiredLrp,
+    wait_max: Duration,
+) -> Duration {
     let unmonitored =
         || if desired.manifest.monitor.is_none() { UNMONITORED.min(wait_max / 2) } else { Duration::ZERO };
     given.unwrap_or_else(unmonitored)
@@ -25,7 +29,7 @@ pub(super) fn steady_for(given: Option<Duration>, desired: &DesiredLrp, wait_max
 
 impl StabilityTimer {
     /// Returns the time for which these instances have run. All of them run now.
-    pub(super) fn see(&mut self, instances: &[ActualLrp]) -> Duration {
+    pub(super) fn observe(&mut self, instances: &[ActualLrp]) -> Duration {
         let guids: Vec<_> = instances.iter().map(|instance| instance.instance_guid.clone()).collect();
         match &self.since {
             Some((since, earlier_guids)) if *earlier_guids == guids => since.elapsed(),
@@ -37,7 +41,7 @@ impl StabilityTimer {
     }
 
     /// Starts again, because an instance does not run.
-    pub(super) fn end(&mut self) {
+    pub(super) fn reset(&mut self) {
         self.since = None;
     }
 }
