@@ -189,8 +189,8 @@ async fn open_and_start(options: Options, parts: NodeEnvironment) -> Result<Star
     let upgrades =
         Upgrades::open(store.disk(), options.node, identity.boot, options.newest, parts.clock.wall())
             .map_err(storage::failed("read the wish for the next version"))?;
-    let has_members = machine.view().state().version() >= versions::MEMBERS || peers.have_keys();
-    let plain_until = if has_members { OnceLock::from(Instant::now()) } else { OnceLock::new() };
+    let has_members_with_keys = machine.view().state().version() >= versions::MEMBERS || peers.have_keys();
+    let plain_until = if has_members_with_keys { OnceLock::from(Instant::now()) } else { OnceLock::new() };
     let incarnation = Incarnation { node: options.node, boot: identity.boot, nonce: parts.entropy.u64() };
     let outbox = Arc::new(Outbox::new(incarnation));
     let publisher = Arc::new(Publisher::new(machine.view(), Arc::clone(&outbox)));
@@ -334,7 +334,7 @@ fn start_tasks(
         tasks.spawn("upgrades", upgrades::report(Arc::clone(shared), transport()));
         tasks.spawn("last leader", last_leader::keep(Arc::clone(shared)));
     }
-    let founding = Bootstrap {
+    let bootstrapper = Bootstrap {
         node: options.node,
         voters: options.voters.clone(),
         raft: raft(),
@@ -342,7 +342,7 @@ fn start_tasks(
         entropy: Arc::clone(&parts.entropy),
         handle: ClusterHandle { shared: Arc::clone(shared) },
     };
-    tasks.spawn("founding", founding.run());
+    tasks.spawn("founding", bootstrapper.run());
 }
 
 impl NodeCore {
@@ -352,7 +352,7 @@ impl NodeCore {
     }
 
     /// Whether a leader is known and acknowledges this node.
-    pub(crate) fn is_led(&self) -> bool {
+    pub(crate) fn has_acknowledging_leader(&self) -> bool {
         self.leader.borrow().is_some() && self.heartbeats.is_acknowledged()
     }
 

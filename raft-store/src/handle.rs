@@ -159,7 +159,7 @@ impl ClusterHandle {
         options: ProposeOptions,
     ) -> Result<CommittedReply, ProposeError> {
         let version = self.view().state().version();
-        // `since` visits the whole command.
+        // The newest version skips this check, because `since` has to visit the whole command.
         if version < versions::NEWEST
             && let since = command.since()
             && since > version
@@ -174,9 +174,10 @@ impl ClusterHandle {
             let deadline = options.deadline.saturating_sub(started.elapsed());
             self.shared.outbox.propose(command, ProposeOptions { deadline, ..options })
         };
-        // A removal takes the lane without a limit only after a refusal, so that clients cannot crowd out reports.
-        let repeat = options.frees_space.then(|| (command.clone(), options.clone()));
-        match (propose(command, options).await, repeat) {
+        // If a nearly full disk refuses a command that frees space, it is retried in the progress lane. It does not
+        // start there, because that lane has no limit, and clients could crowd out reports.
+        let retry = options.frees_space.then(|| (command.clone(), options.clone()));
+        match (propose(command, options).await, retry) {
             (Err(ProposeError::DiskNearlyFull), Some((command, options))) => {
                 propose(command, ProposeOptions { lane: Lane::Progress, ..options }).await
             }

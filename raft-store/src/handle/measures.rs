@@ -21,7 +21,7 @@ impl ClusterHandle {
 
     /// The usual time of an fsync of the log, or that of one that hangs; `None` before the first one.
     pub fn fsync_time(&self) -> Option<Duration> {
-        // The average stays high long after a hang, and must not look like one.
+        // Caps the average just below the threshold of a hang, because it stays high long after a hang has ended.
         let usual = self.shared.store.meter().fsync_time();
         let usual = usual.map(|usual| usual.min(FSYNC_HANGS_AFTER - Duration::from_millis(1)));
         self.shared.heartbeats.disk_hang().or(usual)

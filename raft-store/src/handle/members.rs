@@ -29,7 +29,7 @@ impl ClusterHandle {
     /// second.
     pub fn set_choice(&self, choice: UpgradeChoice) -> io::Result<()> {
         let is_newest = self.view().state().version() >= self.shared.newest;
-        // A stored choice would apply to the version after this one.
+        // With no upgrade pending, `Now` is not stored, because it would apply to the next upgrade.
         if choice == UpgradeChoice::Now && is_newest {
             Ok(())
         } else {
@@ -66,7 +66,7 @@ impl ClusterHandle {
             Ok(Err(ForwardError::QueueFull)) => Err(ProposeError::QueueFull),
             Ok(Err(ForwardError::DiskNearlyFull)) => Err(ProposeError::DiskNearlyFull),
             Ok(Err(ForwardError::Unknown { .. })) | Err(_) => {
-                // The entry has no command. No command has this number.
+                // A version raise is not a command, so the error gets sequence number 0, which no command has.
                 let id = CommandId { incarnation: self.incarnation(), seq: 0 };
                 Err(ProposeError::OutcomeUnknown { id, waited })
             }

@@ -45,10 +45,10 @@ impl NodeCore {
     /// Whether connections without encryption are still in use. The first call after the cluster has got members
     /// with keys starts the last [`PLAIN_FOR`] of their use.
     pub(crate) fn allows_plain(&self) -> bool {
-        let has_members = self.publisher.view().state().version() >= versions::MEMBERS;
+        let has_members_with_keys = self.publisher.view().state().version() >= versions::MEMBERS;
         match self.plain_until.get() {
             Some(until) => Instant::now() < *until,
-            None if has_members => {
+            None if has_members_with_keys => {
                 Instant::now() < *self.plain_until.get_or_init(|| Instant::now() + PLAIN_FOR)
             }
             None => true,
@@ -102,6 +102,7 @@ impl NodeCore {
             let metrics = metrics.borrow_watched();
             metrics.membership_config.nodes().map(|(node, _)| NodeId(*node)).collect()
         };
+        // Until Raft has a membership, the configured voters count.
         let members = if members.is_empty() { &self.founders } else { &members };
         if members.contains(&node) {
             return Ok(());
@@ -126,7 +127,7 @@ impl NodeCore {
     pub(crate) fn check_not_gone(&self, node: NodeId, state: &State) -> Result<(), PeerRefusal> {
         match state.members.get(node) {
             Some(Member::Removed(removed)) => {
-                let date = rfc3339(removed.at).split('T').take(1).collect();
+                let date = rfc3339(removed.at).split('T').next().unwrap_or_default().to_owned();
                 Err(PeerRefusal::Removed {
                     node,
                     cluster: self.cluster_id(),
@@ -141,7 +142,7 @@ impl NodeCore {
 
     /// The response to a machine whose invitation this node does not know.
     pub(crate) fn refuse_token(&self) -> JoinRefusal {
-        if self.is_led() {
+        if self.has_acknowledging_leader() {
             let reason =
                 "the join token is unknown, expired or used up: get a new one with capstan node invite";
             return JoinRefusal::Lasting(reason.to_owned());
@@ -204,8 +205,8 @@ impl NodeCore {
         }
         let committed = self.committed();
         self.heartbeats.note_committed(committed);
-        // A node that has just started does not know that it is behind, and older binaries never do. After
-        // this reply it tries again soon, and logs nothing.
+        // A node that is behind gets no lease. It may still report: one that has just started does not know that it
+        // is behind, and older binaries never do. After `NotLeader` it tries again soon, and logs nothing.
         if heartbeat.incarnation.node != self.node() && self.heartbeats.is_behind(heartbeat.applied) {
             return HeartbeatReply::NotLeader { leader: Some(self.node()) };
         }
@@ -269,7 +270,7 @@ pub(crate) async fn join(shared: Arc<NodeCore>, request: JoinRequest) -> Result<
              install a newer one"
         )));
     }
-    check_room(handle.view().state(), invitation, key)?;
+    check_server_limit(handle.view().state(), invitation, key)?;
     check_address(&handle.shared, &address, key).await?;
     let admit = MembersCommand::Admit(Box::new(Admit { invitation, hash, key, address }));
     let committed = handle.propose(Command::Members(admit), ProposeOptions::client()).await;
@@ -278,8 +279,8 @@ pub(crate) async fn join(shared: Arc<NodeCore>, request: JoinRequest) -> Result<
         Ok(_) => return Err(JoinRefusal::Lasting("the cluster has replied to another command".to_owned())),
         Err(rejection) => return Err(JoinRefusal::Lasting(rejection.to_string())),
     };
-    let unfounded = || JoinRefusal::Passing("the cluster is not bootstrapped yet".to_owned());
-    let cluster = handle.cluster_id().ok_or_else(unfounded)?;
+    let not_bootstrapped = || JoinRefusal::Passing("the cluster is not bootstrapped yet".to_owned());
+    let cluster = handle.cluster_id().ok_or_else(not_bootstrapped)?;
     let view = handle.view();
     let member = view.state().members.get(node);
     let learner = matches!(member, Some(Member::Present(member)) if member.role == Role::Learner);
@@ -304,7 +305,7 @@ async fn check_address(shared: &NodeCore, address: &str, key: KeyHash) -> Result
 }
 
 /// Refuses a new server beyond the limit. Apply does so only from version 4 on.
-fn check_room(state: &State, invitation: InvitationId, key: KeyHash) -> Result<(), JoinRefusal> {
+fn check_server_limit(state: &State, invitation: InvitationId, key: KeyHash) -> Result<(), JoinRefusal> {
     if state.members.with_key(key).is_some() {
         return Ok(());
     }

@@ -29,7 +29,7 @@ pub(crate) struct Ballots {
 struct Inner {
     under_way: Vec<Voter>,
     /// This node does not stand for election before this moment.
-    rests_until: Option<Instant>,
+    no_election_until: Option<Instant>,
 }
 
 /// The node that casts a Raft vote in progress.
@@ -60,12 +60,12 @@ impl Ballots {
     }
 
     /// Whether this node may send `voter` a pre-vote for the next term.
-    pub(crate) fn may_ask(&self, voter: NodeId) -> bool {
+    pub(crate) fn may_send_pre_vote(&self, voter: NodeId) -> bool {
         let inner = self.lock();
-        let rests = inner.rests_until.is_some_and(|until| Instant::now() < until);
+        let is_backing_off = inner.no_election_until.is_some_and(|until| Instant::now() < until);
         let is_voting = inner.under_way.contains(&Voter::This);
         let awaits_voter = inner.under_way.contains(&Voter::Other(voter));
-        !rests && !is_voting && !awaits_voter
+        !is_backing_off && !is_voting && !awaits_voter
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
@@ -84,9 +84,9 @@ impl Drop for Ballot {
         if took > election_min {
             sometimes!("a vote takes longer than the shortest election timeout");
             // Two nodes split the vote if they stand within the time of one vote, so slow votes need a wider range.
-            let rest_max = election_max + took.min(election_max) * 2;
-            let rest = NodeRuntime::thread_rng().random_range(election_min..rest_max);
-            inner.rests_until = inner.rests_until.max(Some(Instant::now() + rest));
+            let backoff_max = election_max + took.min(election_max) * 2;
+            let backoff = NodeRuntime::thread_rng().random_range(election_min..backoff_max);
+            inner.no_election_until = inner.no_election_until.max(Some(Instant::now() + backoff));
         }
     }
 }
@@ -99,8 +99,8 @@ mod tests {
 
     const PEERS: [NodeId; 2] = [NodeId(2), NodeId(3)];
 
-    fn may_ask(ballots: &Ballots) -> [bool; 2] {
-        PEERS.map(|peer| ballots.may_ask(peer))
+    fn may_send_pre_vote(ballots: &Ballots) -> [bool; 2] {
+        PEERS.map(|peer| ballots.may_send_pre_vote(peer))
     }
 
     #[tokio::test(start_paused = true)]
@@ -108,10 +108,10 @@ mod tests {
         let timing = Timing::default();
         let ballots = Arc::new(Ballots::new(&timing));
         let asked = ballots.begin(Voter::Other(PEERS[0]));
-        assert_eq!(may_ask(&ballots), [false, true], "that node has not answered yet");
+        assert_eq!(may_send_pre_vote(&ballots), [false, true], "that node has not answered yet");
         advance(timing.election_min / 2).await;
         drop(asked);
-        assert_eq!(may_ask(&ballots), [true, true]);
+        assert_eq!(may_send_pre_vote(&ballots), [true, true]);
     }
 
     #[tokio::test(start_paused = true)]
@@ -120,13 +120,13 @@ mod tests {
         for voter in [Voter::This, Voter::Other(PEERS[0])] {
             let ballots = Arc::new(Ballots::new(&timing));
             let vote = ballots.begin(voter);
-            assert_eq!(may_ask(&ballots), [false, voter != Voter::This]);
+            assert_eq!(may_send_pre_vote(&ballots), [false, voter != Voter::This]);
             advance(timing.election_max * 3).await;
             drop(vote);
             advance(timing.election_min / 2).await;
-            assert_eq!(may_ask(&ballots), [false, false], "{voter:?}");
+            assert_eq!(may_send_pre_vote(&ballots), [false, false], "{voter:?}");
             advance(timing.election_max * 3).await;
-            assert_eq!(may_ask(&ballots), [true, true], "{voter:?}");
+            assert_eq!(may_send_pre_vote(&ballots), [true, true], "{voter:?}");
         }
     }
 }

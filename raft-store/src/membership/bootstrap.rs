@@ -74,7 +74,7 @@ impl Bootstrap {
                 return tracing::warn!(%error, "raft was not initialised");
             }
         }
-        self.name_the_cluster().await;
+        self.commit_cluster_id().await;
     }
 
     /// Waits until every other voter has responded that it is empty; `false` if one holds a cluster's data.
@@ -122,7 +122,7 @@ impl Bootstrap {
     }
 
     /// Commits the cluster's id. Apply refuses all but the first.
-    async fn name_the_cluster(&self) {
+    async fn commit_cluster_id(&self) {
         let cluster = ClusterId(self.entropy.u128());
         while self.handle.cluster_id().is_none() {
             let command = Command::FoundCluster { cluster };

@@ -303,8 +303,8 @@ impl Heartbeats {
     /// Whether this follower, which has applied `index`, has stopped replicating. In an idle cluster it lacks
     /// no entry, and only the missing appends show it.
     fn is_stalled(&self, index: u64) -> bool {
-        let unreached = self.clock.monotonic().saturating_sub(self.lock().appended);
-        unreached > self.timing.lag_max() || self.is_behind(index)
+        let since_last_append = self.clock.monotonic().saturating_sub(self.lock().appended);
+        since_last_append > self.timing.lag_max() || self.is_behind(index)
     }
 
     pub(crate) fn disk_hang(&self) -> Option<Duration> {

@@ -106,8 +106,8 @@ impl KnownPeers {
         let mut list = List::read(&*disk)?;
         list.peers.remove(&node);
         let mut inner = Inner { list, is_unsaved: false, hellos: BTreeMap::new(), reported: BTreeMap::new() };
-        // The list may be newer than State: the node may have been away, and have joined again. The same goes
-        // for the configuration.
+        // Also tries the addresses from the file and from the configuration. They may be newer than those in State,
+        // if the node has been away and has joined again.
         for peer in configured.iter().chain(inner.list.peers.values()).filter(|peer| peer.node != node) {
             inner.reported.entry(peer.node).or_default().add(&peer.address);
         }
@@ -144,8 +144,8 @@ impl KnownPeers {
         if known.is_some_and(|known| known.boot > boot) {
             return;
         }
-        let named = peer.address.as_ref().map(|address| (boot, Arc::clone(address)));
-        let address = named.or_else(|| known?.address.clone());
+        let hello_address = peer.address.as_ref().map(|address| (boot, Arc::clone(address)));
+        let address = hello_address.or_else(|| known?.address.clone());
         // An incarnation may use plain connections too, where it shows neither its key nor its version.
         let known = known.filter(|known| known.boot == boot);
         let key = peer.key.or_else(|| known?.key);
@@ -285,15 +285,16 @@ impl Inner {
     /// else that of its record in State; else the one with which it joined.
     fn known_address(&self, state: &State, node: NodeId) -> Option<Arc<str>> {
         let record = state.nodes.get(&node);
-        let named = self.hellos.get(&node).and_then(|hello| hello.address.as_ref());
-        let named = named.filter(|(boot, _)| record.is_none_or(|record| *boot >= record.incarnation.boot));
-        let named = named.map(|(_, address)| Arc::clone(address));
+        let hello_address = self.hellos.get(&node).and_then(|hello| hello.address.as_ref());
+        let hello_address =
+            hello_address.filter(|(boot, _)| record.is_none_or(|record| *boot >= record.incarnation.boot));
+        let hello_address = hello_address.map(|(_, address)| Arc::clone(address));
         let recorded = || record.map(|record| Arc::clone(&record.peer_address));
         let joined = || match state.members.get(node)? {
             Member::Present(member) => Some(Arc::clone(&member.address)),
             Member::Removed(_) => None,
         };
-        named.or_else(recorded).or_else(joined)
+        hello_address.or_else(recorded).or_else(joined)
     }
 
     fn replace_list(&mut self, list: List) {

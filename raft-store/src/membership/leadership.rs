@@ -69,11 +69,11 @@ pub(crate) async fn follow(raft: Raft, senders: Senders, heartbeats: Arc<Heartbe
             let mut has_applied_own_entry =
                 now.last_applied.is_some_and(|id| id.committed_leader_id().term == now.current_term);
             // openraft publishes the metrics of the server first, so these may be older.
-            let is_of_this_role = role == (now.state, now.current_leader, now.vote);
+            let are_metrics_current = role == (now.state, now.current_leader, now.vote);
             capstan_model::mutant!("led-before-applied", has_applied_own_entry = true);
             let term = (is_leader && has_applied_own_entry).then_some(now.current_term);
             let awaits_own_entry = is_leader && !has_applied_own_entry;
-            (term, now.current_leader.map(NodeId), is_of_this_role && !awaits_own_entry)
+            (term, now.current_leader.map(NodeId), are_metrics_current && !awaits_own_entry)
         };
         let (server_state, _leader, _vote) = role;
         if let Some(term) = term {
@@ -129,7 +129,7 @@ impl NodeCore {
             sometimes!("no other voter is fit to lead");
             return tracing::debug!(reason, "no other voter is fit to lead");
         };
-        self.hand_to(successor, reason).await;
+        self.transfer_leadership(successor, reason).await;
     }
 
     /// Asks this voter to lead. Fails if it is not fit to, or if this node does not lead.
@@ -154,16 +154,16 @@ impl NodeCore {
             _ if !is_voter => Some("it does not vote"),
             None => Some("it does not respond"),
             Some(_) if lag > CAUGHT_UP_WITHIN => Some("it has not caught up"),
-            Some(seen) => flaw_of(&seen),
+            Some(seen) => why_unfit_to_lead(&seen),
         };
         if let Some(flaw) = flaw {
             return Err(LeadError::Unfit { flaw });
         }
-        self.hand_to(node, "it was chosen to lead").await;
+        self.transfer_leadership(node, "it was chosen to lead").await;
         Ok(())
     }
 
-    async fn hand_to(&self, successor: NodeId, reason: &str) {
+    async fn transfer_leadership(&self, successor: NodeId, reason: &str) {
         tracing::warn!(reason, successor = successor.0, "handing leadership over");
         sometimes!("leadership handed away");
         self.lost_terms.note_handover();
@@ -175,7 +175,7 @@ impl NodeCore {
 
 /// The reason why a node should not lead. After a transfer to an unreachable node, the cluster could be without a
 /// leader.
-fn flaw_of(node: &SeenNode) -> Option<&'static str> {
+fn why_unfit_to_lead(node: &SeenNode) -> Option<&'static str> {
     if node.silence > SILENCE_MAX {
         Some("it does not respond")
     } else if !log_time::is_sane(node.clock_skew_ms) {
@@ -195,7 +195,7 @@ fn successor(
     matched: impl Fn(NodeId) -> Option<u64>,
 ) -> Option<NodeId> {
     seen.iter()
-        .filter(|node| flaw_of(node).is_none())
+        .filter(|node| why_unfit_to_lead(node).is_none())
         .map(|node| node.incarnation.node)
         .filter(|node| *node != me && voters.contains(node))
         .max_by_key(|node| matched(*node))

@@ -135,13 +135,14 @@ impl NodeCore {
                     .map_err(|error| ChangeError::Refused { reason: error.to_string() })?;
                 let appended =
                     self.raft.append_membership(joint, EntryPayload::Blank, preconditions(last)).await;
-                last = Some(appended.map_err(explain)?.log_id);
+                last = Some(appended.map_err(to_change_error)?.log_id);
             }
         }
         // Former voters stay as learners until the steward drops them.
-        match self.raft.change_membership_if(change, true, preconditions(last)).await {
+        let retains_as_learners = true;
+        match self.raft.change_membership_if(change, retains_as_learners, preconditions(last)).await {
             Ok(_committed) => Ok(()),
-            Err(error) => Err(explain(error)),
+            Err(error) => Err(to_change_error(error)),
         }
     }
 
@@ -195,10 +196,11 @@ impl NodeCore {
             nodes.extend(metrics.membership_config.nodes().map(|(node, _)| NodeId(*node)));
             (metrics.last_log_index.unwrap_or(0), metrics.replication.clone().unwrap_or_default())
         };
-        let needed = self.log_ends.remember(self.heartbeats.monotonic(), end);
+        let caught_up_index = self.log_ends.remember(self.heartbeats.monotonic(), end);
         let has_caught_up = |node: NodeId| {
             let matched_index = matched.get(&node.0).and_then(|matched| Some(matched.as_ref()?.index()));
-            node == self.incarnation.node || needed.is_some_and(|needed| matched_index >= Some(needed))
+            node == self.incarnation.node
+                || caught_up_index.is_some_and(|caught_up_index| matched_index >= Some(caught_up_index))
         };
         self.heartbeats.members(&nodes, has_caught_up)
     }
@@ -213,7 +215,7 @@ fn members_of(membership: &StoredMembership) -> RaftMembers {
     }
 }
 
-fn explain(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> ChangeError {
+fn to_change_error(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> ChangeError {
     match error {
         RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => ChangeError::NotLeader,
         RaftError::APIError(ClientWriteError::PreconditionFailed(_)) => ChangeError::Changed,

@@ -88,7 +88,7 @@ impl Upgrades {
                 (since, choice)
             }
             Some(StoredUpgrade::V1 { choice: UpgradeChoice::Hold, .. }) => (now, UpgradeChoice::Hold),
-            // A request to hurry concerned the upgrade before this one.
+            // A stored `Now` was meant for the previous upgrade.
             Some(_) | None => (now, UpgradeChoice::Wait),
         };
         let own = UpgradeReadiness { node, newest, since, choice, without: vec![] };
@@ -148,9 +148,9 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 /// Reports to the leader until the cluster has the newest version that this binary knows.
 pub(crate) async fn report(shared: Arc<NodeCore>, transport: Arc<dyn Transport>) {
-    let is_below = || shared.publisher.view().state().version() < shared.newest;
-    let was_below = is_below();
-    while is_below() {
+    let is_upgrade_pending = || shared.publisher.view().state().version() < shared.newest;
+    let was_upgrade_pending = is_upgrade_pending();
+    while is_upgrade_pending() {
         let leader = *shared.leader.borrow();
         let leader = leader.filter(|leader| {
             let view = shared.publisher.view();
@@ -171,8 +171,9 @@ pub(crate) async fn report(shared: Arc<NodeCore>, transport: Arc<dyn Transport>)
     // Starts the minute after which connections without encryption end.
     shared.allows_plain();
     *lock(&shared.upgrades.planned) = None;
-    // A choice that was made after the raise concerns the version after it.
-    let is_fulfilled = was_below || lock(&shared.upgrades.own).choice == UpgradeChoice::Now;
+    // Resets the operators' choice, because its upgrade is done. A hold that was set after the version was raised
+    // concerns the next upgrade, and stays.
+    let is_fulfilled = was_upgrade_pending || lock(&shared.upgrades.own).choice == UpgradeChoice::Now;
     if is_fulfilled && let Err(error) = shared.upgrades.set_choice(UpgradeChoice::Wait) {
         tracing::error!(%error, "cannot store that the cluster version was raised");
     }
@@ -200,7 +201,7 @@ impl NodeCore {
     }
 
     /// Responds to the report of another node, if this one leads.
-    pub(crate) async fn take_report(
+    pub(crate) async fn handle_upgrade_report(
         &self,
         from: NodeId,
         ready: UpgradeReadiness,

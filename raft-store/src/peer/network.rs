@@ -100,7 +100,8 @@ impl PeerNetwork {
         (self.shared.timing.election_max * 5).max(SYNC_MAX * 4)
     }
 
-    /// Makes a call, and keeps its error for the status. Heartbeats say nothing about the way of entries.
+    /// Makes a call, and keeps its error for the status. Errors of heartbeats are not kept: they do not show whether
+    /// entries reach the peer.
     fn send(
         &self,
         request: PeerRequest,
@@ -179,8 +180,9 @@ impl PeerNetwork {
         let call = within(self.shared.timing.round_trip_max(), self.call_append(request));
         let late_replies = self.late_replies.as_mut().expect("this is the client for heartbeats");
         let reply = late_replies.send(previous, call).await;
-        let reply = reply.ok_or_else(|| NetworkError::from_string("no reply within the interval"))??;
-        // A heartbeat names the last entry that the follower has acknowledged.
+        let result = reply.ok_or_else(|| NetworkError::from_string("no reply within the interval"))?;
+        let reply = result?;
+        // A heartbeat names the last entry that the follower has acknowledged, so a conflict means that it has lost it.
         if matches!(reply, AppendReply::Conflict) {
             tracing::warn!(
                 peer = self.to.0,
@@ -201,7 +203,7 @@ impl PeerNetwork {
         let timeout = self.shared.timing.snapshot_step;
         let send = || self.send(PeerRequest::Snapshot(step.clone()), timeout);
         let response = match step {
-            SnapshotStep::Chunk { .. } => progress::until_answered(timeout, send).await,
+            SnapshotStep::Chunk { .. } => progress::retry_until_response(timeout, send).await,
             SnapshotStep::Begin { .. } | SnapshotStep::End { .. } => send().await,
         };
         match response {
@@ -294,14 +296,9 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
             if is_complete {
                 acknowledged = Some(last);
             }
-            // `None` ends the stream, and `Some(None)` skips this response.
-            let item = if has_ended {
-                None
-            } else if is_repeat {
-                Some(None)
-            } else {
-                Some(Some(response))
-            };
+            let to_forward = if is_repeat { None } else { Some(response) };
+            // `None` ends the stream.
+            let item = if has_ended { None } else { Some(to_forward) };
             has_ended = !is_complete;
             ready(item)
         });
@@ -314,7 +311,7 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         self.connect_for_heartbeats();
-        let _asked = self.shared.ballots.begin(Voter::Other(self.to));
+        let _vote_in_progress = self.shared.ballots.begin(Voter::Other(self.to));
         self.call(PeerRequest::Vote(raft_wire::encode(rpc)), self.sync_timeout()).await
     }
 
@@ -324,13 +321,13 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
         _option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         self.connect_for_heartbeats();
-        if self.shared.ballots.may_ask(self.to) {
+        if self.shared.ballots.may_send_pre_vote(self.to) {
             let call = self.call(PeerRequest::PreVote(raft_wire::encode(rpc)), self.sync_timeout());
             // openraft would count a grant of any age, also for a later round.
             let response = within(self.shared.timing.election_max, call).await;
             // On a slow disk openraft starts a vote and the next pre-vote together, as two tasks. So the vote
             // may have started only after the first check.
-            if self.shared.ballots.may_ask(self.to) {
+            if self.shared.ballots.may_send_pre_vote(self.to) {
                 return response;
             }
         }

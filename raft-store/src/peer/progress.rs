@@ -31,7 +31,7 @@ pub async fn timeout<T>(
 }
 
 /// Repeats a call until it gets a response, for at most `patience`. The call must be idempotent.
-pub(crate) async fn until_answered<F>(
+pub(crate) async fn retry_until_response<F>(
     patience: Duration,
     call: impl Fn() -> F,
 ) -> Result<PeerReply, PeerError>

@@ -137,7 +137,7 @@ impl PeerService for Service {
                 }
                 PeerRequest::Snapshot(step) => shared.receive_snapshot(from, step).await,
                 PeerRequest::Forward(batch) => PeerReply::Forwarded(match shared.leads() {
-                    // The sender stops waiting then, and sends the batch again.
+                    // After this timeout the sender has stopped waiting too, and sends the batch again.
                     true => tokio::time::timeout(forward_timeout(&batch), shared.sequencer.submit(batch))
                         .await
                         .unwrap_or_else(|late| {
@@ -161,7 +161,9 @@ impl PeerService for Service {
                     })
                 }
                 PeerRequest::IsEmpty => PeerReply::IsEmpty(shared.is_empty().await),
-                PeerRequest::Ready(ready) => PeerReply::Ready(shared.take_report(from, ready).await),
+                PeerRequest::Ready(ready) => {
+                    PeerReply::Ready(shared.handle_upgrade_report(from, ready).await)
+                }
                 PeerRequest::Members => PeerReply::Members(shared.list_members()),
                 PeerRequest::Lead(node) => {
                     PeerReply::Lead(shared.lead(node).await.map_err(|e| e.to_string()))
@@ -205,7 +207,7 @@ impl NodeCore {
             sometimes!("a removed node asks for votes", is_candidate);
             return Err(reason.to_string());
         }
-        let since = match request {
+        let first_version = match request {
             PeerRequest::Ready(_)
             | PeerRequest::Members
             | PeerRequest::Lead(_)
@@ -213,8 +215,8 @@ impl NodeCore {
             PeerRequest::ReadIndexWith(_) | PeerRequest::GivenVote => versions::UPDATES,
             _ => versions::FIRST,
         };
-        if self.newest < since {
-            return Err(format!("binaries before cluster version {since} do not know this call"));
+        if self.newest < first_version {
+            return Err(format!("binaries before cluster version {first_version} do not know this call"));
         }
         Ok(())
     }

@@ -67,11 +67,11 @@ impl ReadIndexer {
     /// Runs rounds until the node stops. Reads that arrive during a round wait for the next one.
     pub(crate) async fn run(self: Arc<Self>, rounds: impl Confirm) {
         let waiting = || self.waiting.lock().expect("no holder of this lock panics").len();
-        let mut gathering = BatchDelay::default();
+        let mut batch_delay = BatchDelay::default();
         loop {
             self.ready.notified().await;
             if waiting() > 0 {
-                gathering.wait(waiting, &self.ready).await;
+                batch_delay.wait(waiting, &self.ready).await;
             }
             if buggify!("buggify: a read round begins late") {
                 tokio::time::sleep(RETRY_PAUSE).await;
@@ -85,7 +85,7 @@ impl ReadIndexer {
             while !batch.is_empty() {
                 match rounds.confirm().await {
                     Ok(index) => {
-                        gathering.expect(batch.len() + waiting());
+                        batch_delay.expect(batch.len() + waiting());
                         if capstan_model::mutant!("late-read-joins-round") {
                             let mut waiting = self.waiting.lock().expect("no holder of this lock panics");
                             batch.append(&mut waiting);

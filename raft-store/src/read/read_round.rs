@@ -84,7 +84,7 @@ impl Confirm for Rounds {
 impl Rounds {
     /// Confirms an index on this node, if it leads.
     async fn count_votes(&self) -> Result<u64, RoundError> {
-        let leader = Leader::this(&self.raft).await.ok_or(RoundError::NotLeader)?;
+        let leader = Leader::of_this_node(&self.raft).await.ok_or(RoundError::NotLeader)?;
         let mut voters: Vec<NodeId> = leader.membership.voter_ids().map(NodeId).collect();
         voters.retain(|voter| *voter != self.node);
         {
@@ -105,7 +105,7 @@ impl Rounds {
         while !leader.has_quorum(self.node, &supporters) {
             let response = tokio::time::timeout(ASKS_ALL_AFTER, responses.next()).await;
             if let Ok(Some((voter, Ok(PeerReply::GivenVote(Some(vote)))))) = response
-                && leader.is_choice(vote)
+                && leader.is_vote_for_self(vote)
             {
                 supporters.push(voter);
             } else if asked < voters.len() {
@@ -122,7 +122,7 @@ impl Rounds {
 
     /// Confirms an index with a round of heartbeats. Older programs do not respond to questions for their votes.
     async fn send_heartbeats(&self) -> Result<u64, RoundError> {
-        let leader = Leader::this(&self.raft).await.ok_or(RoundError::NotLeader)?;
+        let leader = Leader::of_this_node(&self.raft).await.ok_or(RoundError::NotLeader)?;
         let quorum = Quorum { leader: self.node, term: leader.vote.term, membership: &leader.membership };
         let confirmed = self.acknowledgements.since(&quorum, Instant::now());
         self.raft.trigger().heartbeat().await.map_err(|_stopped| RoundError::NotLeader)?;
@@ -133,15 +133,15 @@ impl Rounds {
 
 /// Confirms an index on this node, if it leads and needs only the vote of `voter` for that.
 pub(crate) async fn confirmed_by(raft: &Raft, voter: NodeId, vote: GivenVote) -> Option<u64> {
-    let leader = Leader::this(raft).await?;
-    let is_confirmed = leader.is_choice(vote) && leader.has_quorum(NodeId(*raft.node_id()), &[voter]);
+    let leader = Leader::of_this_node(raft).await?;
+    let is_confirmed = leader.is_vote_for_self(vote) && leader.has_quorum(NodeId(*raft.node_id()), &[voter]);
     sometimes!("a voter's question for an index confirms it", is_confirmed);
     is_confirmed.then_some(leader.committed)
 }
 
 impl Leader {
     /// This node, if it leads.
-    async fn this(raft: &Raft) -> Option<Self> {
+    async fn of_this_node(raft: &Raft) -> Option<Self> {
         let me = *raft.node_id();
         let leader = raft.with_raft_state(move |state| {
             let vote = state.vote_ref();
@@ -162,11 +162,11 @@ impl Leader {
     }
 
     /// Whether a voter still has this leader as its newest choice.
-    fn is_choice(&self, vote: GivenVote) -> bool {
-        let is_choice = vote == self.vote;
-        sometimes!("a vote for another leader confirms no read", !is_choice);
+    fn is_vote_for_self(&self, vote: GivenVote) -> bool {
+        let is_vote_for_self = vote == self.vote;
+        sometimes!("a vote for another leader confirms no read", !is_vote_for_self);
         capstan_model::mutant!("any-vote-confirms-reads", return true);
-        is_choice
+        is_vote_for_self
     }
 
     fn has_quorum(&self, this: NodeId, supporters: &[NodeId]) -> bool {
@@ -228,9 +228,9 @@ mod tests {
     fn only_a_vote_for_this_leader_in_this_term_supports_it() {
         let vote = |term, candidate| GivenVote { term, candidate: NodeId(candidate) };
         let leader = leader(&[&[1, 2, 3]]);
-        assert!(leader.is_choice(vote(3, 1)));
+        assert!(leader.is_vote_for_self(vote(3, 1)));
         for other in [vote(3, 2), vote(4, 1), vote(2, 1)] {
-            assert!(!leader.is_choice(other), "{other:?}");
+            assert!(!leader.is_vote_for_self(other), "{other:?}");
         }
     }
 }

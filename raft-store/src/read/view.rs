@@ -80,6 +80,7 @@ impl View {
             let is_end = rows.len() < wanted;
             if let Some((last, _)) = rows.last() {
                 match direction {
+                    // A zero byte makes the smallest key after `last`.
                     Direction::Forward => from = [last, &[0_u8][..]].concat().into(),
                     Direction::Backward => to = last.clone(),
                 }

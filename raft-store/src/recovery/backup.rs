@@ -206,7 +206,7 @@ impl BackupFile {
                 is_full = !writer.get_mut().is_empty();
                 Ok(!is_full)
             });
-            // After an error, the damaged row is the first of the rest.
+            // Advances before the error is returned, so that the remaining range begins at the damaged row.
             *from = next.into();
             visited?;
             if !is_full {

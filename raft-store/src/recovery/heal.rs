@@ -49,7 +49,7 @@ const OPTIONAL_PATIENCE: Duration = Duration::from_secs(60);
 
 /// Opens the data directory, or creates a new one. Replaces damaged data.
 pub(crate) async fn open(options: &Options, parts: &NodeEnvironment) -> Result<OpenStorage, StartError> {
-    let opened = open_with_help(options, parts).await?;
+    let opened = open_or_fetch_snapshot(options, parts).await?;
     if opened.was_damaged {
         tracing::warn!("the data directory was damaged, and is whole again: check the disk of this node");
     }
@@ -57,7 +57,10 @@ pub(crate) async fn open(options: &Options, parts: &NodeEnvironment) -> Result<O
 }
 
 /// Opens the data directory. Fetches the snapshot of another member first, if that is necessary.
-async fn open_with_help(options: &Options, parts: &NodeEnvironment) -> Result<OpenStorage, StartError> {
+async fn open_or_fetch_snapshot(
+    options: &Options,
+    parts: &NodeEnvironment,
+) -> Result<OpenStorage, StartError> {
     let disk = || Arc::clone(&parts.disk);
     let opening = OpenParameters {
         node: options.node,
@@ -73,14 +76,14 @@ async fn open_with_help(options: &Options, parts: &NodeEnvironment) -> Result<Op
     if options.newest <= versions::FIRST {
         return Err(damage.into());
     }
-    let Some(cure) = damage.cure() else { return Err(damage.into()) };
+    let Some(repair) = damage.cure() else { return Err(damage.into()) };
     #[cfg(feature = "simulation")]
     crate::witness::report(&crate::witness::StorageChange::DamageFound(&damage.to_string()));
     tracing::error!("{damage}: this node needs the snapshot of another member");
-    if fetch(options, parts, cure).await? {
+    if fetch(options, parts, repair).await? {
         return Ok(storage::open(disk(), opening).await?);
     }
-    if cure.is_optional {
+    if repair.is_optional {
         sometimes!("a node runs on a state that is damaged in part");
         tracing::error!(
             "no member has replaced the state: this node starts, and stops again if somebody reads damaged rows"
@@ -92,18 +95,22 @@ async fn open_with_help(options: &Options, parts: &NodeEnvironment) -> Result<Op
 
 /// Fetches the snapshot of another member, and keeps it. Returns `false` if there is no other member, or none
 /// can help in time.
-async fn fetch(options: &Options, parts: &NodeEnvironment, cure: RepairSnapshot) -> Result<bool, StartError> {
+async fn fetch(
+    options: &Options,
+    parts: &NodeEnvironment,
+    repair: RepairSnapshot,
+) -> Result<bool, StartError> {
     let health = Health::new(Arc::clone(&parts.fatal));
     let disk: Arc<dyn Disk> = Arc::new(LatchedDisk::new(Arc::clone(&parts.disk), health.clone()));
-    // The lock of the log is also that of the directory.
+    // Keeps the log open, because its lock also locks the data directory.
     let _log = disk.open_engine(LOG, EngineKind::Log).map_err(failed("open the log"))?;
     let snapshots = Snapshots::open(Arc::clone(&disk)).map_err(failed("open the snapshots"))?;
-    let Some(guest) = HealingNode::new(options, parts, &disk)? else { return Ok(false) };
-    let guest = Arc::new(guest);
-    if guest.peers.nodes().is_empty() && options.seeds.is_empty() {
+    let Some(healing_node) = HealingNode::new(options, parts, &disk)? else { return Ok(false) };
+    let healing_node = Arc::new(healing_node);
+    if healing_node.peers.nodes().is_empty() && options.seeds.is_empty() {
         return Ok(false);
     }
-    let this = Arc::clone(&guest) as Arc<dyn PeerService>;
+    let this = Arc::clone(&healing_node) as Arc<dyn PeerService>;
     let Some(transport) = parts.transport.before_serving(this) else { return Ok(false) };
 
     let begun = Instant::now();
@@ -111,13 +118,13 @@ async fn fetch(options: &Options, parts: &NodeEnvironment, cure: RepairSnapshot)
     loop {
         for seed in &options.seeds {
             if let Ok(members) = transport.members_at(seed).await {
-                guest.peers.merge(&guest.state, members);
+                healing_node.peers.merge(&healing_node.state, members);
             }
         }
         let mut reasons = Vec::new();
-        for node in guest.peers.nodes() {
+        for node in healing_node.peers.nodes() {
             let member = Member { node, transport: &*transport, step_timeout: options.timing.snapshot_step };
-            match member.send(&snapshots, cure.index).await {
+            match member.fetch_snapshot(&snapshots, repair.index).await {
                 Ok(()) => {
                     sometimes!("a damaged state is replaced by the snapshot of another node");
                     return Ok(true);
@@ -127,10 +134,10 @@ async fn fetch(options: &Options, parts: &NodeEnvironment, cure: RepairSnapshot)
             // After a failed write, the snapshot of another member would not help either.
             health.check().map_err(failed("store a snapshot"))?;
         }
-        if let Some(reason) = guest.removal() {
+        if let Some(reason) = healing_node.removal() {
             return Err(StartError::Removed { reason });
         }
-        if cure.is_optional && begun.elapsed() >= OPTIONAL_PATIENCE {
+        if repair.is_optional && begun.elapsed() >= OPTIONAL_PATIENCE {
             return Ok(false);
         }
         if round.is_multiple_of(ROUNDS_PER_LOG_LINE) {
@@ -153,9 +160,9 @@ struct Member<'a> {
 impl Member<'_> {
     /// Fetches a snapshot with the log entry `index`, checks all of it, and keeps it. The error says why this
     /// member cannot help.
-    async fn send(&self, snapshots: &Snapshots, index: u64) -> Result<(), String> {
+    async fn fetch_snapshot(&self, snapshots: &Snapshots, index: u64) -> Result<(), String> {
         let begun = self.ask(FetchStep::Begin { index }).await?;
-        let SnapshotStep::Begin { transfer, manifest } = begun else { return Err(out_of_turn()) };
+        let SnapshotStep::Begin { transfer, manifest } = begun else { return Err(wrong_step_error()) };
         let content = Manifest::decode(&manifest).map_err(text)?;
         let last = content.last_log_id.index();
         if last < index {
@@ -168,7 +175,7 @@ impl Member<'_> {
             let mut offset = 0;
             while offset < len {
                 let chunk = self.ask(FetchStep::Chunk { transfer, file, offset }).await?;
-                let SnapshotStep::Chunk { bytes, .. } = chunk else { return Err(out_of_turn()) };
+                let SnapshotStep::Chunk { bytes, .. } = chunk else { return Err(wrong_step_error()) };
                 if bytes.is_empty() {
                     return Err(format!("file {file} of its snapshot ends too early"));
                 }
@@ -187,7 +194,7 @@ impl Member<'_> {
         let call = || self.transport.call(self.node, Channel::Snapshot, request.clone(), self.step_timeout);
         let response = match step {
             FetchStep::Begin { .. } => call().await,
-            FetchStep::Chunk { .. } => progress::until_answered(self.step_timeout, call).await,
+            FetchStep::Chunk { .. } => progress::retry_until_response(self.step_timeout, call).await,
         };
         match response {
             Ok(PeerReply::FetchedSnapshot(response)) => response,
@@ -201,7 +208,7 @@ fn text(error: io::Error) -> String {
     error.to_string()
 }
 
-fn out_of_turn() -> String {
+fn wrong_step_error() -> String {
     "it has responded to another step".to_owned()
 }
 

@@ -23,14 +23,14 @@ const ROUNDS_PER_LOG_LINE: u32 = 30;
 pub(crate) async fn run(shared: Arc<NodeCore>, transport: Arc<dyn Transport>, seeds: Vec<String>) {
     for round in 0_u32.. {
         shared.peers.follow(shared.publisher.view().state());
-        let lacks_member = || {
+        let leads_with_unheard_member = || {
             mutant!("moved-members-not-sought", return false);
             shared.leads() && !shared.peers.was_called_by_all(shared.publisher.view().state())
         };
-        if !shared.is_led() || lacks_member() {
+        if !shared.has_acknowledging_leader() || leads_with_unheard_member() {
             // Round 0 logs no failure, because it may come before this node can make calls.
             let is_logged = round % ROUNDS_PER_LOG_LINE == 1;
-            ask(&shared, &transport, &seeds, is_logged).await;
+            fetch_member_lists(&shared, &transport, &seeds, is_logged).await;
         }
         if let Some(list) = shared.peers.take_unsaved() {
             let disk = Arc::clone(&shared.peers.disk);
@@ -45,7 +45,12 @@ pub(crate) async fn run(shared: Arc<NodeCore>, transport: Arc<dyn Transport>, se
 }
 
 /// Asks all known peers, and the members at the seeds.
-async fn ask(shared: &NodeCore, transport: &Arc<dyn Transport>, seeds: &[String], is_logged: bool) {
+async fn fetch_member_lists(
+    shared: &NodeCore,
+    transport: &Arc<dyn Transport>,
+    seeds: &[String],
+    is_logged: bool,
+) {
     let mut responses: Vec<BoxFuture<'static, Vec<KnownPeer>>> = vec![];
     for node in shared.peers.nodes() {
         if shared.peers.understands_members(shared.publisher.view().state(), node) {
