@@ -43,7 +43,8 @@ impl ProviderCalls for HttpProviders {
         let url = url.to_owned();
         let ca = ca.to_owned();
         Box::pin(async move {
-            let permit = if form.is_some() { posts.acquire_owned().await.ok() } else { None };
+            let is_post = form.is_some();
+            let permit = if is_post { posts.acquire_owned().await.ok() } else { None };
             let called = spawn_blocking(move || {
                 let _permit = permit;
                 call(&url, &ca, authorization, form).map_err(io::Error::other)

@@ -74,7 +74,7 @@ impl TagResolver {
     }
 
     /// Whether a cell with images is silent, or its node is restarting.
-    fn awaits_cell(&self) -> bool {
+    fn has_absent_cell(&self) -> bool {
         let view = self.cluster.view();
         let state = view.state();
         let mut cells = state.records().filter_map(|record| image_cell(state, record.incarnation.node));
@@ -103,7 +103,7 @@ impl TagResolver {
             }
         }
         // Otherwise the bare tag would be stored, and an unchanged manifest would restart its instances.
-        if matches!(error, ResolveError::NoCell) && self.awaits_cell() {
+        if matches!(error, ResolveError::NoCell) && self.has_absent_cell() {
             error = ResolveError::Unreachable("no node that runs images is reachable".to_owned());
         }
         Err(error)

@@ -54,7 +54,8 @@ pub(crate) fn of_this_node(
     };
     async move {
         let deadline = Instant::now() + SEARCH_TIME_MAX;
-        let permit = if query.grep.is_some() { SEARCHES.acquire().await.ok() } else { None };
+        let is_search = query.grep.is_some();
+        let permit = if is_search { SEARCHES.acquire().await.ok() } else { None };
         let read = spawn_blocking(move || {
             let _permit = permit;
             read(&directory, &query, deadline)

@@ -40,8 +40,8 @@ impl Tries {
 /// Reads from the processes of this node.
 fn of_this_node(tries: &Tries, selection: &ReadJobOutput) -> BoxFuture<'static, JobOutputRead> {
     let ReadJobOutput { request, job, try_no, after, index, .. } = *selection;
-    // The try of the job on this machine at the log index `known`.
-    let (running, known) = match &tries.list {
+    // The try that the job runs on this machine, and the log index as of which this node knows that.
+    let (running, own_index) = match &tries.list {
         TryList::State(cluster) => {
             let view = cluster.view();
             (view.state().running_try(cluster.incarnation(), request, job).map(|it| it.id), view.index())
@@ -53,8 +53,8 @@ fn of_this_node(tries: &Tries, selection: &ReadJobOutput) -> BoxFuture<'static, 
     };
     let Some(id) = running.filter(|id| id.try_no == try_no) else {
         // Only a newer state than that of the caller shows that the try has ended. An older one can lack the try.
-        let read = if known > index {
-            JobOutputRead::Ended { index: known }
+        let read = if own_index > index {
+            JobOutputRead::Ended { index: own_index }
         } else {
             JobOutputRead::Written(Vec::new())
         };

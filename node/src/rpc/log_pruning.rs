@@ -33,7 +33,8 @@ impl AllTries {
         loop {
             sleep(POLL_EVERY).await;
             pruned_at.retain(|_, at| at.elapsed() < every);
-            if cluster.leadership().borrow().is_none() {
+            let is_leader = cluster.leadership().borrow().is_some();
+            if !is_leader {
                 continue;
             }
             let mut due = machines_with_logs(&cluster);
@@ -53,7 +54,7 @@ impl AllTries {
         if requests.is_empty() {
             return Some(());
         }
-        // This read begins after the list, so it knows every request that had started a try.
+        // This read begins after the listing. So a listed request that it lacks was deleted, and is not merely new.
         let view = cluster.read(Consistency::Linearizable).await.ok()?;
         let deleted = spawn_blocking(move || {
             requests.retain(|request| !archive::has_tries(view.state(), &view, *request));

@@ -47,7 +47,7 @@ impl OwnMachine {
     pub(crate) fn note_address(&self, host: &str) {
         let Some(address) = host.parse().ok().filter(|it: &IpAddr| !it.is_loopback()) else { return };
         let data = &self.keeper.data;
-        let is_own = !is_foreign(address);
+        let is_own = !is_on_no_interface(address);
         if is_own && let Err(error) = directory::note_own_address(data, host) {
             tracing::warn!(%error, "cannot store the address of this machine");
         }
@@ -64,7 +64,7 @@ impl OwnMachine {
         facts.scarce_inodes =
             paths.filter_map(|path| Some((path.clone(), scarce_inodes(path.as_ref())?))).collect();
         facts.lost_address =
-            self.address.get().filter(|address| is_foreign(**address)).map(IpAddr::to_string);
+            self.address.get().filter(|address| is_on_no_interface(**address)).map(IpAddr::to_string);
         facts.unresolved_names = self.resolver.unresolved();
         facts
     }
@@ -78,7 +78,7 @@ impl OwnMachine {
 }
 
 /// Whether no interface of this machine has the address.
-fn is_foreign(address: IpAddr) -> bool {
+fn is_on_no_interface(address: IpAddr) -> bool {
     UdpSocket::bind((address, 0)).is_err_and(|error| error.kind() == std::io::ErrorKind::AddrNotAvailable)
 }
 

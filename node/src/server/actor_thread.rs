@@ -22,9 +22,9 @@ pub(super) struct ActorPulse(mpsc::Sender<oneshot::Sender<()>>);
 
 impl ActorPulse {
     /// Returns once the thread has responded, or has ended.
-    pub(super) async fn answer(&self) {
-        let (responses, answered) = oneshot::channel();
-        if self.0.send(responses).await.is_ok() {
+    pub(super) async fn ping(&self) {
+        let (ping, answered) = oneshot::channel();
+        if self.0.send(ping).await.is_ok() {
             // The thread drops the sender without sending.
             let _ = answered.await;
         }

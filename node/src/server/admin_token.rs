@@ -47,14 +47,14 @@ async fn make_if_wanted(data: PathBuf, cluster: ClusterHandle, entropy: Arc<dyn 
     if !data.join(WANTED).exists() {
         return;
     }
-    let drawn = GeneratedToken::generate(&*entropy);
-    if let Err(error) = own_token::write(data.join(TOKEN), &drawn).await {
+    let generated = GeneratedToken::generate(&*entropy);
+    if let Err(error) = own_token::write(data.join(TOKEN), &generated).await {
         tracing::error!(%error, file = TOKEN, "cannot write the requested admin token");
         return;
     }
-    let gone = match create(&cluster, &drawn, RECOVERED).await {
+    let obsolete_file = match create(&cluster, &generated, RECOVERED).await {
         Ok(()) => {
-            tracing::warn!(token = %drawn.id, file = TOKEN, "created the requested admin token");
+            tracing::warn!(token = %generated.id, file = TOKEN, "created the requested admin token");
             WANTED
         }
         Err(rejection) => {
@@ -62,8 +62,8 @@ async fn make_if_wanted(data: PathBuf, cluster: ClusterHandle, entropy: Arc<dyn 
             TOKEN
         }
     };
-    if let Err(error) = fs::remove_file(data.join(gone)) {
-        tracing::error!(%error, file = gone, "cannot remove a file of the data directory: remove it yourself");
+    if let Err(error) = fs::remove_file(data.join(obsolete_file)) {
+        tracing::error!(%error, file = obsolete_file, "cannot remove a file of the data directory: remove it yourself");
     }
 }
 
@@ -77,23 +77,23 @@ pub(super) async fn make_first(
     entropy: &dyn Entropy,
 ) -> io::Result<Result<(), Rejection>> {
     let path = data.join(TOKEN);
-    let drawn = match own_token::read(&path) {
+    let generated = match own_token::read(&path) {
         Some(written) => written,
         None => {
-            let drawn = GeneratedToken::generate(entropy);
-            own_token::write(path, &drawn).await?;
-            drawn
+            let generated = GeneratedToken::generate(entropy);
+            own_token::write(path, &generated).await?;
+            generated
         }
     };
-    Ok(create(cluster, &drawn, FIRST).await)
+    Ok(create(cluster, &generated, FIRST).await)
 }
 
-async fn create(cluster: &ClusterHandle, drawn: &GeneratedToken, caller: &str) -> Result<(), Rejection> {
+async fn create(cluster: &ClusterHandle, generated: &GeneratedToken, caller: &str) -> Result<(), Rejection> {
     let token = own_token::create(cluster, |state| CreateToken {
-        id: drawn.id,
+        id: generated.id,
         caller: caller.into(),
         roles: state.auth.policy().admin_roles.clone(),
-        hash: drawn.hash(),
+        hash: generated.hash(),
         created_by: format!("data directory of node {}", cluster.node_id()).into(),
         lifetime_secs: None,
     });

@@ -101,19 +101,19 @@ fn only_work_user_has_ids() -> bool {
 }
 
 fn work_user(config: &Config, executor: &HostExecutor) -> io::Result<WorkUser> {
-    let noted = directory::work_user(&config.data)?;
-    // The note stays when isolation is turned off.
+    let stored_name = directory::work_user(&config.data)?;
+    // The data directory still names the work user after isolation is turned off.
     let is_isolated = executor.work_directory().is_some();
-    let name = if is_isolated { noted } else { None };
+    let name = if is_isolated { stored_name } else { None };
     Ok(WorkUser { guardian: executor.instances(), name })
 }
 
 fn volumes(config: &Config, executor: &HostExecutor) -> io::Result<Volumes> {
     let settings = &config.settings.cell;
-    let mut beside = config.data.canonicalize()?.into_os_string();
-    beside.push("-volumes");
+    let mut beside_data = config.data.canonicalize()?.into_os_string();
+    beside_data.push("-volumes");
     Ok(Volumes {
-        directory: settings.volumes.clone().unwrap_or(PathBuf::from(beside)),
+        directory: settings.volumes.clone().unwrap_or(PathBuf::from(beside_data)),
         allowed: settings.folders.clone(),
         user: work_user(config, executor)?,
     })

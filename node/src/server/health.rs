@@ -31,7 +31,7 @@ const MACHINES_POLL_EVERY: Duration = Duration::from_secs(2);
 
 /// A new cluster keeps the first version if a voter has the first release, or fails right after the bootstrap.
 /// The others can still serve, so they are ready after this time.
-const VERSION_PATIENCE: Duration = Duration::from_secs(20);
+const VERSION_WAIT_MAX: Duration = Duration::from_secs(20);
 
 /// The sources of a node's health status.
 pub(super) struct Health {
@@ -111,7 +111,7 @@ impl Health {
     fn awaits_version(&self) -> bool {
         let Some(view) = self.new_cluster.as_ref().map(ClusterHandle::view) else { return false };
         let age = view.state().cluster.map(|cluster| SystemClock.wall().since(cluster.founded_at));
-        view.state().version() == versions::FIRST && age.is_none_or(|age| age < VERSION_PATIENCE)
+        view.state().version() == versions::FIRST && age.is_none_or(|age| age < VERSION_WAIT_MAX)
     }
 
     /// The alarms of this node, each with the problem that it is about.

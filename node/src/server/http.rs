@@ -47,19 +47,19 @@ impl ServeCondition {
     async fn wait(self) -> Result<(), ServerError> {
         match self {
             Self::AtOnce => Ok(()),
-            Self::Founded(founding) => founding.complete().await,
-            Self::Informed { cluster, exposed } => be_informed(&cluster, exposed).await,
+            Self::Founded(bootstrap) => bootstrap.complete().await,
+            Self::Informed { cluster, exposed } => await_auth_policy(&cluster, exposed).await,
         }
     }
 }
 
 /// Waits until this node knows the rules for callers. Fails if the API is `exposed` and they require no authentication.
-async fn be_informed(cluster: &ClusterHandle, exposed: Option<SocketAddr>) -> Result<(), ServerError> {
-    let is_required = |view: &View| view.state().auth.policy().required;
+async fn await_auth_policy(cluster: &ClusterHandle, exposed: Option<SocketAddr>) -> Result<(), ServerError> {
+    let requires_auth = |view: &View| view.state().auth.policy().required;
     let known = cluster.view();
-    let is_founded = known.state().cluster.is_some();
-    let may_serve_without_auth = exposed.is_none() && is_founded;
-    if is_required(&known) || may_serve_without_auth {
+    let is_bootstrapped = known.state().cluster.is_some();
+    let may_serve_without_auth = exposed.is_none() && is_bootstrapped;
+    if requires_auth(&known) || may_serve_without_auth {
         return Ok(());
     }
     drop(known);
@@ -67,7 +67,7 @@ async fn be_informed(cluster: &ClusterHandle, exposed: Option<SocketAddr>) -> Re
     loop {
         // The state of this node may be older than the rules.
         match (cluster.read(Consistency::Linearizable).await, exposed) {
-            (Ok(view), Some(address)) if !is_required(&view) => {
+            (Ok(view), Some(address)) if !requires_auth(&view) => {
                 return Err(ServerError::Unguarded { address });
             }
             (Ok(_), _) => return Ok(()),
@@ -86,7 +86,7 @@ impl ApiListeners {
     pub(super) async fn serve(
         self,
         api: Api,
-        opening: ServeCondition,
+        condition: ServeCondition,
         options: server::Options,
         mut stop: watch::Receiver<bool>,
         systemd: Systemd,
@@ -98,7 +98,7 @@ impl ApiListeners {
             dns.serve(Lists::Own(endpoints)).map_err(ServerError::system("serve DNS"))?;
         }
         tokio::select! {
-            opened = opening.wait() => opened?,
+            opened = condition.wait() => opened?,
             _ = stop.wait_for(|stop| *stop) => return Ok(()),
         }
         info!("serving");

@@ -85,24 +85,24 @@ impl JobApiAccess {
     fn needs_token(&self) -> bool {
         let view = self.cluster.view();
         let state = view.state();
-        let is_lasting = |drawn: &GeneratedToken| {
-            state.auth.token(drawn.id).is_some_and(|token| lasts(token, state.log_time()))
+        let is_usable = |generated: &GeneratedToken| {
+            state.auth.token(generated.id).is_some_and(|token| is_still_good(token, state.log_time()))
         };
         // A node with the name and password of `/v1` gets a further credential only if its jobs need one.
         let is_wanted = self.configured.username.is_none()
             || self.token.is_some()
             || self.configured.was_awaited.load(Ordering::Relaxed);
-        is_wanted && self.configured.needs_own_token(state) && !self.token.as_ref().is_some_and(is_lasting)
+        is_wanted && self.configured.needs_own_token(state) && !self.token.as_ref().is_some_and(is_usable)
     }
 
     async fn make_token(&mut self) {
-        let drawn = GeneratedToken::generate(&*self.entropy);
+        let generated = GeneratedToken::generate(&*self.entropy);
         let name = caller_of(self.cluster.node_id());
         let created = own_token::create(&self.cluster, |_: &State| CreateToken {
-            id: drawn.id,
+            id: generated.id,
             caller: Arc::clone(&name),
             roles: ROLES.map(Arc::<str>::from).to_vec(),
-            hash: drawn.hash(),
+            hash: generated.hash(),
             created_by: Arc::clone(&name),
             lifetime_secs: Some(LIFETIME.as_secs()),
         });
@@ -112,11 +112,11 @@ impl JobApiAccess {
             self.newest.send_modify(|api_config| api_config.makes_token = false);
             return sleep(TRY_AGAIN).await;
         }
-        tracing::info!(token = %drawn.id, "made a token for lrp/... jobs");
-        if let Err(error) = own_token::write(self.data.join(TOKEN), &drawn).await {
+        tracing::info!(token = %generated.id, "made a token for lrp/... jobs");
+        if let Err(error) = own_token::write(self.data.join(TOKEN), &generated).await {
             tracing::warn!(%error, file = TOKEN, "cannot keep this token: the next start makes another");
         }
-        self.token = Some(drawn);
+        self.token = Some(generated);
     }
 
     /// Gives the newest addresses and credentials to jobs that start from now on.
@@ -130,8 +130,8 @@ impl JobApiAccess {
     }
 }
 
-/// Whether a token need not be replaced yet. One of 0.3.0 lacks a role.
-fn lasts(token: &Token, now: Timestamp) -> bool {
+/// Whether a token need not be replaced yet. One that version 0.3.0 has made lacks a role, so it is replaced.
+fn is_still_good(token: &Token, now: Timestamp) -> bool {
     token.roles.len() == ROLES.len() && token.expires_at.is_none_or(|end| end.since(now) > RENEWED_BEFORE)
 }
 
@@ -157,9 +157,9 @@ mod tests {
         let day = Duration::from_secs(24 * 3_600);
         let cases = [(LIFETIME, true), (8 * day, true), (6 * day, false), (Duration::ZERO, false)];
         for (left, expected) in cases {
-            assert_eq!(lasts(&token(left), now), expected, "{left:?}");
+            assert_eq!(is_still_good(&token(left), now), expected, "{left:?}");
         }
-        assert!(!lasts(
+        assert!(!is_still_good(
             &Token { roles: ["lrps:write".into(), "read".into()].into(), ..token(LIFETIME) },
             now
         ));

@@ -67,7 +67,7 @@ impl Machine {
             free_bytes: space.free,
             total_bytes: space.total,
             reserve_bytes: space.reserve(),
-            full_in_hours: full_in(&seen.free).map(|time| time.as_secs() / 3_600),
+            full_in_hours: time_until_full(&seen.free).map(|time| time.as_secs() / 3_600),
         });
         let drained = seen.drained.iter();
         let drained = drained
@@ -111,7 +111,7 @@ impl MachineSamples {
 
 /// The time until the disk is full, if it continues to fill as between the first and the second half of the
 /// polls. Averages even out the data that databases write and remove again.
-fn full_in(free: &VecDeque<u64>) -> Option<Duration> {
+fn time_until_full(free: &VecDeque<u64>) -> Option<Duration> {
     if free.len() < POLLS_MIN {
         return None;
     }
@@ -148,11 +148,15 @@ mod tests {
         let free: VecDeque<u64> = (0..POLLS_MAX as u64).map(noisy).collect();
         let left = free.back().unwrap() / (GIB / 10) * 60;
         let expected = Duration::from_secs(left);
-        let found = full_in(&free).unwrap();
+        let found = time_until_full(&free).unwrap();
         assert!(found > expected * 9 / 10 && found < expected * 11 / 10, "{found:?} instead of {expected:?}");
-        assert_eq!(full_in(&free.range(..POLLS_MIN - 1).copied().collect()), None, "too short to tell");
-        assert_eq!(full_in(&free.iter().rev().copied().collect()), None, "it empties");
-        assert_eq!(full_in(&vec![GIB; POLLS_MIN].into()), None, "nothing changes");
+        assert_eq!(
+            time_until_full(&free.range(..POLLS_MIN - 1).copied().collect()),
+            None,
+            "too short to tell"
+        );
+        assert_eq!(time_until_full(&free.iter().rev().copied().collect()), None, "it empties");
+        assert_eq!(time_until_full(&vec![GIB; POLLS_MIN].into()), None, "nothing changes");
     }
 
     fn commit(state: &mut State, command: Command) {

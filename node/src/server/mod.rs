@@ -47,7 +47,7 @@ pub use self::{
     startup::restoring::FilesError,
 };
 use self::{
-    shutdown::{signals::Stop, stopping::STOP_PATIENCE},
+    shutdown::{signals::Stop, stopping::STOP_TIMEOUT},
     specs::OwnSpecs,
     startup::{descriptors::Descriptors, preparing::Preparation},
     systemd::Systemd,
@@ -105,7 +105,7 @@ fn run_node(
     log_start(&config);
     let data = config.data.clone();
     let worker_threads = config.worker_threads;
-    let begun = if config.start.is_worker() {
+    let role = if config.start.is_worker() {
         PreparedRole::Worker(Box::new(WorkerStart::begin(config, resolver)?))
     } else {
         PreparedRole::Server(Box::new(Preparation::begin(config, resolver, log_lines)?))
@@ -117,7 +117,7 @@ fn run_node(
         .enable_all()
         .build()
         .map_err(ServerError::system("start a runtime"))?;
-    let result = runtime.block_on(run_begun(begun, supervision, &descriptors));
+    let result = runtime.block_on(run_prepared(role, supervision, &descriptors));
     let was_removed = matches!(
         result,
         Ok(ExitReason::Removed) | Err(ServerError::Removed { .. } | ServerError::Refused { .. })
@@ -127,7 +127,7 @@ fn run_node(
     }
     // The last task that uses the databases closes them. If the process ended earlier, it would abort in
     // their destructors. The limit is for tasks that do not end.
-    runtime.shutdown_timeout(STOP_PATIENCE);
+    runtime.shutdown_timeout(STOP_TIMEOUT);
     result
 }
 
@@ -162,15 +162,15 @@ pub fn check(mut config: Config) -> Result<Vec<ServerError>, ConfigError> {
 }
 
 fn log_start(config: &Config) {
-    let of_server = (!config.start.is_worker()).then_some(config);
+    let server_config = (!config.start.is_worker()).then_some(config);
     info!(
         node = config.node().map(|node| node.0),
         version = env!("CARGO_PKG_VERSION"),
         pid = process::id(),
         data = %config.data.display(),
-        http = of_server.map(|config| display(config.http_listen)),
-        peer = of_server.map(|config| display(config.peer_listen)),
-        voters = of_server.map(|config| config.voters.len()),
+        http = server_config.map(|config| display(config.http_listen)),
+        peer = server_config.map(|config| display(config.peer_listen)),
+        voters = server_config.map(|config| config.voters.len()),
         slots = config.slots,
         "starting"
     );
@@ -186,29 +186,29 @@ enum PreparedRole {
 }
 
 /// Opens the node, runs until it has a reason to stop, and stops it. Returns the reason.
-async fn run_begun(
-    begun: PreparedRole,
+async fn run_prepared(
+    role: PreparedRole,
     supervision: Supervision,
     descriptors: &Descriptors,
 ) -> Result<ExitReason, ServerError> {
     let systemd = Systemd::of_environment();
-    let vital = watch::Sender::new(None);
-    tokio::spawn(systemd.clone().report_progress(vital.subscribe()));
+    let watchdog_targets = watch::Sender::new(None);
+    tokio::spawn(systemd.clone().report_progress(watchdog_targets.subscribe()));
     let mut stop = Stop::listen(supervision).map_err(ServerError::system("listen to signals"))?;
-    let preparation = match begun {
+    let preparation = match role {
         PreparedRole::Server(preparation) => preparation,
-        PreparedRole::Worker(worker) => return worker.run(&systemd, &vital, &mut stop).await,
+        PreparedRole::Worker(worker) => return worker.run(&systemd, &watchdog_targets, &mut stop).await,
     };
     let shares = descriptors.shares();
     let Some(prepared) = preparation.open(shares, &mut stop).await? else {
         return Ok(ExitReason::Stopped);
     };
-    // The password of a repository must not stay in the environment of a server.
+    // Stop after a restore from a repository: its password must not stay in the environment of a running server.
     if prepared.node.config.start.is_from_repository() {
         return Ok(ExitReason::Stopped);
     }
     startup::joining::check_unused_token(&prepared.node, &prepared.store_service).await?;
-    let mut running = prepared.serve(shares, systemd, &vital)?;
+    let mut running = prepared.serve(shares, systemd, &watchdog_targets)?;
     let reason = running.until_stopped(&mut stop).await;
     running.role.node.net.close();
     reason

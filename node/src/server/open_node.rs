@@ -38,7 +38,7 @@ impl OpenNode {
             let data = config.data.clone();
             return Err(ServerError::Removed { node, cluster, removed: Box::new(removed), data });
         }
-        // A node that has joined a cluster may not know the rules for callers yet: see `callers`.
+        // A node that has joined a cluster may not know the rules for callers yet: `ServeCondition` checks it later.
         let is_exposed = config.http_needs_auth && config.me().is_some();
         if is_exposed && !handle.view().state().auth.policy().required {
             return Err(ServerError::Unguarded { address: config.http_listen });
@@ -49,7 +49,7 @@ impl OpenNode {
     /// Lets the cluster version rise at once if this node bootstraps the cluster. The nodes of a new cluster have
     /// no older binary to go back to.
     pub(super) fn raise_version_if_bootstrapping(&self) -> Result<(), ServerError> {
-        if !self.founds() {
+        if !self.bootstraps_cluster() {
             return Ok(());
         }
         let stored = self.cluster.set_choice(UpgradeChoice::Now);
@@ -57,7 +57,7 @@ impl OpenNode {
     }
 
     /// Whether this node bootstraps its cluster, alone or as the first of the configured voters.
-    fn founds(&self) -> bool {
+    fn bootstraps_cluster(&self) -> bool {
         let Self { config, cluster, .. } = self;
         let is_first = config.founders().into_iter().min() == Some(cluster.node_id());
         let bootstraps_alone = matches!(config.start, Start::Found | Start::Restore(_));

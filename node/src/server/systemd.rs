@@ -37,7 +37,7 @@ const ROUNDS: u32 = 3;
 pub(super) struct Systemd {
     supervisor: Supervisor,
     /// The longest time between two reports of progress; `None` if no supervisor expects them.
-    patience: Option<Duration>,
+    watchdog_timeout: Option<Duration>,
 }
 
 /// The parts of a running node that must make progress.
@@ -55,12 +55,12 @@ impl Systemd {
     pub(super) fn of_environment() -> Self {
         let number = |name| env::var(name).ok()?.parse::<u64>().ok();
         let is_for_me = number("WATCHDOG_PID").is_none_or(|pid| pid == u64::from(process::id()));
-        let patience = number("WATCHDOG_USEC").filter(|micros| *micros > 0 && is_for_me);
+        let watchdog_micros = number("WATCHDOG_USEC").filter(|micros| *micros > 0 && is_for_me);
         let supervisor = Supervisor::of_environment().unwrap_or_else(|error| {
             warn!(%error, "cannot send messages to NOTIFY_SOCKET");
             Supervisor::default()
         });
-        Self { supervisor, patience: patience.map(Duration::from_micros) }
+        Self { supervisor, watchdog_timeout: watchdog_micros.map(Duration::from_micros) }
     }
 
     /// Reports that the node serves callers, or that a worker runs.
@@ -68,18 +68,18 @@ impl Systemd {
         self.send("READY=1");
     }
 
-    /// Reports progress for as long as the node runs. While `vital` is `None`, the node starts, and reports
-    /// without a check: loading a large state takes its time.
-    pub(super) async fn report_progress(self, vital: watch::Receiver<Option<WatchdogTargets>>) {
-        let Some(patience) = self.patience else { return };
+    /// Reports progress for as long as the node runs. While `watchdog_targets` is `None`, the node starts, and
+    /// reports without a check: loading a large state takes its time.
+    pub(super) async fn report_progress(self, watchdog_targets: watch::Receiver<Option<WatchdogTargets>>) {
+        let Some(watchdog_timeout) = self.watchdog_timeout else { return };
         if !self.supervisor.exists() {
             return;
         }
-        let round = patience / ROUNDS;
+        let round = watchdog_timeout / ROUNDS;
         loop {
-            let vital = vital.borrow().clone();
-            if let Some(vital) = vital {
-                vital.answer(round).await;
+            let watchdog_targets = watchdog_targets.borrow().clone();
+            if let Some(watchdog_targets) = watchdog_targets {
+                watchdog_targets.probe(round).await;
             }
             self.send("WATCHDOG=1");
             sleep(round).await;
@@ -96,41 +96,41 @@ impl Systemd {
 impl WatchdogTargets {
     /// Returns once all parts have responded. A part that has ended counts as a response, because the server
     /// itself notices its end.
-    async fn answer(self, patience: Duration) {
+    async fn probe(self, warn_after: Duration) {
         let Self { cluster, actors, data } = self;
         let raft = OptionFuture::from(cluster.as_ref().map(ClusterHandle::raft_answers)).map(drop);
-        all_answered(patience, raft, actors.answer(), disk_answers(data)).await;
+        await_all_responses(warn_after, raft, actors.ping(), probe_disk(data)).await;
     }
 }
 
 /// Waits for all parts at the same time. One after the other, they could take longer than systemd waits.
-async fn all_answered(
-    patience: Duration,
+async fn await_all_responses(
+    warn_after: Duration,
     raft: impl Future<Output = ()>,
     actors: impl Future<Output = ()>,
     disk: impl Future<Output = ()>,
 ) {
     tokio::join!(
-        answered("Raft", patience, raft),
-        answered("the actors' thread", patience, actors),
-        answered("the disk", patience, disk),
+        await_response("Raft", warn_after, raft),
+        await_response("the actors' thread", warn_after, actors),
+        await_response("the disk", warn_after, disk),
     );
 }
 
 /// Waits for a response. Logs a late one, because systemd may end the node before it arrives.
-async fn answered(part: &str, patience: Duration, response: impl Future<Output = ()>) {
+async fn await_response(part: &str, warn_after: Duration, response: impl Future<Output = ()>) {
     let mut response = pin!(response);
-    if timeout(patience, &mut response).await.is_err() {
+    if timeout(warn_after, &mut response).await.is_err() {
         error!(
             "no response from {part} within {} s: systemd will restart this node soon",
-            patience.as_secs()
+            warn_after.as_secs()
         );
         response.await;
         warn!("{part} responds again");
     }
 }
 
-async fn disk_answers(data: PathBuf) {
+async fn probe_disk(data: PathBuf) {
     // A full disk responds too, with an error.
     let _ = spawn_blocking(move || write_pulse(&data)).await;
 }
@@ -156,7 +156,7 @@ mod tests {
         let socket = UnixDatagram::bind(&path).unwrap();
         socket.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
         let supervisor = Supervisor::at(path.as_os_str()).unwrap();
-        let systemd = Systemd { supervisor, patience: Some(Duration::from_millis(3)) };
+        let systemd = Systemd { supervisor, watchdog_timeout: Some(Duration::from_millis(3)) };
         let reports = tokio::spawn(systemd.report_progress(watch::channel(None).1));
         let received = move || {
             let mut buffer = [0; 100];
@@ -171,7 +171,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_part_that_hangs_holds_back_the_report() {
         let (responses, response) = tokio::sync::oneshot::channel::<()>();
-        let waiting = tokio::spawn(answered("the disk", Duration::from_secs(1), async {
+        let waiting = tokio::spawn(await_response("the disk", Duration::from_secs(1), async {
             let _ = response.await;
         }));
         sleep(Duration::from_secs(100)).await;
@@ -184,7 +184,7 @@ mod tests {
     async fn three_slow_parts_delay_the_report_only_once() {
         let patience = Duration::from_secs(10);
         let start = Instant::now();
-        all_answered(patience, sleep(patience), sleep(patience), sleep(patience)).await;
+        await_all_responses(patience, sleep(patience), sleep(patience), sleep(patience)).await;
         assert!(start.elapsed() < patience * 2, "{:?}", start.elapsed());
     }
 

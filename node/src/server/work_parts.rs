@@ -12,7 +12,7 @@ use super::{
     error::ServerError,
     shutdown::{
         signals::Stop,
-        stopping::{GuardianEnd, STOP_PATIENCE, guardian_end},
+        stopping::{GuardianEnd, STOP_TIMEOUT, guardian_end},
     },
     startup::{data, space, work},
 };
@@ -139,24 +139,24 @@ impl Host {
     }
 
     /// Ends the processes of earlier incarnations, and makes the machine ready for those of this one. Returns
-    /// the tools of the cell, if the node is one. With `keeps`, the cell gets the instances that a guardian
+    /// the tools of the cell, if the node is one. With `keeps_instances`, the cell gets those that a guardian
     /// service has kept. Other machines reach this one at `host`.
     pub(super) async fn begin_incarnation(
         &self,
         config: &Config,
         incarnation: Incarnation,
         host: &str,
-        keeps: bool,
+        keeps_instances: bool,
     ) -> Result<Option<CellTools>, ServerError> {
         self.machine.note_address(config.cell_address.as_deref().unwrap_or(host));
         if !self.executor.has_inheritance() {
             end_earlier_processes(config).await?;
         }
-        self.executor.begin_with(incarnation, keeps && config.settings.cell.enabled).await?;
+        self.executor.begin_with(incarnation, keeps_instances && config.settings.cell.enabled).await?;
         if !config.settings.cell.enabled {
             return Ok(None);
         }
-        let kept = if keeps { self.executor.instances().kept().await? } else { Vec::new() };
+        let kept = if keeps_instances { self.executor.instances().kept().await? } else { Vec::new() };
         cell::make_cell(config, self, config.cell_address.as_deref().unwrap_or(host), kept).await.map(Some)
     }
 
@@ -164,9 +164,9 @@ impl Host {
     pub(super) fn dispatcher(&self, config: &Config, cell: Option<&CellTools>, list: TryList) -> Dispatcher {
         let directories = CellDirectories::of(&config.data);
         let drivers = cell.map(|cell| Arc::clone(&cell.drivers));
-        let of_work =
+        let work_directories =
             self.executor.work_directory().map_or(directories.clone(), |work| directories.with_work_in(work));
-        let sessions = Sessions::new(drivers, of_work.downloads, self.sessions.clone());
+        let sessions = Sessions::new(drivers, work_directories.downloads, self.sessions.clone());
         let guardian = self.executor.instances();
         let sampler = UsageSampler::default();
         let logs = Arc::new(LogFiles {
@@ -195,7 +195,7 @@ impl Host {
 pub(super) async fn end_kept(executor: &HostExecutor, stop: &Stop) {
     if executor.is_service() && !stop.is_restart() {
         // After the time limit, the guardian waits for the next node, and then ends them itself.
-        let _ = timeout(STOP_PATIENCE, executor.shut_down()).await;
+        let _ = timeout(STOP_TIMEOUT, executor.shut_down()).await;
     }
 }
 

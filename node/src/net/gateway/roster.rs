@@ -75,8 +75,8 @@ impl Roster {
         self.timing
     }
 
-    /// On the leader: whether it judges no worker, because most are unreachable at once. Nothing should be
-    /// placed on workers then, and nothing should fail for lack of them.
+    /// On the leader: whether the brake is on, so that it declares no worker lost, because most are unreachable at
+    /// once. Nothing should be placed on workers then, and nothing should fail for lack of them.
     pub fn is_braking(&self) -> bool {
         lock(&self.table).summary.brake
     }
@@ -131,7 +131,7 @@ impl RosterTable {
         self.given_up.get(&incarnation.node) == Some(&incarnation)
     }
 
-    /// Drops what the state has made unnecessary: it refuses lost incarnations and removed workers itself.
+    /// Forgets lost incarnations and removed workers. [`Self::check`] refuses those by their records in the state.
     pub(crate) fn prune(&mut self, state: &State) {
         self.given_up.retain(|node, given_up| {
             state.record(*node).is_some_and(|record| record.incarnation == *given_up && !record.lost)
@@ -189,11 +189,11 @@ impl RosterTable {
             _ => return Err(Closure::Revoked),
         }
         let record = state.record(node);
-        let heard = self.heard.get(&node);
-        let is_overtaken = |known: Incarnation| known != incarnation && known.boot >= incarnation.boot;
-        let conflicts_with_state =
-            record.is_some_and(|record| record.disk != heartbeat.disk || is_overtaken(record.incarnation));
-        let conflicts_with_heartbeat = heard.is_some_and(|heard| is_overtaken(heard.incarnation));
+        let last_heartbeat = self.heard.get(&node);
+        let is_superseded_by = |known: Incarnation| known != incarnation && known.boot >= incarnation.boot;
+        let conflicts_with_state = record
+            .is_some_and(|record| record.disk != heartbeat.disk || is_superseded_by(record.incarnation));
+        let conflicts_with_heartbeat = last_heartbeat.is_some_and(|last| is_superseded_by(last.incarnation));
         if conflicts_with_state || conflicts_with_heartbeat {
             return Err(Closure::Refused(format!(
                 "worker {node} has been started from another copy of this data directory\n\
@@ -205,10 +205,10 @@ impl RosterTable {
             sometimes!("a worker returns after it was declared lost");
             return Err(Closure::Lost);
         }
-        let is_connected = |heard: &LastHeartbeat| {
-            !heard.is_gone && now.saturating_sub(heard.at) <= self.timing.connection_idle_max()
+        let is_connected = |last: &LastHeartbeat| {
+            !last.is_gone && now.saturating_sub(last.at) <= self.timing.connection_idle_max()
         };
-        if heard.is_some_and(|heard| heard.incarnation != incarnation && is_connected(heard)) {
+        if last_heartbeat.is_some_and(|last| last.incarnation != incarnation && is_connected(last)) {
             sometimes!("a worker connects while its former incarnation seems connected");
             return Err(Closure::Duplicate);
         }

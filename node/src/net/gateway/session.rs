@@ -51,8 +51,8 @@ struct Session<'a> {
     mailbox: &'a Arc<Mailbox>,
     wire: &'a mut Wire,
     hello: Arc<Hello>,
-    heard: Instant,
-    heartbeats: Rate,
+    last_heartbeat_at: Instant,
+    heartbeat_rate: Rate,
     /// The time of the last acknowledgement. Before the first one, the worker gets nothing.
     acknowledged: Option<Instant>,
     /// What the worker has once it has read all messages.
@@ -79,7 +79,7 @@ impl Drop for Registration<'_> {
 pub(super) async fn run(shared: &Arc<GatewayState>, node: NodeId, wire: &mut Wire) -> Option<Closure> {
     let registration = Registration(shared, shared.sessions.open(node));
     let mailbox = &registration.1;
-    let greeted = timeout(shared.roster.timing().connection_idle_max(), greet(mailbox, wire)).await;
+    let greeted = timeout(shared.roster.timing().connection_idle_max(), receive_hello(mailbox, wire)).await;
     let (end, gone) = match greeted.unwrap_or(Err(End::Idle)) {
         Ok((hello, heartbeat)) => {
             let mut session = Session::new(shared, mailbox, wire, hello);
@@ -89,7 +89,8 @@ pub(super) async fn run(shared: &Arc<GatewayState>, node: NodeId, wire: &mut Wir
         }
         Err(end) => (end, None),
     };
-    // Unregister the session first: a queued heartbeat that followed the report would take it back.
+    // Unregister the session first. If one of its queued heartbeats reached the leader after the report below, the
+    // worker would count as connected again.
     drop(registration);
     if let Some(incarnation) = gone {
         shared.queue.report_gone(incarnation);
@@ -109,7 +110,7 @@ pub(super) async fn run(shared: &Arc<GatewayState>, node: NodeId, wire: &mut Wir
 }
 
 /// Waits for the first message.
-async fn greet(mailbox: &Mailbox, wire: &mut Wire) -> Result<(Box<Hello>, Heartbeat), End> {
+async fn receive_hello(mailbox: &Mailbox, wire: &mut Wire) -> Result<(Box<Hello>, Heartbeat), End> {
     let (hello, heartbeat) = loop {
         tokio::select! {
             biased;
@@ -146,8 +147,8 @@ impl<'a> Session<'a> {
             mailbox,
             wire,
             hello: hello.into(),
-            heard: Instant::now(),
-            heartbeats: Rate::new(shared.roster.timing().heartbeat / 10, HEARTBEAT_BURST),
+            last_heartbeat_at: Instant::now(),
+            heartbeat_rate: Rate::new(shared.roster.timing().heartbeat / 10, HEARTBEAT_BURST),
             acknowledged: None,
             assignment: None,
             servers: Arc::default(),
@@ -160,14 +161,14 @@ impl<'a> Session<'a> {
 
     async fn serve(&mut self, first: Heartbeat) -> Result<Infallible, End> {
         self.shared.queue.push(self.mailbox, &self.hello, first);
-        let mut idle = pin!(sleep_until(self.idle_at()));
+        let mut idle = pin!(sleep_until(self.idle_deadline()));
         loop {
             if self.acknowledged.is_some() && !self.wire.is_busy() {
-                self.send_due()?;
+                self.send_pending()?;
             }
             tokio::select! {
                 biased;
-                mail = self.mailbox.take() => self.read(mail)?,
+                mail = self.mailbox.take() => self.handle_mail(mail)?,
                 () = self.requests.finish_one() => {}
                 received = self.wire.advance() => {
                     if let Some((message, bytes)) = received? {
@@ -175,17 +176,17 @@ impl<'a> Session<'a> {
                     }
                 }
                 () = &mut idle => {
-                    if self.idle_at() <= Instant::now() {
+                    if self.idle_deadline() <= Instant::now() {
                         return Err(End::Idle);
                     }
-                    idle.as_mut().reset(self.idle_at());
+                    idle.as_mut().reset(self.idle_deadline());
                 }
             }
         }
     }
 
-    fn idle_at(&self) -> Instant {
-        self.heard + self.shared.roster.timing().connection_idle_max()
+    fn idle_deadline(&self) -> Instant {
+        self.last_heartbeat_at + self.shared.roster.timing().connection_idle_max()
     }
 
     /// Whether the end shows that the worker has failed. It does not if this gateway was too slow for the
@@ -194,12 +195,12 @@ impl<'a> Session<'a> {
         let timing = self.shared.roster.timing();
         self.acknowledged.is_some_and(|acknowledged| match end {
             End::Wire(_) => acknowledged.elapsed() < timing.response_max(),
-            End::Idle => self.idle_at().elapsed() < timing.heartbeat,
+            End::Idle => self.idle_deadline().elapsed() < timing.heartbeat,
             End::Closed(closure) => *closure == Closure::Lost,
         })
     }
 
-    fn read(&mut self, mail: Mail) -> Result<(), End> {
+    fn handle_mail(&mut self, mail: Mail) -> Result<(), End> {
         self.is_stale |= mail.is_stale;
         if let Some(acknowledgement) = mail.acknowledged {
             let is_first = self.acknowledged.is_none();
@@ -208,7 +209,8 @@ impl<'a> Session<'a> {
                 self.shared.sessions.admit(self.mailbox);
             }
             self.wire.send_urgent(&ToWorker::Acknowledged(acknowledgement));
-            // A server that has not reached the worker's index gets no mail when it does.
+            // The first assignment has to wait while this server lags behind the worker's log index. No mail announces
+            // that it has caught up, so each acknowledgement causes another attempt.
             self.is_stale |= self.assignment.is_none();
         }
         for Call { request, time_max, reply } in mail.calls {
@@ -227,10 +229,11 @@ impl<'a> Session<'a> {
         match message {
             FromWorker::Hello(..) => return Err(invalid("a second hello")),
             FromWorker::Heartbeat(heartbeat) => {
-                if self.heartbeats.take(bytes) > Instant::now() {
+                let allowed_at = self.heartbeat_rate.take(bytes);
+                if allowed_at > Instant::now() {
                     return Err(invalid("too many heartbeats"));
                 }
-                self.heard = Instant::now();
+                self.last_heartbeat_at = Instant::now();
                 self.shared.queue.push(self.mailbox, &self.hello, heartbeat);
             }
             FromWorker::Request(id, request) => {
@@ -250,7 +253,7 @@ impl<'a> Session<'a> {
     }
 
     /// Sends the changes of the assignment, and then the responses that are ready.
-    fn send_due(&mut self) -> Result<(), End> {
+    fn send_pending(&mut self) -> Result<(), End> {
         let responses = self.requests.take_finished();
         let reported = responses.iter().filter_map(|(_, response)| match **response {
             Response::Reported(_, index) => Some(index),
@@ -300,9 +303,9 @@ impl<'a> Session<'a> {
             }
             None => {
                 let current = Assignment::of(&state, me);
-                let is_known = current.hash() == self.hello.hash;
-                sometimes!("a worker reconnects and keeps its assignment", is_known);
-                let message = match is_known {
+                let worker_has_it = current.hash() == self.hello.hash;
+                sometimes!("a worker reconnects and keeps its assignment", worker_has_it);
+                let message = match worker_has_it {
                     // An empty difference carries only the log index.
                     true => ToWorker::Difference(current.difference(&current).into()),
                     false => ToWorker::Assignment(current.clone().into()),
@@ -313,7 +316,7 @@ impl<'a> Session<'a> {
         self.wire.send(&message);
         let has_other_networks = self.mailbox.set_networks(current.networks.keys().cloned().collect());
         if has_other_networks {
-            // One of them may have changed before the mailbox named it.
+            // The mailbox is told only about changes of its own networks, so it may have missed one of a new network.
             self.mailbox.mark_stale();
         }
         self.assignment = Some(Arc::new(current));

@@ -135,6 +135,7 @@ impl Wire {
         let moved = exchange(&mut self.stream, &mut self.frames, &mut self.out, true).await;
         moved.map_err(|broken| WireError::Disconnected(broken.to_string()))?;
         if self.out.is_empty() {
+            // Free the buffer, so that an idle connection holds little memory.
             self.out = BytesMut::new();
         }
         self.take()

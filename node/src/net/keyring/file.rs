@@ -46,8 +46,11 @@ impl KeyStore for KeyFile {
             read => read?,
         };
         // A damaged line costs only its key, which the node fetches again.
-        let key = |line: &[u8]| STANDARD.decode(line.trim_ascii()).ok()?.try_into().ok().map(Key);
-        Ok(bytes.split(|byte| *byte == b'\n').filter_map(key).collect())
+        let parse_key = |line: &[u8]| {
+            let decoded = STANDARD.decode(line.trim_ascii()).ok()?;
+            decoded.try_into().ok().map(Key)
+        };
+        Ok(bytes.split(|byte| *byte == b'\n').filter_map(parse_key).collect())
     }
 
     fn save(&self, keys: &[Key]) -> io::Result<()> {

@@ -103,28 +103,28 @@ impl Link for ServerLink {
         let mut newest = self.newest();
         let view = self.cluster.view();
         let me = self.incarnation();
-        let known = Arc::clone(&newest.assignment);
+        let cached = Arc::clone(&newest.assignment);
         let state = view.state();
-        if state.index() == known.index {
-            return known;
+        if state.index() == cached.index {
+            return cached;
         }
         let is_cell_unchanged = state.lrps.is_unchanged(&newest.lrps)
             && state.tasks.is_unchanged(&newest.tasks)
             && state.labels.is_unchanged(&newest.labels)
             && state.version() == newest.version;
-        let now = if is_cell_unchanged {
-            known.refreshed_without_cell(state, me)
+        let refreshed = if is_cell_unchanged {
+            cached.refreshed_without_cell(state, me)
         } else {
             newest.lrps = state.lrps.clone();
             newest.tasks = state.tasks.clone();
             newest.labels = state.labels.clone();
             newest.version = state.version();
-            known.refreshed(state, me)
+            cached.refreshed(state, me)
         };
-        if !now.tries.ptr_eq(&known.tries) || now.workspaces != known.workspaces {
-            self.changes.send_replace(now.index);
+        if !refreshed.tries.ptr_eq(&cached.tries) || refreshed.workspaces != cached.workspaces {
+            self.changes.send_replace(refreshed.index);
         }
-        newest.assignment = Arc::new(now);
+        newest.assignment = Arc::new(refreshed);
         Arc::clone(&newest.assignment)
     }
 
@@ -144,11 +144,11 @@ impl Link for ServerLink {
     }
 
     fn report(&self, report: HostReport) -> BoxFuture<'static, Result<ReportOutcome, LinkError>> {
-        let has_draw = matches!(report, HostReport::Crashed { .. } | HostReport::Stopped { .. });
+        let needs_random = matches!(report, HostReport::Crashed { .. } | HostReport::Stopped { .. });
         let cluster = self.cluster.clone();
-        let draw = if has_draw { self.entropy.u128() } else { 0 };
+        let random = if needs_random { self.entropy.u128() } else { 0 };
         async move {
-            let (outcome, _index) = propose(&cluster, report, cluster.incarnation(), draw).await?;
+            let (outcome, _index) = propose(&cluster, report, cluster.incarnation(), random).await?;
             Ok(outcome)
         }
         .boxed()
@@ -166,7 +166,7 @@ impl Link for ServerLink {
 }
 
 /// Proposes the report of a server or a worker, and waits until this node has applied it. Returns the result with
-/// its log index. `draw` is a random number.
+/// its log index. Only `Crashed` and `Stopped` use the number `random`.
 ///
 /// # Errors
 /// The report is not committed yet.
@@ -174,14 +174,14 @@ pub async fn propose(
     cluster: &ClusterHandle,
     report: HostReport,
     from: Incarnation,
-    draw: u128,
+    random: u128,
 ) -> Result<(ReportOutcome, u64), LinkError> {
     let command = {
         let view = cluster.view();
         if let Some(rejection) = report.refuse_output(view.state()) {
             return Ok((ReportOutcome::Rejected(rejection), view.index()));
         }
-        match report.into_command(view.state(), from, draw) {
+        match report.into_command(view.state(), from, random) {
             Ok(command) => command,
             Err(foreign) => return Ok((ReportOutcome::Foreign(foreign), view.index())),
         }

@@ -12,14 +12,14 @@ use super::{
 use crate::net::resolver::{self, LOOKUP_PATIENCE, Resolver};
 
 /// The time limit for connecting.
-const PATIENCE: Duration = Duration::from_secs(2);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Why a connection to another node cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ConnectError {
     #[error("cannot connect to {address}: {source}")]
     Connect { address: String, source: io::Error },
-    #[error("cannot connect to {address} within {} s", PATIENCE.as_secs())]
+    #[error("cannot connect to {address} within {} s", CONNECT_TIMEOUT.as_secs())]
     Timeout { address: String },
     /// Programs of the first release close these connections, because they take a TLS handshake for a damaged
     /// frame.
@@ -34,7 +34,7 @@ pub(super) async fn plain(address: &str, resolver: &Resolver) -> Result<TcpStrea
     let failed = |source| ConnectError::Connect { address: address.to_owned(), source };
     let resolved = timeout(LOOKUP_PATIENCE, resolver.resolve(address)).await;
     let resolved = resolved.unwrap_or_else(|_late| Err(resolver::no_response())).map_err(failed)?;
-    let tcp = timeout(PATIENCE, TcpStream::connect(resolved.as_slice()))
+    let tcp = timeout(CONNECT_TIMEOUT, TcpStream::connect(resolved.as_slice()))
         .await
         .map_err(|_late| ConnectError::Timeout { address: address.to_owned() })?
         .map_err(failed)?;

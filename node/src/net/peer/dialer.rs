@@ -59,7 +59,7 @@ pub(super) async fn run(link: Arc<Link>, shared: Arc<PeerNetState>, this: Arc<Th
     // The peer may have moved since the last attempt.
     let address = shared.options.dial.get(&link.peer).cloned().or_else(|| this.service.address_of(link.peer));
     let Err(end) = tokio::select! {
-        end = connect_and_carry(link, address.as_deref(), &shared, &this) => end,
+        end = connect_and_pump(link, address.as_deref(), &shared, &this) => end,
         () = shared.closing.cancelled() => Err(EndOfLink::Closing),
     };
     let reason = end.to_string();
@@ -86,7 +86,7 @@ impl Drop for DialGuard {
 /// These functions return only errors.
 type Never = std::convert::Infallible;
 
-async fn connect_and_carry(
+async fn connect_and_pump(
     link: &Link,
     address: Option<&str>,
     shared: &PeerNetState,
@@ -94,16 +94,16 @@ async fn connect_and_carry(
 ) -> Result<Never, EndOfLink> {
     let address = address.ok_or(EndOfLink::NoAddress)?;
     match connect::encrypted(address, &shared.options.resolver, &shared.tls).await {
-        Ok((socket, secured)) => greet_and_carry(link, address, this, socket, Some(&secured)).await,
+        Ok((socket, secured)) => greet_and_pump(link, address, this, socket, Some(&secured)).await,
         Err(ConnectError::Closed { .. }) if this.allows_plain() => {
             let socket = connect::plain(address, &shared.options.resolver).await?;
-            greet_and_carry(link, address, this, socket, None).await
+            greet_and_pump(link, address, this, socket, None).await
         }
         Err(error) => Err(error.into()),
     }
 }
 
-async fn greet_and_carry<S: AsyncRead + AsyncWrite + Unpin>(
+async fn greet_and_pump<S: AsyncRead + AsyncWrite + Unpin>(
     link: &Link,
     address: &str,
     this: &ThisNode,
@@ -115,11 +115,11 @@ async fn greet_and_carry<S: AsyncRead + AsyncWrite + Unpin>(
     let encrypted = secured.is_some();
     info!(peer = %link.peer, channel = ?link.channel, address, encrypted, "connected to peer");
     CONNECTS.as_counter(&[&link.peer.to_string()]).increment(1);
-    carry(link, socket, frames).await
+    pump(link, socket, frames).await
 }
 
 /// Writes the queued calls, and passes the replies to their callers.
-async fn carry<S: AsyncRead + AsyncWrite + Unpin>(
+async fn pump<S: AsyncRead + AsyncWrite + Unpin>(
     link: &Link,
     mut socket: S,
     mut frames: Frames,
@@ -160,7 +160,8 @@ pub(super) async fn members_at(
     let mut members = ask_for_members(address, None, shared, this).await;
     let invitation = shared.options.invitation.as_ref();
     let token = invitation.filter(|token| token.addresses.iter().any(|known| known == address));
-    if token.is_some() && matches!(members, Err(EndOfLink::Hello(HelloError::Refused { .. }))) {
+    let was_refused_here = matches!(members, Err(EndOfLink::Hello(HelloError::Refused { .. })));
+    if token.is_some() && was_refused_here {
         members = ask_for_members(address, token, shared, this).await;
     }
     members.map_err(|error| match error {
@@ -181,11 +182,11 @@ async fn ask_for_members(
     let mut frames = Frames::default();
     if let Some(token) = token {
         join::ask_for_proof(&mut socket, &mut frames, &secured, token).await?;
-        this.introduce(&mut socket, &mut frames, Some(&secured), Channel::Heartbeat).await?;
+        this.exchange_hellos(&mut socket, &mut frames, Some(&secured), Channel::Heartbeat).await?;
     } else {
         this.greet(&mut socket, &mut frames, Some(&secured), None, Channel::Heartbeat).await?;
     }
-    let deadline_ms = u32::try_from(hello::PATIENCE.as_millis()).expect("a few seconds");
+    let deadline_ms = u32::try_from(hello::MESSAGE_TIMEOUT.as_millis()).expect("a few seconds");
     let call = Message::Call { id: 1, deadline_ms, request: PeerRequest::Members };
     hello::send(&mut socket, call).await?;
     match hello::receive(&mut socket, &mut frames).await? {

@@ -22,7 +22,7 @@ use super::{
 use crate::net::frame::{self, Frames, ReadError};
 
 /// The time limit for each message of a handshake.
-pub(super) const PATIENCE: Duration = Duration::from_secs(2);
+pub(super) const MESSAGE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Why the handshake between two nodes has failed.
 #[derive(Debug, thiserror::Error)]
@@ -31,7 +31,7 @@ pub enum HelloError {
     RefusedByPeer { reason: String },
     #[error("this node refused the peer: {reason}")]
     Refused { reason: String },
-    #[error("no hello within {} s", PATIENCE.as_secs())]
+    #[error("no hello within {} s", MESSAGE_TIMEOUT.as_secs())]
     Silent,
     /// The other end is not a node, or the connection is damaged.
     #[error("no hello: {0}")]
@@ -76,7 +76,7 @@ impl ThisNode {
         dialled: Option<NodeId>,
         channel: Channel,
     ) -> Result<(), HelloError> {
-        let hello = self.introduce(socket, frames, secured, channel).await?;
+        let hello = self.exchange_hellos(socket, frames, secured, channel).await?;
         if let Err(reason) = self.check(hello, secured, ConnectionSide::Dialled, dialled) {
             return refuse(socket, reason).await;
         }
@@ -88,7 +88,7 @@ impl ThisNode {
     ///
     /// # Errors
     /// The other end refused this node, or did not respond.
-    pub(super) async fn introduce<S: AsyncRead + AsyncWrite + Unpin>(
+    pub(super) async fn exchange_hellos<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         socket: &mut S,
         frames: &mut Frames,
@@ -265,7 +265,7 @@ pub(super) async fn close<S: AsyncWrite + Unpin, T>(
 ) -> Result<T, HelloError> {
     // The connection ends, even if the peer does not get the reason.
     let _ = send(socket, last).await;
-    let _ = timeout(PATIENCE, socket.shutdown()).await;
+    let _ = timeout(MESSAGE_TIMEOUT, socket.shutdown()).await;
     Err(HelloError::Refused { reason })
 }
 
@@ -277,22 +277,22 @@ pub(super) async fn send<S: AsyncWrite + Unpin>(socket: &mut S, message: Message
         socket.write_all(&out).await?;
         socket.flush().await
     };
-    timeout(PATIENCE, written).await.map_err(|_late| HelloError::Silent)?.map_err(HelloError::Unsent)
+    timeout(MESSAGE_TIMEOUT, written).await.map_err(|_late| HelloError::Silent)?.map_err(HelloError::Unsent)
 }
 
 pub(super) async fn receive<S: AsyncRead + Unpin>(
     socket: &mut S,
     frames: &mut Frames,
 ) -> Result<Message, HelloError> {
-    receive_within(PATIENCE, socket, frames).await
+    receive_within(MESSAGE_TIMEOUT, socket, frames).await
 }
 
 pub(super) async fn receive_within<S: AsyncRead + Unpin>(
-    patience: Duration,
+    time_max: Duration,
     socket: &mut S,
     frames: &mut Frames,
 ) -> Result<Message, HelloError> {
-    let PeerMessage::V1(message) =
-        timeout(patience, frames.receive(socket)).await.map_err(|_late| HelloError::Silent)??;
+    let received = timeout(time_max, frames.receive(socket)).await.map_err(|_late| HelloError::Silent)?;
+    let PeerMessage::V1(message) = received?;
     Ok(message)
 }

@@ -42,7 +42,7 @@ use super::{
 use crate::net::{frame::Frames, resolver::Resolver, tls::NodeKey};
 
 /// The time for which a machine waits for its admission, which needs a leader and a quorum.
-const ADMISSION_PATIENCE: Duration = Duration::from_secs(30);
+const ADMISSION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Why a machine cannot join a cluster.
 #[derive(Debug, thiserror::Error)]
@@ -92,11 +92,12 @@ pub async fn join(
     peer_port: u16,
 ) -> Result<(JoinResult, String), JoinError> {
     let tls = Tls::new(key);
-    at_any(token.addresses.clone(), |address| ask(&tls, address, token, listens_at, peer_port)).await
+    try_each_address(token.addresses.clone(), |address| ask(&tls, address, token, listens_at, peer_port))
+        .await
 }
 
 /// Tries one address after the other, until a member there admits this machine or refuses it for good.
-pub(super) async fn at_any<T, F: Future<Output = Result<T, AttemptError>>>(
+pub(super) async fn try_each_address<T, F: Future<Output = Result<T, AttemptError>>>(
     addresses: Vec<String>,
     ask: impl Fn(String) -> F,
 ) -> Result<T, JoinError> {
@@ -133,18 +134,20 @@ async fn ask(
     peer_port: u16,
 ) -> Result<(JoinResult, String), AttemptError> {
     let (mut socket, secured) = connect::encrypted(&address, &Resolver::default(), tls).await?;
-    let local = socket.get_ref().0.get_ref().local_addr().map_err(HelloError::Unsent)?;
+    let (buffered_tcp, _) = socket.get_ref();
+    let local = buffered_tcp.get_ref().local_addr().map_err(HelloError::Unsent)?;
     let own_address = advertised(listens_at, local.ip(), peer_port);
     let applicant = JoinApplicant {
         secret: token.secret,
         address: own_address.as_str().into(),
         newest: versions::NEWEST,
     };
-    Ok((apply(&mut socket, &secured, token, Message::JoinRequest(applicant)).await?, own_address))
+    let joined = request_admission(&mut socket, &secured, token, Message::JoinRequest(applicant)).await?;
+    Ok((joined, own_address))
 }
 
 /// Sends a request with the secret of the invitation, once the other end has proved that it knows its hash.
-pub(super) async fn apply<S: AsyncRead + AsyncWrite + Unpin>(
+pub(super) async fn request_admission<S: AsyncRead + AsyncWrite + Unpin>(
     socket: &mut S,
     secured: &TlsFacts,
     token: &JoinToken,
@@ -153,7 +156,7 @@ pub(super) async fn apply<S: AsyncRead + AsyncWrite + Unpin>(
     let mut frames = Frames::default();
     ask_for_proof(socket, &mut frames, secured, token).await?;
     send(socket, request).await?;
-    match receive_within(ADMISSION_PATIENCE, socket, &mut frames).await? {
+    match receive_within(ADMISSION_TIMEOUT, socket, &mut frames).await? {
         Message::Joined(joined) => Ok(joined),
         Message::Refused { reason } => Err(AttemptError::Refused { reason }),
         Message::NotNow { reason } => Err(AttemptError::NotNow { reason }),
@@ -210,7 +213,7 @@ pub(crate) async fn issuer(
         }
         let mut frames = Frames::default();
         ask_for_proof(&mut socket, &mut frames, &secured, token).await?;
-        match this.introduce(&mut socket, &mut frames, Some(&secured), Channel::Heartbeat).await {
+        match this.exchange_hellos(&mut socket, &mut frames, Some(&secured), Channel::Heartbeat).await {
             Ok(_) => Ok(Issuer::Own),
             Err(HelloError::RefusedByPeer { reason }) => {
                 Ok(Issuer::Other { address: address.clone(), reason })
@@ -252,7 +255,7 @@ pub(super) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     let JoinApplicant { address, newest, .. } = applicant;
     let request = JoinRequest { invitation, hash, key: secured.peer, address, newest };
     let admission = this.service.join(request).await;
-    Ok(InvitedPeer::NewMember(conclude(socket, admission).await?))
+    Ok(InvitedPeer::NewMember(send_admission(socket, admission).await?))
 }
 
 /// Proves that this member knows the invitation, if it has `found` the hash of its secret.
@@ -263,7 +266,7 @@ pub(super) async fn prove<S: AsyncWrite + Unpin>(
 ) -> Result<SecretHash, HelloError> {
     let hash = match found {
         Ok(hash) => hash,
-        Err(refusal) => return turn_away(socket, refusal).await,
+        Err(refusal) => return send_refusal(socket, refusal).await,
     };
     send(socket, Message::JoinProof { proof: secured.prove(&hash.0, ConnectionSide::Dialled) }).await?;
     Ok(hash)
@@ -281,7 +284,7 @@ pub(super) async fn check_secret<S: AsyncWrite + Unpin>(
 }
 
 /// Sends the decision of the cluster, and closes the connection. Returns the id of the machine.
-pub(super) async fn conclude<S: AsyncWrite + Unpin>(
+pub(super) async fn send_admission<S: AsyncWrite + Unpin>(
     socket: &mut S,
     admission: Result<JoinResult, JoinRefusal>,
 ) -> Result<NodeId, HelloError> {
@@ -293,12 +296,15 @@ pub(super) async fn conclude<S: AsyncWrite + Unpin>(
             let _ = socket.shutdown().await;
             Ok(node)
         }
-        Err(refusal) => turn_away(socket, refusal).await,
+        Err(refusal) => send_refusal(socket, refusal).await,
     }
 }
 
 /// Sends the reason and closes the connection.
-async fn turn_away<S: AsyncWrite + Unpin, T>(socket: &mut S, refusal: JoinRefusal) -> Result<T, HelloError> {
+async fn send_refusal<S: AsyncWrite + Unpin, T>(
+    socket: &mut S,
+    refusal: JoinRefusal,
+) -> Result<T, HelloError> {
     match refusal {
         JoinRefusal::Lasting(reason) => refuse(socket, reason).await,
         JoinRefusal::Passing(reason) => {

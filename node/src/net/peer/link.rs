@@ -204,7 +204,7 @@ impl Link {
         self.lock().last_reply = Some((NOTICE_ID, Instant::now()));
     }
 
-    /// The last time at which something ahead of this call moved.
+    /// The time of the last progress notice, or of the last reply if that was to an earlier call than this one.
     fn progress_of(&self, call: u64) -> Option<Instant> {
         let (replied_id, replied_at) = self.lock().last_reply?;
         let is_ahead = replied_id < call;

@@ -83,8 +83,8 @@ async fn serve(tcp: TcpStream, permit: OwnedSemaphorePermit, port: &Port) {
         debug!(address, "cannot set the options of a peer's connection: {error}");
         return;
     }
-    match begin(tcp, permit, port, &address).await {
-        // A port scan, or the health check of a load balancer.
+    match serve_by_first_bytes(tcp, permit, port, &address).await {
+        // A connection that closes without a hello is a port scan, or the health check of a load balancer.
         Ok(()) | Err(HelloError::Unreadable(ReadError::Closed)) => {}
         Err(error) => {
             if let Some(suppressed) = port.log_limit.admit(&error.to_string(), Instant::now()) {
@@ -95,14 +95,14 @@ async fn serve(tcp: TcpStream, permit: OwnedSemaphorePermit, port: &Port) {
 }
 
 /// Serves a connection. Its first bytes show whether it is a worker's, or else whether it is encrypted.
-async fn begin(
+async fn serve_by_first_bytes(
     mut tcp: TcpStream,
     permit: OwnedSemaphorePermit,
     port: &Port,
     address: &str,
 ) -> Result<(), HelloError> {
     let mut first = [0; FIRST_BYTES.len()];
-    let read = timeout(hello::PATIENCE, tcp.read_exact(&mut first)).await;
+    let read = timeout(hello::MESSAGE_TIMEOUT, tcp.read_exact(&mut first)).await;
     read.map_err(|_late| HelloError::Silent)?.map_err(|_closed| ReadError::Closed)?;
     match (first, &port.workers) {
         (workers::WORK | workers::JOIN, Some(workers)) => {
@@ -110,25 +110,20 @@ async fn begin(
             workers.serve(tcp, first, &port.shared.tls).await
         }
         // The box keeps the large state of a peer's connection out of the task of each worker.
-        _ => Box::pin(begin_with_peer(tcp, first, port, address)).await,
+        _ => Box::pin(serve_peer(tcp, first, port, address)).await,
     }
 }
 
-async fn begin_with_peer(
-    tcp: TcpStream,
-    first: [u8; 3],
-    port: &Port,
-    address: &str,
-) -> Result<(), HelloError> {
+async fn serve_peer(tcp: TcpStream, first: [u8; 3], port: &Port, address: &str) -> Result<(), HelloError> {
     if first == FIRST_BYTES {
         let (socket, secured) = port.shared.tls.accept(tcp).await.map_err(HelloError::Unencrypted)?;
-        converse(socket, Frames::default(), Some(&secured), port, address).await
+        welcome_and_serve(socket, Frames::default(), Some(&secured), port, address).await
     } else {
-        converse(tcp, Frames::after(&first), None, port, address).await
+        welcome_and_serve(tcp, Frames::after(&first), None, port, address).await
     }
 }
 
-async fn converse<S: AsyncRead + AsyncWrite + Unpin>(
+async fn welcome_and_serve<S: AsyncRead + AsyncWrite + Unpin>(
     mut socket: S,
     mut frames: Frames,
     secured: Option<&TlsFacts>,

@@ -136,7 +136,9 @@ impl PeerMessage {
             && let Ok(mut message) = postcard::from_bytes::<Self>(head)
             && let Some(content) = message.trailing_bytes()
         {
-            *content = Bytes::copy_from_slice(&payload[head.len() - content.len()..]);
+            // So far, `content` has only the bytes that were within the head.
+            let content_start = head.len() - content.len();
+            *content = Bytes::copy_from_slice(&payload[content_start..]);
             return Ok(message);
         }
         frame::decode(payload)

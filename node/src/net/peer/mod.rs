@@ -120,7 +120,7 @@ impl PeerNet {
     /// # Panics
     /// When called twice.
     pub fn serve(&self, listener: TcpListener, service: Arc<dyn PeerService>, workers: Option<WorkerPort>) {
-        let this = self.0.introduced_by(service);
+        let this = self.0.new_this_node(service);
         let earlier = self.0.this().replace(Arc::clone(&this));
         assert!(earlier.is_none(), "a peer net serves one node");
         self.0.runtime.spawn(listener::run(listener, Arc::clone(&self.0), this, workers));
@@ -152,7 +152,7 @@ impl Drop for BeforeServing {
 
 impl PeerNetState {
     /// This node, with the service that knows its identity.
-    fn introduced_by(&self, service: Arc<dyn PeerService>) -> Arc<ThisNode> {
+    fn new_this_node(&self, service: Arc<dyn PeerService>) -> Arc<ThisNode> {
         let PeerNetOptions { newest, address, secret, .. } = &*self.options;
         Arc::new(ThisNode { service, newest: *newest, address: Arc::clone(address), secret: secret.clone() })
     }
@@ -241,7 +241,7 @@ impl Transport for PeerNet {
             tls: tls.clone(),
             options: Arc::clone(options),
             links: Mutex::default(),
-            this: Mutex::new(Some(self.0.introduced_by(this))),
+            this: Mutex::new(Some(self.0.new_this_node(this))),
             closing: closing.child_token(),
             runtime: runtime.clone(),
         }));

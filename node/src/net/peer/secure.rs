@@ -49,7 +49,7 @@ use crate::net::tls::{self, NodeKey};
 pub(super) const FIRST_BYTES: [u8; 3] = [0x16, 0x03, 0x01];
 
 /// The time limit for a handshake.
-const PATIENCE: Duration = Duration::from_secs(2);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The size of one read. rustls alone would ask the kernel for 4 KiB at a time.
 const READ_BYTES: usize = 32 * 1024;
 /// Nodes use the exported bits for nothing but their proofs.
@@ -113,8 +113,9 @@ impl Tls {
         // rustls wants a name, and neither sends nor checks it.
         let nobody = ServerName::from(Ipv4Addr::UNSPECIFIED);
         let handshake = self.connector.connect(nobody, stream);
-        let socket = timeout(PATIENCE, handshake).await.map_err(too_late)??;
-        let secured = secured(socket.get_ref().1)?;
+        let socket = timeout(HANDSHAKE_TIMEOUT, handshake).await.map_err(handshake_timed_out).flatten()?;
+        let (_, session) = socket.get_ref();
+        let secured = facts_of(session)?;
         Ok((socket, secured))
     }
 
@@ -134,18 +135,19 @@ impl Tls {
         stream: S,
     ) -> io::Result<(server::TlsStream<S>, TlsFacts)> {
         let handshake = self.acceptor.accept(stream);
-        let socket = timeout(PATIENCE, handshake).await.map_err(too_late)??;
-        let secured = secured(socket.get_ref().1)?;
+        let socket = timeout(HANDSHAKE_TIMEOUT, handshake).await.map_err(handshake_timed_out).flatten()?;
+        let (_, session) = socket.get_ref();
+        let secured = facts_of(session)?;
         Ok((socket, secured))
     }
 }
 
-fn too_late(_: Elapsed) -> io::Error {
-    let reason = format!("no TLS handshake within {} s", PATIENCE.as_secs());
+fn handshake_timed_out(_: Elapsed) -> io::Error {
+    let reason = format!("no TLS handshake within {} s", HANDSHAKE_TIMEOUT.as_secs());
     io::Error::new(io::ErrorKind::TimedOut, reason)
 }
 
-fn secured<D>(session: &ConnectionCommon<D>) -> io::Result<TlsFacts> {
+fn facts_of<D>(session: &ConnectionCommon<D>) -> io::Result<TlsFacts> {
     let key = session.peer_certificates().and_then(<[_]>::first);
     let key = key.ok_or_else(|| io::Error::other("the other end has shown no key"))?;
     let exported =
@@ -266,7 +268,7 @@ mod tests {
         let dialling = async {
             let tcp = TcpStream::connect(listener.local_addr().unwrap()).await?;
             let socket = client.connect(ServerName::from(Ipv4Addr::LOCALHOST), tcp).await?;
-            secured(socket.get_ref().1)
+            facts_of(socket.get_ref().1)
         };
         let accepting = async {
             let (mut tcp, _) = listener.accept().await?;

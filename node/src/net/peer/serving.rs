@@ -84,8 +84,8 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
         tokio::spawn(running.for_each(|_served| std::future::ready(())));
     }
     if let EndOfService::Refused { reason } = &end {
-        // Whole frames come before the reason.
-        let _ = timeout(hello::PATIENCE, socket.write_all(&out)).await;
+        // Write the pending replies first, so that the refusal does not land in the middle of a frame.
+        let _ = timeout(hello::MESSAGE_TIMEOUT, socket.write_all(&out)).await;
         let _ = hello::refuse::<_, ()>(&mut socket, reason.to_string()).await;
     }
     end
@@ -99,7 +99,7 @@ async fn serve_calls<S: AsyncRead + AsyncWrite + Unpin, F: Future<Output = Handl
     admit: impl Fn() -> Result<(), PeerRefusal>,
     handle: impl Fn(u64, u32, PeerRequest) -> F,
 ) -> Result<std::convert::Infallible, EndOfService> {
-    let mut admitted = Instant::now();
+    let mut admitted_at = Instant::now();
     let mut partial = PartialFrame::default();
     loop {
         while running.len() < RUNNING_MAX && out.len() < UNWRITTEN_BYTES_MAX {
@@ -111,9 +111,9 @@ async fn serve_calls<S: AsyncRead + AsyncWrite + Unpin, F: Future<Output = Handl
                 Message::Refused { reason } => return Err(EndOfService::RefusedByPeer { reason }),
                 _ => return Err(EndOfService::OutOfTurn),
             };
-            if admitted.elapsed() >= ADMITTED_FOR {
+            if admitted_at.elapsed() >= ADMITTED_FOR {
                 admit().map_err(|reason| EndOfService::Refused { reason })?;
-                admitted = Instant::now();
+                admitted_at = Instant::now();
             }
             let mut handler = handle(id, deadline_ms, request);
             // Tokio makes a task yield after some work. A handler that yields before it has passed its call

@@ -8,7 +8,7 @@ use tokio::net::TcpStream;
 
 /// The time after which the kernel closes a connection whose other end is unresponsive. The defaults of TCP are
 /// many minutes, for which a peer without power would delay calls.
-const PATIENCE_SECS: u32 = 3;
+const DEAD_PEER_TIMEOUT_SECS: u32 = 3;
 /// The most bytes that wait in the kernel to be sent. The heartbeats of a worker cannot overtake them on a slow link.
 const UNSENT_BYTES_MAX: u32 = 64 * 1024;
 
@@ -20,9 +20,9 @@ pub(super) fn prepare(socket: &TcpStream) -> io::Result<()> {
     socket.set_nodelay(true)?;
     SockRef::from(socket).set_tcp_notsent_lowat(UNSENT_BYTES_MAX)?;
     setsockopt(socket, sockopt::KeepAlive, &true)?;
-    setsockopt(socket, sockopt::TcpKeepIdle, &PATIENCE_SECS)?;
+    setsockopt(socket, sockopt::TcpKeepIdle, &DEAD_PEER_TIMEOUT_SECS)?;
     setsockopt(socket, sockopt::TcpKeepInterval, &1)?;
-    setsockopt(socket, sockopt::TcpKeepCount, &PATIENCE_SECS)?;
-    setsockopt(socket, sockopt::TcpUserTimeout, &(PATIENCE_SECS * 1_000))?;
+    setsockopt(socket, sockopt::TcpKeepCount, &DEAD_PEER_TIMEOUT_SECS)?;
+    setsockopt(socket, sockopt::TcpUserTimeout, &(DEAD_PEER_TIMEOUT_SECS * 1_000))?;
     Ok(())
 }

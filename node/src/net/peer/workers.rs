@@ -44,8 +44,8 @@ pub(super) const JOIN: [u8; 3] = *b"cj1";
 
 /// The most TLS handshakes with workers at a time.
 const HANDSHAKES_MAX: usize = 64;
-/// The longest wait for a turn. After it, the worker would give up before the handshake is complete.
-const TURN_PATIENCE: Duration = Duration::from_secs(1);
+/// The longest wait for a handshake permit. After it, the worker would give up before the handshake is complete.
+const HANDSHAKE_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Opens the connections of one worker.
 #[derive(Clone)]
@@ -68,7 +68,7 @@ impl TlsDialer {
         let mut addresses = token.addresses.clone();
         // Thousands of machines may have the same token.
         addresses.shuffle(&mut rand::rng());
-        join::at_any(addresses, |address| self.apply(address, token, name, None)).await
+        join::try_each_address(addresses, |address| self.request_admission(address, token, name, None)).await
     }
 
     /// Asks the server at `address` for the present servers, as the worker `node`. Leaves the token unused.
@@ -78,14 +78,14 @@ impl TlsDialer {
         token: &JoinToken,
         node: NodeId,
     ) -> Result<JoinResult, JoinError> {
-        let asked = self.apply(address.clone(), token, "", Some(node)).await;
+        let asked = self.request_admission(address.clone(), token, "", Some(node)).await;
         asked.map(|(joined, _)| joined).map_err(|error| match error {
             AttemptError::Refused { reason } => JoinError::Refused { address, reason },
             error => JoinError::NoAnswer { tried: vec![format!("{address}: {error}")] },
         })
     }
 
-    async fn apply(
+    async fn request_admission(
         &self,
         address: String,
         token: &JoinToken,
@@ -93,10 +93,12 @@ impl TlsDialer {
         known_as: Option<NodeId>,
     ) -> Result<(JoinResult, IpAddr), AttemptError> {
         let (mut socket, secured) = self.connect(&address, JOIN).await?;
-        let local = socket.get_ref().0.local_addr().map_err(HelloError::Unsent)?;
+        let (tcp, _) = socket.get_ref();
+        let local = tcp.local_addr().map_err(HelloError::Unsent)?;
         let applicant =
             WorkerApplicant { secret: token.secret, name: name.into(), newest: versions::NEWEST, known_as };
-        let joined = join::apply(&mut socket, &secured, token, Message::WorkerRequest(applicant)).await?;
+        let joined =
+            join::request_admission(&mut socket, &secured, token, Message::WorkerRequest(applicant)).await?;
         Ok((joined, local.ip()))
     }
 
@@ -154,11 +156,11 @@ impl WorkerPort {
         let _connection = self.connections.try_acquire().map_err(|_full| {
             refused("this server has no file descriptor for another worker: raise LimitNOFILE= or ulimit -Hn")
         })?;
-        let turn = timeout(TURN_PATIENCE, self.handshakes.acquire()).await;
-        let turn = turn.map_err(|_late| refused("too many workers connect at once: they try again"))?;
+        let permit = timeout(HANDSHAKE_WAIT_MAX, self.handshakes.acquire()).await;
+        let permit = permit.map_err(|_late| refused("too many workers connect at once: they try again"))?;
         // The boxes keep handshake and join out of the task, which lives as long as the connection.
         let (socket, secured) = Box::pin(tls.accept_on(tcp)).await.map_err(HelloError::Unencrypted)?;
-        drop(turn);
+        drop(permit);
         let socket = Box::new(socket);
         if purpose == JOIN {
             let node = Box::pin(self.admit(socket, &secured)).await?;
@@ -186,6 +188,6 @@ impl WorkerPort {
         let WorkerApplicant { secret, name, newest, known_as } = applicant;
         join::check_secret(socket, &hash, &secret).await?;
         let application = Application { invitation, hash, key: secured.peer, name, newest, known_as };
-        join::conclude(socket, admission::admit(&self.cluster, application).await).await
+        join::send_admission(socket, admission::admit(&self.cluster, application).await).await
     }
 }

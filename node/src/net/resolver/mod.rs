@@ -118,8 +118,8 @@ impl Resolver {
         Ok(found.into_iter().map(|ip| SocketAddr::new(ip, port)).collect())
     }
 
-    /// Looks a host up. Returns its remembered addresses if the lookup fails, or has run for longer than `patience`.
-    pub(crate) async fn resolve_host(&self, host: &str, patience: Duration) -> io::Result<Vec<IpAddr>> {
+    /// Looks a host up. Returns its remembered addresses if the lookup fails, or has run for longer than `wait_max`.
+    pub(crate) async fn resolve_host(&self, host: &str, wait_max: Duration) -> io::Result<Vec<IpAddr>> {
         if let Ok(literal) = host.parse() {
             return Ok(vec![literal]);
         }
@@ -130,7 +130,7 @@ impl Resolver {
         let mut changes = self.cache.subscribe();
         let is_remembered = self.cache.borrow().addresses(host).is_ok();
         if is_remembered {
-            let _ = timeout_at(started + patience, changes.wait_for(has_ended)).await;
+            let _ = timeout_at(started + wait_max, changes.wait_for(has_ended)).await;
         } else {
             let _ = changes.wait_for(has_ended).await;
         }

@@ -29,7 +29,7 @@ pub struct RealAuthorities;
 impl Authorities for RealAuthorities {
     fn make(&self, former: Option<&Authority>, now: Timestamp) -> Authority {
         let key = new_key();
-        let mut params = named(&key);
+        let mut params = authority_params(&key);
         valid_for(&mut params, AUTHORITY_VALID, now);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
@@ -116,12 +116,12 @@ pub(super) fn key_pair(pkcs8: &[u8]) -> Result<KeyPair, rcgen::Error> {
 
 fn issuer(authority: &Authority) -> Result<Issuer<'static, KeyPair>, rcgen::Error> {
     let key = key_pair(&authority.key)?;
-    Ok(Issuer::new(named(&key), key))
+    Ok(Issuer::new(authority_params(&key), key))
 }
 
 /// Parameters with the name of the authority that has this key. Each has its own name, because clients look
 /// up issuers by name. Programs of all versions must derive the same one from a key.
-fn named(key: &KeyPair) -> CertificateParams {
+fn authority_params(key: &KeyPair) -> CertificateParams {
     let [a, b, c, d, ..] = hash_of(key.public_key_raw()).0;
     let mut params = CertificateParams::default();
     params.distinguished_name = common_name(&format!("Capstan CA {a:02x}{b:02x}{c:02x}{d:02x}"));

@@ -47,7 +47,7 @@ pub fn invitation(cluster: &ClusterHandle, id: InvitationId) -> Result<SecretHas
 pub async fn admit(cluster: &ClusterHandle, application: Application) -> Result<JoinResult, JoinRefusal> {
     let Application { invitation, hash, key, name, newest, known_as } = application;
     let node = match known_as {
-        Some(node) => recognise(cluster, node, key).await?,
+        Some(node) => verify_known_worker(cluster, node, key).await?,
         None => {
             let admit = WorkersCommand::Admit(Box::new(AdmitWorker { invitation, hash, key, name, newest }));
             match cluster.propose(Command::Workers(admit), ProposeOptions::client()).await?.reply {
@@ -57,13 +57,17 @@ pub async fn admit(cluster: &ClusterHandle, application: Application) -> Result<
             }
         }
     };
-    let unfounded = || JoinRefusal::Passing("the cluster is not bootstrapped yet".to_owned());
-    let id = cluster.cluster_id().ok_or_else(unfounded)?;
+    let not_bootstrapped = || JoinRefusal::Passing("the cluster is not bootstrapped yet".to_owned());
+    let id = cluster.cluster_id().ok_or_else(not_bootstrapped)?;
     Ok(JoinResult { cluster: id, node, peers: cluster.list_members(), learner: false })
 }
 
 /// Checks that `node` is a worker with this key.
-async fn recognise(cluster: &ClusterHandle, node: NodeId, key: KeyHash) -> Result<NodeId, JoinRefusal> {
+async fn verify_known_worker(
+    cluster: &ClusterHandle,
+    node: NodeId,
+    key: KeyHash,
+) -> Result<NodeId, JoinRefusal> {
     // The refusal ends the worker, so it must not come from an old state.
     let view = cluster.read(Consistency::Linearizable).await;
     let view = view.map_err(|error| JoinRefusal::Passing(error.to_string()))?;

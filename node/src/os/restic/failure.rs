@@ -50,13 +50,13 @@ const CAUSES: [(&[&str], Cause); 6] = [
         ],
         RepositoryError::Damaged,
     ),
-    (&["does not exist", "no such file or directory", "nosuchbucket"], missing),
+    (&["does not exist", "no such file or directory", "nosuchbucket"], classify_missing),
 ];
 
 /// A file that the storage lacks is damage. Any other failure to load it, such as status 500, may pass.
-fn missing(line: String) -> RepositoryError {
-    let is_of_backup = ["<data/", "<snapshot/", "<index/"].iter().any(|file| line.contains(file));
-    if is_of_backup { RepositoryError::Damaged(line) } else { RepositoryError::Missing(line) }
+fn classify_missing(line: String) -> RepositoryError {
+    let is_backup_file = ["<data/", "<snapshot/", "<index/"].iter().any(|file| line.contains(file));
+    if is_backup_file { RepositoryError::Damaged(line) } else { RepositoryError::Missing(line) }
 }
 
 /// Finds the cause of a failure in restic's standard error. `status` becomes the message if restic has printed none.

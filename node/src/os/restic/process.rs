@@ -109,8 +109,8 @@ impl Process {
     /// The error for a process that makes no progress. Newer versions print most errors and try again, so standard
     /// error may name the cause.
     pub(super) fn stalled(&self, waited: Duration) -> RepositoryError {
-        let silent = format!("restic has made no progress for {}", humantime::format_duration(waited));
-        match failure::classify(&self.errors(), &silent) {
+        let no_progress = format!("restic has made no progress for {}", humantime::format_duration(waited));
+        match failure::classify(&self.errors(), &no_progress) {
             RepositoryError::Other(message) => RepositoryError::Unreachable(message),
             known => known,
         }

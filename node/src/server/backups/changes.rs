@@ -45,23 +45,23 @@ struct OpenLog {
 
 impl OpenLog {
     /// Begins a file. It replaces one of the same name, which an interrupted attempt has left.
-    fn begin(dir: &BackupDirectory, beginning: FileHeader) -> io::Result<Self> {
-        let path = dir.log(beginning.after);
+    fn begin(dir: &BackupDirectory, header: FileHeader) -> io::Result<Self> {
+        let path = dir.log(header.after);
         let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&path)?;
-        file.write_all(&beginning.encode())?;
+        file.write_all(&header.encode())?;
         dir.sync()?;
         Ok(Self { file, path, begun: Instant::now() })
     }
 
     /// Whether a restore would find everything that was written to this file.
-    fn is_in_place(&self) -> io::Result<bool> {
+    fn is_intact(&self) -> io::Result<bool> {
         let at_path = fs::metadata(&self.path)?;
         let opened = self.file.metadata()?;
         let written = (&self.file).stream_position()?;
         // A write after a truncation leaves a hole of zeros at the start, and the right length.
-        let has_start = open_log(&self.path)?.is_some();
+        let has_header = open_log(&self.path)?.is_some();
         let is_same_file = at_path.dev() == opened.dev() && at_path.ino() == opened.ino();
-        Ok(is_same_file && at_path.len() == written && has_start)
+        Ok(is_same_file && at_path.len() == written && has_header)
     }
 }
 
@@ -95,7 +95,7 @@ impl Changes {
     async fn last_written(&self) -> u64 {
         let dir = self.dir.clone();
         let last = spawn_blocking(move || match dir.logs()?.pop_last() {
-            Some((after, path)) => last_of(&path).map(|last| last.unwrap_or(after)),
+            Some((after, path)) => last_index_in(&path).map(|last| last.unwrap_or(after)),
             None => Ok(0),
         });
         last.await.map_err(io::Error::other).flatten().unwrap_or_else(|error| {
@@ -107,20 +107,21 @@ impl Changes {
     /// Writes all entries that were applied since the last call.
     async fn catch_up(&mut self) -> io::Result<()> {
         if let Some(open) = self.open.take() {
-            let checked = spawn_blocking(move || (open.is_in_place().unwrap_or(false), open));
-            let (is_in_place, open) = checked.await.map_err(io::Error::other)?;
-            if is_in_place {
+            let checked = spawn_blocking(move || (open.is_intact().unwrap_or(false), open));
+            let (is_intact, open) = checked.await.map_err(io::Error::other)?;
+            if is_intact {
                 // Old files can be deleted once no backup needs them, so none may grow for ever.
                 self.open = Some(open).filter(|open| open.begun.elapsed() < self.backups.every());
             } else {
                 warn!(file = %open.path.display(), "the backup log was taken away: making a new backup");
-                self.begin_after(self.last);
+                self.restart_log_after(self.last);
             }
         }
         loop {
             let entries = self.cluster.applied_entries(self.last).await?;
-            if entries.first != self.last + 1 {
-                self.begin_after(entries.first - 1);
+            let has_gap = entries.first != self.last + 1;
+            if has_gap {
+                self.restart_log_after(entries.first - 1);
             }
             if entries.last == self.last {
                 return Ok(());
@@ -129,8 +130,8 @@ impl Changes {
         }
     }
 
-    /// Continues after entries that the files will never have. Only a backup can have them.
-    fn begin_after(&mut self, index: u64) {
+    /// Continues in a new file after `index`. The files lack some entries up to it, so this also requests a backup.
+    fn restart_log_after(&mut self, index: u64) {
         self.last = index;
         self.open = None;
         self.backups.0.wanted.notify_one();
@@ -157,7 +158,7 @@ impl Changes {
     }
 }
 
-/// `None` if the file has no beginning.
+/// `None` if the file has no valid header.
 fn open_log(path: &Path) -> io::Result<Option<EntryReader<BufReader<File>>>> {
     match EntryReader::open(BufReader::new(File::open(path)?)) {
         Err(error) if error.kind() == ErrorKind::InvalidData => Ok(None),
@@ -166,7 +167,7 @@ fn open_log(path: &Path) -> io::Result<Option<EntryReader<BufReader<File>>>> {
 }
 
 /// The last whole entry of a file; `None` if there is none.
-fn last_of(path: &Path) -> io::Result<Option<u64>> {
+fn last_index_in(path: &Path) -> io::Result<Option<u64>> {
     let Some(reader) = open_log(path)? else { return Ok(None) };
     let mut last = None;
     for entry in reader {
@@ -194,13 +195,13 @@ mod tests {
         let path = dir.log(7);
         for end in [&b""[..], b"\x07\0\0", b"\x01\0\0\0x", b"\0\0\0\0\0\0"] {
             OpenLog::begin(&dir, beginning).unwrap().file.write_all(end).unwrap();
-            assert_eq!(last_of(&path).unwrap(), None, "{end:?}");
+            assert_eq!(last_index_in(&path).unwrap(), None, "{end:?}");
         }
         for damaged in ["", "CAPSTAN", "something else"] {
             fs::write(&path, damaged).unwrap();
-            assert_eq!(last_of(&path).unwrap(), None, "{damaged}");
+            assert_eq!(last_index_in(&path).unwrap(), None, "{damaged}");
         }
-        last_of(&dir.log(8)).unwrap_err();
+        last_index_in(&dir.log(8)).unwrap_err();
     }
 
     #[test]
@@ -219,9 +220,9 @@ mod tests {
         ];
         for (number, change) in changes.into_iter().enumerate() {
             let mut open = OpenLog::begin(&dir, FileHeader { cluster: ClusterId(1), after: 7 }).unwrap();
-            assert!(open.is_in_place().unwrap());
+            assert!(open.is_intact().unwrap());
             change(&mut open).unwrap();
-            assert!(!open.is_in_place().unwrap_or(false), "{number}");
+            assert!(!open.is_intact().unwrap_or(false), "{number}");
         }
     }
 }

@@ -24,29 +24,29 @@ const PART: &str = "part";
 pub(super) struct BackupDirectory {
     path: PathBuf,
     /// The beginning of all names: `capstan-4c532f13-node-3-`.
-    owner: String,
+    prefix: String,
 }
 
 impl BackupDirectory {
     pub(super) fn new(path: PathBuf, cluster: ClusterId, node: NodeId) -> Self {
-        Self { path, owner: format!("capstan-{}-node-{node}-", cluster.short()) }
+        Self { path, prefix: format!("capstan-{}-node-{node}-", cluster.short()) }
     }
 
     /// The file of a backup that is made at this time.
     pub(super) fn backup(&self, made_at: Timestamp) -> PathBuf {
         let whole_second = UtcTime::from_unix_nanos(made_at.as_secs() * 1_000_000_000).to_string();
         // `scp` would take the text before a colon for a host, and Windows for a drive.
-        self.path.join(format!("{}{}.{BACKUP}", self.owner, whole_second.replace(':', "-")))
+        self.path.join(format!("{}{}.{BACKUP}", self.prefix, whole_second.replace(':', "-")))
     }
 
     /// The file of a backup before it is verified.
     pub(super) fn part(&self) -> PathBuf {
-        self.path.join(format!("{}{PART}", self.owner))
+        self.path.join(format!("{}{PART}", self.prefix))
     }
 
     /// The file with the changes after this entry.
     pub(super) fn log(&self, after: u64) -> PathBuf {
-        self.path.join(format!("{}{after}.{LOG}", self.owner))
+        self.path.join(format!("{}{after}.{LOG}", self.prefix))
     }
 
     /// Makes the names of new files durable.
@@ -56,16 +56,16 @@ impl BackupDirectory {
 
     /// The finished backups by the time at which they were made.
     pub(super) async fn backups(self) -> io::Result<BTreeMap<Timestamp, PathBuf>> {
-        spawn_blocking(move || self.named(BACKUP, made_at)).await.map_err(io::Error::other).flatten()
+        spawn_blocking(move || self.files_by_key(BACKUP, made_at)).await.map_err(io::Error::other).flatten()
     }
 
     /// The logs by the index of the entry before their first one.
     pub(super) fn logs(&self) -> io::Result<BTreeMap<u64, PathBuf>> {
-        self.named(LOG, |name| name.parse().ok())
+        self.files_by_key(LOG, |name| name.parse().ok())
     }
 
     /// This node's files with this ending, by the `key` that is parsed from the middle of each name.
-    fn named<K: Ord>(
+    fn files_by_key<K: Ord>(
         &self,
         ending: &str,
         key: impl Fn(&str) -> Option<K>,
@@ -74,7 +74,7 @@ impl BackupDirectory {
         for entry in fs::read_dir(&self.path)? {
             let entry = entry?;
             let name = entry.file_name();
-            let Some(name) = name.to_str().and_then(|name| name.strip_prefix(&self.owner)) else { continue };
+            let Some(name) = name.to_str().and_then(|name| name.strip_prefix(&self.prefix)) else { continue };
             let middle = name.strip_suffix(ending).and_then(|name| name.strip_suffix('.'));
             if let Some(key) = middle.and_then(&key) {
                 found.insert(key, entry.path());
@@ -89,7 +89,8 @@ impl BackupDirectory {
     }
 
     fn remove_old_now(&self, keep: usize, now: Timestamp) -> io::Result<()> {
-        let mut backups: Vec<(Timestamp, PathBuf)> = self.named(BACKUP, made_at)?.into_iter().collect();
+        let mut backups: Vec<(Timestamp, PathBuf)> =
+            self.files_by_key(BACKUP, made_at)?.into_iter().collect();
         // A backup from the future was made while the clock was wrong. It must not outlive later backups.
         backups.sort_by_key(|(made_at, _)| *made_at <= now);
         let (old, kept) = backups.split_at(backups.len().saturating_sub(keep));
@@ -98,6 +99,7 @@ impl BackupDirectory {
         if logs.len() > 1
             && let Some(oldest) = oldest_index(kept, now)?
         {
+            // This leaves only the obsolete ones in `logs`.
             let _needed = logs.split_off(&first_needed(&logs, oldest));
             logs.values().try_for_each(fs::remove_file)?;
         }
@@ -174,7 +176,7 @@ mod tests {
         for made_at in &made {
             fs::write(dir.backup(*made_at), "").unwrap();
         }
-        let left = || dir.named(BACKUP, made_at).unwrap().into_keys().collect::<Vec<_>>();
+        let left = || dir.files_by_key(BACKUP, made_at).unwrap().into_keys().collect::<Vec<_>>();
         dir.remove_old_now(2, made[4]).unwrap();
         assert_eq!(left(), made[3..]);
         dir.remove_old_now(2, made[4]).unwrap();

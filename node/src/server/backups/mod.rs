@@ -48,7 +48,7 @@ pub(super) const LOG: &str = "log";
 const RETRY_AFTER: Duration = Duration::from_secs(60);
 /// The longest time for which a raise of the cluster version waits for a backup. A directory that fails must
 /// not prevent the raise for ever.
-const FIRST_WITHIN: Duration = Duration::from_secs(600);
+const UPGRADE_WAIT_MAX: Duration = Duration::from_secs(600);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The backups that this node makes. Cheap to clone.
@@ -162,9 +162,9 @@ impl Backups {
         loop {
             let is_failing = self.progress().failure.is_some();
             if is_failing {
-                // A directory that takes no backup takes no changes either. Each attempt may take a snapshot,
-                // which purges more of these changes from the Raft log. That would request the next backup at
-                // once.
+                // Ignore requests for an early backup, or they would form a loop: a failing directory takes no changes
+                // either, each attempt may take a snapshot that purges these changes from the Raft log, and the gap
+                // would request the next backup at once.
                 sleep_until(due).await;
             } else {
                 // Either the time has come, changes are missing, or a backup is needed now.
@@ -250,8 +250,8 @@ impl BackupFirst for Backups {
             self.0.wanted.notify_one();
             now
         });
-        let is_late = SystemClock.wall().since(needed_at) > FIRST_WITHIN;
-        is_late || progress.newest.is_some_and(|newest| newest >= needed_at)
+        let has_waited_too_long = SystemClock.wall().since(needed_at) > UPGRADE_WAIT_MAX;
+        has_waited_too_long || progress.newest.is_some_and(|newest| newest >= needed_at)
     }
 }
 

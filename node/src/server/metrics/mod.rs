@@ -195,7 +195,7 @@ struct CellTotals {
 fn sample_cells(state: &State) {
     let (mut open, mut silent, mut evacuating) = <(CellTotals, CellTotals, CellTotals)>::default();
     for (_, cell) in state.lrps.cells() {
-        let together = match cell {
+        let totals = match cell {
             Cell { silent: true, .. } => &mut silent,
             Cell { evacuating: true, .. } => &mut evacuating,
             Cell { .. } => &mut open,
@@ -205,13 +205,13 @@ fn sample_cells(state: &State) {
             disk_mb: cell.capacity.disk_mb.into(),
             containers: cell.capacity.containers.into(),
         };
-        together.cells += 1;
-        together.capacity = together.capacity + capacity;
-        together.used = together.used + state.used(cell.incarnation);
+        totals.cells += 1;
+        totals.capacity = totals.capacity + capacity;
+        totals.used = totals.used + state.used(cell.incarnation);
     }
-    for (state, together) in [("open", open), ("silent", silent), ("evacuating", evacuating)] {
-        CELLS.as_gauge(&[state]).set(together.cells as f64);
-        for (of, sum) in [("capacity", together.capacity), ("used", together.used)] {
+    for (state, totals) in [("open", open), ("silent", silent), ("evacuating", evacuating)] {
+        CELLS.as_gauge(&[state]).set(totals.cells as f64);
+        for (of, sum) in [("capacity", totals.capacity), ("used", totals.used)] {
             CELLS_MEMORY.as_gauge(&[state, of]).set(sum.memory_mb as f64 * MIB);
             CELLS_DISK.as_gauge(&[state, of]).set(sum.disk_mb as f64 * MIB);
             CELLS_CONTAINERS.as_gauge(&[state, of]).set(sum.containers as f64);

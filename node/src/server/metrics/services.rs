@@ -41,8 +41,8 @@ pub(super) const METRICS: &[Metric] =
 
 /// Appends the metrics to a page. The cluster has `lrp_count` LRPs.
 pub(super) fn render(sample: &LatestSample, lrp_count: usize, page: &mut String) {
-    let mut of_services = |metric: Metric, value: fn(&ServiceMetrics) -> Option<f64>| {
-        head(page, metric);
+    let mut write_per_service = |metric: Metric, value: fn(&ServiceMetrics) -> Option<f64>| {
+        write_header(page, metric);
         for it in &sample.services {
             let labels = format!(
                 r#"lrp="{}",stack="{}",service="{}""#,
@@ -51,47 +51,52 @@ pub(super) fn render(sample: &LatestSample, lrp_count: usize, page: &mut String)
                 escape(&it.service)
             );
             if let Some(value) = value(it) {
-                line(page, metric.name, &labels, value);
+                write_sample(page, metric.name, &labels, value);
             }
         }
     };
-    of_services(DESIRED, |it| Some(it.wanted.into()));
-    of_services(READY, |it| Some(it.ready.into()));
-    of_services(WAITS, |it| Some(it.waits_for_node.into()));
-    of_services(RESTARTS, |it| Some(it.restarts as f64));
-    of_services(CPU, |it| Some(it.cpu_ms as f64 / 1_000.0));
-    of_services(MEMORY, |it| it.memory_bytes.map(|bytes| bytes as f64));
-    head(page, OMITTED);
+    write_per_service(DESIRED, |it| Some(it.wanted.into()));
+    write_per_service(READY, |it| Some(it.ready.into()));
+    write_per_service(WAITS, |it| Some(it.waits_for_node.into()));
+    write_per_service(RESTARTS, |it| Some(it.restarts as f64));
+    write_per_service(CPU, |it| Some(it.cpu_ms as f64 / 1_000.0));
+    write_per_service(MEMORY, |it| it.memory_bytes.map(|bytes| bytes as f64));
+    write_header(page, OMITTED);
     let _ = writeln!(page, "{} {}", OMITTED.name, lrp_count.saturating_sub(capstan_api::SAMPLED_LRPS_MAX));
 
     let sites =
         || sample.sites.iter().map(|(site, counters)| (format!(r#"site="{}""#, escape(site)), counters));
-    head(page, REQUESTS);
+    write_header(page, REQUESTS);
     for (labels, counters) in sites() {
-        line(page, REQUESTS.name, &labels, counters.requests);
+        write_sample(page, REQUESTS.name, &labels, counters.requests);
     }
-    head(page, ERRORS);
+    write_header(page, ERRORS);
     for (labels, counters) in sites() {
-        line(page, ERRORS.name, &labels, counters.errors);
+        write_sample(page, ERRORS.name, &labels, counters.errors);
     }
-    head(page, LATENCY);
+    write_header(page, LATENCY);
     let [bucket, sum, count] = ["bucket", "sum", "count"].map(|ending| format!("{}_{ending}", LATENCY.name));
     for (labels, counters) in sites() {
         for (bound_ms, within) in LATENCY_BOUNDS_MS.into_iter().zip(counters.within) {
-            line(page, &bucket, &format!(r#"{labels},le="{}""#, f64::from(bound_ms) / 1_000.0), within);
+            write_sample(
+                page,
+                &bucket,
+                &format!(r#"{labels},le="{}""#, f64::from(bound_ms) / 1_000.0),
+                within,
+            );
         }
-        line(page, &bucket, &format!(r#"{labels},le="+Inf""#), counters.timed);
-        line(page, &sum, &labels, counters.timed_ms as f64 / 1_000.0);
-        line(page, &count, &labels, counters.timed);
+        write_sample(page, &bucket, &format!(r#"{labels},le="+Inf""#), counters.timed);
+        write_sample(page, &sum, &labels, counters.timed_ms as f64 / 1_000.0);
+        write_sample(page, &count, &labels, counters.timed);
     }
 }
 
-fn head(page: &mut String, Metric { name, kind, help, .. }: Metric) {
+fn write_header(page: &mut String, Metric { name, kind, help, .. }: Metric) {
     let kind = kind.name();
     let _ = writeln!(page, "# HELP {name} {help}\n# TYPE {name} {kind}");
 }
 
-fn line(page: &mut String, name: &str, labels: &str, value: impl Display) {
+fn write_sample(page: &mut String, name: &str, labels: &str, value: impl Display) {
     let _ = writeln!(page, "{name}{{{labels}}} {value}");
 }
 

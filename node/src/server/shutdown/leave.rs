@@ -15,10 +15,10 @@ use crate::net::link::{self, Link, LinkError, ReportOutcome};
 
 /// Time for an announcement that this node leaves or restarts. The last node to stop has no leader that could
 /// take it.
-const ANNOUNCEMENT: Duration = Duration::from_secs(2);
+const ANNOUNCEMENT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time for stopping jobs, handing over their requests, and starting instances elsewhere. It is longer than a
 /// job may take to stop after SIGTERM.
-const HANDOVER: Duration = Duration::from_secs(12);
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(12);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Announces that this server leaves, and waits until it has no requests, nothing that could run elsewhere, and
@@ -28,7 +28,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// the node takes them over.
 pub async fn as_server(cluster: &ClusterHandle, restarts: bool) {
     let me = cluster.incarnation();
-    let send = |report| link::propose(cluster, report, me, 0).map_ok(|(reported, _)| reported);
+    // Only reports about ended instances use the random number.
+    let unused_random = 0;
+    let send = |report| link::propose(cluster, report, me, unused_random).map_ok(|(reported, _)| reported);
     let has_work = || {
         let view = cluster.view();
         if has_jobs(view.state(), me, restarts) {
@@ -37,17 +39,18 @@ pub async fn as_server(cluster: &ClusterHandle, restarts: bool) {
         !restarts && has_movable_units(view.state(), me)
     };
     let may_keep_steps = || cluster.view().state().adoption(me).is_some();
-    hand_over(restarts, may_keep_steps, send, while_busy(cluster.watch(), has_work), unacknowledged(cluster))
+    hand_over(restarts, may_keep_steps, send, wait_while(cluster.watch(), has_work), lease_expired(cluster))
         .await;
     cluster.hand_leadership_over().await;
 }
 
 /// The same for a worker. It does not know the other cells, so it waits for the replacement of every instance that
-/// can move. `unacknowledged` is ready when its lease has ended.
-pub async fn as_worker(link: &dyn Link, restarts: bool, unacknowledged: impl Future<Output = ()>) {
+/// can move. `lease_expired` is ready when its lease has ended.
+pub async fn as_worker(link: &dyn Link, restarts: bool, lease_expired: impl Future<Output = ()>) {
     let has_work = || {
         let assignment = link.assignment();
         if restarts {
+            // Tries without a grace period have to end with this incarnation. The guardian keeps everything else.
             return assignment.tries.values().any(|assigned| assigned.job.grace.is_zero());
         }
         let has_movable_instances = assignment
@@ -58,7 +61,7 @@ pub async fn as_worker(link: &dyn Link, restarts: bool, unacknowledged: impl Fut
     };
     let send = |report| link.report(report);
     let may_keep_steps = || link.assignment().status.adoption.is_some();
-    hand_over(restarts, may_keep_steps, send, while_busy(link.changes(), has_work), unacknowledged).await;
+    hand_over(restarts, may_keep_steps, send, wait_while(link.changes(), has_work), lease_expired).await;
 }
 
 /// Announces that this node leaves, and waits until its work is `handed_over`.
@@ -67,12 +70,12 @@ async fn hand_over<F: Future<Output = Result<ReportOutcome, LinkError>>>(
     may_keep_steps: impl Fn() -> bool,
     send: impl Fn(HostReport) -> F,
     handed_over: impl Future<Output = ()>,
-    unacknowledged: impl Future<Output = ()>,
+    lease_expired: impl Future<Output = ()>,
 ) {
-    let late = |_| LinkError::Timeout(ANNOUNCEMENT);
+    let timed_out = |_| LinkError::Timeout(ANNOUNCEMENT_TIMEOUT);
     // This announcement comes first, because the cluster moves the instances of a leaving node.
     if restarts {
-        match timeout(ANNOUNCEMENT, send(HostReport::Away)).await.map_err(late).flatten() {
+        match timeout(ANNOUNCEMENT_TIMEOUT, send(HostReport::Away)).await.map_err(timed_out).flatten() {
             Ok(ReportOutcome::Accepted) => {}
             Ok(refused) => {
                 let rejection = refused.refusal();
@@ -83,21 +86,23 @@ async fn hand_over<F: Future<Output = Result<ReportOutcome, LinkError>>>(
         }
         if may_keep_steps()
             && let Err(error) =
-                timeout(ANNOUNCEMENT, send(HostReport::Restarting)).await.map_err(late).flatten()
+                timeout(ANNOUNCEMENT_TIMEOUT, send(HostReport::Restarting)).await.map_err(timed_out).flatten()
         {
             return info!(%error, "cannot announce that this node keeps its steps");
         }
         failpoint!("restart: away, not left");
     }
-    if let Err(error) = timeout(ANNOUNCEMENT, send(HostReport::Leaving)).await.map_err(late).flatten() {
+    if let Err(error) =
+        timeout(ANNOUNCEMENT_TIMEOUT, send(HostReport::Leaving)).await.map_err(timed_out).flatten()
+    {
         return info!(%error, "cannot announce that this node leaves");
     }
     tokio::select! {
-        result = timeout(HANDOVER, handed_over) => if result.is_err() {
+        result = timeout(HANDOVER_TIMEOUT, handed_over) => if result.is_err() {
             sometimes!("a node stops before it has handed all work over");
-            warn!("no handover within {} s: other nodes take over the rest", HANDOVER.as_secs());
+            warn!("no handover within {} s: other nodes take over the rest", HANDOVER_TIMEOUT.as_secs());
         },
-        () = unacknowledged => {
+        () = lease_expired => {
             sometimes!("no leader acknowledges a node that stops");
             warn!("no leader acknowledges this node: other nodes take over its work");
         }
@@ -105,7 +110,7 @@ async fn hand_over<F: Future<Output = Result<ReportOutcome, LinkError>>>(
 }
 
 /// Waits until no leader has acknowledged this node within its lease.
-async fn unacknowledged(cluster: &ClusterHandle) {
+async fn lease_expired(cluster: &ClusterHandle) {
     let mut lease = cluster.lease();
     while cluster.is_acknowledged() {
         // The channel reports renewals of the lease, not its end.
@@ -114,7 +119,7 @@ async fn unacknowledged(cluster: &ClusterHandle) {
 }
 
 /// Checks `has_work` after each change, until it is false.
-async fn while_busy(mut changes: watch::Receiver<u64>, has_work: impl Fn() -> bool) {
+async fn wait_while(mut changes: watch::Receiver<u64>, has_work: impl Fn() -> bool) {
     while has_work() && changes.changed().await.is_ok() {}
 }
 

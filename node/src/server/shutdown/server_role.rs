@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// Longer than the time for which the leader still sends its log to a removed node.
-const REMOVAL_PATIENCE: Duration = Duration::from_secs(15);
+const REMOVAL_WAIT: Duration = Duration::from_secs(15);
 
 /// The parts of a server that it stops at shutdown.
 pub(crate) struct Server {
@@ -37,7 +37,7 @@ impl Role for Server {
         tokio::select! {
             () = cluster.removed() => Ok(ExitReason::Removed),
             reason = refused_as_removed(cluster) => Err(ServerError::Refused { reason }),
-            // Its removal ends this incarnation too.
+            // The incarnation of a removed node counts as lost too, but must not restart.
             () = lost::declared(cluster.clone()) => match removal(cluster) {
                 Some(_) => Ok(ExitReason::Removed),
                 None => Ok(ExitReason::Lost),
@@ -78,6 +78,6 @@ impl Role for Server {
 /// that the node can first find its removal in its own log, and end without an error.
 async fn refused_as_removed(cluster: &ClusterHandle) -> String {
     let reason = cluster.refused_as_removed().await;
-    sleep(REMOVAL_PATIENCE).await;
+    sleep(REMOVAL_WAIT).await;
     reason
 }

@@ -21,11 +21,11 @@ use crate::{
 };
 
 /// The limit for all steps of stopping. After it the process ends as in a crash.
-pub(crate) const STOP_PATIENCE: Duration = Duration::from_secs(10);
+pub(crate) const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time for instances and tasks to stop before that: the defaults of `stop.after` and `stop.within`.
-const INSTANCES_PATIENCE: Duration = Duration::from_secs(35);
+const INSTANCES_STOP_TIMEOUT: Duration = Duration::from_secs(35);
 /// The time for the reports of instances and tasks that have just ended, when a guardian keeps the others.
-const LAST_REPORTS: Duration = Duration::from_secs(1);
+const LAST_REPORTS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Completes when the guardian has ended.
 pub(crate) type GuardianEnd = Fuse<BoxFuture<'static, ()>>;
@@ -81,9 +81,9 @@ pub(crate) struct RunningNode<R> {
 /// Stops the instances and tasks that are still here, also those that another cell has replaced just now.
 async fn stop_instances(cell: Option<&CellTools>, link: &dyn Link) {
     let Some(cell) = cell else { return };
-    let patience = INSTANCES_PATIENCE.max(longest_pinned_stop(link));
-    if timeout(patience, cell.shutdown.stop_all()).await.is_err() {
-        warn!("instances or tasks did not stop within {} s: killing them", patience.as_secs());
+    let time_max = INSTANCES_STOP_TIMEOUT.max(longest_pinned_stop(link));
+    if timeout(time_max, cell.shutdown.stop_all()).await.is_err() {
+        warn!("instances or tasks did not stop within {} s: killing them", time_max.as_secs());
     }
 }
 
@@ -130,16 +130,17 @@ impl<R: Role> RunningNode<R> {
             Ok(ExitReason::Stopped) => self.hand_over(stop).await,
             // Other nodes run its work by now.
             Ok(ExitReason::Lost) if self.role.keeps_instances() => self.executor.let_go(),
-            // After a drain, its last instances may be within `stop.after`. Jobs would have to end at once.
+            // After a drain, the last instances may still serve for their `stop.after`, so they stop gracefully. But
+            // running jobs have to end at once, and then the next arm ends everything.
             Ok(ExitReason::Removed) if !self.runs_jobs().await => {
                 stop_instances(self.cell.as_ref(), &*self.link).await;
             }
             Ok(ExitReason::Lost | ExitReason::Removed) => drop(self.executor.shut_down().await),
             Err(_) => {}
         }
-        let keeps = starts_again(reason, stop) && self.role.keeps_instances();
-        if timeout(STOP_PATIENCE, self.end_all(keeps)).await.is_err() {
-            warn!("stopping took more than {} s: ending at once", STOP_PATIENCE.as_secs());
+        let keeps_instances = starts_again(reason, stop) && self.role.keeps_instances();
+        if timeout(STOP_TIMEOUT, self.end_all(keeps_instances)).await.is_err() {
+            warn!("stopping took more than {} s: ending at once", STOP_TIMEOUT.as_secs());
         }
         info!("stopped");
     }
@@ -165,25 +166,25 @@ impl<R: Role> RunningNode<R> {
         }
     }
 
-    /// Ends all parts, in the reverse order of their start. `keeps`: the guardian keeps the instances.
-    async fn end_all(&mut self, keeps: bool) {
+    /// Ends all parts, in the reverse order of their start.
+    async fn end_all(&mut self, keeps_instances: bool) {
         let Self { role, executor, guardian_end, actors, cell, link: _ } = self;
-        let last_callers = role.close_api();
-        if keeps {
+        let api_drained = role.close_api();
+        if keeps_instances {
             // This comes before the wait for callers, because the cluster already counts the time until the
             // next incarnation.
             actors.stop().await;
             if let Some(cell) = cell {
                 // A task whose end is not reported by then counts as failed.
-                let _ = timeout(LAST_REPORTS, cell.drivers.leave()).await;
+                let _ = timeout(LAST_REPORTS_TIMEOUT, cell.drivers.leave()).await;
             }
             executor.let_go();
         }
-        last_callers.await;
+        api_drained.await;
         actors.stop().await;
         // This comes before the instances end. Otherwise this node would report them as crashed.
         role.disconnect().await;
-        if !keeps {
+        if !keeps_instances {
             if let Err(error) = executor.shut_down().await {
                 warn!("cannot read the exit status of the guardian: {error}");
             }

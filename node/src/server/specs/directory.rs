@@ -98,52 +98,52 @@ pub fn read(directory: &Path) -> Result<SpecFiles, UnreadableDirectory> {
             directory
         }
     };
-    add_data(top, &mut found)?;
+    add_data_files(top, &mut found)?;
     found.files.sort();
     found.passed_over.sort();
     Ok(found)
 }
 
 /// Adds the files that specs in the steps format name. The linter reports those that are missing.
-fn add_data(top: &Path, found: &mut SpecFiles) -> Result<(), UnreadableDirectory> {
+fn add_data_files(top: &Path, found: &mut SpecFiles) -> Result<(), UnreadableDirectory> {
     let texts = found.files.iter().filter_map(|(path, text)| Some((path, text.as_ref().ok()?)));
-    let mut left: BTreeSet<String> =
+    let mut pending: BTreeSet<String> =
         texts.flat_map(|(path, text)| spec::steps::data_paths(path, text)).collect();
     let mut known: BTreeSet<String> = found.files.iter().map(|(path, _)| path.clone()).collect();
-    let inside = top
+    let canonical_top = top
         .join(".")
         .canonicalize()
         .map_err(|source| UnreadableDirectory { path: top.to_owned(), source })?;
-    while let Some(named) = left.pop_first() {
-        let path = top.join(&named);
+    while let Some(relative) = pending.pop_first() {
+        let path = top.join(&relative);
         let failed = |source| UnreadableDirectory { path: path.clone(), source };
-        let Ok(real) = path.canonicalize() else { continue };
+        let Ok(canonical) = path.canonicalize() else { continue };
         if known.len() > FILES_MAX {
             return Err(failed(io::Error::other(format!("the specs name more than {FILES_MAX} files"))));
         }
-        let is_new = known.insert(named.clone());
+        let is_new = known.insert(relative.clone());
         if !is_new {
             continue;
         }
-        if !real.starts_with(&inside) {
+        if !canonical.starts_with(&canonical_top) {
             found.files.push((
-                named,
+                relative,
                 Err(ParseError {
                     at: None,
                     reason: "it is a link that leaves the directory; copy the file instead".to_owned(),
                 }),
             ));
-        } else if real.is_dir() {
+        } else if canonical.is_dir() {
             for entry in fs::read_dir(&path).map_err(failed)? {
                 let name = entry.map_err(failed)?.file_name().display().to_string();
                 // Editors and interpreters leave such files.
                 let is_leftover = name.starts_with('.') || name == "__pycache__";
                 if !is_leftover {
-                    left.insert(format!("{named}/{name}"));
+                    pending.insert(format!("{relative}/{name}"));
                 }
             }
         } else {
-            found.files.push((named, read_text(&path)));
+            found.files.push((relative, read_text(&path)));
         }
     }
     found.passed_over.retain(|path| !known.contains(path));
@@ -171,17 +171,17 @@ fn collect(directory: &Path, within: &Path, found: &mut SpecFiles) -> Result<(),
         if volume.is_some() && is_volume_internal {
             continue;
         }
-        let named = within.join(&name);
-        let shown = named.display().to_string();
+        let relative = within.join(&name);
+        let shown = relative.display().to_string();
         if file_type.is_dir() {
-            collect(&path, &named, found)?;
+            collect(&path, &relative, found)?;
         } else if path.is_dir() {
-            if !is_hidden(&named) {
+            if !is_hidden(&relative) {
                 found.passed_over.push(format!("{shown} (a link to a directory)"));
             }
         } else if is_spec(&name) {
             found.files.push((shown, read_text(&path)));
-        } else if !is_hidden(&named) {
+        } else if !is_hidden(&relative) {
             found.passed_over.push(shown);
         }
     }

@@ -41,7 +41,7 @@ impl OwnSpecs {
         for warning in specs.warnings() {
             tracing::warn!("request specs: {warning}");
         }
-        // The directory of the package is empty.
+        // The package installs an empty directory, which needs no warning.
         let is_empty = files.is_empty() && passed_over.is_empty();
         if specs.sequences().next().is_none() && !is_empty {
             tracing::warn!("the directory of request specs defines no sequences");
@@ -69,7 +69,7 @@ impl OwnSpecs {
 }
 
 /// Logs that SIGHUP has no effect.
-pub(super) async fn answer_hangups(mut signal: Signal) {
+pub(super) async fn warn_on_sighup(mut signal: Signal) {
     while signal.recv().await.is_some() {
         tracing::warn!("SIGHUP has no effect: push new request specs with capstan spec push");
     }

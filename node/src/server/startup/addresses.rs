@@ -7,7 +7,7 @@ use std::{
 
 use nix::net::if_::if_nametoindex;
 
-use super::joining::ISSUER_PATIENCE;
+use super::joining::ISSUER_TIMEOUT;
 use crate::{
     config::{Config, Start, advertised},
     net::resolver::{LOOKUP_PATIENCE, Resolver},
@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// The address that `/etc/hosts` has for the machine's own name on Debian and Ubuntu.
-const OWN_NAME: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 1, 1));
+const DEBIAN_HOSTNAME_IP: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 1, 1));
 
 /// Replaces the name in `cell_address` by an IP address, lets a node with an IPv6 address listen on it, and adds doubts about addresses that other machines
 /// cannot use. While DNS is down, a name has the addresses of the last start.
@@ -58,16 +58,16 @@ fn resolve_with(
     if is_ipv6 {
         listen_on_ipv6(config);
     }
-    let listen = config.peer_listen.ip();
-    let cell = if config.settings.cell.enabled { config.cell_address.clone() } else { None };
+    let listen_ip = config.peer_listen.ip();
+    let cell_host = if config.settings.cell.enabled { config.cell_address.clone() } else { None };
     if let Some(host) = config.host.clone() {
-        if host.parse() == Ok(OWN_NAME) && !listen.is_loopback() {
+        if host.parse() == Ok(DEBIAN_HOSTNAME_IP) && !listen_ip.is_loopback() {
             let origin = origin(config, &host);
             config
                 .doubts
                 .push(format!("{origin} is a loopback address: use one that other machines can reach"));
         }
-        if cell.as_ref() != Some(&host) {
+        if cell_host.as_ref() != Some(&host) {
             let is_new_node = !matches!(config.start, Start::Node(_) | Start::Worker(_));
             match ip_of(config, &host) {
                 Ok(_) => {}
@@ -77,16 +77,16 @@ fn resolve_with(
             }
         }
     }
-    let Some(host) = cell else { return Ok(()) };
+    let Some(host) = cell_host else { return Ok(()) };
     let mut ip = ip_of(config, &host)?;
     let means_loopback = host.parse::<IpAddr>().is_ok() || host.rsplit('.').next() == Some("localhost");
-    if ip.is_loopback() && !means_loopback && !listen.is_loopback() {
+    if ip.is_loopback() && !means_loopback && !listen_ip.is_loopback() {
         // Other machines find another address under this name. An explicit `cell.address` may be meant to
         // keep instances private, so it is never replaced.
-        let real = if listen.is_unspecified() { only_address() } else { Some(listen) };
+        let reachable = if listen_ip.is_unspecified() { only_address() } else { Some(listen_ip) };
         let is_explicit = config.settings.cell.address.is_some();
-        match real {
-            Some(real) if !real.is_loopback() && !is_explicit => ip = real,
+        match reachable {
+            Some(reachable) if !reachable.is_loopback() && !is_explicit => ip = reachable,
             _ => config.doubts.push(format!(
                 "{} resolves to {ip} on this machine, so other machines cannot reach its instances: set \
                  cell.address to an IP address, or correct /etc/hosts",
@@ -119,7 +119,7 @@ fn listen_on_ipv6(config: &mut Config) {
 fn reaches_cluster(start: &Start) -> bool {
     let Start::Join(token) = start else { return false };
     let mut addresses = token.addresses.iter().filter_map(|address| address.to_socket_addrs().ok()).flatten();
-    addresses.any(|address| TcpStream::connect_timeout(&address, ISSUER_PATIENCE).is_ok())
+    addresses.any(|address| TcpStream::connect_timeout(&address, ISSUER_TIMEOUT).is_ok())
 }
 
 /// The host, with the setting that it comes from.

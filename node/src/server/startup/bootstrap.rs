@@ -57,14 +57,16 @@ struct BootstrapNotice<'a> {
 impl Bootstrap {
     /// Returns once callers must authenticate. Until then the node must serve none.
     pub(crate) async fn complete(self) -> Result<(), ServerError> {
-        let (cluster, authority) = self.members().await;
+        let (cluster, authority) = self.await_members_version().await;
         let in_data = ServerError::data(&self.data);
-        admin_token::make_first(&self.data, &self.cluster, &*self.entropy).await.map_err(in_data)??;
+        let created =
+            admin_token::make_first(&self.data, &self.cluster, &*self.entropy).await.map_err(in_data)?;
+        created?;
         let require = PolicyChange { required: Some(true), ..PolicyChange::default() };
         commit(&self.cluster, |_| Command::Auth(AuthCommand::ChangePolicy(require.clone()))).await?;
         let invitation = if io::stdout().is_terminal() { Some(self.invite().await?) } else { None };
         directory::remove(&self.data, FOUNDING).map_err(in_data)?;
-        let founded = BootstrapNotice {
+        let notice = BootstrapNotice {
             cluster,
             authority,
             data: &self.data,
@@ -73,12 +75,12 @@ impl Bootstrap {
             invitation,
         };
         // Standard output may be closed; the node runs all the same.
-        let _ = io::stdout().write_all(founded.text().as_bytes());
+        let _ = io::stdout().write_all(notice.text().as_bytes());
         Ok(())
     }
 
     /// Waits until the steward has raised the cluster to the version with members.
-    async fn members(&self) -> (ClusterId, KeyHash) {
+    async fn await_members_version(&self) -> (ClusterId, KeyHash) {
         let mut applied = self.cluster.watch();
         loop {
             let view = self.cluster.view();

@@ -21,7 +21,7 @@ use crate::{
 
 /// The files that the node and its guardian write beside the store. Those of jobs and instances may belong to
 /// other users.
-const OURS: [&str; 4] = [KEY_FILE, PULSE, LOCK_FILE, worker_identity::FILE];
+const NODE_FILES: [&str; 4] = [KEY_FILE, PULSE, LOCK_FILE, worker_identity::FILE];
 
 /// Creates the directory if needed, and checks that this process may read and write the node's files in it.
 ///
@@ -36,17 +36,17 @@ fn check_files(directory: &Path) -> io::Result<()> {
     check(directory)?;
     data_files::ALL
         .iter()
-        .chain(&OURS)
+        .chain(&NODE_FILES)
         .map(|name| directory.join(name))
         .filter(|path| path.exists())
-        .try_for_each(|path| check_all(&path))
+        .try_for_each(|path| check_recursively(&path))
 }
 
-fn check_all(path: &Path) -> io::Result<()> {
+fn check_recursively(path: &Path) -> io::Result<()> {
     check(path)?;
     if path.is_dir() {
         for entry in fs::read_dir(path)? {
-            check_all(&entry?.path())?;
+            check_recursively(&entry?.path())?;
         }
     }
     Ok(())

@@ -45,7 +45,7 @@ const UNANSWERED_MAX: u32 = 10;
 const REFUSED_MAX: u32 = 3;
 /// Short, because a restart with `--join` may wait this long, and the cluster soon replaces the instances of
 /// an unreachable node.
-pub(crate) const ISSUER_PATIENCE: Duration = Duration::from_secs(1);
+pub(crate) const ISSUER_TIMEOUT: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// This node, as a member of its cluster.
@@ -107,7 +107,7 @@ pub(crate) async fn check_unused_token(
     let issuer = if cluster.view().state().members.invitation(token.id).is_some() {
         Ok(Issuer::Own)
     } else {
-        let asked = timeout(ISSUER_PATIENCE, join::issuer(key, token, &this, is_member)).await;
+        let asked = timeout(ISSUER_TIMEOUT, join::issuer(key, token, &this, is_member)).await;
         asked.unwrap_or_else(|_late| Err(io::Error::other("no response in time")))
     };
     let of_cluster = cluster.cluster_id().map(|cluster| format!(" of cluster {}", cluster.short()));

@@ -47,14 +47,15 @@ impl Listeners {
 
 /// Binds the DNS server, the only listener that a worker has too.
 pub(crate) fn bind_dns(config: &Config) -> Result<Option<DnsServer>, ServerError> {
-    Ok(match config.settings.endpoints.dns {
+    let server = match config.settings.endpoints.dns {
         Some(address) => Some(DnsServer::bind(address).map_err(failed("endpoints.dns", address))?),
         // Containers need a server, at any address.
         None if config.settings.cell.images => {
             DnsServer::bind_default().or_else(|| DnsServer::bind((Ipv4Addr::LOCALHOST, 0).into()).ok())
         }
         None => DnsServer::bind_default(),
-    })
+    };
+    Ok(server)
 }
 
 fn failed(setting: &'static str, address: SocketAddr) -> impl Fn(io::Error) -> ServerError {

@@ -116,7 +116,7 @@ impl Preparation {
             Host::open(&config, guardian, resolver, job_types, api_listeners.dns.as_ref(), stop).await?;
         let Some((host, guardian_end)) = opened else { return Ok(None) };
 
-        let Some(member) = member(&config, shares, &key, stop).await? else {
+        let Some(member) = become_member(&config, shares, &key, stop).await? else {
             work_parts::end_kept(&host.executor, stop).await;
             return Ok(None);
         };
@@ -152,10 +152,10 @@ impl Preparation {
             node.may_start()?;
             node.raise_version_if_bootstrapping()?;
             node.log_opened();
-            let keeps =
+            let keeps_instances =
                 node.host.executor.has_inheritance() && node.cluster.view().state().allows(versions::UPDATES);
             let incarnation = node.cluster.incarnation();
-            node.host.begin_incarnation(&node.config, incarnation, &node.member.host, keeps).await
+            node.host.begin_incarnation(&node.config, incarnation, &node.member.host, keeps_instances).await
         };
         let cell = begin.await;
         if cell.is_err() {
@@ -180,7 +180,7 @@ impl Preparation {
 
 /// Returns this node as a member of its cluster. A node without a cluster first joins or restores one. `None`
 /// if the node is stopped meanwhile.
-async fn member(
+async fn become_member(
     config: &Config,
     shares: Shares,
     key: &NodeKey,

@@ -80,7 +80,7 @@ impl PreparedNode {
         self,
         shares: Shares,
         systemd: Systemd,
-        vital: &watch::Sender<Option<WatchdogTargets>>,
+        watchdog_targets: &watch::Sender<Option<WatchdogTargets>>,
     ) -> Result<RunningNode<Server>, ServerError> {
         let Self {
             node,
@@ -136,7 +136,11 @@ impl PreparedNode {
         let actors = actors.map_err(ServerError::system("start the actors' thread"))?;
         let data = config.data.clone();
         let pulse = actors.pulse();
-        vital.send_replace(Some(WatchdogTargets { cluster: Some(cluster.clone()), actors: pulse, data }));
+        watchdog_targets.send_replace(Some(WatchdogTargets {
+            cluster: Some(cluster.clone()),
+            actors: pulse,
+            data,
+        }));
 
         let certificate = OwnCertificate::of(config);
         let work_is_admin = work::is_admin(config, &node.host.executor);
@@ -157,7 +161,7 @@ impl PreparedNode {
         let (stop_http, stopped) = watch::channel(false);
         let token =
             admin_token::start(node.config.data.clone(), node.cluster.clone(), Arc::new(SystemEntropy));
-        let serving = api_listeners.serve(api, opening(&node), options, stopped, systemd);
+        let serving = api_listeners.serve(api, serve_condition(&node), options, stopped, systemd);
         let http = tokio::spawn(token.then(|()| serving)).fuse();
         let link = Arc::new(ServerLink::new(
             cluster.clone(),
@@ -165,8 +169,9 @@ impl PreparedNode {
             blobs,
             Arc::new(SystemEntropy),
         ));
-        let of_logs = ServerForwarding { cluster: cluster.clone(), link: Arc::clone(&link) as _, gateway };
-        tokio::spawn(forwarding::run(Arc::new(of_logs), ForwardedFiles::of(&config.data)));
+        let log_forwarding =
+            ServerForwarding { cluster: cluster.clone(), link: Arc::clone(&link) as _, gateway };
+        tokio::spawn(forwarding::run(Arc::new(log_forwarding), ForwardedFiles::of(&config.data)));
         start_helpers(&node, shown, machine, backups, keyring, hangup);
         let executor = Arc::clone(&node.host.executor);
         Ok(RunningNode {
@@ -194,7 +199,7 @@ fn start_gateway(node: &OpenNode, keyring: Keyring, blobs: BlobStore) -> Gateway
 
 /// Starts to sample the resource usage of this node's instances. It finds them in the state, because the link is for
 /// the actors: it announces changes since their last read.
-fn sample_usage(calls: &Dispatcher, cluster: ClusterHandle) {
+fn sample_usage(dispatcher: &Dispatcher, cluster: ClusterHandle) {
     let assigned = move || {
         let view = cluster.view();
         let records = view.state().lrps.on_cell(cluster.incarnation());
@@ -202,7 +207,7 @@ fn sample_usage(calls: &Dispatcher, cluster: ClusterHandle) {
             records.filter(|record| !record.actual.is_idle()).filter_map(|it| it.actual.instance());
         instances.map(|instance| instance.instance_guid).collect()
     };
-    tokio::spawn(calls.sampler.clone().run(calls.guardian.clone(), assigned));
+    tokio::spawn(dispatcher.sampler.clone().run(dispatcher.guardian.clone(), assigned));
 }
 
 /// The dependencies of the actors.
@@ -316,14 +321,14 @@ fn api(
     };
     let api = Api::guarded(parts, config.receptor.clone(), config.http_names.clone());
     tokio::spawn(trends.run(api.clone()));
-    // Nothing else sets them.
+    // These calls cannot fail, because nothing else sets the two values.
     let _ = server.api.set(api.clone());
     let _ = server.backups.set(backups);
     api
 }
 
 /// The condition under which the node serves callers.
-fn opening(node: &OpenNode) -> ServeCondition {
+fn serve_condition(node: &OpenNode) -> ServeCondition {
     let OpenNode { config, member, cluster, .. } = node;
     match &config.start {
         Start::Found => ServeCondition::Founded(Box::new(Bootstrap {
@@ -362,7 +367,7 @@ fn start_helpers(
     hangup: Signal,
 ) {
     let OpenNode { config, cluster, .. } = node;
-    tokio::spawn(keep_up(shown.metrics));
+    tokio::spawn(run_metrics_upkeep(shown.metrics));
     tokio::spawn(machine.watch());
     follow_names(node);
     if let Some(collector) = config.settings.telemetry.otlp.clone() {
@@ -372,7 +377,7 @@ fn start_helpers(
         tokio::spawn(backups.follow(cluster.clone(), Arc::new(keyring)));
     }
     tokio::spawn(shown.specs.seed(cluster.clone()));
-    tokio::spawn(specs::answer_hangups(hangup));
+    tokio::spawn(specs::warn_on_sighup(hangup));
 }
 
 /// Keeps the addresses of the other servers current, for the time when DNS is down.
@@ -390,7 +395,7 @@ fn follow_names(node: &OpenNode) {
     tokio::spawn(node.host.machine.resolver.clone().follow(SERVER_REFRESH, servers));
 }
 
-async fn keep_up(metrics: Arc<Metrics>) {
+async fn run_metrics_upkeep(metrics: Arc<Metrics>) {
     let mut tick = interval(METRICS_UPKEEP_EVERY);
     loop {
         tick.tick().await;

@@ -35,18 +35,18 @@ pub(crate) struct StoreInputs<'a> {
 
 /// As [`open`], but waits for disk space first. `None` if the node is stopped meanwhile.
 pub(super) async fn open_once_there_is_room(
-    opening: StoreInputs<'_>,
+    inputs: StoreInputs<'_>,
     shares: Shares,
     keeper: &DiskKeeper,
     stop: &mut Stop,
 ) -> Result<Option<StartedCluster>, ServerError> {
     let mut wanted = RequiredSpace::RESERVE;
     loop {
-        let disk = data_directory(opening.config, shares)?;
+        let disk = data_directory(inputs.config, shares)?;
         if stop.unless_requested(wanted.wait_for(|| disk.space(), keeper)).await.is_none() {
             return Ok(None);
         }
-        match open_unless_stopped(opening, disk, stop).await {
+        match open_unless_stopped(inputs, disk, stop).await {
             Err(ServerError::Store { source, .. }) if source.is_disk_full() => {
                 warn!(error = %source, "the disk has too little space for opening the store");
                 wanted = wanted.doubled();
@@ -58,11 +58,11 @@ pub(super) async fn open_once_there_is_room(
 
 /// As [`open`]. `None` if the node is stopped meanwhile: it may wait for a member that replaces damaged data.
 pub(super) async fn open_unless_stopped(
-    opening: StoreInputs<'_>,
+    inputs: StoreInputs<'_>,
     disk: RocksDisk,
     stop: &mut Stop,
 ) -> Result<Option<StartedCluster>, ServerError> {
-    stop.unless_requested(open(opening, disk)).await.transpose()
+    stop.unless_requested(open(inputs, disk)).await.transpose()
 }
 
 pub(super) fn data_directory(config: &Config, shares: Shares) -> Result<RocksDisk, ServerError> {
@@ -71,8 +71,8 @@ pub(super) fn data_directory(config: &Config, shares: Shares) -> Result<RocksDis
 }
 
 /// Opens the store and starts Raft. The node does not listen to its peers yet.
-async fn open(opening: StoreInputs<'_>, disk: RocksDisk) -> Result<StartedCluster, ServerError> {
-    let StoreInputs { config, member, key, job_types, net } = opening;
+async fn open(inputs: StoreInputs<'_>, disk: RocksDisk) -> Result<StartedCluster, ServerError> {
+    let StoreInputs { config, member, key, job_types, net } = inputs;
     let configured = |(node, address): (_, String)| KnownPeer { node, key: None, address: address.into() };
     let options = Options {
         node: member.node,

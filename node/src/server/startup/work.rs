@@ -23,12 +23,13 @@ use crate::{
 pub(crate) async fn isolate(config: &Config, executor: &HostExecutor) -> Result<(), ServerError> {
     let in_data = ServerError::data(&config.data);
     let settings = &config.settings.work;
-    let noted = directory::work_user(&config.data).map_err(in_data)?;
-    let user = settings.user.as_ref().or(noted.as_ref());
+    let stored_user = directory::work_user(&config.data).map_err(in_data)?;
+    let user = settings.user.as_ref().or(stored_user.as_ref());
     let is_required = settings.isolate.unwrap_or(user.is_some() || settings.directory.is_some());
     let is_restoring = matches!(config.start, Start::Restore(_));
-    let is_wanted = config.data.join(ISOLATION_WANTED).exists();
-    let is_new = !is_restoring && (is_wanted || !directory::has_owner(&config.data).map_err(in_data)?);
+    let has_wanted_marker = config.data.join(ISOLATION_WANTED).exists();
+    let is_new =
+        !is_restoring && (has_wanted_marker || !directory::has_owner(&config.data).map_err(in_data)?);
     let isolates_by_default = is_new && settings.isolate.is_none();
     if is_required || isolates_by_default {
         let user = user.cloned().unwrap_or_else(default_user);
@@ -45,7 +46,7 @@ pub(crate) async fn isolate(config: &Config, executor: &HostExecutor) -> Result<
     if config.start.is_from_repository() {
         return Ok(());
     }
-    if is_wanted {
+    if has_wanted_marker {
         directory::remove(&config.data, ISOLATION_WANTED).map_err(in_data)?;
     }
     if settings.isolate.is_none() {

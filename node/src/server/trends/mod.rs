@@ -67,7 +67,7 @@ impl TrendSampler {
         loop {
             let minute = next_sample().await;
             // Without a leader the state is old, and so is what it says about instances. The proxies still count.
-            let is_led = self.cluster.readiness().has_leader;
+            let has_leader = self.cluster.readiness().has_leader;
             let (readings, lrps) =
                 tokio::join!(sites::read_proxies(&self.cluster, &*self.transport), api.sample_lrps());
 
@@ -76,7 +76,7 @@ impl TrendSampler {
             update.sites = sites.add(readings, &sites::names(view.state()), minute);
             drop(view);
             let metrics = services.add(lrps, minute, &mut update);
-            if !is_led {
+            if !has_leader {
                 update.troubles.clear();
             }
             self.latest.send_replace(Arc::new(LatestSample { sites: sites.totals(), services: metrics }));
@@ -94,7 +94,8 @@ impl TrendSampler {
     }
 }
 
-/// Waits for the time of the next sample, which all servers share. Returns the minute that the time before it is in.
+/// Waits for the time of the next sample, which all servers share. Returns the minute that it belongs to; a sample
+/// at a full minute belongs to the minute that has just ended.
 async fn next_sample() -> Minute {
     let period = SAMPLE_EVERY.as_nanos() as u64;
     let now = SystemClock.wall();

@@ -86,8 +86,8 @@ impl Sites {
                 Some(earlier) => earlier.remove(&proxy).unwrap_or_else(from_zero),
                 None => None,
             };
-            if let (Some(now), Some((read_in, before))) = (&reading, &before) {
-                let is_recent = minute.saturating_sub(*read_in) <= 1;
+            if let (Some(now), Some((read_minute, before))) = (&reading, &before) {
+                let is_recent = minute.saturating_sub(*read_minute) <= 1;
                 self.add_difference(names, now, before, is_recent);
             }
             latest.insert(proxy, reading.map(|now| (minute, now)).or(before));
@@ -95,7 +95,9 @@ impl Sites {
         // A server that has just started may not know the proxies yet.
         let knows_proxies = earlier.is_some() || !latest.is_empty();
         let may_return = |reading: &LastReading| {
-            reading.as_ref().is_some_and(|(read_in, _)| minute.saturating_sub(*read_in) < GONE_MINUTES_MAX)
+            reading
+                .as_ref()
+                .is_some_and(|(read_minute, _)| minute.saturating_sub(*read_minute) < GONE_MINUTES_MAX)
         };
         if let Some(vanished) = earlier {
             latest.extend(vanished.into_iter().filter(|(_, reading)| may_return(reading)));

@@ -21,7 +21,7 @@ use crate::{
     os::entropy::SystemEntropy,
     server::{
         error::ServerError,
-        startup::joining::{ISSUER_PATIENCE, until_admitted},
+        startup::joining::{ISSUER_TIMEOUT, until_admitted},
     },
 };
 
@@ -97,7 +97,7 @@ async fn find_servers(
     };
     let asked = select_ok(token.addresses.iter().map(|address| ask(address.clone()).boxed_local()));
     let asked =
-        timeout(ISSUER_PATIENCE, asked).await.unwrap_or_else(|_late| Err("no response in time".to_owned()));
+        timeout(ISSUER_TIMEOUT, asked).await.unwrap_or_else(|_late| Err("no response in time".to_owned()));
     match asked.map(|(response, _)| response) {
         Ok(Ok(joined)) => {
             info!("not joining again: {owner}");
@@ -115,7 +115,7 @@ async fn find_servers(
 }
 
 /// Stores each new list of servers, so that the next start finds the cluster.
-pub(super) async fn keep_servers(
+pub(super) async fn persist_servers(
     data: PathBuf,
     mut identity: WorkerIdentity,
     mut servers: watch::Receiver<Vec<KnownPeer>>,

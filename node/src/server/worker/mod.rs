@@ -56,7 +56,7 @@ use crate::{
 };
 
 /// A worker that stops gives up its handover after this time without a server. It outlasts an election.
-const RECONNECT_PATIENCE: Duration = Duration::from_secs(5);
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The parts of a worker that start before its runtime.
 pub(super) struct WorkerStart {
@@ -88,7 +88,7 @@ impl WorkerStart {
     pub(super) async fn run(
         self,
         systemd: &Systemd,
-        vital: &watch::Sender<Option<WatchdogTargets>>,
+        watchdog_targets: &watch::Sender<Option<WatchdogTargets>>,
         stop: &mut Stop,
     ) -> Result<ExitReason, ServerError> {
         let Self { config, dns, key, guardian, resolver, lock: _lock } = self;
@@ -109,20 +109,20 @@ impl WorkerStart {
         if let Some(dns) = dns {
             dns.serve(Lists::Fetched(link.clone())).map_err(ServerError::system("serve DNS"))?;
         }
-        let calls = host.dispatcher(&config, cell.as_ref(), TryList::Assignment(link.clone()));
+        let dispatcher = host.dispatcher(&config, cell.as_ref(), TryList::Assignment(link.clone()));
         let assigned = {
             let link = link.clone();
             move || link.assignment().instances.keys().copied().collect()
         };
-        tokio::spawn(calls.sampler.clone().run(host.executor.instances(), assigned));
+        tokio::spawn(dispatcher.sampler.clone().run(host.executor.instances(), assigned));
         let Host { executor, job_types, machine, .. } = host;
         let is_cell = {
             let link = link.clone();
             move || link.assignment().status.is_cell
         };
-        tokio::spawn(Arc::clone(&machine.keeper).run(is_cell, calls.drivers(), None));
+        tokio::spawn(Arc::clone(&machine.keeper).run(is_cell, dispatcher.drivers(), None));
         tokio::spawn(lease::follow(link.lease(), Arc::clone(&executor) as _));
-        tokio::spawn(join::keep_servers(config.data.clone(), identity, link.servers()));
+        tokio::spawn(join::persist_servers(config.data.clone(), identity, link.servers()));
         tokio::spawn(forwarding::run(Arc::new(link.clone()), ForwardedFiles::of(&config.data)));
         follow_names(resolver, &link);
         tokio::spawn(watch_machine(machine, link.clone()));
@@ -136,12 +136,13 @@ impl WorkerStart {
         };
         let actors = ActorThread::start(async || actors::host::run(tools).await);
         let actors = actors.map_err(ServerError::system("start the actors' thread"))?;
-        vital.send_replace(Some(WatchdogTargets {
+        watchdog_targets.send_replace(Some(WatchdogTargets {
             cluster: None,
             actors: actors.pulse(),
             data: config.data,
         }));
-        let connection = tokio::spawn(connection.run(Arc::new(move |message| calls.dispatch(None, message))));
+        let connection =
+            tokio::spawn(connection.run(Arc::new(move |message| dispatcher.dispatch(None, message))));
         info!(incarnation = %link.incarnation(), "running as a worker");
         systemd.ready();
 
@@ -250,7 +251,7 @@ impl Role for Worker {
         let mut is_connected = self.link.is_connected();
         let unreachable = async {
             while is_connected.wait_for(|connected| !connected).await.is_ok() {
-                let reconnected = timeout(RECONNECT_PATIENCE, is_connected.wait_for(|connected| *connected));
+                let reconnected = timeout(RECONNECT_TIMEOUT, is_connected.wait_for(|connected| *connected));
                 if !matches!(reconnected.await, Ok(Ok(_))) {
                     break;
                 }

@@ -89,7 +89,7 @@ impl CellTools {
             let sessions = Vec::from_iter(capture.request.sessions().map(open));
             let cell = self.clone();
             runtime::spawn(async move {
-                let state = cell.take(&capture, &*readers, &sessions).await;
+                let state = cell.prepare_archives(&capture, &*readers, &sessions).await;
                 sender.send_replace(state.unwrap_or_else(CaptureState::Failed));
                 join_all(sessions.iter().map(|session| session.closed())).await;
                 cell.captures.all().remove(&number);
@@ -105,7 +105,7 @@ impl CellTools {
         let has_writer = || {
             !self.knows_all_writers()
                 || self.pauses.has_writer_since(volumes, capture.began_at)
-                || self.has_step(&capture)
+                || self.has_recent_step(&capture)
         };
         if *mode == CaptureMode::Idle && has_writer() && !mutant!("idle-volume-read-beside-a-writer") {
             return Ok(CaptureState::Failed(CaptureError::Written));
@@ -114,7 +114,7 @@ impl CellTools {
     }
 
     /// Prepares the archives of a capture. In the mode `Pause`, that copies the volumes while their writers are frozen.
-    async fn take(
+    async fn prepare_archives(
         &self,
         capture: &Capture,
         readers: &dyn VolumeReaders,
@@ -144,7 +144,7 @@ impl CellTools {
             return Err(CaptureError::Written);
         }
         let (_pause, writers) = self.pauses.begin(&capture.request.volumes).await;
-        if self.has_step(capture) {
+        if self.has_recent_step(capture) {
             return Err(CaptureError::Written);
         }
         let has_writers = !writers.is_empty();
@@ -159,17 +159,18 @@ impl CellTools {
         };
         // Without writers the limit still counts, because new ones wait.
         let copied = timeout(limit, copy).await;
-        let has_held = readers.thaw().await || mutant!("early-thaw-ignored");
+        let stayed_frozen = readers.thaw().await || mutant!("early-thaw-ignored");
         let too_slow = if has_writers { CaptureError::Overrun } else { CaptureError::Written };
-        copied.map_err(|_| too_slow.clone())??;
-        if !has_held {
+        let Ok(copied) = copied else { return Err(too_slow) };
+        copied?;
+        if !stayed_frozen {
             return Err(too_slow);
         }
         Ok(has_writers.then(|| began_at.elapsed()))
     }
 
     /// Whether a step has started with one of the volumes since shortly before the capture began.
-    fn has_step(&self, capture: &Capture) -> bool {
+    fn has_recent_step(&self, capture: &Capture) -> bool {
         let since = capture.began_at.checked_sub(CALL_DELAY_MAX).unwrap_or(capture.began_at);
         self.pauses.has_step_since(&capture.request.volumes, since)
     }

@@ -36,14 +36,14 @@ impl Mount {
     /// Reads a line of `mountinfo` (proc_pid_mountinfo(5)). `None` is another kind of mount.
     fn read(line: &str) -> Option<Self> {
         let (mount, file_system) = line.split_once(" - ")?;
-        let mut of_system = file_system.split(' ');
-        let version = match (of_system.next()?, of_system.nth(1)?) {
+        let mut file_system_fields = file_system.split(' ');
+        let version = match (file_system_fields.next()?, file_system_fields.nth(1)?) {
             ("cgroup2", _) => Version::Two,
             ("cgroup", options) if options.split(',').any(|option| option == "memory") => Version::One,
             _ => return None,
         };
-        let mut places = mount.split(' ').skip(3).map(|path| path.replace("\\040", " "));
-        Some(Self { version, top: places.next()?.into(), directory: places.next()?.into() })
+        let mut paths = mount.split(' ').skip(3).map(|path| path.replace("\\040", " "));
+        Some(Self { version, top: paths.next()?.into(), directory: paths.next()?.into() })
     }
 
     /// The smallest limit from the group of this process up to the top of the mount.
@@ -52,8 +52,8 @@ impl Mount {
         // If the group is not below the top of the mount, only the top shows a limit.
         let below = own.strip_prefix(&self.top).unwrap_or(Path::new(""));
         let top = root.join(self.directory.strip_prefix("/").unwrap_or(&self.directory));
-        let shown = below.ancestors().map(|group| top.join(group).join(self.version.file()));
-        shown.filter_map(|file| limit_bytes(&fs::read_to_string(file).ok()?)).min()
+        let limit_files = below.ancestors().map(|group| top.join(group).join(self.version.file()));
+        limit_files.filter_map(|file| limit_bytes(&fs::read_to_string(file).ok()?)).min()
     }
 }
 
@@ -62,11 +62,11 @@ impl Version {
     fn group_in(self, line: &str) -> Option<&Path> {
         let (_hierarchy_id, rest) = line.split_once(':')?;
         let (controllers, path) = rest.split_once(':')?;
-        let is_meant = match self {
+        let is_for_memory = match self {
             Self::One => controllers.split(',').any(|name| name == "memory"),
             Self::Two => controllers.is_empty(),
         };
-        is_meant.then_some(Path::new(path))
+        is_for_memory.then_some(Path::new(path))
     }
 
     fn file(self) -> &'static str {

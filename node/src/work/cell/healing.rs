@@ -43,24 +43,29 @@ pub(crate) struct Healer {
 
 impl Healer {
     /// Runs an instance until the cluster has to know its end. Returns its last driver.
-    pub(crate) async fn supervise(self, mut run: InstanceRun, clearance: StartPermission) -> Arc<dyn Driver> {
-        // The secrets stay in memory, because a worker could not fetch them again.
-        let clearance = clearance.shared();
-        let is_unreported = |crash: &Crash| self.committed_count().is_some_and(|known| known != crash.count);
+    pub(crate) async fn supervise(
+        self,
+        mut run: InstanceRun,
+        permission: StartPermission,
+    ) -> Arc<dyn Driver> {
+        // All runs share the permission and its secrets, because a worker without servers could not fetch them again.
+        let permission = permission.shared();
+        let is_unreported =
+            |crash: &Crash| self.committed_count().is_some_and(|committed| committed != crash.count);
         if let Some(Crash { count, reason }) = self.kept_crash.clone().filter(is_unreported) {
             let _ = run.observations.send(Observation::Restarted { count, reason });
         }
         let mut crash: Option<Crash> = None;
         let end = loop {
-            let (end, healthy_for) = self.run_once(&run, clearance.clone().boxed(), crash.as_ref()).await;
-            let was_cleared = matches!(clearance.peek(), Some(Ok(_)));
-            let (Observation::Crashed { reason }, Some(known)) = (&end, self.committed_count()) else {
+            let (end, healthy_for) = self.run_once(&run, permission.clone().boxed(), crash.as_ref()).await;
+            let was_permitted_to_start = matches!(permission.peek(), Some(Ok(_)));
+            let (Observation::Crashed { reason }, Some(committed)) = (&end, self.committed_count()) else {
                 break end;
             };
-            if !was_cleared {
+            if !was_permitted_to_start {
                 break end;
             }
-            let earlier = crash.as_ref().map_or(known, |crash| crash.count);
+            let earlier = crash.as_ref().map_or(committed, |crash| crash.count);
             let count = if healthy_for > FORGOTTEN_AFTER { 1 } else { earlier.saturating_add(1) };
             mutant!("cell-never-heals", break end);
             let Some(mut wait) = self.restarts.wait(count) else {
@@ -101,16 +106,16 @@ impl Healer {
         self.reporter.link.assignment().instances.get(&self.subject.instance.instance_guid)?.crash_count
     }
 
-    /// Returns the end of one run, and for how long it was healthy. `after` is the crash that it follows.
+    /// Returns the end of one run, and for how long it was healthy.
     async fn run_once(
         &self,
         run: &InstanceRun,
-        clearance: StartPermission,
-        after: Option<&Crash>,
+        permission: StartPermission,
+        previous_crash: Option<&Crash>,
     ) -> (Observation, Duration) {
         let (observations, mut seen) = mpsc::unbounded_channel();
         let stop = run.stop.child_token();
-        let once = InstanceRun { observations, stop: stop.clone(), ..run.clone() }.finish(clearance);
+        let once = InstanceRun { observations, stop: stop.clone(), ..run.clone() }.finish(permission);
         let follow = async {
             // The guardian keeps this clock while the node restarts.
             let uptime = async || (run.driver.since(StepId::ROOT.named("uptime")).await, Instant::now());
@@ -124,9 +129,9 @@ impl Healer {
             let mut next = tokio::select! {
                 biased;
                 next = seen.recv() => next,
-                never = give_up, if after.is_some() => never,
+                never = give_up, if previous_crash.is_some() => never,
             };
-            if let Some(Crash { count, reason }) = after {
+            if let Some(Crash { count, reason }) = previous_crash {
                 let has_given_up = stop.is_cancelled() && !run.stop.is_cancelled();
                 if has_given_up {
                     return (Observation::Crashed { reason: reason.clone() }, Duration::ZERO);

@@ -123,20 +123,21 @@ pub struct CellMachine {
 /// # Errors
 /// The files cannot be removed, the machine does not show its size, or the guardian is gone.
 pub fn tools(config: &CellSettings, machine: CellMachine, kept: Vec<KeptInstance>) -> io::Result<CellTools> {
-    let CellMachine { address, data, work, guardian: host, unlimited, volumes, images } = machine;
+    let CellMachine { address, data, work, guardian, unlimited, volumes, images } = machine;
     let in_data = CellDirectories::of(&data);
     let directories = work.as_ref().map_or_else(|| in_data.clone(), |work| in_data.with_work_in(work));
     let address = resolve(&address)?;
     let networks = if config.netns { Networks::own(address) } else { Networks::Machine };
     let schemes = if images.is_some() { vec![IMAGE_SCHEME.into()] } else { Vec::new() };
-    let cell = HostCell::new(host.clone(), directories.clone(), config.allow_root, networks, volumes, images);
-    let kept = continuable(&host, &directories, kept)?;
+    let cell =
+        HostCell::new(guardian.clone(), directories.clone(), config.allow_root, networks, volumes, images);
+    let kept = continuable(&guardian, &directories, kept)?;
     let remove = |directory: &Path| Handle::current().block_on(cell.remove(directory.to_owned()));
     directories.clean_up(Bounds::default().age_max, &kept, remove)?;
     if work.is_some() {
         // They are left from the time before the work was isolated.
-        host.remove(&in_data.instances)?;
-        host.remove(&in_data.downloads)?;
+        guardian.remove(&in_data.instances)?;
+        guardian.remove(&in_data.downloads)?;
     }
     let capacity = capacity::detect(config, work.as_ref().unwrap_or(&data))?;
     // Instances may listen on any address of the machine.
@@ -148,7 +149,7 @@ pub fn tools(config: &CellSettings, machine: CellMachine, kept: Vec<KeptInstance
     if let Err(error) = ports.resume(&data.join("next-port")) {
         tracing::warn!(%error, "cannot open the file next-port: instances may get recently used ports");
     }
-    let place = |kept: ResumableInstance| {
+    let restore_allocation = |kept: ResumableInstance| {
         let allocation = Allocation {
             ports: ports.retake(kept.ports),
             private: PrivateLease::retake(&ports, kept.private),
@@ -160,7 +161,7 @@ pub fn tools(config: &CellSettings, machine: CellMachine, kept: Vec<KeptInstance
         (kept.id.0, allocation)
     };
     let irreplaceable = kept.iter().filter(|kept| kept.is_irreplaceable()).map(|kept| kept.id.0).collect();
-    let kept = Mutex::new(kept.into_iter().map(place).collect());
+    let kept = Mutex::new(kept.into_iter().map(restore_allocation).collect());
     let devices = config.devices.clone();
     let limits_cpu = unlimited.iter().all(|it| it.limit != Limit::Cpu);
     let drivers = HostDrivers {
@@ -196,18 +197,19 @@ pub fn tools(config: &CellSettings, machine: CellMachine, kept: Vec<KeptInstance
 /// The kept instances and tasks that drivers can continue. Ends the others, such as those that began in
 /// another directory before the work was isolated.
 fn continuable(
-    host: &InstanceClient,
+    guardian: &InstanceClient,
     directories: &CellDirectories,
     kept: Vec<KeptInstance>,
 ) -> io::Result<Vec<ResumableInstance>> {
     let mut continuable = Vec::new();
-    let is_here = |kept: &ResumableInstance| kept.last_number == 0 || directories.instance(kept.id).exists();
+    let has_its_directory =
+        |kept: &ResumableInstance| kept.last_number == 0 || directories.instance(kept.id).exists();
     for kept in kept {
-        if let Some(kept) = ResumableInstance::read(&kept).filter(is_here) {
+        if let Some(kept) = ResumableInstance::read(&kept).filter(has_its_directory) {
             continuable.push(kept);
         } else {
             tracing::warn!(instance = %kept.id, "ending an instance that this node cannot continue");
-            Handle::current().block_on(host.end(kept.id)).map_err(io::Error::other)?;
+            Handle::current().block_on(guardian.end(kept.id)).map_err(io::Error::other)?;
         }
     }
     Ok(continuable)
@@ -223,18 +225,18 @@ impl Drivers for HostDrivers {
     }
 
     fn end_kept(&self, guid: u128, after: Duration, within: Duration) -> BoxFuture<'static, ()> {
-        let Some(place) = self.take_kept(guid) else { return ready(()).boxed() };
-        let StopRules { after, within } = place.stop_rules.unwrap_or(StopRules { after, within });
+        let Some(allocation) = self.take_kept(guid) else { return ready(()).boxed() };
+        let StopRules { after, within } = allocation.stop_rules.unwrap_or(StopRules { after, within });
         let cell = Arc::clone(&self.cell);
         let id = InstanceId(guid);
         async move {
             tracing::info!(instance = %id, "ending an instance that the cluster has stopped or replaced");
-            if !place.ports.ports().is_empty() {
+            if !allocation.ports.ports().is_empty() {
                 sleep(after).await;
             }
             cell.stop(id, within).await;
             // Other instances may get its ports only after its end.
-            drop(place);
+            drop(allocation);
         }
         .boxed()
     }
@@ -254,21 +256,21 @@ impl Drivers for HostDrivers {
             has_tls,
             has_filter: is_container && has_tls && !self.uses_slirp(),
         };
-        let place = self.place(id, &definition.ports, needs)?;
-        let PrivatePorts { tunnel, proxy, has_filter } = place.private.ports.clone();
+        let allocation = self.allocate(id, &definition.ports, needs)?;
+        let PrivatePorts { tunnel, proxy, has_filter } = allocation.private.ports.clone();
         let parts = Parts {
             work: UnitDefinition::of_instance(key, definition),
             output: output_name(key.guid.as_str(), key.index),
             identity: Some(Identity { guid: id.to_string(), index: key.index }),
             env: definition.env.clone(),
             resources: resources(definition.memory_mb, definition.cpu_weight),
-            place,
+            allocation,
         };
-        let instance = self.describe(id, parts)?;
+        let instance = self.build_instance(id, parts)?;
         self.held().remove(&(key.clone(), ImageUse::NextStart));
-        let shown =
+        let to_record =
             |port: &PortMapping| actual::PortMapping { container_port: port.container, host_port: port.host };
-        let ports = instance.environment.ports.iter().map(shown).collect();
+        let ports = instance.environment.ports.iter().map(to_record).collect();
         let address = self.address.to_string().into();
         let net =
             NetInfo { address, ports, tunnel_port: tunnel, is_idle: false, proxy_port: proxy, has_filter };
@@ -284,9 +286,9 @@ impl Drivers for HostDrivers {
             identity: None,
             env: definition.env.clone(),
             resources: resources(definition.memory_mb, definition.cpu_weight),
-            place: self.place(id, &[], PrivateNeeds::default())?,
+            allocation: self.allocate(id, &[], PrivateNeeds::default())?,
         };
-        Ok(self.driver(self.describe(id, parts)?))
+        Ok(self.driver(self.build_instance(id, parts)?))
     }
 
     fn renew(&self, guid: u128, _ended: Arc<dyn Driver>) -> Arc<dyn Driver> {
@@ -301,12 +303,12 @@ impl Drivers for HostDrivers {
         stop: CancellationToken,
     ) -> BoxFuture<'static, Result<(), DriverError>> {
         let id = InstanceId(SystemEntropy.u128());
-        let instance = self.place(id, &[], PrivateNeeds::default()).and_then(|place| {
+        let instance = self.allocate(id, &[], PrivateNeeds::default()).and_then(|allocation| {
             let work = UnitDefinition::of_instance(key, definition).without_ports();
             let output = output_name(key.guid.as_str(), key.index);
             let env = Vec::new();
             let resources = resources(0, 0);
-            self.describe(id, Parts { work, output, identity: None, env, resources, place })
+            self.build_instance(id, Parts { work, output, identity: None, env, resources, allocation })
         });
         if let Ok(instance) = &instance {
             self.hold(key, ImageUse::NextStart, instance.contents.images());
@@ -324,7 +326,9 @@ impl Drivers for HostDrivers {
 
     fn bind(&self, mount: Mount) -> BoxFuture<'static, Result<Bind, DriverError>> {
         let cell = Arc::clone(&self.cell);
-        async move { spawn_blocking(move || cell.volumes.bind(&mount, false)).await.map_err(io::Error::other)? }.boxed()
+        let may_be_missing = false;
+        let bind = move || cell.volumes.bind(&mount, may_be_missing);
+        async move { spawn_blocking(bind).await.map_err(io::Error::other)? }.boxed()
     }
 
     fn create_volume(&self, name: &str) -> BoxFuture<'static, Result<(), DriverError>> {
@@ -378,9 +382,9 @@ impl Drivers for HostDrivers {
     fn network(&self) -> CellNetwork {
         let of_devices =
             getifaddrs().into_iter().flatten().filter_map(|it| Some(it.address?.as_sockaddr_in()?.ip()));
-        // Another machine may translate the one that callers use.
-        let listed = if let IpAddr::V4(address) = self.address { Some(address) } else { None };
-        let addresses = of_devices.chain(listed).filter(|address| !address.is_loopback());
+        // Behind a NAT, no device has the address that callers use.
+        let advertised = if let IpAddr::V4(address) = self.address { Some(address) } else { None };
+        let addresses = of_devices.chain(advertised).filter(|address| !address.is_loopback());
         CellNetwork {
             addresses: BTreeSet::from_iter(addresses.map(Ipv4Addr::to_bits)).into_iter().collect(),
             ports: self.port_range.clone().into_inner(),
@@ -459,7 +463,7 @@ struct Parts<'a> {
     identity: Option<Identity>,
     env: Vec<EnvVar>,
     resources: Resources,
-    place: Allocation,
+    allocation: Allocation,
 }
 
 impl HostDrivers {
@@ -489,10 +493,15 @@ impl HostDrivers {
         self.kept.lock().expect("no holder panics").remove(&guid)
     }
 
-    /// The place that the guardian has kept for an instance or a task, or a new one with these ports.
-    fn place(&self, id: InstanceId, ports: &[u16], needs: PrivateNeeds) -> Result<Allocation, DriverError> {
-        if let Some(place) = self.take_kept(id.0) {
-            return Ok(place);
+    /// The allocation of an instance or a task that the guardian has kept, or else a new one with these ports.
+    fn allocate(
+        &self,
+        id: InstanceId,
+        ports: &[u16],
+        needs: PrivateNeeds,
+    ) -> Result<Allocation, DriverError> {
+        if let Some(allocation) = self.take_kept(id.0) {
+            return Ok(allocation);
         }
         Ok(Allocation {
             private: PrivateLease::new(&self.ports, needs)?,
@@ -504,9 +513,9 @@ impl HostDrivers {
         })
     }
 
-    fn describe(&self, id: InstanceId, parts: Parts<'_>) -> Result<Instance, DriverError> {
-        let Parts { work, output, identity, env, mut resources, place } = parts;
-        let Allocation { ports, private, own_network, last_number, .. } = place;
+    fn build_instance(&self, id: InstanceId, parts: Parts<'_>) -> Result<Instance, DriverError> {
+        let Parts { work, output, identity, env, mut resources, allocation } = parts;
+        let Allocation { ports, private, own_network, last_number, .. } = allocation;
         let mut contents = work.contents(self.address)?;
         let mut environment =
             Environment { identity, env, address: self.address, ports: ports.ports().to_vec(), inside: None };
@@ -517,7 +526,7 @@ impl HostDrivers {
                 if let Some(device) = container.extras.devices.values().find(is_refused) {
                     return Err(DriverError::DeviceForbidden(device.clone()));
                 }
-                // Otherwise the launcher warns.
+                // If the guardian cannot enforce the CPU limit, it stays in `extras`, and the launcher warns about it.
                 if self.limits_cpu {
                     resources.cpu_millis = std::mem::take(&mut container.extras.cpu_millis);
                 }

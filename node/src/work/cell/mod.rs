@@ -82,7 +82,7 @@ pub struct CellTools {
 impl CellTools {
     /// The instances and tasks that may have processes on this machine, with or without a record.
     pub(crate) fn running(&self) -> Vec<RunningUnit> {
-        // A unit is tracked before it leaves the kept ones, so this order misses none.
+        // Read the kept units first. A continued unit becomes tracked before it stops being kept, so none is missed.
         let kept = self.drivers.kept().into_iter().map(|guid| RunningUnit { guid, name: UnitName::Kept });
         kept.chain(self.shutdown.tracked()).collect()
     }

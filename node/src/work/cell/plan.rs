@@ -89,9 +89,9 @@ pub(crate) fn plan(
     held: &BTreeMap<Unit, UnitStage>,
     kept: &BTreeSet<u128>,
 ) -> Vec<CellAction> {
-    let given = given(assignment, me);
-    let announce = is_unknown(assignment.status).then_some(CellAction::Announce);
-    let mut changes: Vec<CellAction> = given
+    let assigned = assigned_units(assignment, me);
+    let announce = needs_announcement(assignment.status).then_some(CellAction::Announce);
+    let mut changes: Vec<CellAction> = assigned
         .iter()
         .filter_map(|(unit, AssignedUnit { desired, guid })| match (desired, held.get(unit)) {
             (DesiredState::Run | DesiredState::Keep, None) if kept.contains(guid) => {
@@ -105,33 +105,37 @@ pub(crate) fn plan(
         })
         .collect();
     mutant!("cell-stop-not-passed-on", changes.retain(|step| !matches!(step, CellAction::Stop(_))));
-    let stops = held.iter().filter(|(unit, held)| **held == UnitStage::Active && !given.contains_key(unit));
+    let stops =
+        held.iter().filter(|(unit, held)| **held == UnitStage::Active && !assigned.contains_key(unit));
     let mut stops: Vec<CellAction> = stops.map(|(unit, _)| CellAction::Stop(unit.clone())).collect();
     mutant!("unwanted-work-kept", stops.clear());
-    let replaced = replaced(assignment.status, kept, &given).map(CellAction::EndKept);
+    let replaced = replaced(assignment.status, kept, &assigned).map(CellAction::EndKept);
     announce.into_iter().chain(changes).chain(stops).chain(replaced).collect()
 }
 
-/// The kept units that the cluster does not give to this cell. There are none before it knows the cell.
+/// The kept units that are not assigned to this cell. Empty until the cluster knows the cell.
 fn replaced(
     status: IncarnationStatus,
     kept: &BTreeSet<u128>,
-    given: &BTreeMap<Unit, AssignedUnit>,
+    assigned: &BTreeMap<Unit, AssignedUnit>,
 ) -> impl Iterator<Item = u128> {
-    let given: BTreeSet<u128> = given.values().map(|given| given.guid).collect();
-    kept.iter().copied().filter(move |guid| status.is_cell && !given.contains(guid))
+    let assigned: BTreeSet<u128> = assigned.values().map(|assigned| assigned.guid).collect();
+    kept.iter().copied().filter(move |guid| status.is_cell && !assigned.contains(guid))
 }
 
 /// Whether this incarnation of the node was admitted, but has announced no cell. A cell that is away has left
 /// its work to the next incarnation, and never returns.
-fn is_unknown(status: IncarnationStatus) -> bool {
+fn needs_announcement(status: IncarnationStatus) -> bool {
     status.is_admitted && !status.is_cell && !status.is_away
 }
 
-fn given(assignment: &Assignment, me: Incarnation) -> BTreeMap<Unit, AssignedUnit> {
-    let instances = assignment.instances.iter().map(|(&guid, given)| {
+fn assigned_units(assignment: &Assignment, me: Incarnation) -> BTreeMap<Unit, AssignedUnit> {
+    let instances = assignment.instances.iter().map(|(&guid, assigned)| {
         let instance = InstanceKey { instance_guid: guid, cell: me };
-        (Unit::Instance { key: given.key.clone(), instance }, AssignedUnit { desired: given.desired, guid })
+        (
+            Unit::Instance { key: assigned.key.clone(), instance },
+            AssignedUnit { desired: assigned.desired, guid },
+        )
     });
     let tasks = assignment.tasks.values().map(|task| {
         let unit = Unit::Task { guid: task.guid.clone(), created_at: task.created_at };

@@ -33,20 +33,22 @@ impl Preparations {
     pub(crate) fn begin(&mut self, assignment: &Assignment) -> Vec<Preparation> {
         let instances = &assignment.instances;
         self.0.retain(|(guid, version), _| {
-            instances.get(guid).is_some_and(|given| given.upcoming == Some(*version))
+            instances.get(guid).is_some_and(|assigned| assigned.upcoming == Some(*version))
         });
         let mut due = Vec::new();
-        for (guid, given) in instances {
-            let Some(version) = given.upcoming else { continue };
+        for (guid, assigned) in instances {
+            let Some(version) = assigned.upcoming else { continue };
             let id = (*guid, version);
             if self.0.contains_key(&id) {
                 continue;
             }
-            let Some(program) = assignment.programs.get(&(given.key.guid.clone(), version)) else { continue };
+            let Some(program) = assignment.programs.get(&(assigned.key.guid.clone(), version)) else {
+                continue;
+            };
             let definition = Arc::clone(&program.definition);
             let stop = CancellationToken::new();
             self.0.insert(id, stop.clone().drop_guard());
-            due.push(Preparation { id, key: given.key.clone(), definition, stop });
+            due.push(Preparation { id, key: assigned.key.clone(), definition, stop });
         }
         due
     }

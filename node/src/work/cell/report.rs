@@ -78,8 +78,8 @@ impl Reporter {
 
     /// Waits until a report without effect is committed.
     pub(super) async fn await_contact(&self, subject: &Subject) {
-        self.commit(subject.report(Observation::Restarted { count: 0, reason: None }, &*self.link), || true)
-            .await;
+        let no_op = Observation::Restarted { count: 0, reason: None };
+        self.commit(subject.report(no_op, &*self.link), || true).await;
     }
 
     /// Gets the address of an instance that needs one.
@@ -121,21 +121,22 @@ impl Reporter {
     pub(crate) async fn task_ended(&self, guid: &Guid, created_at: Timestamp, outcome: TaskResult) {
         let counter = if outcome.failed { &self.counted.tasks_failed } else { &self.counted.tasks_done };
         counter.increment(1);
-        let runs =
+        let is_assigned =
             || self.link.assignment().tasks.get(guid).is_some_and(|task| task.created_at == created_at);
-        self.commit(HostReport::TaskEnded { guid: guid.clone(), created_at, outcome }, runs).await;
+        self.commit(HostReport::TaskEnded { guid: guid.clone(), created_at, outcome }, is_assigned).await;
     }
 
     /// Sends a report until it is committed or refused, or until `is_current` returns false.
     pub(crate) async fn commit(&self, report: HostReport, is_current: impl Fn() -> bool) {
-        // The last record of an index keeps its volumes from moving, also for an overlapping copy that is still stopping.
+        // While the index has a record, its volumes cannot move. So the report that ends the record waits until no
+        // overlapping copy of the index still uses a volume.
         if let HostReport::Stopped { key, instance_guid } | HostReport::Crashed { key, instance_guid, .. } =
             &report
         {
-            let may_end = |lingering: &BTreeSet<_>| {
+            let may_report_end = |lingering: &BTreeSet<_>| {
                 !lingering.contains(key) || !self.link.assignment().instances.contains_key(instance_guid)
             };
-            drop(self.lingering.subscribe().wait_for(may_end).await);
+            drop(self.lingering.subscribe().wait_for(may_report_end).await);
         }
         while is_current() {
             match self.link.report(report.clone()).await {
@@ -174,7 +175,8 @@ impl Subject {
                 reason: reason.unwrap_or_default().into(),
                 cause: None,
             },
-            // After `Stopped`, the auction would place the index again at once, perhaps here, without end.
+            // A refusal counts as a crash. After `Stopped`, the auction would place the index again at once, perhaps
+            // here, in an endless loop.
             Observation::Refused { reason } => {
                 HostReport::Crashed { key, instance_guid, reason: reason.into(), cause: None }
             }

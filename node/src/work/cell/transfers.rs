@@ -92,12 +92,13 @@ async fn install(
 
 /// Deletes partial and replaced data. An old assignment is safe, because later transfers have higher numbers.
 pub(crate) async fn sweep(transfers: &dyn Transfers, link: &dyn Link) {
-    let known = link.assignment();
+    let assignment = link.assignment();
     let is_over = |number: u128| {
         let is_needed = |it: Transfer| it.number() == number && it.phase != TransferPhase::Discarding;
+        // See `Transfer::number`.
         let revision = number >> 64;
-        let has_begun = revision <= u128::from(known.index);
-        has_begun && !known.volumes.values().any(|it| it.transfer.is_some_and(is_needed))
+        let has_begun = revision <= u128::from(assignment.index);
+        has_begun && !assignment.volumes.values().any(|it| it.transfer.is_some_and(is_needed))
     };
     if let Err(reason) = transfers.sweep(&is_over).await {
         tracing::warn!(%reason, "cannot delete the rest of a volume's transfer");

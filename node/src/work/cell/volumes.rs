@@ -45,9 +45,9 @@ pub(crate) async fn provide(
     drivers: &dyn Drivers,
     reporter: &Reporter,
 ) -> Result<(), DriverError> {
-    let cell =
+    let cell_name =
         || words::machine(cell_id(reporter.link.incarnation().node), Some(&reporter.link.assignment().name));
-    let record = || {
+    let own_volume = || {
         let volume = reporter
             .link
             .assignment()
@@ -55,22 +55,22 @@ pub(crate) async fn provide(
             .get(name)
             .copied()
             .filter(|volume| !volume.is_removing && volume.node == reporter.link.incarnation().node);
-        volume.ok_or_else(|| DriverError::VolumeElsewhere(name.clone(), cell()))
+        volume.ok_or_else(|| DriverError::VolumeElsewhere(name.clone(), cell_name()))
     };
     let failed = |error| DriverError::Volume(name.clone(), Box::new(error));
-    let Volume { mut was_used, revision, .. } = record()?;
+    let Volume { mut was_used, revision, .. } = own_volume()?;
     mutant!("empty-volume-made", was_used = false);
     if !was_used {
         drivers.create_volume(name.as_str()).await.map_err(failed)?;
         reporter.commit(HostReport::VolumeUsed { name: name.clone(), revision }, || true).await;
-        let is_recorded = record()?.was_used;
+        let is_recorded = own_volume()?.was_used;
         return if is_recorded { Ok(()) } else { Err(failed(DriverError::UseNotRecorded)) };
     }
     if drivers.has_volume(name.as_str()).await.map_err(failed)? {
         return Ok(());
     }
     sometimes!("the directory of a used volume is missing");
-    Err(DriverError::VolumeMissing(name.clone(), cell()))
+    Err(DriverError::VolumeMissing(name.clone(), cell_name()))
 }
 
 /// The volumes whose directories this cell has to delete or to transfer.
@@ -87,7 +87,8 @@ impl VolumeWork {
         me: NodeId,
         is_in_use: impl Fn(&VolumeName) -> bool,
     ) -> Vec<(VolumeName, Volume)> {
-        // After a crash, the state may be from before a volume was removed and created again.
+        // Wait until the cluster knows this cell. After a crash, an older state could still show a volume as being
+        // removed although it has been created again.
         if !assignment.status.is_cell {
             return Vec::new();
         }
@@ -95,7 +96,8 @@ impl VolumeWork {
             Some(transfer) => {
                 let has_work =
                     transfer.phase != TransferPhase::Staged && transfer.actors().any(|node| node == me);
-                has_work && !(volume.is_held() && is_in_use(name))
+                let waits_for_users = || volume.is_held() && is_in_use(name);
+                has_work && !waits_for_users()
             }
             None => volume.is_removing && !is_in_use(name),
         });

@@ -32,9 +32,10 @@ impl Measurement {
     /// The directories whose end would help, with their sizes; the one that has grown most comes first. There are none
     /// if other files, such as those of a volume, have taken most of the room since `before`.
     fn culprits(&self, before: &Self, inode_bytes: u64) -> Vec<(&PathBuf, TreeSize)> {
+        let are_inodes_scarce = inode_bytes > 0;
         let weight = |size: TreeSize| size.weight(inode_bytes);
         // A tree that was too large to count is the first suspect when inodes run out.
-        let is_known = |size: &TreeSize| !size.is_partial || inode_bytes > 0;
+        let is_known = |size: &TreeSize| !size.is_partial || are_inodes_scarce;
         let grown = self.sizes.iter().filter_map(|(path, size)| {
             let size = (*size)?;
             let earlier_weight = match before.sizes.get(path) {
@@ -48,10 +49,10 @@ impl Measurement {
         grown.sort_by_key(|(growth, ..)| std::cmp::Reverse(*growth));
         let total_growth: u64 = grown.iter().map(|(growth, ..)| growth).sum();
         // The earlier free space ignores inodes if they were not scarce yet.
-        let of_inodes =
-            if inode_bytes > 0 { before.free_inodes.saturating_mul(inode_bytes) } else { u64::MAX };
-        let taken = before.space.free.min(of_inodes).saturating_sub(self.space.free);
-        let is_work_the_cause = total_growth >= taken.max(self.space.reserve() / 20) / 2;
+        let free_by_inodes =
+            if are_inodes_scarce { before.free_inodes.saturating_mul(inode_bytes) } else { u64::MAX };
+        let space_consumed = before.space.free.min(free_by_inodes).saturating_sub(self.space.free);
+        let is_work_the_cause = total_growth >= space_consumed.max(self.space.reserve() / 20) / 2;
         if !is_work_the_cause {
             return Vec::new();
         }
@@ -75,33 +76,34 @@ impl DiskKeeper {
     pub(super) async fn guard_reserve(&self, drivers: Option<&dyn Drivers>) {
         let mut last = None::<Measurement>;
         let mut measured_at = None::<Instant>;
-        let mut free_max = 0;
+        let mut most_free_since_measured = 0;
         loop {
             let Some(space) = space_at(self.work.clone()).await else {
                 sleep(MEASURE_EVERY).await;
                 continue;
             };
-            let unknown = || self.running().into_iter().map(|path| (path, None)).collect();
+            let unknown_sizes = || self.running_directories().into_iter().map(|path| (path, None)).collect();
             let before = last.get_or_insert_with(|| Measurement {
                 space,
                 free_inodes: self.free_inodes(),
-                sizes: unknown(),
+                sizes: unknown_sizes(),
             });
-            free_max = space.free.max(free_max);
+            most_free_since_measured = space.free.max(most_free_since_measured);
             let is_due = if space.is_low() {
-                free_max - space.free > space.reserve() / 20 || measured_at.is_none()
+                most_free_since_measured - space.free > space.reserve() / 20 || measured_at.is_none()
             } else {
-                // Near the reserve, old files of new work must not look like growth.
-                let is_near = space.free < NEAR_RESERVES * space.reserve();
-                let is_unknown = before.sizes.values().any(Option::is_none);
-                let tolerance = if is_near { space.reserve() / 10 } else { space.reserve() };
+                // Measure after smaller changes near the reserve. A directory that the last measurement lacks counts
+                // as growth in full, even if its files are old.
+                let is_near_reserve = space.free < NEAR_RESERVES * space.reserve();
+                let has_unknown_size = before.sizes.values().any(Option::is_none);
+                let tolerance = if is_near_reserve { space.reserve() / 10 } else { space.reserve() };
                 let has_moved = before.space.free.abs_diff(space.free) > tolerance;
-                (has_moved || is_unknown) && measured_at.is_none_or(|at| at.elapsed() > MEASURE_EVERY)
+                (has_moved || has_unknown_size) && measured_at.is_none_or(|at| at.elapsed() > MEASURE_EVERY)
             };
             if is_due && let Some(now) = self.measure_and_evict(space, before, drivers).await {
                 *before = now;
                 measured_at = Some(Instant::now());
-                free_max = space.free;
+                most_free_since_measured = space.free;
             }
             sleep(poll_wait(space)).await;
         }
@@ -116,22 +118,23 @@ impl DiskKeeper {
         drivers: Option<&dyn Drivers>,
     ) -> Option<Measurement> {
         if !space.is_low() {
-            // Only a complete size shows later growth.
+            // There is no hurry, so count all files: a partial size is no baseline for later growth.
             return tokio::select! {
                 now = self.measure_work(space, COUNT_MAX) => Some(now),
                 () = self.await_shortage() => None,
             };
         }
         let inode_bytes = bytes_per_scarce_inode(&self.work);
+        let are_inodes_scarce = inode_bytes > 0;
         let evict = |now: &_| self.evict(now, before, drivers);
-        let mut now = self.measure_work(space, if inode_bytes > 0 { COUNT_MAX } else { MEASURE_MAX }).await;
+        let mut now = self.measure_work(space, if are_inodes_scarce { COUNT_MAX } else { MEASURE_MAX }).await;
         let mut ended = evict(&now);
-        if ended.is_none() && inode_bytes == 0 && now.sizes.values().flatten().any(|size| size.is_partial) {
+        if ended.is_none() && !are_inodes_scarce && now.sizes.values().flatten().any(|size| size.is_partial) {
             now = self.measure_work(space, COUNT_MAX).await;
             ended = evict(&now);
         }
         if let Some(ended) = ended {
-            // A restart in place has the same directory.
+            // Forget its size, because a restart in place would use the same directory.
             now.sizes.remove(&ended);
             self.await_room().await;
         }
@@ -171,7 +174,7 @@ impl DiskKeeper {
         Ok(())
     }
 
-    fn running(&self) -> Vec<PathBuf> {
+    fn running_directories(&self) -> Vec<PathBuf> {
         entries(&self.directories.instances).chain(entries(&scratch::root(&self.work))).collect()
     }
 
@@ -202,9 +205,9 @@ impl DiskKeeper {
     }
 
     async fn measure_work(&self, space: Space, within: Duration) -> Measurement {
-        let running = self.running();
+        let running_directories = self.running_directories();
         let free_inodes = self.free_inodes();
-        let sizes = self.measure_with_deleted(&running, within).await;
+        let sizes = self.measure_with_deleted(&running_directories, within).await;
         let sizes =
             sizes.inspect_err(|error| tracing::warn!(%error, "cannot measure the files of running work"));
         // After an error, all sizes are unknown.
@@ -212,7 +215,7 @@ impl DiskKeeper {
         Measurement {
             space,
             free_inodes,
-            sizes: running.into_iter().map(|path| (path, sizes.next())).collect(),
+            sizes: running_directories.into_iter().map(|path| (path, sizes.next())).collect(),
         }
     }
 

@@ -51,9 +51,10 @@ impl DiskKeeper {
         within: Duration,
     ) -> io::Result<Vec<TreeSize>> {
         let mut sizes = Vec::new();
-        for some in directories.chunks(MEASURED_MAX) {
-            let within = within * some.len() as u32 / directories.len() as u32;
-            let output = self.delegate(DiskTask::Measure { directories: some.to_vec(), within }).await?;
+        for batch in directories.chunks(MEASURED_MAX) {
+            let within = within * batch.len() as u32 / directories.len() as u32;
+            let output =
+                self.run_in_helper(DiskTask::Measure { directories: batch.to_vec(), within }).await?;
             sizes.extend(serde_json::from_str::<Vec<TreeSize>>(last_line(&output))?);
         }
         Ok(sizes)
@@ -61,24 +62,24 @@ impl DiskKeeper {
 
     pub(super) async fn measure_volumes(&self, within: Duration) -> io::Result<Vec<VolumeSize>> {
         let output =
-            self.delegate(DiskTask::MeasureVolumes { directory: self.volumes.clone(), within }).await?;
+            self.run_in_helper(DiskTask::MeasureVolumes { directory: self.volumes.clone(), within }).await?;
         Ok(serde_json::from_str(last_line(&output))?)
     }
 
     /// Runs a task in the helper process, and returns its output.
-    pub(super) async fn delegate(&self, task: DiskTask) -> io::Result<String> {
+    pub(super) async fn run_in_helper(&self, task: DiskTask) -> io::Result<String> {
         let mut user = self.user.clone();
         // Under root, host processes may run as any user.
-        let is_root =
+        let runs_as_root =
             geteuid().is_root() && matches!(task, DiskTask::Measure { .. } | DiskTask::MeasureVolumes { .. });
-        if is_root {
+        if runs_as_root {
             user.name = None;
         }
-        let serves_containers = self.images.is_some() && !is_root;
+        let serves_containers = self.images.is_some() && !runs_as_root;
         let invocation =
             Invocation { serves_containers, ..Invocation::of_host(Subcommand::Disk.args(), Vec::new()) };
         let request = Some(helper::encode(&(serves_containers, task)));
-        let directory = if is_root { &self.data } else { &self.caches.directory };
+        let directory = if runs_as_root { &self.data } else { &self.caches.directory };
         Ok(user.run_with_input(PROGRAM, invocation, request, directory, REMOVAL_MAX).await?)
     }
 }
@@ -103,11 +104,11 @@ fn execute(has_containers: bool, task: DiskTask) -> io::Result<()> {
         }
         DiskTask::Free { images, needed, unused_for, caches, free_bytes } => {
             let lacks_room = || Space::at(&caches.directory).is_ok_and(|space| space.free < free_bytes);
-            let of_images =
+            let images_freed =
                 images.filter(Store::exists).map(|store| store.free(&needed, unused_for, lacks_room));
             // An error of the images is returned only after the caches are freed.
             caches.free(lacks_room)?;
-            of_images.transpose()?;
+            images_freed.transpose()?;
         }
         DiskTask::DeleteGarbage(store) => store.delete_garbage()?,
     }

@@ -86,7 +86,7 @@ impl DiskKeeper {
             let has_expired_lately = expired_at.elapsed().is_ok_and(|passed| passed < OUTPUT_AGE_MIN);
             if !has_expired_lately {
                 expired_at = SystemTime::now();
-                report(expire_output(drivers, Bounds::default().age_max).await);
+                log_failure(expire_output(drivers, Bounds::default().age_max).await);
             }
             let spaces = [space_at(self.data.clone()).await, space_at(self.work.clone()).await];
             let level_of = |space: Space| space.free.checked_div(space.reserve() / 10);
@@ -98,9 +98,9 @@ impl DiskKeeper {
             if cell_since.is_none() && is_cell() {
                 cell_since = Some(Instant::now());
             }
-            let knows_its_work =
+            let knows_needed_images =
                 drivers.is_none() || cell_since.is_some_and(|at| at.elapsed() > PLACEMENT_WAIT);
-            if swept_at.elapsed() >= pause && (knows_its_work || lacking > 0) {
+            if swept_at.elapsed() >= pause && (knows_needed_images || lacking > 0) {
                 self.sweep(drivers, lacking, SpaceShortage::of).await;
                 swept_at = Instant::now();
                 pause = (pause * 2).clamp(POLL_EVERY, PAUSE_MAX);
@@ -114,7 +114,7 @@ impl DiskKeeper {
         let mut due = interval_at(Instant::now() + GARBAGE_AFTER, GARBAGE_EVERY);
         loop {
             due.tick().await;
-            report(self.delegate(DiskTask::DeleteGarbage(images.clone())).await.map(drop));
+            log_failure(self.run_in_helper(DiskTask::DeleteGarbage(images.clone())).await.map(drop));
         }
     }
 
@@ -122,9 +122,9 @@ impl DiskKeeper {
     /// or a power cut has ended. It does not know yet which images it needs, so it frees no more than the `wanted` bytes.
     pub(crate) async fn sweep_at_start(&self, wanted: impl Fn(Space) -> u64) {
         // Another process may run this node, and its guardian then holds the lock.
-        let is_alone = self.executor.has_inheritance()
+        let is_only_node_process = self.executor.has_inheritance()
             || File::open(self.data.join(LOCK_FILE)).is_ok_and(|it| it.try_lock().is_ok());
-        if !is_alone || !self.is_low() {
+        if !is_only_node_process || !self.is_low() {
             return;
         }
         let guardian = self.executor.instances();
@@ -132,7 +132,7 @@ impl DiskKeeper {
         let ended = entries(&self.directories.instances)
             .filter(|path| !kept.iter().any(|it| self.directories.instance(it.id) == *path));
         for directory in Vec::from_iter(ended) {
-            report(self.remove_at_start(directory).await);
+            log_failure(self.remove_at_start(directory).await);
         }
         let shortage = |space: Space, _| {
             let bytes = wanted(space);
@@ -157,31 +157,31 @@ impl DiskKeeper {
         lacking: u64,
         shortage: impl Fn(Space, u64) -> Option<SpaceShortage>,
     ) {
-        let of_data = space_at(self.data.clone()).await.and_then(|space| shortage(space, lacking));
-        let of_work = if device(&self.data) == device(&self.work) {
-            of_data
+        let data_shortage = space_at(self.data.clone()).await.and_then(|space| shortage(space, lacking));
+        let work_shortage = if device(&self.data) == device(&self.work) {
+            data_shortage
         } else {
             space_at(self.work.clone()).await.and_then(|space| shortage(space, 0))
         };
-        if let Some(SpaceShortage { free_bytes, urgent_bytes }) = of_work {
+        if let Some(SpaceShortage { free_bytes, urgent_bytes }) = work_shortage {
             let unused_for = if urgent_bytes.is_some() { URGENT_UNUSED_MIN } else { UNUSED_MIN };
-            report(delete_oldest(self.directories.cached_downloads(), UNUSED_MIN, free_bytes).await);
+            log_failure(delete_oldest(self.directories.cached_downloads(), UNUSED_MIN, free_bytes).await);
             let images = self.images.clone();
             let caches = self.caches.clone();
             let needed = drivers.map(|it| it.needed_images()).unwrap_or_default();
             let task = DiskTask::Free { images, needed, unused_for, caches, free_bytes };
-            report(self.delegate(task).await.map(drop));
+            log_failure(self.run_in_helper(task).await.map(drop));
         }
-        if let Some(free_bytes) = of_data.and_then(|shortage| shortage.urgent_bytes) {
-            report(self.delete_output(drivers, free_bytes).await);
+        if let Some(free_bytes) = data_shortage.and_then(|shortage| shortage.urgent_bytes) {
+            log_failure(self.delete_output(drivers, free_bytes).await);
         }
     }
 
     /// Deletes the output of ended work, unless there is too little of it to matter, or to make room for a refused blob.
     async fn delete_output(&self, drivers: Option<&Arc<dyn Drivers>>, free_bytes: u64) -> io::Result<()> {
-        let helps = async |directory: &Path| {
+        let is_worth_deleting = async |directory: &Path| {
             let directory = directory.to_owned();
-            let matters = move |space: Space| {
+            let is_large_enough = move |space: Space| {
                 if space.free >= free_bytes {
                     return false;
                 }
@@ -190,10 +190,10 @@ impl DiskKeeper {
                 size_of(&directory, POLL_EVERY).bytes > tenth.max(missing_for_blob)
             };
             let space = space_at(self.data.clone()).await;
-            spawn_blocking(move || space.is_some_and(matters)).await
+            spawn_blocking(move || space.is_some_and(is_large_enough)).await
         };
         let logs = LogDirectory::of(&self.data);
-        if helps(logs.path()).await? {
+        if is_worth_deleting(logs.path()).await? {
             let running: Vec<_> = self
                 .executor
                 .running_tries()
@@ -207,7 +207,7 @@ impl DiskKeeper {
             )
             .await?;
         }
-        if helps(&self.directories.outputs).await? {
+        if is_worth_deleting(&self.directories.outputs).await? {
             expire_output(drivers, OUTPUT_AGE_MIN).await?;
         }
         Ok(())
@@ -251,7 +251,7 @@ async fn delete_oldest(
 }
 
 /// Logs an error. The failure of one store must not keep the others from making room.
-fn report(result: io::Result<()>) {
+fn log_failure(result: io::Result<()>) {
     if let Err(error) = result {
         tracing::warn!(%error, "cannot delete unused files");
     }

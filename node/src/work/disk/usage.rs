@@ -30,13 +30,13 @@ impl DiskKeeper {
 
     /// Measures what fills each file system, by the kind of the files.
     pub(crate) async fn usage(&self) -> io::Result<Vec<DiskUsage>> {
-        let _turn = self.measuring.lock().await;
-        let mut of_work = vec![("caches", self.caches.directory.clone())];
-        of_work.extend(self.images.as_ref().map(|store| ("images", store.dir.clone())));
-        of_work
+        let _measuring = self.measuring.lock().await;
+        let mut work_files = vec![("caches", self.caches.directory.clone())];
+        work_files.extend(self.images.as_ref().map(|store| ("images", store.dir.clone())));
+        work_files
             .extend(entries(&self.directories.instances).map(|path| ("files of instances and tasks", path)));
-        of_work.extend(entries(&scratch::root(&self.work)).map(|path| ("files of jobs", path)));
-        let mut of_node = vec![
+        work_files.extend(entries(&scratch::root(&self.work)).map(|path| ("files of jobs", path)));
+        let mut node_files = vec![
             ("downloads", self.directories.downloads.clone()),
             ("output", self.directories.outputs.clone()),
             ("output", LogDirectory::of(&self.data).path().to_owned()),
@@ -44,15 +44,15 @@ impl DiskKeeper {
         ];
         let is_counted = |path: &PathBuf| {
             self.volumes.starts_with(path)
-                || of_node.iter().chain(&of_work).any(|(_, known)| known.starts_with(path))
+                || node_files.iter().chain(&work_files).any(|(_, known)| known.starts_with(path))
         };
         let rest: Vec<_> = entries(&self.data).filter(|path| !is_counted(path)).collect();
-        of_node.extend(rest.into_iter().map(|path| ("cluster state and history", path)));
+        node_files.extend(rest.into_iter().map(|path| ("cluster state and history", path)));
 
         let paths = |all: &[(&str, PathBuf)]| Vec::from_iter(all.iter().map(|(_, path)| path.clone()));
-        let node_paths = paths(&of_node);
+        let node_paths = paths(&node_files);
         let node_sizes = spawn_blocking(move || sizes_of(&node_paths, MEASURE_MAX));
-        let work_paths = paths(&of_work);
+        let work_paths = paths(&work_files);
         let (work_sizes, volumes) = tokio::try_join!(
             self.measure_with_deleted(&work_paths, MEASURE_MAX),
             self.measure_volumes(MEASURE_MAX)
@@ -63,7 +63,7 @@ impl DiskKeeper {
             disks.push((device(disk.path.as_ref()), DiskUsage::from(disk)));
         }
         let sizes = [work_sizes, node_sizes.await?].concat();
-        for ((name, path), size) in of_work.iter().chain(&of_node).zip(sizes) {
+        for ((name, path), size) in work_files.iter().chain(&node_files).zip(sizes) {
             add(&mut disks, device(path), name, size);
         }
         for VolumeSize { name, size, device, other_disk } in volumes {

@@ -59,7 +59,7 @@ fn run(invitation: &Invitation, command: &[String]) -> io::Result<u8> {
         Some(size) => terminal(size, enters_container)?,
         None => pipes()?,
     };
-    let mut node = invitation.follow(&for_node)?;
+    let mut node = invitation.connect_to_node(&for_node)?;
     drop(for_node);
     let mut command = Command::new(program);
     command.args(args).stdin(stdin).stdout(stdout).stderr(stderr.try_clone()?);

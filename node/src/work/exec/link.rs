@@ -89,6 +89,7 @@ pub(super) async fn start<F: Future<Output = Result<BoxFuture<'static, ProcessEn
         accepted = listening.accept(invitation.token) => accepted?,
         end = &mut helper_end => return Err(DriverError::Process(reason(end)).into()),
     };
+    // This byte tells the helper to start the command.
     helper.write_u8(0).await?;
     let end = async move {
         match helper.read_u8().await {
@@ -113,11 +114,12 @@ fn reason(end: ProcessEnd) -> String {
 
 impl Invitation {
     /// The helper's side: connects, and hands over a terminal or three pipes.
-    pub(super) fn follow(&self, descriptors: &[OwnedFd]) -> io::Result<net::UnixStream> {
+    pub(super) fn connect_to_node(&self, descriptors: &[OwnedFd]) -> io::Result<net::UnixStream> {
         let node = self.at_socket(|path| net::UnixStream::connect(path))?;
         let descriptors: Vec<_> = descriptors.iter().map(AsFd::as_fd).collect();
         io::Write::write_all(&mut &node, &self.token.to_be_bytes())?;
         socket_files::send(&node, &descriptors)?;
+        // Wait for the byte with which the node lets the command start.
         io::Read::read_exact(&mut &node, &mut [0])?;
         Ok(node)
     }
@@ -183,7 +185,7 @@ mod tests {
             user: None,
         };
         let follow = |invitation: Invitation| {
-            spawn_blocking(move || invitation.follow(&[io::pipe()?.0.into()]).map(drop))
+            spawn_blocking(move || invitation.connect_to_node(&[io::pipe()?.0.into()]).map(drop))
         };
         let accepting = tokio::spawn(with(1).listen().unwrap().accept(1));
         assert!(follow(with(2)).await.unwrap().is_err());

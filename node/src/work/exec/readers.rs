@@ -49,7 +49,7 @@ impl VolumeReaders for HostTransfers {
     }
 
     fn thaw(&self) -> BoxFuture<'_, bool> {
-        self.volumes.user.guardian.thaw().map(|has_held| has_held.unwrap_or(false)).boxed()
+        self.volumes.user.guardian.thaw().map(|stayed_frozen| stayed_frozen.unwrap_or(false)).boxed()
     }
 }
 

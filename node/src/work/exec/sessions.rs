@@ -62,8 +62,8 @@ impl Sessions {
     /// The node is not a cell, or has too many sessions.
     pub fn create(&self, owner: Author, instance: u128, start: ExecStart) -> Result<u128, ExecError> {
         let drivers = self.drivers.clone().ok_or_else(|| ExecError::NotRunning("this LRP".to_owned()))?;
-        let _turn = self.creating.lock().expect("no holder panics");
-        if self.table.open().len() >= SESSIONS_MAX as usize {
+        let _creating = self.creating.lock().expect("no holder panics");
+        if self.table.lock().len() >= SESSIONS_MAX as usize {
             return Err(ExecError::TooMany { count_max: SESSIONS_MAX });
         }
         let spawn =
@@ -114,7 +114,7 @@ impl Sessions {
 
     /// Returns a session that the caller may use, and resets its idle timeout.
     fn find(&self, key: &SessionKey) -> Result<Arc<Session>, ExecError> {
-        let session = self.table.open().get(&key.number).cloned().ok_or(ExecError::NoSession)?;
+        let session = self.table.lock().get(&key.number).cloned().ok_or(ExecError::NoSession)?;
         let may_use = session.owner.as_ref().is_none_or(|owner| *owner == key.caller);
         if !may_use {
             return Err(ExecError::NoSession);
@@ -135,7 +135,7 @@ impl SessionTable {
         let streams = streams.map(move |started| started.map(Arc::new).map_err(failed)).boxed().shared();
         let session =
             Arc::new(Session { owner, streams, called: Notify::new(), closed: CancellationToken::new() });
-        if let Some(earlier) = self.open().insert(number, Arc::clone(&session)) {
+        if let Some(earlier) = self.lock().insert(number, Arc::clone(&session)) {
             earlier.closed.cancel();
         }
         tokio::spawn(self.clone().close_when_idle(number, Arc::clone(&session)));
@@ -150,12 +150,12 @@ impl SessionTable {
 
     /// Removes a session. Also ends the calls that wait, so that nothing holds the session.
     fn close(&self, number: u128) {
-        if let Some(session) = self.open().remove(&number) {
+        if let Some(session) = self.lock().remove(&number) {
             session.closed.cancel();
         }
     }
 
-    fn open(&self) -> MutexGuard<'_, BTreeMap<u128, Arc<Session>>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<u128, Arc<Session>>> {
         self.0.lock().expect("no holder panics")
     }
 }
@@ -244,7 +244,7 @@ mod tests {
             let end = sessions.clone().read(key(numbers[1]), 0).await.unwrap().end;
             assert!(matches!(end, Some(ExecEnd::Failure(_))), "{end:?}");
         }
-        assert_eq!(sessions.table.open().keys().collect::<Vec<_>>(), [&numbers[1]]);
+        assert_eq!(sessions.table.lock().keys().collect::<Vec<_>>(), [&numbers[1]]);
         assert_eq!(directory.path().read_dir().unwrap().count(), 0, "no socket is left");
     }
 }

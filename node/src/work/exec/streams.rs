@@ -79,15 +79,15 @@ impl ExecStreams {
             let _ = tcsetwinsize(terminal, window(size));
         }
         loop {
-            let (accepted, full) = self.input.lock().expect("no holder panics").write(input)?;
-            let Some(full) = full else { return Ok(accepted) };
-            let room = timeout_at(deadline, full.ready(Interest::WRITABLE)).await;
-            let Ok(Ok(room)) = room else { return Ok(accepted) };
-            if room.is_write_closed() {
+            let (accepted, full_stream) = self.input.lock().expect("no holder panics").write(input)?;
+            let Some(full_stream) = full_stream else { return Ok(accepted) };
+            let readiness = timeout_at(deadline, full_stream.ready(Interest::WRITABLE)).await;
+            let Ok(Ok(readiness)) = readiness else { return Ok(accepted) };
+            if readiness.is_write_closed() {
                 // A terminal without processes neither takes input nor fails.
                 return Ok(ExecAccepted { closed: true, ..accepted });
             }
-            let _ = full.try_io(clear_readiness);
+            let _ = full_stream.try_io(clear_readiness);
         }
     }
 
@@ -102,8 +102,8 @@ impl ExecStreams {
         }
         let mut end = None;
         loop {
-            let stdout = take(&mut output.stdout);
-            let stderr = take(&mut output.stderr);
+            let stdout = read_available(&mut output.stdout);
+            let stderr = read_available(&mut output.stderr);
             let count = length(&stdout) + length(&stderr);
             // The streams may never close: a process in a container can outlive the command. So the output is
             // complete when they are empty after the end.
@@ -151,7 +151,7 @@ impl Input {
 }
 
 /// The bytes that a stream has now.
-fn take(stream: &mut Option<Receiver>) -> ExecBytes {
+fn read_available(stream: &mut Option<Receiver>) -> ExecBytes {
     let mut bytes = Vec::with_capacity(EXEC_BYTES_MAX);
     while bytes.len() < EXEC_BYTES_MAX
         && let Some(open) = stream.as_ref()

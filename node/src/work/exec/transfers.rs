@@ -127,7 +127,8 @@ impl Transfers for HostTransfers {
         let [staged, _] = directories(transfer.number());
         let session = self.open_transfer(name, transfer, Some(staged));
         async move {
-            // Not cancelled, so that the directory cannot appear after the sweep.
+            // Await the start even if the session closes. Otherwise it could create the staged directory after the
+            // sweep that should delete it.
             let Ok(streams) = session.streams.clone().await else { return false };
             session.closed.run_until_cancelled(streams.end.clone()).await == Some(ExecEnd::ExitCode(0))
         }
@@ -136,7 +137,8 @@ impl Transfers for HostTransfers {
 
     fn install<'a>(&'a self, name: &'a str, transfer: Transfer) -> BoxFuture<'a, Result<(), DriverError>> {
         let [staged, old] = directories(transfer.number());
-        // A directory that the cluster does not know may be the only copy of its data, as after a restore.
+        // Only an import moves the old directory to a name that the sweep deletes. Otherwise it is kept: a directory
+        // that the cluster does not know may be the only copy of its data, as after a restore.
         let old = match (transfer.kind, name.parse()) {
             (TransferKind::Import, _) => old,
             (TransferKind::Restore { .. }, Ok(name)) => set_aside_name(&name, transfer.revision).to_string(),
@@ -150,7 +152,7 @@ impl Transfers for HostTransfers {
         is_over: &'a (dyn Fn(u128) -> bool + Sync),
     ) -> BoxFuture<'a, Result<(), DriverError>> {
         async move {
-            let _turn = self.sweeping.lock().await;
+            let _sweeping = self.sweeping.lock().await;
             let mut notes = match fs::read_dir(&self.notes).await {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
                 listed => listed?,

@@ -73,11 +73,11 @@ impl OwnCertificate {
     /// receiver any more.
     pub async fn follow(self, configs: Configs) {
         let sessions = ServerSessionMemoryCache::new(SESSIONS_MAX);
-        let mut read = None;
+        let mut last_read = None;
         let mut tick = interval(READ_EVERY);
         while !configs.is_closed() {
             tick.tick().await;
-            self.renew(&mut read, &sessions, &configs).await;
+            self.renew(&mut last_read, &sessions, &configs).await;
         }
     }
 
@@ -106,37 +106,41 @@ impl OwnCertificate {
         self.health.lock().expect("no holder of this lock panics")
     }
 
-    /// Uses the files if they are not those that were `read` last. Keeps the former pair if they cannot be
+    /// Uses the files if their content differs from `last_read`. Keeps the former pair if they cannot be
     /// used.
     async fn renew(
         &self,
-        read: &mut Option<Result<Pair, CertificateError>>,
+        last_read: &mut Option<Result<Pair, CertificateError>>,
         sessions: &Arc<ServerSessionMemoryCache>,
         configs: &Configs,
     ) {
         let own = self.clone();
         let newest = spawn_blocking(move || own.read()).await;
         let newest = newest.unwrap_or_else(|error| Err(CertificateError::Unusable(error.to_string())));
-        if read.as_ref() == Some(&newest) {
+        if last_read.as_ref() == Some(&newest) {
             return;
         }
         let prepared = newest.as_ref().map_err(Clone::clone).and_then(|pair| self.prepare(pair, sessions));
         let problem = match prepared {
             Ok(prepared) => {
                 self.health().expires_at = prepared.expires_at;
-                prepared.show(configs);
+                prepared.publish(configs);
                 tracing::info!(file = %self.certificate.display(), "clients get this certificate");
                 None
             }
             Err(problem) => {
-                let has_other = configs.borrow().is_some();
-                let effect = if has_other { "clients get the certificate before it" } else { "HTTPS is off" };
+                let has_earlier_certificate = configs.borrow().is_some();
+                let effect = if has_earlier_certificate {
+                    "clients get the certificate before it"
+                } else {
+                    "HTTPS is off"
+                };
                 tracing::error!("{problem}: {effect}");
                 Some(format!("{problem}: {effect}"))
             }
         };
         self.health().problem = problem;
-        *read = Some(newest);
+        *last_read = Some(newest);
     }
 
     fn read(&self) -> Result<Pair, CertificateError> {

@@ -55,7 +55,7 @@ struct SigningInputs {
 }
 
 impl SigningInputs {
-    /// Whether a certificate of this basis is still good under a newer one.
+    /// Whether a certificate that was signed with these inputs can stay in use under the `newer` ones.
     fn covers(&self, newer: &Self) -> bool {
         let is_recent = self.at <= newer.at && newer.at.since(self.at) < RENEWED_AFTER;
         is_recent && self.authority == newer.authority && self.names == newer.names
@@ -75,18 +75,18 @@ pub async fn follow(cluster: ClusterHandle, key: Arc<NodeKey>, names: Vec<String
         let view = cluster.view();
         let Some(authority) = view.state().members.authority() else { continue };
         let names = names::of_node(view.state(), cluster.node_id(), &names);
-        let basis = SigningInputs { authority: authority.hash, names, at: SystemClock.wall() };
-        if signed.as_ref().is_some_and(|signed| signed.covers(&basis)) {
+        let inputs = SigningInputs { authority: authority.hash, names, at: SystemClock.wall() };
+        if signed.as_ref().is_some_and(|signed| signed.covers(&inputs)) {
             continue;
         }
-        match signed_config(authority, &key, &basis, &sessions) {
+        match signed_config(authority, &key, &inputs, &sessions) {
             Ok(prepared) => {
-                tracing::debug!(names = basis.names.join(", "), "signed a certificate for clients");
-                prepared.show(&configs);
+                tracing::debug!(names = inputs.names.join(", "), "signed a certificate for clients");
+                prepared.publish(&configs);
             }
             Err(error) => tracing::error!(%error, "cannot sign a certificate for clients"),
         }
-        signed = Some(basis);
+        signed = Some(inputs);
     }
 }
 
@@ -98,7 +98,7 @@ pub(super) struct ServerCertificate {
 
 impl ServerCertificate {
     /// Shows it to the clients that connect from now on.
-    fn show(self, configs: &Configs) {
+    fn publish(self, configs: &Configs) {
         if let Some(expires_at) = self.expires_at {
             EXPIRES.as_gauge(&[]).set(expires_at.as_secs() as f64);
         }
@@ -109,10 +109,10 @@ impl ServerCertificate {
 fn signed_config(
     authority: &Authority,
     key: &KeyPair,
-    basis: &SigningInputs,
+    inputs: &SigningInputs,
     sessions: &Arc<ServerSessionMemoryCache>,
 ) -> Result<ServerCertificate, Box<dyn Error + Send + Sync>> {
-    let chain = authority::sign(authority, key, basis.names.clone(), basis.at)?;
+    let chain = authority::sign(authority, key, inputs.names.clone(), inputs.at)?;
     Ok(prepare(chain, PrivatePkcs8KeyDer::from(key.serialize_der()).into(), sessions)?)
 }
 
@@ -144,7 +144,7 @@ mod tests {
     use super::*;
     use crate::net::tls::authority::RealAuthorities;
 
-    fn basis(authority: &Authority, names: &[&str], at: Timestamp) -> SigningInputs {
+    fn inputs(authority: &Authority, names: &[&str], at: Timestamp) -> SigningInputs {
         let names = names.iter().map(|name| (*name).to_owned()).collect();
         SigningInputs { authority: authority.hash, names, at }
     }
@@ -153,14 +153,14 @@ mod tests {
     fn a_certificate_is_renewed_daily_and_after_a_change() {
         let now = SystemClock.wall();
         let authority = RealAuthorities.make(None, now);
-        let signed = basis(&authority, &["a"], now);
+        let signed = inputs(&authority, &["a"], now);
         let hour = Duration::from_secs(3_600);
-        assert!(signed.covers(&basis(&authority, &["a"], now.after(hour * 23))));
-        assert!(!signed.covers(&basis(&authority, &["a"], now.after(hour * 24))), "a day has passed");
-        assert!(!signed.covers(&basis(&authority, &["a"], now.before(hour))), "the clock was set back");
-        assert!(!signed.covers(&basis(&authority, &["a", "b"], now)), "there is another address");
+        assert!(signed.covers(&inputs(&authority, &["a"], now.after(hour * 23))));
+        assert!(!signed.covers(&inputs(&authority, &["a"], now.after(hour * 24))), "a day has passed");
+        assert!(!signed.covers(&inputs(&authority, &["a"], now.before(hour))), "the clock was set back");
+        assert!(!signed.covers(&inputs(&authority, &["a", "b"], now)), "there is another address");
         let next = RealAuthorities.make(Some(&authority), now);
-        assert!(!signed.covers(&basis(&next, &["a"], now)), "there is another authority");
+        assert!(!signed.covers(&inputs(&next, &["a"], now)), "there is another authority");
     }
 
     fn client_of(authority: &Authority) -> ClientConfig {
@@ -179,7 +179,7 @@ mod tests {
         let authority = RealAuthorities.make(None, now);
         let key = KeyPair::generate().unwrap();
         let sessions = ServerSessionMemoryCache::new(1);
-        let server = signed_config(&authority, &key, &basis(&authority, &["localhost"], now), &sessions);
+        let server = signed_config(&authority, &key, &inputs(&authority, &["localhost"], now), &sessions);
         let server = TlsAcceptor::from(server.unwrap().config);
         for (offered, chosen) in [("http/1.0", "http/1.0"), ("h2 http/1.0 http/1.1", "http/1.1")] {
             let mut client = client_of(&authority);
@@ -214,8 +214,8 @@ mod tests {
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).unwrap();
         let sessions = ServerSessionMemoryCache::new(SESSIONS_MAX);
         for expected in [HandshakeKind::Full, HandshakeKind::Resumed] {
-            let basis = basis(&authority, &["localhost"], now);
-            let server = signed_config(&authority, &key, &basis, &sessions);
+            let inputs = inputs(&authority, &["localhost"], now);
+            let server = signed_config(&authority, &key, &inputs, &sessions);
             let server = TlsAcceptor::from(server.unwrap().config);
             let (ours, theirs) = duplex(64 * 1024);
             let name = ServerName::try_from("localhost").unwrap();

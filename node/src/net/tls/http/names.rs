@@ -26,8 +26,8 @@ pub(super) fn of_node(state: &State, node: NodeId, given: &[String]) -> Vec<Stri
 fn usable(names: impl Iterator<Item = String>) -> Vec<String> {
     let loopback = ["127.0.0.1", "::1", "localhost"].map(str::to_owned);
     let is_usable = |name: &String| {
-        let stands_for_all = name.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified());
-        !stands_for_all && ServerName::try_from(&**name).is_ok()
+        let is_wildcard_ip = name.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified());
+        !is_wildcard_ip && ServerName::try_from(&**name).is_ok()
     };
     // A certificate has neither the final dot of a name (RFC 5280, 4.2.1.6) nor the brackets of an address.
     let names = names.map(|name| name.trim_end_matches('.').trim_matches(['[', ']']).to_owned());
@@ -36,12 +36,12 @@ fn usable(names: impl Iterator<Item = String>) -> Vec<String> {
 
 fn address_of(interface: InterfaceAddress) -> Option<IpAddr> {
     let ip = ip_of(&interface.address?)?;
-    // Addresses of a single link are useless without its name.
-    let is_of_link = match ip {
+    // A link-local address is useless without the name of its interface.
+    let is_link_local_ip = match ip {
         IpAddr::V4(ip) => ip.is_link_local(),
         IpAddr::V6(ip) => ip.is_unicast_link_local(),
     };
-    (!is_of_link).then_some(ip)
+    (!is_link_local_ip).then_some(ip)
 }
 
 #[cfg(test)]

@@ -177,9 +177,10 @@ async fn authorize(order: &mut Order) -> Result<(), AcmeError> {
     if order.poll_ready(&POLLS).await? == OrderStatus::Ready {
         return Ok(());
     }
-    // Only the challenge has the reason.
+    // The order has failed, and only its challenge tells why.
     let mut authorizations = order.authorizations();
-    let mut authorization = authorizations.next().await.ok_or("the authorization")??;
+    let first = authorizations.next().await.ok_or("the authorization")?;
+    let mut authorization = first?;
     let problem = authorization.refresh().await?.challenges.iter().find_map(|tried| tried.error.clone());
     Err(problem.map_or(AcmeError::Str("the reason why the order is invalid"), AcmeError::Api))
 }

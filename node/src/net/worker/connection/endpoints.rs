@@ -24,7 +24,7 @@ const NAMES_MAX: usize = 1_024;
 pub(super) struct Cache {
     tables: Mutex<BTreeMap<String, (Instant, Arc<EndpointTable>)>>,
     /// One fetch runs at a time, so that a flood of queries delays no report.
-    turn: tokio::sync::Mutex<()>,
+    fetching: tokio::sync::Mutex<()>,
 }
 
 impl Cache {
@@ -39,8 +39,8 @@ impl Cache {
     fn put(&self, name: &str, table: EndpointTable) {
         let mut tables = self.lock();
         if tables.len() >= NAMES_MAX && !tables.contains_key(name) {
-            let least = tables.iter().min_by_key(|(name, (at, table))| (table.list(name).is_some(), *at));
-            if let Some(name) = least.map(|(name, _)| name.clone()) {
+            let victim = tables.iter().min_by_key(|(name, (at, table))| (table.list(name).is_some(), *at));
+            if let Some(name) = victim.map(|(name, _)| name.clone()) {
                 tables.remove(&name);
             }
         }
@@ -59,7 +59,7 @@ impl WorkerLink {
         let cache = &self.0.endpoints;
         let name = name.to_ascii_lowercase();
         let fetch = async {
-            let _turn = cache.turn.lock().await;
+            let _fetching = cache.fetching.lock().await;
             if cache.get(&name, FRESH_FOR).is_none()
                 && let Ok(Response::Endpoints(table)) =
                     self.clone().request(Request::Endpoints(name.clone())).await

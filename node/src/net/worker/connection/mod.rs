@@ -242,7 +242,7 @@ impl Link for WorkerLink {
     fn blob(&self, call: BlobCall) -> BoxFuture<'static, Result<BlobReply, BlobError>> {
         let link = self.clone();
         async move {
-            let _turn = link.0.blob_calls.acquire().await;
+            let _permit = link.0.blob_calls.acquire().await;
             match link.clone().request(Request::Blob(call)).await {
                 Ok(Response::Blob(reply)) => reply,
                 other => Err(BlobError::unavailable(other.err().unwrap_or(LinkError::Unexpected))),

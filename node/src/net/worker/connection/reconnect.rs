@@ -23,13 +23,13 @@ impl Connection {
     /// Call it only once no job of an earlier incarnation runs: the first heartbeat gives those to other
     /// nodes.
     pub async fn run(mut self, handler: CallHandler) -> DisconnectReason {
-        let mut turn = self.parts.entropy.u64() as u32 as usize;
+        let mut rotation = self.parts.entropy.u64() as u32 as usize;
         let mut failures = 0;
         let mut duplicate_since = None;
         loop {
             let addresses = self.addresses();
-            turn += 1;
-            let Some(address) = addresses.get(turn % addresses.len().max(1)) else {
+            rotation += 1;
+            let Some(address) = addresses.get(rotation % addresses.len().max(1)) else {
                 return DisconnectReason::Refused {
                     reason: "this worker knows no server\nnext: join with a token".into(),
                 };
@@ -49,10 +49,11 @@ impl Connection {
                 Closure::Revoked => return DisconnectReason::Revoked,
                 Closure::Refused(reason) => return DisconnectReason::Refused { reason },
                 Closure::Duplicate => {
-                    // By then the leader has missed a former incarnation that is dead.
-                    let patience = self.timing.connection_idle_max() * 3;
+                    // If the former incarnation is dead, the leader notices that within this time. Otherwise another
+                    // copy of this worker is running.
+                    let wait_max = self.timing.connection_idle_max() * 3;
                     let waited = duplicate_since.get_or_insert_with(Instant::now).elapsed();
-                    if waited > patience {
+                    if waited > wait_max {
                         sometimes!("the copy of a worker gives up");
                         return DisconnectReason::Refused { reason };
                     }
@@ -63,8 +64,8 @@ impl Connection {
                 }
                 Closure::Retry(_) => tracing::debug!(address, reason, "no connection to a server"),
             }
-            let rounds = if duplicate_since.is_some() { 0 } else { failures / addresses.len() as u32 };
-            sleep(self.pause(rounds)).await;
+            let failed_rounds = if duplicate_since.is_some() { 0 } else { failures / addresses.len() as u32 };
+            sleep(self.backoff(failed_rounds)).await;
             failures += 1;
         }
     }
@@ -76,10 +77,10 @@ impl Connection {
     }
 
     /// A random pause, after all addresses have failed this many times.
-    fn pause(&self, rounds: u32) -> Duration {
+    fn backoff(&self, failed_rounds: u32) -> Duration {
         let heartbeat = self.timing.heartbeat;
         let longest = (HANDSHAKE * self.workers).min(heartbeat * 15).max(heartbeat);
-        let bound = (heartbeat * 4_u32.pow(rounds.min(2))).min(longest);
+        let bound = (heartbeat * 4_u32.pow(failed_rounds.min(2))).min(longest);
         let random_fraction = f64::from(self.parts.entropy.u64() as u32) / f64::from(u32::MAX);
         bound.mul_f64(random_fraction)
     }

@@ -99,8 +99,8 @@ impl<'a> Session<'a> {
                 }
                 received = self.wire.advance() => match received.map_err(retry)? {
                     Some((message, _)) => self.receive(message)?,
-                    None if self.wire.is_within_message() => self.continue_message(),
-                    None if self.wire.is_busy() => self.note_piece(),
+                    None if self.wire.is_within_message() => self.note_partial_message(),
+                    None if self.wire.is_busy() => self.note_progress(),
                     None => {}
                 },
                 () = sleep_until(due), if !is_heartbeat_first => return Err(retry("the server does not respond")),
@@ -142,17 +142,17 @@ impl<'a> Session<'a> {
         self.assignment().index
     }
 
-    fn note_piece(&self) {
+    fn note_progress(&self) {
         self.connection.shared.last_piece.send_replace(Some(Instant::now()));
     }
 
     /// Counts a piece of a large message as a sign of life. On a slow link, acknowledgements wait behind the bytes in
     /// the network, and reconnecting would not help.
-    fn continue_message(&mut self) {
+    fn note_partial_message(&mut self) {
         if self.waits_since.is_some() {
             self.waits_since = Some(Instant::now());
         }
-        self.note_piece();
+        self.note_progress();
         if mutant!("half-assignment-used") {
             let half = Assignment { instances: Default::default(), ..Assignment::clone(&self.assignment()) };
             self.publish(half);
@@ -161,7 +161,7 @@ impl<'a> Session<'a> {
 
     fn receive(&mut self, message: ToWorker) -> Result<(), Closure> {
         match message {
-            ToWorker::Acknowledged(acknowledgement) => self.renew(acknowledgement),
+            ToWorker::Acknowledged(acknowledgement) => self.renew_lease(acknowledgement),
             ToWorker::Closed(closure) => return Err(closure),
             ToWorker::Servers(servers) if servers.is_empty() => return Err(retry("it lists no server")),
             ToWorker::Servers(servers) => {
@@ -170,11 +170,11 @@ impl<'a> Session<'a> {
                     known.send_replace(servers);
                 }
             }
-            ToWorker::Assignment(assignment) => self.assign(*assignment)?,
+            ToWorker::Assignment(assignment) => self.accept_assignment(*assignment)?,
             ToWorker::Difference(difference) => {
                 let mut assignment = Assignment::clone(&self.assignment());
                 assignment.apply(*difference);
-                self.assign(assignment)?;
+                self.accept_assignment(assignment)?;
             }
             ToWorker::Response(id, response) => {
                 let responder =
@@ -193,20 +193,21 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    fn renew(&mut self, Acknowledgement { sent, timing, wall, workers }: Acknowledgement) {
+    fn renew_lease(&mut self, Acknowledgement { sent, timing, wall, workers }: Acknowledgement) {
         let connection = &mut *self.connection;
         connection.timing = timing.bounded();
         connection.workers = workers;
         let now = connection.parts.clock.monotonic();
-        // The leader counts time without heartbeats from a moment after the heartbeat was sent, but before this one.
-        let mut from = sent.min(now);
-        mutant!("lease-from-answer", from = now);
-        connection.shared.lease.send_replace(Some(from + connection.timing.lease));
+        // The lease starts when the heartbeat was sent, not now. The leader's timeout starts when it arrived there, so
+        // the lease ends before the leader can declare this worker lost.
+        let mut lease_start = sent.min(now);
+        mutant!("lease-from-answer", lease_start = now);
+        connection.shared.lease.send_replace(Some(lease_start + connection.timing.lease));
         if self.is_assigned {
             self.waits_since = None;
         }
         // A late acknowledgement says little about the clocks.
-        if now - from < Duration::from_secs(1) {
+        if now - lease_start < Duration::from_secs(1) {
             let skew_ms = log_time::clock_skew_ms(connection.parts.clock.wall(), wall);
             if !log_time::is_sane(skew_ms) && !connection.has_skew {
                 tracing::warn!(skew_ms, "this worker's wall clock is far from that of its server");
@@ -215,7 +216,7 @@ impl<'a> Session<'a> {
         }
     }
 
-    fn assign(&mut self, assignment: Assignment) -> Result<(), Closure> {
+    fn accept_assignment(&mut self, assignment: Assignment) -> Result<(), Closure> {
         if assignment.index < self.index_min() {
             return Err(retry("the server has sent an older assignment"));
         }

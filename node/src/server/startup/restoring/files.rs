@@ -77,14 +77,14 @@ impl Files {
         }
         let unreadable = |source| FilesError::Directory { directory: from.to_owned(), source };
         let mut backups = Vec::new();
-        for path in named(from, BACKUP).map_err(unreadable)? {
+        for path in files_with_extension(from, BACKUP).map_err(unreadable)? {
             match Backup::read(&path) {
                 Ok(backup) => backups.push(backup),
                 Err(reason) => warn!(reason, "leaving out {}", path.display()),
             }
         }
         backups.sort_unstable();
-        let Some(oldest) = backups.first().map(|oldest| shown(oldest.time)) else {
+        let Some(oldest) = backups.first().map(|oldest| format_time(oldest.time)) else {
             return Err(FilesError::NoBackup { directory: from.to_owned() });
         };
         // A cluster without a backup up to `until` cannot be the wanted one.
@@ -101,7 +101,7 @@ impl Files {
         };
         let logs = logs_after(from, index, cluster).map_err(unreadable)?;
         if logs.is_empty() && until.is_some_and(|until| time < until) {
-            return Err(FilesError::NoLog { backup: path, time: shown(time) });
+            return Err(FilesError::NoLog { backup: path, time: format_time(time) });
         }
         Ok(Self { backup: path, logs })
     }
@@ -123,12 +123,12 @@ impl Backup {
     /// The text for an operator who has to choose.
     fn line(&self) -> String {
         let Self { time, cluster, path, .. } = self;
-        format!("cluster {}, newest from {}: {}", cluster.short(), shown(*time), path.display())
+        format!("cluster {}, newest from {}: {}", cluster.short(), format_time(*time), path.display())
     }
 }
 
 /// The files in a directory with this ending.
-fn named(directory: &Path, ending: &str) -> io::Result<Vec<PathBuf>> {
+fn files_with_extension(directory: &Path, ending: &str) -> io::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     for entry in fs::read_dir(directory)? {
         let path = entry?.path();
@@ -141,26 +141,26 @@ fn named(directory: &Path, ending: &str) -> io::Result<Vec<PathBuf>> {
 
 /// The logs of a cluster with entries after `index`, of all nodes.
 fn logs_after(directory: &Path, index: u64, cluster: ClusterId) -> io::Result<Vec<PathBuf>> {
-    let mut by_owner: BTreeMap<String, BTreeMap<u64, PathBuf>> = BTreeMap::new();
-    for path in named(directory, LOG)? {
+    let mut by_node: BTreeMap<String, BTreeMap<u64, PathBuf>> = BTreeMap::new();
+    for path in files_with_extension(directory, LOG)? {
         let Some(reader) = open(&path)? else { continue };
         let beginning = reader.beginning();
         if beginning.cluster == cluster {
-            by_owner.entry(owner_of(&path)).or_default().insert(beginning.after, path);
+            by_node.entry(node_prefix_of(&path)).or_default().insert(beginning.after, path);
         }
     }
-    let needed = by_owner.into_values().flat_map(|mut logs| logs.split_off(&first_needed(&logs, index)));
+    let needed = by_node.into_values().flat_map(|mut logs| logs.split_off(&first_needed(&logs, index)));
     let mut needed: Vec<(u64, PathBuf)> = needed.collect();
     needed.sort_unstable();
     Ok(needed.into_iter().map(|(_, path)| path).collect())
 }
 
 /// The part of a log's name that all logs of its node have.
-fn owner_of(path: &Path) -> String {
+fn node_prefix_of(path: &Path) -> String {
     path.to_string_lossy().rsplit_once('-').map_or_else(String::new, |(owner, _)| owner.to_owned())
 }
 
-/// Opens a log; `None` if it has no beginning.
+/// Opens a log; `None` if it has no valid header.
 fn open(path: &Path) -> io::Result<Option<EntryReader<BufReader<File>>>> {
     match EntryReader::open(BufReader::new(File::open(path)?)) {
         Err(error) if error.kind() == ErrorKind::InvalidData => {
@@ -214,7 +214,7 @@ impl Iterator for Entries {
     }
 }
 
-pub(super) fn shown(time: Timestamp) -> String {
+pub(super) fn format_time(time: Timestamp) -> String {
     UtcTime::from_unix_nanos(time.0).to_string()
 }
 

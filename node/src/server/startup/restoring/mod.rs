@@ -47,7 +47,7 @@ pub(crate) async fn begin(
     disk: RocksDisk,
 ) -> Result<Member, ServerError> {
     let host = config.host.clone().expect("checked: only a node that joins may have no host");
-    let first = Restore {
+    let first_member = Restore {
         key: key.hash(),
         address: config.peer_address(&host).into(),
         is_held: true,
@@ -65,10 +65,12 @@ pub(crate) async fn begin(
     }
     let source = restoration.clone();
     let data = config.data.clone();
+    let restored = spawn_blocking(move || {
+        run(&source, fetched, &data, first_member, &(Arc::new(disk) as Arc<dyn Disk>))
+    });
     let restored =
-        spawn_blocking(move || run(&source, fetched, &data, first, &(Arc::new(disk) as Arc<dyn Disk>)));
-    let (restored, keys) =
-        restored.await.map_err(io::Error::other).map_err(ServerError::system("restore the backup"))??;
+        restored.await.map_err(io::Error::other).map_err(ServerError::system("restore the backup"))?;
+    let (restored, keys) = restored?;
     // Standard output may be closed; the node starts all the same.
     let _ = writeln!(io::stdout(), "{}", greeting(&restored, restoration, &config.data));
     let lost = restored.secrets.count_without(&keys);
@@ -90,7 +92,7 @@ fn run(
     restoration: &RestoreSource,
     fetched: Option<File>,
     data: &Path,
-    first: Restore,
+    first_member: Restore,
     disk: &Arc<dyn Disk>,
 ) -> Result<(RestoredCluster, Vec<Key>), ServerError> {
     let Files { backup, logs } = match fetched {
@@ -119,15 +121,15 @@ fn run(
     }));
     let later =
         LaterEntries { until: restoration.until.unwrap_or(Timestamp(u64::MAX)), entries: &mut entries };
-    let restored = restore(disk, file, first, Some(later), &SystemEntropy);
+    let restored = restore(disk, file, first_member, Some(later), &SystemEntropy);
     let restored = restored.map_err(|error| failed(&backup, error))?;
     drop(entries);
     if let Some(until) = restoration.until
         && logs_ended
         && restored.time < until
     {
-        let end = files::shown(restored.time);
-        let until = files::shown(until);
+        let end = files::format_time(restored.time);
+        let until = files::format_time(until);
         warn!("the logs end at {end}, before --until {until}: any changes between these times are missing");
     }
     Ok((restored, keys))
@@ -173,7 +175,7 @@ fn greeting(restored: &RestoredCluster, source: &RestoreSource, data: &Path) -> 
             "restored the state of {} as the new cluster {}, with this machine as node {node}\n\
              next: start this node without --restore: systemctl enable --now capstan\n\
              next: let the cluster work, and bring back its stacks and volumes: capstan cluster release --restore",
-            files::shown(*time),
+            files::format_time(*time),
             cluster.short(),
         );
     }
@@ -185,7 +187,7 @@ fn greeting(restored: &RestoredCluster, source: &RestoreSource, data: &Path) -> 
          next: look for requests that must not run again: capstan request ls --state pending,suspended\n\
          next: let other machines join: capstan node invite\n\
          next: let the cluster work: capstan cluster release",
-        files::shown(*time),
+        files::format_time(*time),
         cluster.short(),
         quoted(&data.join(ADMIN_TOKEN_WANTED).to_string_lossy()),
     )

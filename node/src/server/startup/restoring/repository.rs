@@ -22,7 +22,7 @@ use capstan_types::cluster::BackupSubject;
 use futures::TryStreamExt;
 use ring::digest::{Context, SHA256};
 
-use super::files::shown;
+use super::files::format_time;
 use crate::{config::RestoreSource, os::restic::Restic};
 
 const OLDER_BACKUP: &str = "choose an earlier backup with --until TIME";
@@ -100,7 +100,8 @@ async fn download(
     Ok(file)
 }
 
-/// The newest backup. A cluster that began after the last backup of another one is its successor.
+/// Chooses the newest matching backup. Fails if another cluster has made a backup since the first one of its cluster.
+/// A cluster whose backups all come earlier is only a predecessor.
 fn choose(mut backups: Vec<BackupRecord>, source: &RestoreSource) -> Result<BackupRecord, FetchError> {
     backups.retain(|backup| backup.subject == BackupSubject::Cluster);
     backups.retain(|backup| source.until.is_none_or(|until| backup.at <= until));
@@ -109,13 +110,14 @@ fn choose(mut backups: Vec<BackupRecord>, source: &RestoreSource) -> Result<Back
     });
     backups.sort_by_key(|backup| backup.at);
     let newest = backups.last().ok_or(FetchError::NoBackup)?;
-    let since_its_first = backups.iter().skip_while(|backup| backup.cluster != newest.cluster);
-    let rivals = BTreeMap::from_iter(since_its_first.map(|backup| (backup.cluster, backup)));
-    if rivals.len() > 1 {
+    let since_newest_cluster_began = backups.iter().skip_while(|backup| backup.cluster != newest.cluster);
+    let concurrent_clusters =
+        BTreeMap::from_iter(since_newest_cluster_began.map(|backup| (backup.cluster, backup)));
+    if concurrent_clusters.len() > 1 {
         let line = |it: &BackupRecord| {
-            format!("cluster {}: backup {} of {}", it.cluster.short(), it.id.short(), shown(it.at))
+            format!("cluster {}: backup {} of {}", it.cluster.short(), it.id.short(), format_time(it.at))
         };
-        return Err(FetchError::SeveralClusters(rivals.into_values().map(line).collect()));
+        return Err(FetchError::SeveralClusters(concurrent_clusters.into_values().map(line).collect()));
     }
     Ok(newest.clone())
 }
