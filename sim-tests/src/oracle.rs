@@ -267,7 +267,7 @@ struct Inner {
     log: Option<Vec<Committed>>,
     /// Whether any clock was wrong.
     was_clock_off: bool,
-    /// The number of auctions during the brake, as of the last entry.
+    /// The number of auctions that have left out the workers, as of the last entry.
     braked_auctions: u64,
     /// Whether the models of responses and events follow the log. They know only the calls of the random loads, and no
     /// cluster that was made of another one.
@@ -411,7 +411,7 @@ impl Oracle {
                 if inner.has_models {
                     inner.events.heed(committed);
                     if let Err((invariant, found)) = inner.registers.heed(committed) {
-                        note(&mut inner.violations, &self.trace, invariant, found);
+                        record_violation(&mut inner.violations, &self.trace, invariant, found);
                         self.violated.notify_one();
                     }
                 }
@@ -420,7 +420,7 @@ impl Oracle {
         }
         for invariant in &mut inner.invariants {
             if let Err(found) = invariant.observe(observation) {
-                note(&mut inner.violations, &self.trace, invariant.name(), found);
+                record_violation(&mut inner.violations, &self.trace, invariant.name(), found);
                 self.violated.notify_one();
             }
             if let Some(counted) = verdicts::take() {
@@ -439,11 +439,13 @@ impl Oracle {
         if let StorageChange::Appended(rows) = step
             && rows.iter().any(|row| row.voters.as_ref().is_some_and(|voters| voters.len() > 1))
         {
+            // An entry with two sets of voters begins a joint consensus.
             self.voters_change.notify_waiters();
         }
-        let heeded = self.lock().ledger.heed(step);
-        match heeded {
+        let newly_committed = self.lock().ledger.heed(step);
+        match newly_committed {
             Ok(Some(mut committed)) => {
+                // Did an auction leave out the workers since the previous entry?
                 let braked = probes::times(BRAKED_AUCTION);
                 let braked_before = std::mem::replace(&mut self.lock().braked_auctions, braked);
                 committed.follows_brake = braked != braked_before;
@@ -494,7 +496,7 @@ impl Oracle {
 
     /// Adds a violation.
     pub fn violated(&self, invariant: &str, found: String) {
-        note(&mut self.lock().violations, &self.trace, invariant, found);
+        record_violation(&mut self.lock().violations, &self.trace, invariant, found);
         self.violated.notify_one();
     }
 
@@ -582,9 +584,9 @@ impl Oracle {
         *self.at_snapshot_step.lock().expect("nothing panics while holding it") = watcher;
     }
 
-    /// Calls `strike` at the moment of the next acknowledged write.
-    pub fn at_next_acknowledgement(&self, strike: Box<dyn FnOnce() + Send>) {
-        *self.at_acknowledgement.lock().expect("nothing panics while holding it") = Some(strike);
+    /// Calls `inject_fault` at the moment of the next acknowledged write.
+    pub fn at_next_acknowledgement(&self, inject_fault: Box<dyn FnOnce() + Send>) {
+        *self.at_acknowledgement.lock().expect("nothing panics while holding it") = Some(inject_fault);
     }
 
     /// Notes that a node has responded to a write, with the index in the response.
@@ -592,9 +594,9 @@ impl Oracle {
         if let Some(index) = index {
             self.observe(&Observation::Acknowledged { index });
         }
-        let strike = self.at_acknowledgement.lock().expect("nothing panics while holding it").take();
-        if let Some(strike) = strike {
-            strike();
+        let inject_fault = self.at_acknowledgement.lock().expect("nothing panics while holding it").take();
+        if let Some(inject_fault) = inject_fault {
+            inject_fault();
         }
     }
 
@@ -603,7 +605,7 @@ impl Oracle {
     }
 }
 
-fn note(violations: &mut Vec<Violation>, trace: &Trace, invariant: &str, found: String) {
+fn record_violation(violations: &mut Vec<Violation>, trace: &Trace, invariant: &str, found: String) {
     trace.event(0, "violated", &[], invariant.as_bytes());
     violations.push(Violation { at_us: trace.now_us(), invariant: invariant.to_owned(), found });
 }

@@ -131,7 +131,7 @@ impl PipelineClient {
             tokio::time::sleep(self.rng.random_range(Duration::ZERO..=self.shared.load.think_max)).await;
             match kind {
                 _ if self.rng.random_bool(0.35) || self.state().requests.len() >= LIVE_MAX => {
-                    self.steer().await;
+                    self.control_or_read_request().await;
                 }
                 Kind::Steps => steps_load::act(&mut self).await,
                 Kind::Locks => lock_load::act(&mut self).await,
@@ -181,12 +181,12 @@ impl PipelineClient {
     }
 
     /// Changes or reads one of its requests.
-    async fn steer(&mut self) {
+    async fn control_or_read_request(&mut self) {
         let state = self.state();
         let (live, ended): (Vec<RequestId>, Vec<RequestId>) =
             self.started.iter().partition(|id| state.requests.get(id).is_some());
-        let is_live = !live.is_empty() && self.rng.random_bool(0.7);
-        let candidates = if is_live { &live } else { &ended[ended.len().saturating_sub(5)..] };
+        let picks_live = !live.is_empty() && self.rng.random_bool(0.7);
+        let candidates = if picks_live { &live } else { &ended[ended.len().saturating_sub(5)..] };
         let Some(id) = candidates.choose(&mut self.rng).copied() else { return };
         let path = format!("/cluster/v1/requests/{id}");
         let mut awaiting = state.requests.family(id).flat_map(LiveRequest::awaiting);
@@ -195,7 +195,7 @@ impl PipelineClient {
             (0, _) => (Method::GET, path),
             (1, _) => (Method::GET, format!("{path}/outline")),
             (2, _) => (Method::GET, format!("{path}/tries")),
-            _ if !is_live => return self.start(&format!("{path}/retry"), &json!({})).await,
+            _ if !picks_live => return self.start(&format!("{path}/retry"), &json!({})).await,
             (3, _) => (Method::PUT, format!("{path}/force-stop")),
             (4..6, _) => (Method::PUT, format!("/api/v1/requests/{id}/stop")),
             _ if is_paused => (Method::PUT, format!("{path}/resume")),
@@ -210,18 +210,18 @@ impl PipelineClient {
     /// Sends a call under an idempotency key until its outcome is known. The log must agree with the response.
     pub(crate) async fn write(&mut self, call: &Call) -> Option<Response<Bytes>> {
         let response = self.shared.calls.write(&mut self.rng, call, &Bearer::Everybody).await;
-        self.checked(call, response)
+        self.check_response_status(call, response)
     }
 
     /// Sends a call once.
     pub(crate) async fn send(&mut self, call: &Call) -> Option<Response<Bytes>> {
         let response = self.shared.calls.read(&mut self.rng, call).await;
-        self.checked(call, response)
+        self.check_response_status(call, response)
     }
 
     /// Returns the response, if there is one. A 400 or a server error is a violation, because these clients send only
     /// valid calls. But a node may lag, and so lack a request type or a secret.
-    fn checked(&self, call: &Call, answer: Answer) -> Option<Response<Bytes>> {
+    fn check_response_status(&self, call: &Call, answer: Answer) -> Option<Response<Bytes>> {
         let Answer::Response(response) = answer else { return None };
         let text = String::from_utf8_lossy(response.body());
         let is_missing = ["secret_missing", "no request type", "cannot find specs"]

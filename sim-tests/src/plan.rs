@@ -166,12 +166,12 @@ impl Plan {
 
     /// Whether it has no faults. Operators that stop nodes count as faults, and so do scenarios.
     pub(crate) fn is_faultless(&self) -> bool {
-        let is_changing = self.members.is_on()
+        let stops_nodes = self.members.is_on()
             || self.versions.is_on()
             || self.restarts.operators > 0
             || self.workers.removes
             || self.scenario.is_some();
-        self.schedule.is_empty() && self.heal == Heal::All && self.buggify == Buggify::Off && !is_changing
+        self.schedule.is_empty() && self.heal == Heal::All && self.buggify == Buggify::Off && !stops_nodes
     }
 
     pub(crate) fn has_faulty_scenario(&self) -> bool {

@@ -154,14 +154,15 @@ pub(crate) fn lift_all() {
 
 /// Removes the first fault that waits at this failpoint for the current node, and returns it with that node. `None`
 /// also if the fault spares this pass.
-fn sprung(name: &'static str) -> Option<(Place, Ambush)> {
+fn take_triggered_ambush(name: &'static str) -> Option<(Place, Ambush)> {
     AMBUSHES.with_borrow_mut(|ambushes| {
         if ambushes.is_empty() {
             return None;
         }
         let node = current_node()?;
-        let waits = |ambush: &Ambush| ambush.name == name && ambush.node.is_none_or(|it| it == node);
-        let (fault, ambush) = ambushes.iter_mut().find(|(_, ambush)| waits(ambush))?;
+        let is_waiting_here =
+            |ambush: &Ambush| ambush.name == name && ambush.node.is_none_or(|it| it == node);
+        let (fault, ambush) = ambushes.iter_mut().find(|(_, ambush)| is_waiting_here(ambush))?;
         if ambush.spares > 0 {
             ambush.spares -= 1;
             return None;
@@ -217,7 +218,7 @@ impl Probe for RunProbe {
     }
 
     fn passed(&mut self, name: &'static str) -> Option<FaultHook> {
-        let (node, ambush) = sprung(name)?;
+        let (node, ambush) = take_triggered_ambush(name)?;
         count(name);
         Some(Box::new(move || (ambush.blow)(node)))
     }

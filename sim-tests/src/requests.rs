@@ -25,7 +25,7 @@ use serde_json::json;
 use tokio::task::JoinSet;
 
 use self::{
-    calls::{Answer, Freshness, are_specs_new},
+    calls::{Answer, Freshness, is_specs_conflict},
     control::Decided,
     listing::Listing,
 };
@@ -37,24 +37,24 @@ const LONG_MAX: Duration = Duration::from_secs(30);
 const CROWD_RUN_MAX: Duration = Duration::from_millis(400);
 /// The longest list over which a request is expanded.
 const ITEMS_MAX: u64 = 6;
-/// A client stops at most this many requests at once.
-const STORM_MAX: usize = 8;
+/// A client chooses among this many of the newest requests, or stops them all at once.
+const RECENT_MAX: usize = 8;
 
 /// The kinds of requests in the specs.
 const KINDS: [Kind; 7] = [
-    Kind { name: "once", is_crowd: false, has_items: false },
-    Kind { name: "again", is_crowd: false, has_items: false },
-    Kind { name: "mixed", is_crowd: false, has_items: false },
-    Kind { name: "nested", is_crowd: true, has_items: false },
-    Kind { name: "fan", is_crowd: true, has_items: true },
-    Kind { name: "choice", is_crowd: false, has_items: false },
-    Kind { name: specs::DRAWN, is_crowd: true, has_items: false },
+    Kind { name: "once", has_many_jobs: false, has_items: false },
+    Kind { name: "again", has_many_jobs: false, has_items: false },
+    Kind { name: "mixed", has_many_jobs: false, has_items: false },
+    Kind { name: "nested", has_many_jobs: true, has_items: false },
+    Kind { name: "fan", has_many_jobs: true, has_items: true },
+    Kind { name: "choice", has_many_jobs: false, has_items: false },
+    Kind { name: specs::DRAWN, has_many_jobs: true, has_items: false },
 ];
 
 struct Kind {
     name: &'static str,
     /// Whether it has so many jobs that they must be short.
-    is_crowd: bool,
+    has_many_jobs: bool,
     /// Whether it takes a list of items.
     has_items: bool,
 }
@@ -160,10 +160,10 @@ impl RequestClient {
     pub async fn run(mut self) {
         while !self.requests.is_closed.get() {
             tokio::time::sleep(self.rng.random_range(Duration::ZERO..=self.load.think_max)).await;
-            match (self.rng.random_range(0..10), self.choose()) {
+            match (self.rng.random_range(0..10), self.choose_recent()) {
                 (0..4, _) | (_, None) => self.start().await,
                 (4, Some(known)) => self.stop(known).await,
-                (5, Some(_)) => self.storm().await,
+                (5, Some(_)) => self.stop_many().await,
                 (6, Some(known)) => self.read_log(known).await,
                 (7, Some(_)) => self.list().await,
                 (_, Some(known)) => self.poll_request(known).await,
@@ -172,7 +172,7 @@ impl RequestClient {
     }
 
     /// The position in `asked` and the id of one of the newest stored requests, at random.
-    fn choose(&mut self) -> Option<(usize, String)> {
+    fn choose_recent(&mut self) -> Option<(usize, String)> {
         let newest = self.newest();
         let chosen = self.rng.random_range(0..newest.len().max(1));
         newest.into_iter().nth(chosen)
@@ -185,7 +185,7 @@ impl RequestClient {
             Start::Done(id) => Some((place, id.clone())),
             Start::NotDone | Start::Unknown => None,
         });
-        stored.rev().take(STORM_MAX).collect()
+        stored.rev().take(RECENT_MAX).collect()
     }
 
     async fn start(&mut self) {
@@ -199,20 +199,20 @@ impl RequestClient {
             13 => "forbidden",
             _ => "work",
         };
-        let Kind { name, is_crowd, has_items } = KINDS[self.rng.random_range(0..KINDS.len())];
+        let Kind { name, has_many_jobs, has_items } = KINDS[self.rng.random_range(0..KINDS.len())];
         let run_max = match self.rng.random_bool(self.load.long_odds) {
-            _ if is_crowd => CROWD_RUN_MAX.min(self.load.run_max),
+            _ if has_many_jobs => CROWD_RUN_MAX.min(self.load.run_max),
             true => LONG_MAX,
             false => self.load.run_max,
         };
         let runs = self.rng.random_range(Duration::ZERO..run_max);
         let fails = if self.rng.random_bool(0.4) { self.rng.random_range(0..4) } else { 0 };
         let items = self.rng.random_range(0..=ITEMS_MAX);
-        self.ask_for(name, program, (runs, fails), has_items.then_some(items)).await;
+        self.start_request(name, program, (runs, fails), has_items.then_some(items)).await;
     }
 
     /// Stops many requests at once, through any nodes.
-    async fn storm(&mut self) {
+    async fn stop_many(&mut self) {
         let mut stops = JoinSet::new();
         for known in self.newest() {
             let mut client = self.requests.client(self.id, self.rng.random(), &self.load);
@@ -224,11 +224,11 @@ impl RequestClient {
     /// Starts a request whose processes run for `runs` and fail `fails` times. Returns its id if it is surely
     /// stored.
     pub async fn ask(&mut self, kind: &str, program: &str, runs: Duration, fails: u32) -> Option<String> {
-        self.ask_for(kind, program, (runs, fails), None).await
+        self.start_request(kind, program, (runs, fails), None).await
     }
 
     /// Like [`Self::ask`]. `items` is the length of the list, for the kinds that take one.
-    async fn ask_for(
+    async fn start_request(
         &mut self,
         kind: &str,
         program: &str,
@@ -251,14 +251,16 @@ impl RequestClient {
         let (start, id) = match answer {
             Answer::Response(response) => {
                 let stored: Option<RequestBody> =
-                    if response.status() == StatusCode::CREATED { self.read(&response) } else { None };
+                    if response.status() == StatusCode::CREATED { self.parse_body(&response) } else { None };
                 match stored {
                     Some(RequestBody { id, .. }) => (Start::Done(id.clone()), Some(id)),
                     // The request may have ended and been deleted before the response. Or the specs changed
                     // each time that the node built it, and an earlier attempt may still be under way.
-                    None if self.has_trimmed(&response) || are_specs_new(&response) => (Start::Unknown, None),
+                    None if self.may_be_trimmed(&response) || is_specs_conflict(&response) => {
+                        (Start::Unknown, None)
+                    }
                     None => {
-                        self.misunderstood("a start", &response);
+                        self.report_unexpected("a start", &response);
                         (Start::Unknown, None)
                     }
                 }
@@ -287,7 +289,9 @@ impl RequestClient {
         if self.is_trimmed(&id, &response) {
             return;
         }
-        let Some(request) = self.understood::<RequestBody>("a look at a request", &response) else { return };
+        let Some(request) = self.parse_or_report::<RequestBody>("a look at a request", &response) else {
+            return;
+        };
         if !matches!(request.state, State::Complete | State::Fail | State::Stopped) {
             if freshness == Freshness::Stale {
                 sometimes!("a stale read misses the end of a request", ended_before.is_some());
@@ -318,7 +322,7 @@ impl RequestClient {
             && response.status() != StatusCode::OK
             && !self.is_trimmed(&id, &response)
         {
-            self.misunderstood("a stop", &response);
+            self.report_unexpected("a stop", &response);
         }
     }
 
@@ -328,7 +332,7 @@ impl RequestClient {
             return;
         };
         let index = index_of(&response);
-        let listed = self.understood::<Vec<RequestBody>>("a list of requests", &response);
+        let listed = self.parse_or_report::<Vec<RequestBody>>("a list of requests", &response);
         if let (Some(index), Some(listed)) = (index, listed) {
             let requests = listed.into_iter().map(|it| (it.id, it.state.name().to_owned())).collect();
             let upto = self.requests.oracle.committed_state().index();
@@ -342,7 +346,9 @@ impl RequestClient {
         if self.is_trimmed(&id, &response) {
             return;
         }
-        let Some(log) = self.understood::<Vec<JobLogEntry>>("a look at a log", &response) else { return };
+        let Some(log) = self.parse_or_report::<Vec<JobLogEntry>>("a look at a log", &response) else {
+            return;
+        };
         let mut tries: Vec<_> = log.iter().map(|entry| (&entry.job_id, entry.try_no)).collect();
         tries.sort_unstable();
         if let Some(twice) = tries.windows(2).find(|pair| pair[0] == pair[1]) {

@@ -164,7 +164,7 @@ where
         .expect("a runtime without IO needs nothing");
     let root = LocalSet::new();
     let mut report = root.block_on(&tokio, one_run(plan, options, scenario));
-    let escaped = {
+    let leaked_tasks = {
         drop(root);
         tokio.metrics().num_alive_tasks()
     };
@@ -173,8 +173,8 @@ where
     for panic in PANICS.take().unwrap_or_default() {
         report.note("nothing panics", panic);
     }
-    if escaped > 0 {
-        report.note("every task belongs to a node", format!("{escaped} tasks outlived all nodes"));
+    if leaked_tasks > 0 {
+        report.note("every task belongs to a node", format!("{leaked_tasks} tasks outlived all nodes"));
     }
     report
 }
@@ -245,9 +245,9 @@ where
     };
     let panicked = PANICKED.with(Rc::clone);
     tokio::select! {
-        // Without this, the choice would draw from the random numbers of the run.
+        // Without `biased`, the choice of a branch would draw from the random numbers of the run.
         biased;
-        // Later violations would only hide it.
+        // A panic ends the run, because later violations would only hide it.
         () = panicked.notified() => {}
         () = oracle.first_violation(), if options.ends_at_violation => {}
         // The hook has kept the message of a scenario's failed assertion, and the report shows it.
@@ -256,7 +256,7 @@ where
 
     let history = workload.history();
     let unknown = history.iter().filter(|one| one.is_write() && one.outcome == Outcome::Unknown).count();
-    // The end of the world kills all nodes, which explains nothing.
+    // Taken before `world.end()` kills all nodes, so that those crashes are not in the timeline.
     let timeline = trace.take_timeline();
     world.end();
     Report {

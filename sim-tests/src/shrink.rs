@@ -63,7 +63,7 @@ struct Search<'a, T> {
 impl<T: FnMut(&Plan)> Search<'_, T> {
     /// Tries to leave out each thing once. Returns whether the plan got smaller and there is time left.
     fn round(&mut self) -> bool {
-        let mut is_smaller = self.cut_time();
+        let mut is_smaller = self.end_faults_earlier();
         is_smaller |= self.try_plan(|plan| plan.requests.clients = 0);
         is_smaller |= self.try_plan(|plan| plan.load.clients = 0);
         is_smaller |= self.try_plan(|plan| plan.lrps.clients = 0);
@@ -98,18 +98,18 @@ impl<T: FnMut(&Plan)> Search<'_, T> {
         is_smaller |= self.try_plan(|plan| plan.requests.clients = plan.requests.clients.min(1));
         is_smaller |= self.try_plan(|plan| plan.tailing.tailers = 0);
         is_smaller |= self.try_plan(|plan| plan.tailing.tailers = plan.tailing.tailers.min(1));
-        is_smaller |= self.thin_out();
+        is_smaller |= self.remove_faults();
         is_smaller |= self.try_plan(|plan| plan.nodes = if plan.nodes > 3 { plan.nodes - 2 } else { 1 });
         is_smaller |= self.try_plan(|plan| plan.buggify = Buggify::Off);
         is_smaller |= self.try_plan(|plan| plan.heal = Heal::All);
         is_smaller |= self.try_plan(|plan| plan.latency = Latency::Lan);
         is_smaller |= self.try_plan(|plan| plan.load.keys = 1);
-        is_smaller |= self.shorten();
+        is_smaller |= self.shorten_faults();
         is_smaller && self.has_time()
     }
 
     /// Ends the faults just after the violation, and then earlier and earlier.
-    fn cut_time(&mut self) -> bool {
+    fn end_faults_earlier(&mut self) -> bool {
         let violated_us = self.best.report.violations.first().map_or(0, |first| first.at_us);
         let next_second = Duration::from_secs(violated_us / 1_000_000 + 1);
         let mut is_smaller = self.try_plan(|plan| end_at(plan, next_second));
@@ -120,7 +120,7 @@ impl<T: FnMut(&Plan)> Search<'_, T> {
     }
 
     /// Leaves out faults: first halves, then quarters, down to single ones.
-    fn thin_out(&mut self) -> bool {
+    fn remove_faults(&mut self) -> bool {
         let mut is_smaller = false;
         let mut chunk = self.best.plan.schedule.len().div_ceil(2);
         while chunk > 0 {
@@ -139,7 +139,7 @@ impl<T: FnMut(&Plan)> Search<'_, T> {
     }
 
     /// Halves the duration of each fault.
-    fn shorten(&mut self) -> bool {
+    fn shorten_faults(&mut self) -> bool {
         let mut is_smaller = false;
         for number in 0..self.best.plan.schedule.len() {
             let halve = |planned: &mut Planned| {

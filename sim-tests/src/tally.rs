@@ -126,10 +126,11 @@ impl LogCounter {
             WorkflowEvent::RequestOwned { request, owner, .. } => {
                 let Some(before) = self.owners.insert(*request, *owner) else { return };
                 let record = nodes.get(&before.node);
-                let is_over = record.is_none_or(|record| record.incarnation != before || record.lost);
+                let is_old_owner_gone =
+                    record.is_none_or(|record| record.incarnation != before || record.lost);
                 if before.node != owner.node {
                     self.moved.insert(*request);
-                    if is_over {
+                    if is_old_owner_gone {
                         tally.taken_over += 1;
                     } else {
                         tally.handed_over += 1;

@@ -140,19 +140,19 @@ async fn deliver(client: &mut PipelineClient) {
         .with_body(body.to_string())
         .with(HeaderName::from_static("x-gitlab-token"), &token)
         .with(HeaderName::from_static("x-gitlab-event-uuid"), &client.rng.random::<u64>().to_string());
-    let is_declared = !client.state().triggers.is_empty();
+    let has_triggers = !client.state().triggers.is_empty();
     let responses: Vec<_> =
         [client.send(&call).await, client.send(&call).await].into_iter().flatten().collect();
     let ids: Vec<_> = responses.iter().filter_map(pipelines::created).collect();
     sometimes!("a webhook is delivered twice", ids.len() == 2);
     let oracle = client.shared.calls.oracle();
     // If log time jumps, the cluster may have forgotten the first delivery.
-    let is_repeated = ids.iter().collect::<BTreeSet<_>>().len() > 1 && !oracle.was_clock_off();
-    let is_misjudged = responses.iter().any(|response| {
+    let has_started_twice = ids.iter().collect::<BTreeSet<_>>().len() > 1 && !oracle.was_clock_off();
+    let is_auth_result_wrong = responses.iter().any(|response| {
         let is_authorized = response.status() != StatusCode::UNAUTHORIZED;
         is_authorized != knows_secret
     });
-    if is_repeated || (is_misjudged && is_declared) {
+    if has_started_twice || (is_auth_result_wrong && has_triggers) {
         let found = format!("{call:?} was answered {responses:?}");
         oracle.violated("a delivery starts one request, if its caller knows the secret", found);
     }
@@ -166,12 +166,14 @@ pub(crate) async fn settle(client: &mut PipelineClient) {
         let state = client.state();
         let mut active = state.triggers.iter().filter(|(_, it)| it.next.is_some() && it.paused.is_none());
         let Some((name, trigger)) = active.next() else { return };
-        let waits = matches!(trigger.when, TriggerSource::Cron { overlap: Overlap::Wait, .. })
-            && trigger.running().is_some();
+        let waits_for_previous_run =
+            matches!(trigger.when, TriggerSource::Cron { overlap: Overlap::Wait, .. })
+                && trigger.running().is_some();
+        let has_served_due_times = trigger.next > Some(healed_at);
         if start.elapsed() > SERVED_WITHIN {
             let found = format!("healed at {healed_at}, and {name} is {trigger:?}");
             return client.shared.calls.oracle().violated("a healed cluster serves its schedules", found);
-        } else if waits || trigger.next > Some(healed_at) {
+        } else if waits_for_previous_run || has_served_due_times {
             change(client, name, "pause").await;
         }
         tokio::time::sleep(AGAIN).await;

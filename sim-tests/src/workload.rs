@@ -18,7 +18,7 @@ use http::{Method, Request, Response, StatusCode, header};
 use rand::{RngExt, SeedableRng, rngs::SmallRng};
 use serde::{Deserialize, Serialize};
 
-use self::keys::{Answered, Told};
+use self::keys::{Answered, ComparableResponse};
 use crate::{
     history::{Call, Listed, Operation, Outcome},
     net::{Net, NoResponse, Place},
@@ -113,7 +113,13 @@ impl Workload {
     }
 
     /// A repeated call must get the first response.
-    fn compare(&self, call: &Call, idempotency_key: &str, first: &Told, again: &Told) {
+    fn check_same_answer(
+        &self,
+        call: &Call,
+        idempotency_key: &str,
+        first: &ComparableResponse,
+        again: &ComparableResponse,
+    ) {
         if first != again {
             let found =
                 format!("{call:?} under {idempotency_key} was answered {first:?}, and then {again:?}");
@@ -151,9 +157,9 @@ impl Client {
             tokio::time::sleep(self.rng.random_range(Duration::ZERO..=load.think_max)).await;
             let key = key(self.rng.random_range(0..load.keys));
             match self.rng.random_range(0..40) {
-                0..2 => self.repeat_some().await,
-                2 => self.reuse_some().await,
-                3 => self.race(&key).await,
+                0..2 => self.repeat_earlier_call().await,
+                2 => self.reuse_earlier_key().await,
+                3 => self.race_under_one_key(&key).await,
                 _ => {
                     let call = self.choose();
                     let node = self.workload.net.any(&mut self.rng);
@@ -262,10 +268,10 @@ impl Client {
             let net = &self.workload.net;
             let sent =
                 nodes.into_iter().map(|node| net.http(node, request(key, call, idempotency_key), PATIENCE));
-            let mut known: Option<(Outcome, u64, Told)> = None;
+            let mut known: Option<(Outcome, u64, ComparableResponse)> = None;
             for response in futures::future::join_all(sent).await {
                 let (outcome, index) = match &response {
-                    Ok(response) => self.understand(call, response),
+                    Ok(response) => self.outcome_of(call, response),
                     Err(NoResponse::Refused) => (Outcome::NotDone, 0),
                     Err(NoResponse::Silence) => (Outcome::Unknown, 0),
                 };
@@ -273,10 +279,10 @@ impl Client {
                     (Outcome::Unknown, _) => may_have_happened = true,
                     (Outcome::NotDone, _) | (_, Err(_)) => {}
                     (outcome, Ok(response)) => {
-                        let told = Told::new(&response);
+                        let told = ComparableResponse::new(&response);
                         match (&known, idempotency_key) {
                             (Some((_, _, first_told)), Some(name)) => {
-                                self.workload.compare(call, name, first_told, &told);
+                                self.workload.check_same_answer(call, name, first_told, &told);
                             }
                             _ => known = Some((outcome, index, told)),
                         }
@@ -285,7 +291,7 @@ impl Client {
             }
             if let Some((outcome, index, told)) = known {
                 if outcome != Outcome::KeyReused {
-                    self.keep(at, key, call, sending, told);
+                    self.remember_answer(at, key, call, sending, told);
                 }
                 return (outcome, index);
             }
@@ -295,7 +301,7 @@ impl Client {
     }
 
     /// The outcome that a response shows, and its log index or 0.
-    fn understand(&self, call: &Call, response: &Response<Bytes>) -> (Outcome, u64) {
+    fn outcome_of(&self, call: &Call, response: &Response<Bytes>) -> (Outcome, u64) {
         let number = |name: &str| {
             let text = response.headers().get(name).and_then(|value| value.to_str().ok());
             text.and_then(|text| text.trim_matches('"').parse::<u64>().ok())

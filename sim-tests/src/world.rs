@@ -210,7 +210,7 @@ impl World {
         let start = trace.started_at();
         let founders: Vec<_> = (1..=ground.nodes)
             .map(|node| {
-                let newest = ground.versions.first_program(node, ground.nodes);
+                let newest = ground.versions.initial_version_of(node, ground.nodes);
                 (node, Machine::new(&mut rng, start, address_of_founder(node), newest))
             })
             .collect();
@@ -252,7 +252,7 @@ impl World {
             peace: Rc::default(),
         };
         spawn_local(net.run());
-        spawn_local(world.clone().bury());
+        spawn_local(world.clone().reap_crashed_nodes());
         world
     }
 
@@ -275,12 +275,12 @@ impl World {
 
     /// A machine with an empty disk, which belongs to no cluster yet.
     pub(crate) fn new_machine(&self) -> Arc<Machine> {
-        self.new_machine_knowing(self.ground.versions.last_of_servers())
+        self.new_machine_knowing(self.ground.versions.final_server_version())
     }
 
     /// The same with the binary of a worker.
     pub(crate) fn new_worker_machine(&self) -> Arc<Machine> {
-        self.new_machine_knowing(self.ground.versions.of_workers())
+        self.new_machine_knowing(self.ground.versions.worker_version())
     }
 
     fn new_machine_knowing(&self, newest: u32) -> Arc<Machine> {

@@ -45,7 +45,7 @@ impl Connections {
     }
 
     /// Whether calls fail at once, because the last connection has just broken.
-    fn pauses(&self, link: (Place, Place, Channel)) -> bool {
+    fn is_in_redial_backoff(&self, link: (Place, Place, Channel)) -> bool {
         let redials_at = self.0.get(&link).and_then(|connection| connection.redials_at);
         redials_at.is_some_and(|at| Instant::now() < at)
     }
@@ -66,7 +66,7 @@ impl Transport for NodeTransport {
         request: PeerRequest,
         deadline: Duration,
     ) -> BoxFuture<'static, Result<PeerReply, PeerError>> {
-        self.exchange(to, Found::ById, channel, request, deadline)
+        self.exchange(to, AddressSource::ById, channel, request, deadline)
     }
 
     fn members_at(&self, address: &str) -> BoxFuture<'static, Result<Vec<KnownPeer>, SeedError>> {
@@ -77,8 +77,13 @@ impl Transport for NodeTransport {
         };
         let to = NodeId(listener);
         let address = address.to_owned();
-        let asked =
-            self.exchange(to, Found::ByAddress, Channel::Heartbeat, PeerRequest::Members, MEMBERS_WITHIN);
+        let asked = self.exchange(
+            to,
+            AddressSource::ByAddress,
+            Channel::Heartbeat,
+            PeerRequest::Members,
+            MEMBERS_WITHIN,
+        );
         Box::pin(async move {
             match asked.await {
                 Ok(PeerReply::Members(members)) => Ok(members),
@@ -111,7 +116,7 @@ impl Transport for BeforeServing {
     ) -> BoxFuture<'static, Result<PeerReply, PeerError>> {
         let NodeTransport { net, node, incarnation_no } = &self.transport;
         let greeted = net.greet_early(*node, *incarnation_no, to.0, &*self.this);
-        let asked = self.transport.exchange(to, Found::ByAddress, channel, request, deadline);
+        let asked = self.transport.exchange(to, AddressSource::ByAddress, channel, request, deadline);
         Box::pin(async move {
             match greeted {
                 Ok(()) => asked.await,
@@ -127,7 +132,7 @@ impl Transport for BeforeServing {
 
 /// The way in which a node finds another one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Found {
+enum AddressSource {
     /// At the address that it knows for this id.
     ById,
     /// At an address that an operator has named.
@@ -139,7 +144,7 @@ impl NodeTransport {
     fn exchange(
         &self,
         to: NodeId,
-        found: Found,
+        source: AddressSource,
         channel: Channel,
         request: PeerRequest,
         deadline: Duration,
@@ -156,13 +161,13 @@ impl NodeTransport {
             let call = {
                 let inner = &mut *net.lock();
                 let is_alive = inner.incarnation_of(from) == Some(from_incarnation);
-                let dialled = if is_alive { Some(inner.dial(from, to.0, found, channel)) } else { None };
+                let dialled = if is_alive { Some(inner.dial(from, to.0, source, channel)) } else { None };
                 if let Some(Dialled::Failed(reason)) = dialled {
                     return Err(PeerError::Unreachable { node: to, reason: reason.into() });
                 }
                 let waiting = PeerWaiting { from, to: to.0, channel, answer, moves_until: None };
                 let call = inner.expect(Waiting::Peer(waiting));
-                if inner.waiting_for(from, to.0) > WAITING_MAX {
+                if inner.count_waiting_calls(from, to.0) > WAITING_MAX {
                     let found = format!("{WAITING_MAX} calls of node {from} wait for node {to} already");
                     net.oracle.violated("calls that wait for a peer are bounded", found);
                 }
@@ -182,7 +187,7 @@ impl NodeTransport {
                     }
                     Some(Dialled::Nobody) => inner.nobody_listens(from, to.0, call),
                     Some(Dialled::Strange(stranger)) => {
-                        if let Err(found) = inner.meets(from, to.0, stranger) {
+                        if let Err(found) = inner.check_stranger_is_refused(from, to.0, stranger) {
                             net.oracle.violated("a hello refuses who was not dialled", found);
                         }
                         inner.refuse(from, to.0, call);
@@ -192,7 +197,7 @@ impl NodeTransport {
                 call
             };
             net.posted.notify_one();
-            let _waiting = Expected { net: &net, call };
+            let _remove_on_drop = Expected { net: &net, call };
             if let Some(Ok(reply)) = progress::timeout(deadline, || net.lock().moves_until(call), reply).await
             {
                 return reply;
@@ -216,9 +221,9 @@ enum Dialled {
 
 impl Inner {
     /// Dials a node. May also schedule a break of the new connection.
-    fn dial(&mut self, from: Place, to: Place, found: Found, channel: Channel) -> Dialled {
+    fn dial(&mut self, from: Place, to: Place, source: AddressSource, channel: Channel) -> Dialled {
         let link = (from, to, channel);
-        if self.connections.pauses(link) {
+        if self.connections.is_in_redial_backoff(link) {
             return Dialled::Failed("the last connection has only just broken");
         }
         if let Some(stranger) = self.post.rules.stranger(from, to) {
@@ -227,7 +232,7 @@ impl Inner {
         if self.post.is_backed_up(from, to) {
             return Dialled::Failed("too many bytes wait to be sent");
         }
-        if found == Found::ById && !self.are_introduced(from, to) {
+        if source == AddressSource::ById && !self.are_introduced(from, to) {
             match self.at_known_address(from, to) {
                 Err(reason) => return Dialled::Failed(reason),
                 Ok(None) => return Dialled::Nobody,
@@ -263,14 +268,19 @@ impl Inner {
         }
         let pause = Duration::from_millis(self.post.rng.random_range(REDIAL_MS.0..=REDIAL_MS.1));
         *connection = Connection { number: connection.number + 1, redials_at: Some(Instant::now() + pause) };
-        for PeerWaiting { to, answer, .. } in self.stop_waiting(link) {
+        for PeerWaiting { to, answer, .. } in self.take_calls_on_connection(link) {
             let node = NodeId(to);
             let _ = answer.send(Err(PeerError::NoAnswer { node, reason: "the connection broke".into() }));
         }
     }
 
     /// Checks that the hello fails when another node responds at the address of `dialled`.
-    fn meets(&self, from: Place, dialled: Place, stranger: Stranger) -> Result<(), String> {
+    fn check_stranger_is_refused(
+        &self,
+        from: Place,
+        dialled: Place,
+        stranger: Stranger,
+    ) -> Result<(), String> {
         // A node that does not serve yet has no services that could check the hello.
         let Some(caller) = self.party(from) else { return Ok(()) };
         let (theirs, admission) = match stranger {
@@ -282,7 +292,10 @@ impl Inner {
                 let mine = caller.introduction(caller.is_plain_with(&caller));
                 // A node without a cluster cannot tell the difference.
                 let Some(cluster) = mine.identity.cluster else { return Ok(()) };
-                (foreigner(NodeId(dialled), cluster, &mine, self.endpoint(dialled)), Ok(()))
+                (
+                    introduction_from_other_cluster(NodeId(dialled), cluster, &mine, self.endpoint(dialled)),
+                    Ok(()),
+                )
             }
         };
         if admission.is_ok()
@@ -298,11 +311,11 @@ impl Inner {
 
 /// A node with the same id in another cluster. It even has the key and the address of the node that was
 /// dialled, as if its machine had moved to another cluster.
-fn foreigner(
+fn introduction_from_other_cluster(
     node: NodeId,
     own_cluster: ClusterId,
     mine: &Introduction,
-    like: Option<&Endpoint>,
+    dialled_endpoint: Option<&Endpoint>,
 ) -> Introduction {
     let identity = PeerIdentity {
         cluster: Some(ClusterId(!own_cluster.0)),
@@ -311,11 +324,11 @@ fn foreigner(
         incarnation: Incarnation { node, boot: 1, nonce: !mine.identity.incarnation.nonce },
         cluster_version: mine.identity.cluster_version,
     };
-    let like = if mine.key.is_some() { like } else { None };
+    let dialled_endpoint = if mine.key.is_some() { dialled_endpoint } else { None };
     Introduction {
         identity,
-        key: like.map(|like| like.key),
+        key: dialled_endpoint.map(|endpoint| endpoint.key),
         newest: mine.newest,
-        address: like.map(|like| Arc::clone(&like.address)),
+        address: dialled_endpoint.map(|endpoint| Arc::clone(&endpoint.address)),
     }
 }

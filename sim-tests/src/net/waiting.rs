@@ -55,7 +55,7 @@ impl Inner {
     }
 
     /// The number of calls of one node that wait for another.
-    pub(super) fn waiting_for(&self, from: Place, to: Place) -> usize {
+    pub(super) fn count_waiting_calls(&self, from: Place, to: Place) -> usize {
         self.waiting_peers.get(&(from, to)).copied().unwrap_or(0)
     }
 
@@ -78,7 +78,7 @@ impl Inner {
     }
 
     /// Removes all calls that wait on a connection.
-    pub(super) fn stop_waiting(&mut self, link: (Place, Place, Channel)) -> Vec<PeerWaiting> {
+    pub(super) fn take_calls_on_connection(&mut self, link: (Place, Place, Channel)) -> Vec<PeerWaiting> {
         let is_on = |waiting: &Waiting| match waiting {
             Waiting::Peer(PeerWaiting { from, to, channel, .. }) => (*from, *to, *channel) == link,
             Waiting::Client(_) => false,

@@ -16,7 +16,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// The longest pause of a slow browser.
 const PAUSE_MAX: Duration = Duration::from_secs(3);
 /// Pages that show only the state, so that two browsers can compare them.
-const OF_STATE: [&str; 2] = [VARIABLES, "/ui/specs"];
+const STATE_ONLY_PAGES: [&str; 2] = [VARIABLES, "/ui/specs"];
 const VARIABLES: &str = "/ui/variables";
 /// The other pages that need no id.
 const OTHERS: [&str; 6] =
@@ -46,8 +46,8 @@ impl Browser {
     pub(crate) async fn run(mut self) {
         loop {
             sleep(self.rng.random_range(Duration::ZERO..=self.think_max)).await;
-            let node = self.shared.choose(&mut self.rng);
-            let path = self.choose();
+            let node = self.shared.choose_node(&mut self.rng);
+            let path = self.choose_path();
             if let Some((index, document)) = self.shared.document(node, &path).await {
                 self.check_page(&path, index, &document);
                 let shown = Shown::of(&document).unwrap_or_default();
@@ -57,10 +57,10 @@ impl Browser {
     }
 
     /// The address of the next page.
-    fn choose(&mut self) -> String {
-        let of_state = *OF_STATE.choose(&mut self.rng).expect("there are some");
-        if self.shared.stays() || self.rng.random_bool(0.5) {
-            return of_state.to_owned();
+    fn choose_path(&mut self) -> String {
+        let state_only_page = *STATE_ONLY_PAGES.choose(&mut self.rng).expect("there are some");
+        if self.shared.keep_pages_open() || self.rng.random_bool(0.5) {
+            return state_only_page.to_owned();
         }
         let state = self.shared.oracle.committed_state();
         match state.requests.newest_first().next() {
@@ -93,14 +93,16 @@ impl Browser {
         let request = Request::get(address).body(Bytes::new()).expect("its parts are legal");
         match self.shared.net.open(open.node, request, PATIENCE).await {
             Ok(Opened::GoesOn(head, pieces)) if head.status() == StatusCode::OK => {
-                self.note(Some(&open));
+                self.set_open_page(Some(&open));
                 self.read(&mut open, pieces).await;
-                self.note(None);
+                self.set_open_page(None);
             }
-            Ok(Opened::GoesOn(head, _)) => self.odd(&open, &format!("a stream with {}", head.status())),
+            Ok(Opened::GoesOn(head, _)) => {
+                self.report_unexpected(&open, &format!("a stream with {}", head.status()));
+            }
             Ok(Opened::Whole(response)) => match response.status() {
                 StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS => {}
-                status => self.odd(&open, &format!("{status} {:?}", response.body())),
+                status => self.report_unexpected(&open, &format!("{status} {:?}", response.body())),
             },
             Err(_) => {}
         }
@@ -111,17 +113,17 @@ impl Browser {
         let leaves_at = Instant::now() + self.rng.random_range(Duration::ZERO..=self.stay_max);
         let mut rest = String::new();
         loop {
-            let is_of_state = OF_STATE.contains(&&*open.path);
-            if self.shared.stays() && !is_of_state {
+            let shows_only_state = STATE_ONLY_PAGES.contains(&&*open.path);
+            if self.shared.keep_pages_open() && !shows_only_state {
                 return;
             }
             let silent_at = Instant::now() + SILENCE_MAX;
-            let until = if self.shared.stays() { silent_at } else { silent_at.min(leaves_at) };
+            let until = if self.shared.keep_pages_open() { silent_at } else { silent_at.min(leaves_at) };
             let Ok(item) = timeout_at(until, pieces.next()).await else { return };
             match item {
                 Item::Piece(piece) => rest.push_str(&String::from_utf8_lossy(&piece)),
                 Item::Broken => return,
-                Item::End => return self.odd(open, "a stream that has come to its end"),
+                Item::End => return self.report_unexpected(open, "a stream that has come to its end"),
             }
             while let Some((line, later)) = rest.split_once('\n') {
                 if !line.is_empty() {
@@ -134,20 +136,20 @@ impl Browser {
                 rest = later.to_owned();
             }
             open.heard_at = Instant::now();
-            self.note(Some(open));
-            if self.is_slow && !self.shared.stays() {
+            self.set_open_page(Some(open));
+            if self.is_slow && !self.shared.keep_pages_open() {
                 sleep(self.rng.random_range(Duration::ZERO..=PAUSE_MAX)).await;
             }
         }
     }
 
     /// Notes the page that this browser follows.
-    fn note(&self, open: Option<&Open>) {
+    fn set_open_page(&self, open: Option<&Open>) {
         self.shared.open.borrow_mut()[self.number] = open.cloned();
     }
 
     /// Reports a response that the script of the pages does not expect.
-    fn odd(&self, open: &Open, what: &str) {
+    fn report_unexpected(&self, open: &Open, what: &str) {
         let found = format!("browser {} got {what} for {} of node {}", self.number, open.path, open.node);
         self.shared.oracle.violated("open pages are followed as the script expects", found);
     }

@@ -140,7 +140,7 @@ impl Browsers {
         let document = self.document(open.node, &open.path).await;
         let Some(newest) = document.and_then(|(_, html)| Shown::of(&html)) else { return false };
         let is_current = newest.version == open.shown.version;
-        if is_current && !newest.is_like(&open.shown) {
+        if is_current && !newest.equals_ignoring_times(&open.shown) {
             let found = format!("{open:?} is not {newest:?}");
             self.oracle.violated("the changes of a page lead to its newest version", found);
         }
@@ -156,7 +156,7 @@ impl Browsers {
         if has_work || state.nodes.len() <= 1 {
             return;
         }
-        self.steer(node, "drain").await;
+        self.change_drain(node, "drain").await;
         let has_open_pages = || self.open.borrow().iter().flatten().any(|open| open.node == node);
         let deadline = Instant::now() + ENDED_WITHIN;
         while has_open_pages() && Instant::now() < deadline {
@@ -165,11 +165,11 @@ impl Browsers {
         if has_open_pages() {
             self.oracle.violated("the open pages of a drained node end", format!("node {node}"));
         }
-        self.steer(node, "undrain").await;
+        self.change_drain(node, "undrain").await;
     }
 
     /// Drains or undrains a node. Repeating it does no harm.
-    async fn steer(&self, node: Place, verb: &str) {
+    async fn change_drain(&self, node: Place, verb: &str) {
         let path = format!("/cluster/v1/nodes/{node}/{verb}");
         let deadline = Instant::now() + ENDED_WITHIN;
         loop {
@@ -204,12 +204,12 @@ impl Browsers {
         }
     }
 
-    fn choose(&self, rng: &mut SmallRng) -> Place {
+    fn choose_node(&self, rng: &mut SmallRng) -> Place {
         let chosen = self.nodes.borrow().as_ref().map(|nodes| *nodes.choose(rng).expect("some node serves"));
         chosen.unwrap_or_else(|| self.net.any(rng))
     }
 
-    fn stays(&self) -> bool {
+    fn keep_pages_open(&self) -> bool {
         *self.stay.borrow()
     }
 }

@@ -13,7 +13,7 @@ pub(super) struct Shown {
     content: String,
 }
 
-/// The places of an element in a string.
+/// The byte offsets of an element in a string.
 #[derive(Debug, PartialEq, Eq)]
 struct Element {
     /// Of its first character.
@@ -82,7 +82,7 @@ impl Shown {
     }
 
     /// Whether two browsers show the same. Times may differ, because each browser counts them by itself.
-    pub(super) fn is_like(&self, other: &Self) -> bool {
+    pub(super) fn equals_ignoring_times(&self, other: &Self) -> bool {
         without_times(&self.content) == without_times(&other.content)
     }
 }
@@ -90,7 +90,8 @@ impl Shown {
 impl Element {
     /// The element with this id.
     fn find(html: &str, id: &str) -> Option<Self> {
-        let start = html[..html.find(&format!(" id=\"{id}\""))?].rfind('<')?;
+        let id_attribute = html.find(&format!(" id=\"{id}\""))?;
+        let start = html[..id_attribute].rfind('<')?;
         let name = html[start + 1..].split([' ', '>']).next()?;
         let content = start + html[start..].find('>')? + 1;
         let opens = format!("<{name}");
@@ -161,7 +162,7 @@ mod tests {
     fn counted_times_make_no_difference() {
         let at =
             |text: &str| Shown { content: format!("a <time x=\"1\">{text}</time> b"), ..Shown::default() };
-        assert!(at("1 s").is_like(&at("2 s")));
-        assert!(!at("1 s").is_like(&Shown { content: "a".to_owned(), ..Shown::default() }));
+        assert!(at("1 s").equals_ignoring_times(&at("2 s")));
+        assert!(!at("1 s").equals_ignoring_times(&Shown { content: "a".to_owned(), ..Shown::default() }));
     }
 }

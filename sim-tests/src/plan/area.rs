@@ -113,31 +113,35 @@ impl Area {
 
     /// Generates a plan of this area, also from a seed of another one.
     pub fn plan(self, seed: u64) -> Plan {
-        let about = |moment| narrow::draw(seed, moment);
+        let narrow_plan = |moment| narrow::draw(seed, moment);
         let with_pipelines = |focus| aimed::add(workers::add(pipelines::draw(seed, focus)));
         let scenario = scenario::NAMES[position(seed) % scenario::NAMES.len()];
         match self {
             Self::Mixed => aimed::add(workers::add(swarm::draw(seed))),
-            Self::Claims => about(Moment::Claim),
-            Self::Leases => about(Moment::Lease),
-            Self::Approvals => about(Moment::Decision),
-            Self::Takeovers => aimed::add(about(Moment::Takeover)),
-            Self::Snapshots => about(Moment::Snapshot),
-            Self::Flushes => about(if seed.is_multiple_of(2) { Moment::Truncation } else { Moment::Install }),
-            Self::Reads if position(seed).is_multiple_of(2) => narrow::with_learners(about(Moment::Read)),
-            Self::Reads => about(Moment::Read),
-            Self::Drains => aimed::add(about(Moment::Drain)),
-            Self::Pauses => about(Moment::Pause),
-            Self::Clocks => about(Moment::Clock),
-            Self::Budget => narrow::with_little_memory(about(Moment::Snapshot)),
-            Self::Access => narrow::with_tokens(about(Moment::Read)),
-            Self::Members => about(Moment::Members),
-            Self::Votes => about(Moment::Silence),
-            Self::Growth => about(Moment::Growth),
-            Self::Versions => about(Moment::Versions),
-            Self::Backups => about(Moment::Backups),
-            Self::Restarts => aimed::add(about(Moment::Restarts)),
-            Self::Updates => aimed::add(about(Moment::Updates)),
+            Self::Claims => narrow_plan(Moment::Claim),
+            Self::Leases => narrow_plan(Moment::Lease),
+            Self::Approvals => narrow_plan(Moment::Decision),
+            Self::Takeovers => aimed::add(narrow_plan(Moment::Takeover)),
+            Self::Snapshots => narrow_plan(Moment::Snapshot),
+            Self::Flushes => {
+                narrow_plan(if seed.is_multiple_of(2) { Moment::Truncation } else { Moment::Install })
+            }
+            Self::Reads if position(seed).is_multiple_of(2) => {
+                narrow::with_learners(narrow_plan(Moment::Read))
+            }
+            Self::Reads => narrow_plan(Moment::Read),
+            Self::Drains => aimed::add(narrow_plan(Moment::Drain)),
+            Self::Pauses => narrow_plan(Moment::Pause),
+            Self::Clocks => narrow_plan(Moment::Clock),
+            Self::Budget => narrow::with_little_memory(narrow_plan(Moment::Snapshot)),
+            Self::Access => narrow::with_tokens(narrow_plan(Moment::Read)),
+            Self::Members => narrow_plan(Moment::Members),
+            Self::Votes => narrow_plan(Moment::Silence),
+            Self::Growth => narrow_plan(Moment::Growth),
+            Self::Versions => narrow_plan(Moment::Versions),
+            Self::Backups => narrow_plan(Moment::Backups),
+            Self::Restarts => aimed::add(narrow_plan(Moment::Restarts)),
+            Self::Updates => aimed::add(narrow_plan(Moment::Updates)),
             Self::Steps => with_pipelines(Kind::Steps),
             Self::Locks => with_pipelines(Kind::Locks),
             Self::Secrets => with_pipelines(Kind::Secrets),

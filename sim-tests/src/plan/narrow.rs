@@ -116,8 +116,8 @@ pub(super) fn draw(seed: u64, moment: Moment) -> Plan {
 }
 
 /// Gives the nodes so little memory that their state gets full. They count its size again after each start and each
-/// snapshot. Only the clients of variables know the refusal of a full state, and few of them keep the idempotency
-/// keys within their share.
+/// snapshot. Only the clients of variables can handle the error of a full state, so there are no clients of requests.
+/// A single slow client keeps the idempotency keys within their share of the memory.
 pub(super) fn with_little_memory(plan: Plan) -> Plan {
     Plan {
         budget: BudgetLoad { kib: Some(512) },
@@ -276,14 +276,14 @@ fn lrps(moment: Moment) -> LrpLoad {
 fn restarts(seed: u64, moment: Moment) -> RestartLoad {
     match moment {
         Moment::Restarts => {
-            let services = if seed.is_multiple_of(3) { seed } else { u64::MAX };
+            let services = if seed.is_multiple_of(3) { seed } else { RestartLoad::ALL_NODES };
             RestartLoad { services, operators: 1, think_max: Duration::from_secs(4) }
         }
         // Only a guardian service keeps an instance that the cluster has replaced.
         Moment::Volumes if !seed.is_multiple_of(4) => {
-            RestartLoad { services: u64::MAX, ..RestartLoad::default() }
+            RestartLoad { services: RestartLoad::ALL_NODES, ..RestartLoad::default() }
         }
-        _ => RestartLoad::draw(seed).at_rest(),
+        _ => RestartLoad::draw(seed).without_operators(),
     }
 }
 

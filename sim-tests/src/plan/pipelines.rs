@@ -33,7 +33,7 @@ pub(super) fn draw(seed: u64, focus: Kind) -> Plan {
     let safety = if pipelines.triggers > 1 { trigger_load::SAFETY } else { safety };
     // Steps survive only with a guardian service, which every installed node has.
     if focus == Kind::Steps && !seed.is_multiple_of(4) {
-        plan.restarts.services = u64::MAX;
+        plan.restarts.services = RestartLoad::ALL_NODES;
     }
     let swarm = Swarm { seed: rng.random(), time: safety, nodes: plan.nodes, timing: plan.timing.clone() };
     let mut schedule = Vec::new();
@@ -60,7 +60,8 @@ pub(super) fn draw(seed: u64, focus: Kind) -> Plan {
     let auth = AuthLoad { clients: rng.random_ratio(1, 3).into(), think_max: Duration::from_secs(1) };
     // Steps have to survive the restarts of an operator.
     let has_operator = is_narrow && !schedule.is_empty() && rng.random_bool(0.4);
-    let restarts = RestartLoad { services: u64::MAX, operators: 1, think_max: Duration::from_secs(8) };
+    let restarts =
+        RestartLoad { services: RestartLoad::ALL_NODES, operators: 1, think_max: Duration::from_secs(8) };
     Plan {
         restarts: if has_operator { restarts } else { plan.restarts },
         // A node with an old binary may not belong to the healed majority.

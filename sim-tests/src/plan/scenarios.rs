@@ -34,7 +34,7 @@ pub(super) fn exact(seed: u64, name: &str) -> Plan {
         load: Load { clients: 0, ..plan.load },
         requests: RequestLoad { clients: 0, slots: 16, ..plan.requests },
         lrps: LrpLoad { cells, ..LrpLoad::default() },
-        restarts: RestartLoad { services: u64::MAX, ..RestartLoad::default() },
+        restarts: RestartLoad { services: RestartLoad::ALL_NODES, ..RestartLoad::default() },
         volumes: VolumeLoad { are_images_uneven: true, ..VolumeLoad::default() },
         workers: WorkerLoad { machines: 3, ..WorkerLoad::default() },
         ..plan

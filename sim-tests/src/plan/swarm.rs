@@ -81,9 +81,9 @@ pub(super) fn draw(seed: u64) -> Plan {
     let swarm = Swarm { seed: rng.random(), time: safety, nodes, timing: timing.clone() };
     let mut schedule = if is_faultless { Vec::new() } else { faults::schedule(&swarm) };
     let specs = SpecLoad::draw(seed ^ SPECS);
-    let is_changing = nodes > 1 && !is_faultless;
-    let members = if is_changing { MembersLoad::draw(seed ^ MEMBERS) } else { MembersLoad::default() };
-    let versions = match is_changing && !members.is_on() {
+    let may_have_operators = nodes > 1 && !is_faultless;
+    let members = if may_have_operators { MembersLoad::draw(seed ^ MEMBERS) } else { MembersLoad::default() };
+    let versions = match may_have_operators && !members.is_on() {
         true => VersionsLoad::draw(seed ^ VERSIONS, nodes),
         false => VersionsLoad::default(),
     };
@@ -100,7 +100,7 @@ pub(super) fn draw(seed: u64) -> Plan {
     }
     Plan {
         seed,
-        // A cluster that changes grows by itself.
+        // If the members change, the cluster begins small, because its operators add nodes.
         nodes: if members.is_on() { nodes.min(3) } else { nodes },
         safety,
         // A cluster that changes may have another majority when the simulator heals it.
@@ -116,7 +116,7 @@ pub(super) fn draw(seed: u64) -> Plan {
         specs,
         members,
         versions,
-        restarts: if is_changing { restarts } else { restarts.at_rest() },
+        restarts: if may_have_operators { restarts } else { restarts.without_operators() },
         backups,
         pages: PagesLoad::draw(seed ^ PAGES),
         budget: BudgetLoad::default(),

@@ -43,7 +43,7 @@ impl RequestClient {
     }
 
     /// Whether the response says that a request does not exist, and some were deleted.
-    pub(super) fn has_trimmed(&self, response: &Response<Bytes>) -> bool {
+    pub(super) fn may_be_trimmed(&self, response: &Response<Bytes>) -> bool {
         response.status() == StatusCode::NOT_FOUND
             && self.requests.oracle.with_lifetimes(Lifetimes::any_trimmed)
     }
@@ -79,14 +79,15 @@ impl RequestClient {
             let answer = if key.is_some() && self.rng.random_bool(TWICE_ODDS) {
                 let other = self.requests.net.any(&mut self.rng);
                 let both = join(self.attempt(node, sent()), self.attempt(other, sent())).await;
-                self.same(both)
+                self.merge_duplicate_answers(both)
             } else {
                 self.attempt(node, sent()).await
             };
             match answer {
                 Answer::Unknown => may_have_happened = true,
                 Answer::NotDone => {}
-                // A clock that leaps makes the cluster forget the key. The first copy then causes this conflict.
+                // If log time jumps, the cluster forgets the idempotency key. It then executes the repeat as a new
+                // call, which conflicts with the effect of an earlier attempt.
                 Answer::Response(response)
                     if may_have_happened
                         && response.status() == StatusCode::CONFLICT
@@ -109,13 +110,13 @@ impl RequestClient {
     }
 
     /// The common response to two copies of one call. They must not have started two requests.
-    fn same(&self, both: (Answer, Answer)) -> Answer {
+    fn merge_duplicate_answers(&self, both: (Answer, Answer)) -> Answer {
         match both {
             (Answer::Response(one), Answer::Response(other)) => {
                 sometimes!("a call through two nodes at once is answered by both");
-                let id = |response| self.read::<serde_json::Value>(response)?.get("id").cloned();
+                let id = |response| self.parse_body::<serde_json::Value>(response)?.get("id").cloned();
                 // The request may have been deleted between the two responses.
-                let is_gone = self.has_trimmed(&one) || self.has_trimmed(&other);
+                let is_gone = self.may_be_trimmed(&one) || self.may_be_trimmed(&other);
                 let differ = || one.status() != other.status() || id(&one) != id(&other);
                 if !is_gone && differ() {
                     let found = format!(
@@ -154,25 +155,25 @@ impl RequestClient {
     }
 
     /// Parses the body of a 200 response. Any other response is a violation, and returns `None`.
-    pub(super) fn understood<T: DeserializeOwned>(
+    pub(super) fn parse_or_report<T: DeserializeOwned>(
         &self,
         what: &str,
         response: &Response<Bytes>,
     ) -> Option<T> {
         if response.status() == StatusCode::OK
-            && let Some(read) = self.read(response)
+            && let Some(read) = self.parse_body(response)
         {
             return Some(read);
         }
-        self.misunderstood(what, response);
+        self.report_unexpected(what, response);
         None
     }
 
-    pub(super) fn read<T: DeserializeOwned>(&self, response: &Response<Bytes>) -> Option<T> {
+    pub(super) fn parse_body<T: DeserializeOwned>(&self, response: &Response<Bytes>) -> Option<T> {
         serde_json::from_slice(response.body()).ok()
     }
 
-    pub(super) fn misunderstood(&self, what: &str, response: &Response<Bytes>) {
+    pub(super) fn report_unexpected(&self, what: &str, response: &Response<Bytes>) {
         let found = format!("{what} was answered {} {:?}", response.status(), response.body());
         self.requests.oracle.violated("every answer is one that a client can act on", found);
     }
@@ -188,7 +189,7 @@ pub(super) enum Answer {
 }
 
 /// Whether the node gave up a start, because other specs became current each time that it built the request.
-pub(super) fn are_specs_new(response: &Response<Bytes>) -> bool {
+pub(super) fn is_specs_conflict(response: &Response<Bytes>) -> bool {
     let says = |words: &[u8]| response.body().windows(words.len()).any(|part| part == words);
     response.status() == StatusCode::CONFLICT && says(b"built from other specs")
 }

@@ -165,11 +165,11 @@ impl ControlClient {
                 draw -= weights[kind];
                 kind += 1;
             }
-            match (kind, self.caller.choose()) {
+            match (kind, self.caller.choose_recent()) {
                 (0, _) | (_, None) => self.start().await,
                 (1, Some((place, id))) => self.decide(place, &id).await,
-                (2, Some((_, id))) => self.hold(&id, "pause").await,
-                (3, Some((_, id))) => self.hold(&id, "resume").await,
+                (2, Some((_, id))) => self.pause_or_resume(&id, "pause").await,
+                (3, Some((_, id))) => self.pause_or_resume(&id, "resume").await,
                 (4, _) => self.retry().await,
                 (5, _) => self.dry_run().await,
                 (_, Some(known)) => self.caller.stop(known).await,
@@ -190,7 +190,7 @@ impl ControlClient {
         let runs = rng.random_range(Duration::ZERO..run_max);
         let fails = if rng.random_bool(0.5) { rng.random_range(0..4) } else { 0 };
         let items = (kind == WITH_ITEMS).then(|| self.caller.rng.random_range(2..=ITEMS_MAX));
-        self.caller.ask_for(kind, program, (runs, fails), items).await;
+        self.caller.start_request(kind, program, (runs, fails), items).await;
     }
 
     /// Decides the first waiting approval of a request, if there is one.
@@ -227,7 +227,7 @@ impl ControlClient {
                     Some(false)
                 }
                 _ => {
-                    self.caller.misunderstood("a decision", &response);
+                    self.caller.report_unexpected("a decision", &response);
                     None
                 }
             },
@@ -238,13 +238,13 @@ impl ControlClient {
     }
 
     /// Pauses or resumes a request.
-    async fn hold(&mut self, id: &str, verb: &str) {
+    async fn pause_or_resume(&mut self, id: &str, verb: &str) {
         let answer = self.caller.call(Method::PUT, format!("/cluster/v1/requests/{id}/{verb}"), "").await;
         if let Answer::Response(response) = answer
             && !matches!(response.status(), StatusCode::OK | StatusCode::CONFLICT)
             && !self.caller.is_trimmed(id, &response)
         {
-            self.caller.misunderstood("a pause or its end", &response);
+            self.caller.report_unexpected("a pause or its end", &response);
         }
     }
 
@@ -263,10 +263,10 @@ impl ControlClient {
         let body = json!({ "args": args, "preview": is_preview }).to_string();
         if is_preview {
             if let Answer::Response(response) = self.caller.call(Method::POST, path, &body).await
-                && !(has_args && is_refused(response.status()))
+                && !(has_args && are_args_refused(response.status()))
                 && !self.caller.is_trimmed(&id, &response)
             {
-                self.caller.understood::<RequestPlan>("a look at how to go on", &response);
+                self.caller.parse_or_report::<RequestPlan>("a look at how to go on", &response);
             }
             return;
         }
@@ -276,18 +276,18 @@ impl ControlClient {
             asked.len() - 1
         };
         let start = match self.caller.call(Method::POST, path, &body).await {
-            Answer::Response(response) if has_args && is_refused(response.status()) => Start::NotDone,
+            Answer::Response(response) if has_args && are_args_refused(response.status()) => Start::NotDone,
             // The failed request may be deleted, or the new one, before the response.
-            Answer::Response(response) if self.caller.has_trimmed(&response) => Start::Unknown,
+            Answer::Response(response) if self.caller.may_be_trimmed(&response) => Start::Unknown,
             Answer::Response(response) => {
-                let new = self.caller.read::<RequestDetail>(&response);
+                let new = self.caller.parse_body::<RequestDetail>(&response);
                 match new {
                     Some(new) if response.status() == StatusCode::CREATED => {
                         sometimes!("a retry keeps complete jobs", new.jobs.iter().any(|job| job.kept));
                         Start::Done(new.id)
                     }
                     _ => {
-                        self.caller.misunderstood("a retry", &response);
+                        self.caller.report_unexpected("a retry", &response);
                         Start::Unknown
                     }
                 }
@@ -307,7 +307,7 @@ impl ControlClient {
         let path = "/cluster/v1/requests?dry_run".to_owned();
         let answer = self.caller.call(Method::POST, path, &body.to_string()).await;
         if let Answer::Response(response) = answer {
-            self.caller.understood::<RequestPlan>("a dry run", &response);
+            self.caller.parse_or_report::<RequestPlan>("a dry run", &response);
         }
     }
 
@@ -318,7 +318,7 @@ impl ControlClient {
         if self.caller.is_trimmed(id, &response) {
             return None;
         }
-        let detail: RequestDetail = self.caller.understood("a look at a request", &response)?;
+        let detail: RequestDetail = self.caller.parse_or_report("a look at a request", &response)?;
         let ends = [State::Complete, State::Fail, State::Stopped];
         if let Some(end) = ends.into_iter().find(|end| end.name() == detail.state) {
             self.caller.note_end(place, end);
@@ -329,13 +329,13 @@ impl ControlClient {
     /// The tag and id of one of the newest requests that have failed or were stopped.
     fn choose_failed(&mut self) -> Option<(String, String)> {
         let asked = self.caller.requests.asked.borrow();
-        let failed: Vec<_> = asked.iter().rev().filter_map(Asked::failed).take(super::STORM_MAX).collect();
+        let failed: Vec<_> = asked.iter().rev().filter_map(Asked::failed).take(super::RECENT_MAX).collect();
         let chosen = self.caller.rng.random_range(0..failed.len().max(1));
         failed.get(chosen).map(|(tag, id)| ((*tag).to_owned(), (*id).to_owned()))
     }
 }
 
 /// Whether the retry refuses its args, because no remaining job uses them or the request has no such args.
-fn is_refused(status: StatusCode) -> bool {
+fn are_args_refused(status: StatusCode) -> bool {
     matches!(status, StatusCode::CONFLICT | StatusCode::BAD_REQUEST)
 }

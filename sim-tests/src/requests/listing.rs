@@ -94,7 +94,7 @@ impl Lifetimes {
     }
 
     /// The requests that existed from one index to another.
-    pub(crate) fn there_throughout(&self, first: u64, upto: u64) -> impl Iterator<Item = String> {
+    pub(crate) fn existing_throughout(&self, first: u64, upto: u64) -> impl Iterator<Item = String> {
         let is_there = move |lifetime: &Lifetime| {
             lifetime.stored <= first && lifetime.trimmed.is_none_or(|trimmed| trimmed > upto)
         };
@@ -176,7 +176,7 @@ mod tests {
         );
         assert!(!holds(8, &[(b, "PENDING")]), "it was not yet");
         assert!(holds_upto(9, 8, &[(b, "PENDING")]), "it was while the list was read");
-        let throughout = |first, upto| lifetimes.there_throughout(first, upto).collect::<Vec<_>>();
+        let throughout = |first, upto| lifetimes.existing_throughout(first, upto).collect::<Vec<_>>();
         assert_eq!([throughout(3, 8), throughout(5, 9)], [vec![a.to_owned()], vec![b.to_owned()]]);
     }
 }

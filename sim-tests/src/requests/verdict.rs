@@ -12,7 +12,7 @@ use crate::oracle::Oracle;
 /// Judges all starts, all lists and the remaining rows in the newest view.
 pub(crate) fn check(requests: &Requests, oracle: &Oracle, end: &View) {
     super::archive::check(oracle, end);
-    if let Err(found) = oracle.with_lifetimes(|lifetimes| lifetimes.check(&all(end))) {
+    if let Err(found) = oracle.with_lifetimes(|lifetimes| lifetimes.check(&list_all(end))) {
         oracle.violated("what is left of requests is what was stored and not trimmed", found);
     }
     for listing in &*requests.listings.borrow() {
@@ -23,13 +23,13 @@ pub(crate) fn check(requests: &Requests, oracle: &Oracle, end: &View) {
     control::verdict::check(requests, oracle, end);
     for asked in requests.asked.borrow().iter().filter(|asked| asked.retry_of.is_none()) {
         let stored = oracle.with_lifetimes(|lifetimes| lifetimes.tagged(&asked.tag).to_vec());
-        if let Err(found) = agrees(asked, &stored) {
+        if let Err(found) = check_request_is_stored(asked, &stored) {
             oracle.violated("a request is stored as its client was told, and once", found);
         }
     }
 }
 
-fn agrees(asked: &Asked, stored: &[RequestId]) -> Result<(), String> {
+fn check_request_is_stored(asked: &Asked, stored: &[RequestId]) -> Result<(), String> {
     let holds = match (&asked.start, stored) {
         (Start::Done(told), [id]) => *told == id.to_string(),
         (Start::NotDone, []) | (Start::Unknown, [] | [_]) => true,
@@ -39,7 +39,7 @@ fn agrees(asked: &Asked, stored: &[RequestId]) -> Result<(), String> {
 }
 
 /// All requests in a view.
-fn all(view: &View) -> Listing {
+fn list_all(view: &View) -> Listing {
     let all = archive::requests(view.state(), view, &Filter::default(), Page::default());
     let all = all.expect("what nodes store can be read").into_iter();
     let requests = all.map(|it| (it.id.to_string(), it.state.name().to_owned())).collect();

@@ -32,12 +32,15 @@ pub struct RestartLoad {
 }
 
 impl RestartLoad {
+    /// The value of `services` that gives every node a guardian service.
+    pub(crate) const ALL_NODES: u64 = u64::MAX;
+
     /// Six runs in ten have such guardians, and one in ten has operators.
     pub(crate) fn draw(seed: u64) -> Self {
         let mut rng = SmallRng::seed_from_u64(seed);
         let services = match rng.random_range(0..10) {
             0..4 => 0,
-            4..8 => u64::MAX,
+            4..8 => Self::ALL_NODES,
             _ => rng.random(),
         };
         let operators = u64::from(rng.random_ratio(1, 10));
@@ -48,8 +51,7 @@ impl RestartLoad {
         (self.services >> (node.saturating_sub(1) % 64)) & 1 == 1
     }
 
-    /// The same without operators.
-    pub(crate) fn at_rest(self) -> Self {
+    pub(crate) fn without_operators(self) -> Self {
         Self { operators: 0, ..self }
     }
 }
@@ -59,12 +61,13 @@ pub(crate) async fn operate(world: World, load: RestartLoad, seed: u64) {
     let mut rng = SmallRng::seed_from_u64(seed);
     loop {
         tokio::time::sleep(rng.random_range(Duration::ZERO..=load.think_max)).await;
-        let is_for_all = rng.random_bool(0.3);
-        let nodes = if is_for_all { world.machines.all() } else { vec![world.machines.any(&mut rng)] };
+        let restarts_all_nodes = rng.random_bool(0.3);
+        let nodes =
+            if restarts_all_nodes { world.machines.all() } else { vec![world.machines.any(&mut rng)] };
         for node in nodes {
             let down = Duration::from_millis(rng.random_range(100..2_000));
             let mishap = if rng.random_bool(0.7) { Mishap::None } else { Mishap::draw(&mut rng) };
-            restart_apart(&world, node, Restart { down, mishap, newest: None }).await;
+            restart_uncancellable(&world, node, Restart { down, mishap, newest: None }).await;
             tokio::time::sleep(rng.random_range(Duration::ZERO..NEXT_AFTER_MAX)).await;
         }
     }
@@ -74,11 +77,11 @@ pub(crate) async fn operate(world: World, load: RestartLoad, seed: u64) {
 pub(crate) async fn upgrade(world: &World, node: Place, newest: u32, down: Duration) {
     // An older guardian does not know the form in which the newest one saves its state.
     let mishap = if newest == NEWEST { Mishap::None } else { Mishap::Unreadable };
-    restart_apart(world, node, Restart { down, mishap, newest: Some(newest) }).await;
+    restart_uncancellable(world, node, Restart { down, mishap, newest: Some(newest) }).await;
 }
 
 /// Restarts a node. Completes the restart even if the caller is cancelled.
-async fn restart_apart(world: &World, node: Place, how: Restart) {
+async fn restart_uncancellable(world: &World, node: Place, how: Restart) {
     let world = world.clone();
     let restarted = tokio::task::spawn_local(async move { restart(&world, node, &how).await });
     restarted.await.expect("a restart does not panic");

@@ -19,11 +19,11 @@ use crate::{
 };
 
 /// A mishap waits this long for its moment.
-const WAITS: Duration = Duration::from_secs(5);
-/// The pause between two looks for that moment, which lasts for some milliseconds.
+const MISHAP_WAIT_MAX: Duration = Duration::from_secs(5);
+/// The pause between two polls for that moment, which lasts for some milliseconds.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// Longer than the cluster waits for the cell of a node that has joined again.
-const AWAITED: Duration = Duration::from_secs(11);
+const LONGER_THAN_CELL_WAIT: Duration = Duration::from_secs(11);
 /// The pause before a supervisor starts a killed node again.
 const STARTED_AGAIN_AFTER: Duration = Duration::from_millis(250);
 /// A worker that stops gives up its handover after this time without a server, as a real one does.
@@ -40,9 +40,9 @@ impl Started {
         world.machines.handle(node).map(Self::Server).or_else(|| world.machines.link(node).map(Self::Worker))
     }
 
-    async fn hand_over(self, keeps: bool) {
+    async fn hand_over(self, keeps_instances: bool) {
         match self {
-            Self::Server(handle) => leave::as_server(&handle, keeps).await,
+            Self::Server(handle) => leave::as_server(&handle, keeps_instances).await,
             Self::Worker(link) => {
                 let mut is_connected = link.is_connected();
                 // Ends when a lost connection does not come back in time.
@@ -55,7 +55,7 @@ impl Started {
                         }
                     }
                 };
-                leave::as_worker(&link, keeps, unreachable).await;
+                leave::as_worker(&link, keeps_instances, unreachable).await;
             }
         }
     }
@@ -107,20 +107,20 @@ pub(crate) async fn restart(world: &World, node: Place, how: &Restart) {
     else {
         return;
     };
-    let (before, may_keep) = match &started {
+    let (before, version_allows_keeping) = match &started {
         Started::Server(handle) => (handle.incarnation(), handle.view().state().allows(UPDATES)),
         Started::Worker(link) => (link.incarnation(), true),
     };
-    let keeps = world.has_service(node) && may_keep;
+    let keeps_instances = world.has_service(node) && version_allows_keeping;
     match how.mishap {
         Mishap::Killed => {}
         Mishap::KilledAway => {
             tokio::select! {
-                () = stop(world, node, started, keeps) => {}
+                () = stop(world, node, started, keeps_instances) => {}
                 () = until(|| machines.oracle.committed_state().lrps.is_away(before)) => {}
             }
         }
-        _ => stop(world, node, started, keeps).await,
+        _ => stop(world, node, started, keeps_instances).await,
     }
     if !machines.is_current(node, incarnation_no) {
         return;
@@ -130,19 +130,24 @@ pub(crate) async fn restart(world: &World, node: Place, how: &Restart) {
         Mishap::PowerLoss => machines.strike(node, Loss::Power),
         Mishap::Unreadable => machines.end_units(node),
         Mishap::Killed => {}
-        _ if keeps => {}
+        _ if keeps_instances => {}
         _ => machines.end_units(node),
     }
     if let Some(newest) = how.newest {
         machines.machine(node).set_up(|setup| setup.endpoint.newest = newest);
     }
-    start(world, node, how.down).await;
-    if how.mishap == Mishap::KilledJoined && is_unannounced(world, before).await {
+    start_after(world, node, how.down).await;
+    if how.mishap == Mishap::KilledJoined && await_admitted_without_cell(world, before).await {
         sometimes!("a node is killed before it announces what its guardian has kept");
         machines.strike(node, Loss::Process);
-        // In half of the cases the cluster gives it up meanwhile.
-        let is_long = how.down.as_millis().is_multiple_of(2);
-        start(world, node, if is_long { how.down + AWAITED } else { how.down }).await;
+        // In half of the cases the node stays down until the cluster has stopped waiting for its cell.
+        let outlasts_cell_wait = how.down.as_millis().is_multiple_of(2);
+        start_after(
+            world,
+            node,
+            if outlasts_cell_wait { how.down + LONGER_THAN_CELL_WAIT } else { how.down },
+        )
+        .await;
     }
 }
 
@@ -153,22 +158,23 @@ pub(crate) async fn leave(world: &World, node: Place, down: Duration) {
     else {
         return;
     };
-    stop(world, node, started, false).await;
+    let keeps_instances = false;
+    stop(world, node, started, keeps_instances).await;
     if !machines.is_current(node, incarnation_no) {
         return;
     }
     machines.strike(node, Loss::Process);
     machines.end_units(node);
-    start(world, node, down).await;
+    start_after(world, node, down).await;
 }
 
 /// Makes a node hand over its work, except for the instances that its guardian keeps. Returns when it has
 /// done so, when it has crashed, or when all faults have ended.
-async fn stop(world: &World, node: Place, started: Started, keeps: bool) {
+async fn stop(world: &World, node: Place, started: Started, keeps_instances: bool) {
     let (sender, left) = oneshot::channel();
     let job: Job = Box::new(move || {
         Box::pin(async move {
-            started.hand_over(keeps).await;
+            started.hand_over(keeps_instances).await;
             // After healing, the receiver is gone.
             let _ = sender.send(());
         })
@@ -183,7 +189,7 @@ async fn stop(world: &World, node: Place, started: Started, keeps: bool) {
 
 /// Waits until the cluster has admitted the next incarnation of a node, which has not announced its cell.
 /// Returns whether that happened before all faults have ended.
-async fn is_unannounced(world: &World, before: Incarnation) -> bool {
+async fn await_admitted_without_cell(world: &World, before: Incarnation) -> bool {
     let is_admitted_without_cell = || {
         let state = world.machines.oracle.committed_state();
         let record = state.record(before.node).filter(|record| record.incarnation != before);
@@ -193,11 +199,12 @@ async fn is_unannounced(world: &World, before: Incarnation) -> bool {
         biased;
         () = world.peace() => false,
         () = until(is_admitted_without_cell) => true,
-        () = tokio::time::sleep(WAITS) => false,
+        () = tokio::time::sleep(MISHAP_WAIT_MAX) => false,
     }
 }
 
-async fn start(world: &World, node: Place, down: Duration) {
+/// Boots a node after it was down for this time, or as soon as all faults have ended.
+async fn start_after(world: &World, node: Place, down: Duration) {
     tokio::select! {
         () = tokio::time::sleep(down.max(STARTED_AGAIN_AFTER)) => {}
         () = world.peace() => {}

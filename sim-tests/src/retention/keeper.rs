@@ -24,10 +24,10 @@ pub(crate) async fn keep_few(world: World, load: RetentionLoad) {
             Box::pin(async move {
                 let view = handle.view();
                 let state = view.state();
-                // A request is beyond the run's limit of age now, if it is beyond that of the settings after
-                // this time.
-                let older = load.age.map(|age| state.settings.archive_age_max().saturating_sub(age));
-                let at = state.log_time().after(older.unwrap_or_default());
+                // The trim applies the age limit of the settings. To get the run's shorter limit, it is
+                // evaluated at a time that is ahead by the difference.
+                let ahead = load.age.map(|age| state.settings.archive_age_max().saturating_sub(age));
+                let at = state.log_time().after(ahead.unwrap_or_default());
                 let kept = load.kept.unwrap_or_else(|| state.settings.archive_requests_max());
                 // If the disk fails, the node stops by itself.
                 if let Ok(Some(trim)) = trim_requests_to(state, &view, at, kept) {

@@ -108,15 +108,15 @@ impl Reader {
         while !self.shared.is_closed.get() {
             tokio::time::sleep(self.rng.random_range(Duration::ZERO..=think_max)).await;
             match self.rng.random_range(0..8) {
-                0 => self.set().await,
+                0 => self.change_setting().await,
                 1..3 => self.export().await,
-                _ => self.walk().await,
+                _ => self.read_all_pages().await,
             }
         }
     }
 
     /// Changes one of the settings, to a value that no run reaches.
-    async fn set(&mut self) {
+    async fn change_setting(&mut self) {
         let (name, value) = match self.rng.random() {
             true => ("archive_days", self.rng.random_range(1..=30)),
             false => ("archive_requests_max", self.rng.random_range(1_000..=1_000_000)),
@@ -154,7 +154,7 @@ impl Reader {
 
     /// Reads the list by pages, each through any node. A request that exists all the time must be there, and
     /// none twice.
-    async fn walk(&mut self) {
+    async fn read_all_pages(&mut self) {
         let limit = self.rng.random_range(1..=PAGE_MAX);
         let mut shown: Vec<String> = Vec::new();
         let mut first_index = None;
@@ -183,7 +183,7 @@ impl Reader {
         }
         let first = first_index.expect("a walk that ends has read a page");
         let missed = oracle.with_lifetimes(|lifetimes| {
-            lifetimes.there_throughout(first, upto).find(|id| !seen.contains(id.as_str()))
+            lifetimes.existing_throughout(first, upto).find(|id| !seen.contains(id.as_str()))
         });
         if let Some(missed) = missed {
             let found = format!("{missed} was there from index {first} to {upto}, and shown was {shown:?}");

@@ -19,7 +19,7 @@ const START_TIMEOUT: u64 = 4;
 /// Generates a manifest with a new version.
 pub(super) fn draw(rng: &mut SmallRng, guid: &str, mark: &str, load: &RolloutLoad) -> Value {
     let is_faulty = rng.random_bool(FAULTY_ODDS);
-    let (program, health) = if is_faulty { faulty(rng, mark) } else { sound(rng, mark) };
+    let (program, health) = if is_faulty { faulty_program(rng, mark) } else { good_program(rng, mark) };
     let instances = rng.random_bool(0.5).then(|| rng.random_range(1..=load.instances_max.max(1)));
     let update = json!({
         "order": if rng.random_bool(0.75) { "start-first" } else { "stop-first" },
@@ -45,7 +45,7 @@ pub(super) fn draw(rng: &mut SmallRng, guid: &str, mark: &str, load: &RolloutLoa
 
 /// Generates a manifest with a good version, and rules that such a version always meets.
 pub(super) fn draw_calm(rng: &mut SmallRng, guid: &str, mark: &str, load: &RolloutLoad) -> Value {
-    let (program, health) = sound(rng, mark);
+    let (program, health) = good_program(rng, mark);
     let mut manifest = manifest(guid, mark, rng.random_range(0..=load.memory_mb_max), program, health);
     manifest["instances"] = rng.random_range(1..=load.instances_max.max(1)).into();
     manifest["update"] = json!({
@@ -74,7 +74,7 @@ fn manifest(guid: &str, mark: &str, memory_mb: u32, program: Value, health: Valu
 }
 
 /// The action and the health check, if any, of a program that runs until it is stopped.
-fn sound(rng: &mut SmallRng, mark: &str) -> (Value, Value) {
+fn good_program(rng: &mut SmallRng, mark: &str) -> (Value, Value) {
     if rng.random_bool(0.3) {
         return (run("serve", &[], mark), Value::Null);
     }
@@ -82,7 +82,7 @@ fn sound(rng: &mut SmallRng, mark: &str) -> (Value, Value) {
 }
 
 /// The action and the health check of a program that crashes at once or late, never listens, or stops listening.
-fn faulty(rng: &mut SmallRng, mark: &str) -> (Value, Value) {
+fn faulty_program(rng: &mut SmallRng, mark: &str) -> (Value, Value) {
     let late = rng.random_range(1..CRASHES_WITHIN_MS);
     match rng.random_range(0..5) {
         0 => (run("quits", &[], mark), Value::Null),

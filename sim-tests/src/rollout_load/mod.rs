@@ -155,7 +155,7 @@ impl RolloutClient {
         }
         while !self.shared.is_closed.get() {
             self.think().await;
-            let guid = self.name();
+            let guid = self.random_guid();
             match self.rng.random_range(0..24) {
                 0..8 => self.apply_something(&guid).await,
                 8 => self.change(&guid, "restart", &Value::Null).await,
@@ -193,12 +193,12 @@ impl RolloutClient {
         tokio::time::sleep(pause).await;
     }
 
-    fn name(&mut self) -> String {
+    fn random_guid(&mut self) -> String {
         format!("web-{}", self.rng.random_range(0..self.load.names.max(1)))
     }
 
     /// A string that no other manifest has.
-    fn mark(&mut self) -> String {
+    fn next_mark(&mut self) -> String {
         self.marks += 1;
         format!("v-{}-{}", self.id, self.marks)
     }
@@ -206,7 +206,7 @@ impl RolloutClient {
     /// Applies a manifest, mostly a new one.
     async fn apply_something(&mut self, guid: &str) {
         let is_again = self.rng.random_bool(AGAIN_ODDS);
-        let mark = self.mark();
+        let mark = self.next_mark();
         let manifest = match self.known.get(guid) {
             Some((_, last_manifest)) if is_again => last_manifest.clone(),
             _ => manifests::draw(&mut self.rng, guid, &mark, &self.load),

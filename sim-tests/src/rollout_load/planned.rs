@@ -49,8 +49,8 @@ impl RolloutClient {
             if !state.allows(UPDATES) || state.lrps.cells().count() < nodes {
                 continue;
             }
-            let guid = self.name();
-            let mark = self.mark();
+            let guid = self.random_guid();
+            let mark = self.next_mark();
             let manifest = manifests::draw_calm(&mut self.rng, &guid, &mark, &self.load);
             let Some(plan) = self.plan(&guid, &manifest).await else { continue };
             let Ok(id) = guid.parse::<ProcessGuid>() else { continue };
@@ -60,7 +60,7 @@ impl RolloutClient {
             let end = self.follow(&id, Duration::from_secs(plan.lasts_secs)).await;
             let mut difference = match end {
                 None => Some("it has not ended".to_owned()),
-                Some(end) => differs(&plan, &applied, end, &before, &self.state(), &id),
+                Some(end) => first_difference(&plan, &applied, end, &before, &self.state(), &id),
             };
             let lasted = began.elapsed();
             // The plan has whole seconds.
@@ -137,8 +137,8 @@ fn end(state: &State, guid: &ProcessGuid) -> Option<End> {
     let is_waiting = waits(state, desired);
     let is_complete = state.lrps.rollout(guid.as_str())?.stage == RolloutStage::Complete;
     let has_all = instances(state, guid).len() == desired.instances() as usize;
-    let is_quiet = state.lrps.groups_of(guid).all(|(_, group)| group.records().count() == 1);
-    match (has_all && is_quiet, is_complete, is_waiting) {
+    let has_no_old_copies = state.lrps.groups_of(guid).all(|(_, group)| group.records().count() == 1);
+    match (has_all && has_no_old_copies, is_complete, is_waiting) {
         (true, true, _) => Some(End::Complete),
         (true, _, true) => Some(End::Waits),
         _ => None,
@@ -167,7 +167,7 @@ fn instances(state: &State, guid: &ProcessGuid) -> BTreeMap<u32, InstanceKey> {
 }
 
 /// The first difference between a plan and its update.
-fn differs(
+fn first_difference(
     plan: &LrpPlan,
     applied: &LrpApplied,
     end: End,
@@ -180,7 +180,7 @@ fn differs(
     }
     // With several at once, the places depend on the order in which instances become healthy.
     let rules = state.lrps.rollout(guid.as_str())?.rules;
-    let is_sure = rules.at_once == 1;
+    let is_placement_predictable = rules.at_once == 1;
     let expected = match plan.unplaced {
         Some(_) => End::Unplaced,
         None if plan.waits_for_promotion => End::Waits,
@@ -188,13 +188,13 @@ fn differs(
     };
     if end != expected {
         let is_about_room = [end, expected].contains(&End::Unplaced);
-        if is_about_room && !is_sure {
+        if is_about_room && !is_placement_predictable {
             return None;
         }
         return Some(format!("it came to {end:?}"));
     }
     if let Some(index) = plan.unplaced {
-        if is_sure && !unplaced(state, guid).any(|other| other == index) {
+        if is_placement_predictable && !unplaced(state, guid).any(|other| other == index) {
             return Some(format!("not index {index} finds no cell"));
         }
         return None;
@@ -211,10 +211,11 @@ fn differs(
     // The plan expects a removed index to have ended before the next placement. It may still take room on the planned
     // cell if another index stops its old instance at the same time, or if its stop is delayed for a whole step.
     let mut removed = before.iter().filter(|(index, _)| !after.contains_key(index));
-    let is_late = rules.order == ReplacementOrder::StopFirst || rules.stop_after_ms >= rules.healthy_for_ms;
-    let may_differ = is_late && removed.any(|(_, it)| planned.contains(&name(it)));
+    let may_stop_late =
+        rules.order == ReplacementOrder::StopFirst || rules.stop_after_ms >= rules.healthy_for_ms;
+    let may_differ = may_stop_late && removed.any(|(_, it)| planned.contains(&name(it)));
     let is_expected = cells == planned || may_differ;
-    if is_sure && !before.is_empty() && !is_expected {
+    if is_placement_predictable && !before.is_empty() && !is_expected {
         return Some(format!("it used {cells:?}"));
     }
     None

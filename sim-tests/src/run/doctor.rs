@@ -119,7 +119,8 @@ fn without_filter(state: &State) -> impl Iterator<Item = &ProcessGuid> {
 /// The problems of the cluster that faults have left, and that the doctor must report.
 fn left_by_faults(world: &World, ahead_min: Duration) -> impl Iterator<Item = Problem> {
     let state = world.machines.oracle.committed_state();
-    // Most clocks may have been ahead at once. `log_time_is_true.rs` guards that one wrong clock is not enough.
+    // Log time stays ahead if most clocks were ahead at once. `log_time_is_true.rs` checks that a single wrong clock
+    // cannot move it.
     let true_time = Timestamp(EPOCH_NS).after(world.machines.start.elapsed());
     let is_ahead = state.log_time().since(true_time) >= ahead_min;
     // An instance with a volume of its own has moved away from a lost node.

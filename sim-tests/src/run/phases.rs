@@ -149,7 +149,7 @@ impl Participants<'_> {
                 scenario::Cluster::set_up(world.clone(), Arc::clone(trace), plan.seed, has_faults).await,
             );
         }
-        let nemesis = tokio::task::spawn_local(faults::carry_out(
+        let fault_injector = tokio::task::spawn_local(faults::carry_out(
             world.clone(),
             Arc::clone(trace),
             plan.schedule.clone(),
@@ -160,10 +160,11 @@ impl Participants<'_> {
         if let Some((cluster, name)) = scenario_cluster.zip(plan.scenario.as_ref()) {
             cluster.run(name).await;
         }
-        nemesis.abort();
+        fault_injector.abort();
         drop(operators);
-        // Its faults end only when it is dropped. One that wakes in this instant would outlast the healing.
-        drop(nemesis.await);
+        // The aborted task ends its faults only when it is dropped, so wait for that. Otherwise a fault that wakes in
+        // this instant would outlast the healing.
+        drop(fault_injector.await);
 
         let mut undraining = None;
         if plan.heal == Heal::CoreFirst {
@@ -171,7 +172,7 @@ impl Participants<'_> {
             trace.event(0, "core healed", &core, &[]);
             world.machines.oracle.tell(format!("the faults end for the nodes {core:?}"));
             undraining = Some(tokio::task::spawn_local(faults::keep_undrained(world.clone())));
-            self.demand_progress(&core, 4 * self.elections(), CORE_CHECKER, rng.random()).await;
+            self.check_writes_succeed(&core, 4 * self.election_time(), CORE_CHECKER, rng.random()).await;
         }
         trace.event(0, "healed", &[], &[]);
         world.machines.oracle.tell("all faults end".to_owned());
@@ -192,7 +193,7 @@ impl Participants<'_> {
         for client in clients {
             client.await.expect("clients do not panic");
         }
-        self.demand_progress(&world.serving(), self.elections(), CHECKER, rng.random()).await;
+        self.check_writes_succeed(&world.serving(), self.election_time(), CHECKER, rng.random()).await;
         self.read_everything(&plan.load, rng.random()).await;
         data_load::settle(world).await;
         stack_load::settle(world).await;
@@ -204,7 +205,7 @@ impl Participants<'_> {
         }
         secret_load::settle(world).await;
         settle(world).await;
-        // It would undo the settings of the next two checks.
+        // The clean-up keeps resetting all settings, which would undo the changes of the next two checks.
         drop(cleaning_up);
         log_load::settle(world, plan.seed ^ LOGS).await;
         blob_load::settle(world).await;
@@ -223,7 +224,7 @@ impl Participants<'_> {
         }
         if plan.backups.is_on() && world.machines.oracle.violations().is_empty() {
             let seed = plan.seed ^ NEW_CLUSTERS;
-            self.backups.begin_anew(&plan.backups, seed, &workload.history(), self.elections()).await;
+            self.backups.begin_anew(&plan.backups, seed, &workload.history(), self.election_time()).await;
         }
     }
 
@@ -253,12 +254,12 @@ impl Participants<'_> {
     async fn settle_servers(&self) {
         let Self { plan, world, .. } = self;
         tokio::time::sleep(Duration::from_secs(2)).await;
-        faults::await_repairs(world, self.elections()).await;
+        faults::await_repairs(world, self.election_time()).await;
         if plan.versions.never_upgraded != NeverUpgraded::All {
-            versions_load::settle(world, self.elections()).await;
+            versions_load::settle(world, self.election_time()).await;
         }
         if plan.members.is_on() || plan.has_faulty_scenario() {
-            members_load::settle(world, self.elections()).await;
+            members_load::settle(world, self.election_time()).await;
         }
         if plan.budget.kib.is_some() {
             budget_load::settle(world).await;
@@ -365,16 +366,22 @@ impl Participants<'_> {
         Browsing { browsers, _tasks: tasks }
     }
 
-    /// Five of the longest elections. While other nodes are broken, it may take four times as long. A deaf
-    /// leader gives up only after ten elections, and the next candidate may lack entries.
-    fn elections(&self) -> Duration {
+    /// Five of the longest elections. While other nodes are broken, it may take four times as long. A leader
+    /// that receives nothing steps down only after ten elections, and the next candidate may lack entries.
+    fn election_time(&self) -> Duration {
         5 * self.plan.timing.election_max
     }
 
     /// Writes through each healed node. Each write must succeed in time.
-    async fn demand_progress(&self, healed: &[Place], elections: Duration, as_client: u64, seed: u64) {
+    async fn check_writes_succeed(
+        &self,
+        healed: &[Place],
+        election_time: Duration,
+        as_client: u64,
+        seed: u64,
+    ) {
         let timing = &self.plan.timing;
-        let within = ADMITTED_WITHIN + elections + timing.snapshot_step;
+        let within = ADMITTED_WITHIN + election_time + timing.snapshot_step;
         let machines = &self.world.machines;
         let start = Instant::now();
         // Repeats through other nodes could reach one that is still broken.

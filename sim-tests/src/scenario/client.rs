@@ -73,13 +73,13 @@ impl<'a> Client<'a> {
             ("after", None) => {
                 self.poll(seconds(time)?.saturating_sub(TOLERANCE), seconds(time)? + TOLERANCE, inner).await
             }
-            ("for", _) => self.hold(seconds(time)?, inner).await,
+            ("for", _) => self.check_holds_for(seconds(time)?, inner).await,
             ("started" | "running", _) => self.poll(Duration::ZERO, STARTED_WITHIN, &statement).await,
             _ => self.attempt(&statement).await,
         }
     }
 
-    /// Leaves the cells to the next cases.
+    /// Removes the LRPs of this case, to free the cells for the next cases.
     pub(super) async fn remove_lrps(&self) {
         let world = &self.cluster.world;
         let state = world.machines.oracle.committed_state();
@@ -104,7 +104,7 @@ impl<'a> Client<'a> {
     }
 
     /// Repeats a statement for this time. It must hold each time.
-    async fn hold(&mut self, time: Duration, statement: &str) -> anyhow::Result<()> {
+    async fn check_holds_for(&mut self, time: Duration, statement: &str) -> anyhow::Result<()> {
         ensure!(!time.is_zero(), "`for` needs a time above 0");
         let start = Instant::now();
         while start.elapsed() < time {

@@ -16,23 +16,24 @@ const PATIENCE: Duration = Duration::from_secs(20);
 /// Sends a request, and reads the whole response. A body that is not JSON becomes a string. That of an unfinished
 /// stream ends with `(open)` or `(broken)`.
 pub(super) async fn call(net: &Net, node: Place, request: Request<Bytes>) -> anyhow::Result<Response<Value>> {
-    let response =
-        match net.open(node, request, PATIENCE).await.map_err(|_| anyhow!("node {node} does not respond"))? {
-            Opened::Whole(response) => response.map(Vec::from),
-            Opened::GoesOn(head, mut pieces) => {
-                let mut body = Vec::new();
-                let deadline = Instant::now() + PATIENCE;
-                let end = loop {
-                    match timeout_at(deadline, pieces.next()).await {
-                        Ok(Item::Piece(piece)) => body.extend_from_slice(&piece),
-                        Ok(Item::End) => break "",
-                        Ok(Item::Broken) => break "(broken)",
-                        Err(_) => break "(open)",
-                    }
-                };
-                head.map(|_| [&body, end.as_bytes()].concat())
-            }
-        };
+    let opened =
+        net.open(node, request, PATIENCE).await.map_err(|_| anyhow!("node {node} does not respond"))?;
+    let response = match opened {
+        Opened::Whole(response) => response.map(Vec::from),
+        Opened::GoesOn(head, mut pieces) => {
+            let mut body = Vec::new();
+            let deadline = Instant::now() + PATIENCE;
+            let end = loop {
+                match timeout_at(deadline, pieces.next()).await {
+                    Ok(Item::Piece(piece)) => body.extend_from_slice(&piece),
+                    Ok(Item::End) => break "",
+                    Ok(Item::Broken) => break "(broken)",
+                    Err(_) => break "(open)",
+                }
+            };
+            head.map(|_| [&body, end.as_bytes()].concat())
+        }
+    };
     Ok(response
         .map(|body| serde_json::from_slice(&body).unwrap_or_else(|_| String::from_utf8_lossy(&body).into())))
 }

@@ -72,7 +72,7 @@ impl Invariant for Observer {
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         match observation {
             Observation::Committed(committed) => {
-                // An invariant judges the claims.
+                // Errors are ignored here, because another invariant checks the claims.
                 for event in committed.workflow() {
                     _ = self.claims.record(committed.index, event);
                 }

@@ -69,7 +69,7 @@ pub(crate) async fn clean_up(world: World) {
 async fn end_work(world: &World) {
     let start = Instant::now();
     loop {
-        // The change of a setting that had no response may still be committed.
+        // Reset the settings in every round, because a change that had no response may still be committed.
         for definition in DEFINITIONS {
             faults::set_setting(world, definition.default.clone()).await;
         }

@@ -160,7 +160,7 @@ impl SpecClient {
         if is_wrong != (response.status() == StatusCode::BAD_REQUEST) {
             self.shared.calls.misunderstood("a push", &response);
         }
-        self.heed_push("a push", &response);
+        self.handle_push_response("a push", &response);
     }
 
     async fn revert(&mut self) {
@@ -175,7 +175,7 @@ impl SpecClient {
         else {
             return;
         };
-        self.heed_push("a revert", &response);
+        self.handle_push_response("a revert", &response);
     }
 
     /// Makes a call conditional on the version that this client regards as current.
@@ -186,7 +186,7 @@ impl SpecClient {
         }
     }
 
-    fn heed_push(&mut self, what: &str, response: &Response<Bytes>) {
+    fn handle_push_response(&mut self, what: &str, response: &Response<Bytes>) {
         match response.status() {
             StatusCode::OK => match serde_json::from_slice::<SpecsPushed>(response.body()) {
                 Ok(pushed) => self.current = Some(pushed.version),
@@ -203,7 +203,7 @@ impl SpecClient {
 
     /// Lists the versions, and compares them with the state at the index in the response.
     async fn list_versions(&mut self) {
-        let least = self.shared.calls.seen();
+        let highest_seen_index = self.shared.calls.seen();
         let call = Call::new(Method::GET, PATH);
         let Answer::Response(response) = self.shared.calls.read(&mut self.rng, &call).await else { return };
         let list = serde_json::from_slice::<SpecsList>(response.body()).ok();
@@ -211,8 +211,8 @@ impl SpecClient {
             return self.shared.calls.misunderstood("a list of specs", &response);
         };
         let oracle = self.shared.calls.oracle();
-        if index < least {
-            let found = format!("index {least} had been answered before, and then {index}");
+        if index < highest_seen_index {
+            let found = format!("index {highest_seen_index} had been answered before, and then {index}");
             oracle.violated("an acknowledged push is seen by every later read", found);
         }
         let shown: Vec<(u64, String)> =

@@ -16,21 +16,21 @@ impl SpecClients {
     pub(crate) async fn push_for_projects(self, pause: Duration) {
         for round in (0..ROUNDS).take_while(|_| !self.is_closed.get()) {
             tokio::time::sleep(pause).await;
-            // The first push must bring the specs of the other workloads.
+            // Wait until the cluster has specs: its first push must be one with the files of the other workloads.
             let Some(current) = self.calls.oracle().committed_state().specs.current_id() else { continue };
             if self.is_closed.get() {
                 continue;
             }
-            let seen = format!("\"{current}\"");
+            let etag = format!("\"{current}\"");
             let both =
-                [self.push_for("wiki", &seen, 2 * round), self.push_for("wiki-test", &seen, 2 * round + 1)];
+                [self.push_for("wiki", &etag, 2 * round), self.push_for("wiki-test", &etag, 2 * round + 1)];
             let stored = futures::future::join_all(both).await;
             sometimes!("two projects push from the same version", stored == [true, true]);
         }
     }
 
     /// Returns whether the push is known to be stored.
-    async fn push_for(&self, project: &str, seen: &str, mark: u64) -> bool {
+    async fn push_for(&self, project: &str, etag: &str, mark: u64) -> bool {
         let rng = &mut SmallRng::seed_from_u64(self.specs_seed ^ mark);
         if self.calls.oracle().committed_state().auth.policy().projects.get(project).is_none() {
             let create = Call::new(Method::POST, "/cluster/v1/projects")
@@ -40,7 +40,7 @@ impl SpecClients {
         let text = "{schedule: '0 0 29 2 *', steps: {a: {sleep: 1s}}}";
         let push = Call::new(Method::PUT, PATH)
             .with_body(json!({ "files": [{ "path": format!("leap{mark}.yaml"), "text": text }] }).to_string())
-            .with(header::IF_MATCH, seen)
+            .with(header::IF_MATCH, etag)
             .with(HeaderName::from_static("x-capstan-project"), project);
         let answer = self.calls.write(rng, &push, &Bearer::Everybody).await;
         matches!(answer, Answer::Response(response) if response.status() == StatusCode::OK)

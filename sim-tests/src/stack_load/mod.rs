@@ -61,7 +61,7 @@ struct StackClient {
     file: Rc<RefCell<StackFile>>,
 }
 
-/// Agrees to everything but a second writer.
+/// A user who answers yes to every question, except to one that would allow a second writer.
 #[derive(Default)]
 pub(crate) struct User {
     /// The time from the submission of a release to a SIGTERM.

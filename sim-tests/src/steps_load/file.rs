@@ -59,7 +59,7 @@ pub(super) fn long(rng: &mut SmallRng) -> String {
             format!("grace: {grace}s, env: {{SENT_GRACE: '{grace}'}}, idempotent: {}", rng.random_bool(0.4));
         format!("{{run: [work, '{ms}', '0'], needs: [], {grace}, retry: {retry}, timeout: {timeout}s}}")
     });
-    // The owner starts these itself, so a drain of the owner meets one.
+    // The owner of the request runs these sleeps itself, so one of them is running whenever the owner is drained.
     let ticks = "{each: [1, 2, 3, 4, 5, 6, 7, 8, 9, 10], parallel: 1, sleep: 1s, needs: []}";
     format!(
         "args: {{flag: true}}\nworkspace: {}\nsteps: {{a: {a}, b: {b}, ticks: {ticks}}}\nfinally: {{c: {{run: [work, '50', '0']}}}}\n",

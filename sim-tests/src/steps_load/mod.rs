@@ -25,7 +25,8 @@ const PUSHED: [&str; 3] = ["part", "whole", "outer"];
 
 pub(crate) fn files(specs_seed: u64) -> Vec<(String, String)> {
     let mut rng = SmallRng::seed_from_u64(specs_seed);
-    let file = |(at, name)| (format!("{name}.yaml"), file::draw(&mut rng, &PUSHED[..at], false));
+    let is_v5 = false;
+    let file = |(at, name)| (format!("{name}.yaml"), file::draw(&mut rng, &PUSHED[..at], is_v5));
     PUSHED.iter().enumerate().map(file).collect()
 }
 
@@ -62,7 +63,8 @@ pub(crate) async fn act(client: &mut PipelineClient) {
     }
 }
 
-/// Keeps no artifacts of finished requests for as long as a retry is live, which needs those of its own request.
+/// Sets `artifact_days` to 0 while a live retry has an original request with artifacts, and to 7 otherwise. The
+/// retry needs those artifacts, so the cluster must keep them even then.
 async fn change_retention(client: &mut PipelineClient) {
     let state = client.state();
     let is_retried = |request| {

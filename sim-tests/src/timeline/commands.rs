@@ -65,7 +65,7 @@ struct Summary {
 
 impl Summary {
     fn of(command: &Command) -> Self {
-        // Only the text form of JSON takes numbers of 128 bits.
+        // Goes through a string, because `serde_json::to_value` rejects numbers of 128 bits.
         let json = serde_json::to_string(command).ok().and_then(|text| serde_json::from_str(&text).ok());
         let mut summary = Self::default();
         summary.add("", &json.unwrap_or_else(|| Value::from("a command without a JSON form")));

@@ -21,7 +21,7 @@ use crate::{
 pub(crate) struct Narrator {
     requests: RequestNames,
     memberships: Memberships,
-    /// The nodes that hang. The healing also continues all others, which is no news.
+    /// The nodes that hang. Healing resumes every node, but only these get a line about it.
     paused: Vec<u64>,
     /// The workers that have lost their gateways, and had no assignment since.
     disconnected: BTreeSet<u64>,

@@ -22,7 +22,7 @@ pub(super) struct ClusterLayout {
     pub(super) secrets: BTreeSet<String>,
     /// Each volume is on a machine that matches its selector.
     pub(super) volumes: BTreeMap<String, Selector>,
-    /// Those that have their machines.
+    /// The selectors for which machines were added already.
     selectors: BTreeSet<Selector>,
 }
 
@@ -33,7 +33,8 @@ impl ClusterLayout {
         if selector.is_empty() || !is_new {
             return;
         }
-        let custom_terms = selector.terms().filter(|(key, _)| ![KIND, NAME].contains(&&***key));
+        let is_built_in = |key: &str| key == KIND || key == NAME;
+        let custom_terms = selector.terms().filter(|(key, _)| !is_built_in(key));
         let labels: MachineLabels = custom_terms
             .filter_map(|(key, values)| Some((key.to_string(), values.first()?.to_string())))
             .collect();

@@ -160,8 +160,8 @@ impl RunContext<'_> {
         injector.inject(self.world, self.trace, &self.run.faults, baseline.duration, rng).await;
     }
 
-    /// The same, for work that may end before its fault does.
-    pub(super) async fn disturb_for_ever<T>(&self, injector: &FaultInjector) -> T {
+    /// Like [`Self::disturb`], but never returns. In a `select!`, only the end of the work then ends the run.
+    pub(super) async fn disturb_then_wait_forever<T>(&self, injector: &FaultInjector) -> T {
         self.disturb(injector).await;
         pending().await
     }

@@ -108,23 +108,24 @@ impl VersionsLoad {
     }
 
     /// The newest version that the first program of a node knows.
-    pub(crate) fn first_program(&self, node: Place, nodes: u64) -> u32 {
+    pub(crate) fn initial_version_of(&self, node: Place, nodes: u64) -> u32 {
         let begins_old = node + self.old > nodes;
-        if begins_old { self.old_version } else { self.last_of_servers() }
+        if begins_old { self.old_version } else { self.final_server_version() }
     }
 
     /// The newest version that servers know at the end of the run.
-    pub(crate) fn last_of_servers(&self) -> u32 {
+    pub(crate) fn final_server_version(&self) -> u32 {
         if self.never_upgraded == NeverUpgraded::All { self.old_version } else { NEWEST }
     }
 
     /// The newest version that workers know.
-    pub(crate) fn of_workers(&self) -> u32 {
+    pub(crate) fn worker_version(&self) -> u32 {
         if self.never_upgraded == NeverUpgraded::None { NEWEST } else { self.old_version }
     }
 
-    /// The time for which a node counts a version as known when a program with this version first runs there.
-    pub(crate) fn known_for(&self) -> Duration {
+    /// How far to backdate the first start of a new binary. The cluster raises its version a day after that start, so
+    /// the raise is then due after `due_after`.
+    pub(crate) fn install_time_backdating(&self) -> Duration {
         let day = Duration::from_secs(RAISED_AFTER_SECS);
         self.due_after.map_or(Duration::ZERO, |due| day.saturating_sub(due))
     }

@@ -165,7 +165,7 @@ impl VolumeClient {
             }
             26..29 => self.relocate(volume).await,
             29..31 => {
-                self.vacate(volume).await;
+                self.stop_users_of(volume).await;
                 self.send(Method::DELETE, &format!("/cluster/v1/volumes/{volume}"), &Value::Null).await;
             }
             31..34 => self.back_up(volume).await,
@@ -188,8 +188,8 @@ impl VolumeClient {
 
     async fn apply(&mut self, guid: &str, kind: Kind, volume: &str) {
         let cell = cell_id(self.any_node());
-        let is_early = kind == Kind::LikeDocker && !self.state().allows(versions::V5);
-        let kind = if is_early { Kind::Cell } else { kind };
+        let is_unsupported = kind == Kind::LikeDocker && !self.state().allows(versions::V5);
+        let kind = if is_unsupported { Kind::Cell } else { kind };
         let manifest = manifests::lrp(&mut self.rng, guid, kind, volume, &cell);
         self.send(Method::PUT, &format!("/cluster/v1/lrps/{guid}"), &manifest).await;
     }
@@ -224,7 +224,7 @@ impl VolumeClient {
     }
 
     /// Removes the LRPs that mount a volume, and waits until they have stopped. Some operators forget that.
-    async fn vacate(&mut self, volume: &str) {
+    async fn stop_users_of(&mut self, volume: &str) {
         if self.rng.random_bool(0.2) {
             return;
         }
@@ -244,7 +244,7 @@ impl VolumeClient {
 
     /// Moves a volume. Some operators forget to copy its directory.
     async fn relocate(&mut self, volume: &str) {
-        self.vacate(volume).await;
+        self.stop_users_of(volume).await;
         let Some(from) = self.state().volumes.get(volume).map(|volume| volume.node) else { return };
         let to = self.any_node();
         let directories = Arc::clone(&self.world.machines.directories);
@@ -257,7 +257,7 @@ impl VolumeClient {
 
     /// Starts a transfer, and at once some work that needs the volume.
     async fn transfer(&mut self, volume: &str) {
-        self.vacate(volume).await;
+        self.stop_users_of(volume).await;
         let kind = ["move", "move", "move", "import", "export", "live_export"][self.rng.random_range(0..6)];
         let state = self.state();
         let is_lost = state.volumes.get(volume).is_some_and(|volume| state.is_gone(volume.node));

@@ -69,7 +69,7 @@ fn relabel(leader: ClusterHandle) {
     runtime::spawn(async move {
         for change in [strip, restore] {
             let command = Command::Workers(WorkersCommand::SetLabels(Box::new(change)));
-            // A run must pass with any labels.
+            // A failed proposal is ignored, because a run must pass with any labels.
             drop(leader.propose(command, ProposeOptions::progress()).await);
         }
     });

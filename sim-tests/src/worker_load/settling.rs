@@ -30,8 +30,8 @@ pub(crate) async fn settle(world: &World, joining: JoinHandle<()>) {
     loop {
         let state = machines.oracle.committed_state();
         // A server that has lost its data before the upgrade holds the cluster at a version without workers.
-        let may_join =
-            state.allows(versions::V4) || !machines.net.nodes().any(|node| machines.is_retired(node));
+        let may_join = state.allows(versions::V4)
+            || !machines.net.nodes().any(|node| machines.is_damaged_for_good(node));
         let mut found = None;
         if may_join && !joining.is_finished() {
             found = Some("a machine has not joined".to_owned());
@@ -39,11 +39,11 @@ pub(crate) async fn settle(world: &World, joining: JoinHandle<()>) {
         for worker in machines.workers() {
             if !is_back(world, &state, worker) {
                 found = Some(format!("node {worker} is not back: {:?}", state.workers.get(NodeId(worker))));
-                name_servers(world, worker);
+                refresh_known_servers(world, worker);
             }
         }
         for (node, worker) in state.workers.iter() {
-            // A machine whose operator has given up may have been admitted.
+            // A join may have succeeded although its machine gave up on it. That leaves a worker without a machine.
             let has_no_machine = joining.is_finished() && !machines.workers().contains(&node.0);
             if worker.is_leaving || has_no_machine {
                 found = Some(format!("node {node} is not forgotten: {worker:?}"));
@@ -70,7 +70,7 @@ fn is_back(world: &World, state: &State, worker: Place) -> bool {
 }
 
 /// Restarts a worker with a new token, if every server that it knows has moved or is gone.
-fn name_servers(world: &World, worker: Place) {
+fn refresh_known_servers(world: &World, worker: Place) {
     let machines = &world.machines;
     let servers = world.serving().into_iter().map(|node| {
         let endpoint = machines.machine(node).setup().endpoint;
@@ -78,7 +78,7 @@ fn name_servers(world: &World, worker: Place) {
     });
     let servers: Vec<KnownPeer> = servers.collect();
     let machine = machines.machine(worker);
-    let identity = machine.change_identity(|_| {});
+    let identity = machine.worker_identity();
     let is_known = |server: &KnownPeer| {
         let has_key = identity.servers.iter().any(|known| known.key == server.key);
         let has_address = identity.servers.iter().any(|known| *known.address == *server.address);

@@ -21,19 +21,19 @@ pub(super) struct Answered {
     name: String,
     call: Call,
     idempotency_key: String,
-    answer: Told,
+    answer: ComparableResponse,
 }
 
 /// The part of a response that repeats must share. The index may differ, because it is that of the visible
 /// state.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Told {
+pub(super) struct ComparableResponse {
     status: StatusCode,
     etag: Option<HeaderValue>,
     body: Bytes,
 }
 
-impl Told {
+impl ComparableResponse {
     pub(super) fn new(response: &Response<Bytes>) -> Self {
         Self {
             status: response.status(),
@@ -45,7 +45,14 @@ impl Told {
 
 impl Client {
     /// Keeps a completed call for later repeats.
-    pub(super) fn keep(&self, at: Timestamp, name: &str, call: &Call, sending: &Sending, answer: Told) {
+    pub(super) fn remember_answer(
+        &self,
+        at: Timestamp,
+        name: &str,
+        call: &Call,
+        sending: &Sending,
+        answer: ComparableResponse,
+    ) {
         let Some(idempotency_key) = sending.idempotency_key.clone() else { return };
         let name = name.to_owned();
         let call = call.clone();
@@ -54,8 +61,8 @@ impl Client {
     }
 
     /// Repeats an earlier call of any client. It must get the same response, and have no effect.
-    pub(super) async fn repeat_some(&mut self) {
-        let Some(first) = self.some_answered() else { return };
+    pub(super) async fn repeat_earlier_call(&mut self) {
+        let Some(first) = self.random_answered_call() else { return };
         let node = self.workload.net.any(&mut self.rng);
         let again = request(&first.name, &first.call, Some(&first.idempotency_key));
         let Ok(response) = self.workload.net.http(node, again, PATIENCE).await else { return };
@@ -66,16 +73,21 @@ impl Client {
                 | StatusCode::TOO_MANY_REQUESTS
                 | StatusCode::GATEWAY_TIMEOUT
         );
-        if is_unavailable || !self.is_remembered(&first) {
+        if is_unavailable || !self.is_key_remembered(&first) {
             return;
         }
-        self.workload.compare(&first.call, &first.idempotency_key, &first.answer, &Told::new(&response));
+        self.workload.check_same_answer(
+            &first.call,
+            &first.idempotency_key,
+            &first.answer,
+            &ComparableResponse::new(&response),
+        );
     }
 
     /// Writes another value under a used key. The cluster must refuse it, so it has no effect even if the
     /// response is lost.
-    pub(super) async fn reuse_some(&mut self) {
-        let Some(first) = self.some_answered().filter(|it| matches!(it.call, Call::Put { .. })) else {
+    pub(super) async fn reuse_earlier_key(&mut self) {
+        let Some(first) = self.random_answered_call().filter(|it| matches!(it.call, Call::Put { .. })) else {
             return;
         };
         let node = self.workload.net.any(&mut self.rng);
@@ -83,7 +95,7 @@ impl Client {
         let sending = Sending { idempotency_key: Some(first.idempotency_key.clone()), is_shared: true };
         let place = self.begin(&first.name, &call);
         let (mut outcome, index) = self.attempt(node, &first.name, &call, &sending).await;
-        if self.is_remembered(&first) {
+        if self.is_key_remembered(&first) {
             match outcome {
                 Outcome::KeyReused | Outcome::NotDone => {}
                 // The response was lost. The call has no effect in any case.
@@ -100,7 +112,7 @@ impl Client {
     }
 
     /// Writes two values under one key at the same time, through two nodes. At most one may have an effect.
-    pub(super) async fn race(&mut self, name: &str) {
+    pub(super) async fn race_under_one_key(&mut self, name: &str) {
         let values = [self.new_value(), self.new_value()];
         let nodes = [0, 1].map(|_| self.workload.net.any(&mut self.rng));
         let idempotency_key = format!("race-{}-{}", self.number, self.calls);
@@ -125,7 +137,7 @@ impl Client {
     }
 
     /// A random earlier call with a response. `None` if there is none, or if its key may be forgotten.
-    fn some_answered(&mut self) -> Option<Answered> {
+    fn random_answered_call(&mut self) -> Option<Answered> {
         let answered = self.workload.answered.borrow();
         if answered.is_empty() {
             return None;
@@ -134,11 +146,11 @@ impl Client {
         let newest = answered.len() - 1;
         let least = if self.rng.random_bool(0.5) { newest.saturating_sub(8) } else { 0 };
         let chosen = &answered[self.rng.random_range(least..=newest)];
-        if self.is_remembered(chosen) { Some(chosen.clone()) } else { None }
+        if self.is_key_remembered(chosen) { Some(chosen.clone()) } else { None }
     }
 
     /// Whether the key of this call cannot be forgotten yet.
-    fn is_remembered(&self, first: &Answered) -> bool {
+    fn is_key_remembered(&self, first: &Answered) -> bool {
         let state = self.workload.oracle.committed_state();
         state.log_time().since(first.at) < state.settings.idempotency_window()
     }

@@ -104,7 +104,7 @@ impl World {
             state,
             timing: self.timing().clone(),
             voters,
-            // Without entries, the leader's estimate of log time lags by a fiftieth.
+            // The leader estimates log time from the time since its last entry, less 2 %.
             log_time: view.state().log_time().after(view.age().mul_f64(0.98)),
             wall: self.common_wall_clock(),
             healthy,

@@ -12,7 +12,7 @@ impl Machines {
     }
 
     /// Whether the data of a node is damaged for good.
-    pub fn is_retired(&self, node: Place) -> bool {
+    pub fn is_damaged_for_good(&self, node: Place) -> bool {
         self.retired.lock().expect("nothing panics while holding it").contains(&node)
     }
 
@@ -22,7 +22,7 @@ impl Machines {
         self.oracle.observe(&Observation::Damaged { node });
     }
 
-    pub(super) fn is_hurt(&self, node: Place) -> bool {
+    pub(super) fn needs_repair(&self, node: Place) -> bool {
         self.hurt.lock().expect("nothing panics while holding it").contains(&node)
     }
 
@@ -38,7 +38,7 @@ impl Machines {
 
     /// Whether no data of a node is damaged.
     pub(crate) fn is_sound(&self, node: Place) -> bool {
-        !self.is_retired(node) && !self.is_hurt(node)
+        !self.is_damaged_for_good(node) && !self.needs_repair(node)
     }
 
     /// Keeps a node down after its current incarnation.

@@ -20,7 +20,7 @@ impl Machines {
 
     /// Reports the end of a node, or a loss of power, to the guardian of the machine. Returns whether the
     /// machine had one.
-    pub(super) fn strike_guardian(&self, node: Place, loss: Loss, is_up: bool) -> bool {
+    pub(super) fn report_crash_to_guardian(&self, node: Place, loss: Loss, is_up: bool) -> bool {
         let mut guardians = self.guardians.lock().expect("nothing panics while holding it");
         let Some(guardian) = guardians.get(&node) else { return false };
         match loss {
@@ -42,7 +42,7 @@ impl Machines {
     }
 
     /// Stops or continues the guardian of a machine and its processes. See [`World::set_still`].
-    pub(super) fn set_guardian_still(&self, node: Place, is_still: bool) {
+    pub(super) fn set_guardian_frozen(&self, node: Place, is_still: bool) {
         if let Some(guardian) = self.guardians.lock().expect("nothing panics while holding it").get(&node) {
             guardian.set_still(is_still);
         }
@@ -51,7 +51,7 @@ impl Machines {
 
 impl World {
     /// Connects a new incarnation of a node to the guardian of its machine, which starts if there is none.
-    pub(super) fn reach_guardian(
+    pub(super) fn connect_to_guardian(
         &self,
         node: Place,
         incarnation_no: u64,

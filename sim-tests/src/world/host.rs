@@ -39,7 +39,7 @@ impl Host {
         }
     }
 
-    /// Runs the tasks until [`Self::bury`]. Polls them only while `is_current` is true.
+    /// Runs the tasks until [`Self::drop_tasks`]. Polls them only while `is_current` is true.
     pub(super) async fn run(self: Rc<Self>, is_current: impl Fn() -> bool) {
         let mut lateness = None;
         poll_fn(|context| {
@@ -89,7 +89,7 @@ impl Host {
     }
 
     /// Drops all tasks. Their destructors still run as part of the node.
-    pub(super) fn bury(&self) {
+    pub(super) fn drop_tasks(&self) {
         let tasks = self.tasks.borrow_mut().take();
         let _entered = runtime::enter(self.node);
         drop(tasks);

@@ -47,7 +47,7 @@ impl World {
     /// pauses too.
     pub(crate) fn set_still(&self, node: Place, is_still: bool) {
         self.machines.set_clock_rate(node, if is_still { 0 } else { RIGHT });
-        self.machines.set_guardian_still(node, is_still);
+        self.machines.set_guardian_frozen(node, is_still);
         self.set_paused(node, is_still);
     }
 

@@ -94,6 +94,11 @@ impl Machine {
         self.identity().is_some()
     }
 
+    /// The content of the file of a worker. Panics on a server.
+    pub(crate) fn worker_identity(&self) -> WorkerIdentity {
+        self.identity().clone().expect("the machine is a worker")
+    }
+
     /// Changes the file of a worker, and returns its new content. Panics on a server.
     pub(crate) fn change_identity(&self, change: impl FnOnce(&mut WorkerIdentity)) -> WorkerIdentity {
         let mut identity = self.identity();

@@ -37,7 +37,7 @@ impl Machines {
             self.handles.lock().expect("nothing panics while holding it").remove(&node);
             self.links.lock().expect("nothing panics while holding it").remove(&node);
         }
-        let has_guardian = self.strike_guardian(node, loss, is_up);
+        let has_guardian = self.report_crash_to_guardian(node, loss, is_up);
         if loss == Loss::Power && (is_up || has_guardian) {
             if !is_up {
                 self.trace.event(node, "power lost without a node", &[], &[]);

@@ -141,19 +141,19 @@ impl NodeParts {
             peers: self.configured_peers(),
             seeds: self.setup.seeds.clone(),
         };
-        // The node notes the time at which a program with a new version first ran there.
-        self.clock.set_behind(self.ground.versions.known_for());
+        // A start records when this binary first ran. Backdate that, so that the version is raised within the run.
+        self.clock.set_behind(self.ground.versions.install_time_backdating());
         let started = cluster::start(options, parts).await;
         self.clock.set_behind(Duration::ZERO);
         let StartedCluster { handle, peers } = match started {
             Ok(started) => started,
-            Err(error) => return self.did_not_start(&error),
+            Err(error) => return self.report_failed_start(&error),
         };
-        self.choose_newest(&handle);
+        self.raise_version_at_once(&handle);
         let watcher = self.watcher();
-        // A real node starts in the same order.
-        let keeps = self.has_service && handle.view().state().allows(versions::UPDATES);
-        let executor: Arc<dyn Executor> = Arc::new(self.executor.keeping(keeps));
+        // From here on, the parts start in the same order as in a real node.
+        let keeps_instances = self.has_service && handle.view().state().allows(versions::UPDATES);
+        let executor: Arc<dyn Executor> = Arc::new(self.executor.keeping(keeps_instances));
         if executor.begin(handle.incarnation()).await.is_err() || self.drivers.take_over().await.is_err() {
             return; // The machine has lost its power.
         }
@@ -253,7 +253,7 @@ impl NodeParts {
             clock: Arc::clone(&self.clock) as _,
             cell: Some(cell),
             issuer: Arc::new(SimIssuer(Arc::clone(&self.machines.oracle))),
-            callbacks: Arc::new(Owners {
+            callbacks: Arc::new(CallbackReceivers {
                 entropy: Arc::clone(&entropy),
                 oracle: Arc::clone(&self.machines.oracle),
             }),
@@ -290,8 +290,8 @@ impl NodeParts {
         }
         runtime::spawn(watch_published(watcher.clone(), handle.clone()));
         runtime::spawn(watch_leadership(watcher.clone(), handle.clone()));
-        runtime::spawn(end_as_told(watcher.clone(), handle));
-        tokio::task::spawn_local(watcher.act(actors::run(tools)));
+        runtime::spawn(end_when_rejected(watcher.clone(), handle));
+        tokio::task::spawn_local(watcher.run_actors(actors::run(tools)));
         while let Some(job) = jobs.recv().await {
             runtime::spawn(job());
         }
@@ -315,8 +315,8 @@ impl NodeParts {
     }
 
     /// A new cluster gets the newest version at once, except in runs that are about versions.
-    fn choose_newest(&self, handle: &ClusterHandle) {
-        let is_old = handle.view().state().version() < self.ground.versions.last_of_servers();
+    fn raise_version_at_once(&self, handle: &ClusterHandle) {
+        let is_old = handle.view().state().version() < self.ground.versions.final_server_version();
         if self.node == 1 && is_old && !self.ground.versions.is_on() {
             // If the disk has failed, the node stops by itself.
             let _ = handle.set_choice(UpgradeChoice::Now);
@@ -327,7 +327,7 @@ impl NodeParts {
         Watcher { node: self.node, incarnation_no: self.incarnation_no, machines: Arc::clone(&self.machines) }
     }
 
-    fn did_not_start(&self, error: &(dyn std::error::Error + 'static)) {
+    fn report_failed_start(&self, error: &(dyn std::error::Error + 'static)) {
         let causes = std::iter::successors(Some(error), |error| error.source());
         let reason = causes.map(ToString::to_string).collect::<Vec<_>>().join(": ");
         self.machines.stopped(
@@ -390,11 +390,11 @@ impl Machines {
             return;
         }
         self.trace.event(node, "stopped", &[], &[]);
-        if self.disk(node).has_failed() || self.is_hurt(node) {
+        if self.disk(node).has_failed() || self.needs_repair(node) {
             self.let_stop(node);
         }
         self.replace_old_program(node);
-        if !self.is_to_start_again(node) && !self.is_retired(node) && !self.is_gone(node) {
+        if !self.is_to_start_again(node) && !self.is_damaged_for_good(node) && !self.is_gone(node) {
             self.oracle.violated(invariant, format!("node {node}: {reason}"));
         }
         self.strike(node, Loss::Process);
@@ -422,7 +422,7 @@ pub(super) struct Watcher {
 
 impl Watcher {
     /// Runs the node's actors, which never end by themselves.
-    pub(super) async fn act(self, actors: impl Future<Output = ()>) {
+    pub(super) async fn run_actors(self, actors: impl Future<Output = ()>) {
         actors.await;
         self.machines.stopped(
             self.node,
@@ -434,7 +434,7 @@ impl Watcher {
 }
 
 /// Ends the incarnation once the cluster has declared it lost, or has removed its node, as a real node does.
-async fn end_as_told(watcher: Watcher, handle: ClusterHandle) {
+async fn end_when_rejected(watcher: Watcher, handle: ClusterHandle) {
     let is_removed = tokio::select! {
         biased;
         () = handle.removed() => true,
@@ -555,12 +555,12 @@ impl Authorities for RandomAuthorities {
 
 /// The receivers of callbacks. Some are busy, some are gone, and most accept the call. A URL may end with the status
 /// to respond with, or with 0 for no response.
-struct Owners {
+struct CallbackReceivers {
     oracle: Arc<Oracle>,
     entropy: Arc<SimEntropy>,
 }
 
-impl Callbacks for Owners {
+impl Callbacks for CallbackReceivers {
     fn post(&self, url: &str, body: String) -> BoxFuture<'static, io::Result<u16>> {
         self.oracle.observe(&Observation::CalledBack { url, body: &body });
         let last_segment = url.rsplit('/').next().unwrap_or_default();

@@ -24,9 +24,9 @@ impl World {
     pub fn boot(&self, node: Place) {
         let is_kept_down =
             self.machines.kept_down.lock().expect("nothing panics while holding it").contains(&node);
-        let had_its_last =
+        let has_had_last_incarnation =
             self.machines.last_incarnations.lock().expect("nothing panics while holding it").contains(&node);
-        if !is_kept_down && !had_its_last && !self.machines.is_gone(node) {
+        if !is_kept_down && !has_had_last_incarnation && !self.machines.is_gone(node) {
             self.start(node);
         }
     }
@@ -56,7 +56,7 @@ impl World {
         if self.machines.incarnation_of(node).is_some() {
             return;
         }
-        self.bury_dead();
+        self.drop_crashed_tasks();
         let machine = self.machines.machine(node);
         let setup = machine.setup();
         let scarcity = machine.scarcity.load(Ordering::Relaxed);
@@ -76,7 +76,7 @@ impl World {
             .insert(node, incarnation_no);
         let (job_sender, jobs) = mpsc::unbounded_channel();
         let transport = self.machines.net.connect(node, incarnation_no, setup.endpoint.clone(), job_sender);
-        let (executor, drivers) = self.reach_guardian(node, incarnation_no, &machine);
+        let (executor, drivers) = self.connect_to_guardian(node, incarnation_no, &machine);
         let parts = NodeParts {
             node,
             incarnation_no,
@@ -124,7 +124,7 @@ impl World {
         for node in all {
             self.keep_down(node);
         }
-        self.bury_dead();
+        self.drop_crashed_tasks();
     }
 
     /// Ends all nodes, at the end of a run.
@@ -132,19 +132,19 @@ impl World {
         for node in self.machines.all().into_iter().chain(self.machines.gone()) {
             self.machines.strike(node, Loss::Process);
         }
-        self.bury_dead();
+        self.drop_crashed_tasks();
     }
 
     /// Drops the tasks of nodes that were struck, for as long as the world exists. Starts nodes again that
     /// may stop by themselves.
-    pub(super) async fn bury(self) {
+    pub(super) async fn reap_crashed_nodes(self) {
         loop {
             self.machines.struck.notified().await;
-            self.bury_dead();
+            self.drop_crashed_tasks();
         }
     }
 
-    fn bury_dead(&self) {
+    fn drop_crashed_tasks(&self) {
         let dead: Vec<(Place, Rc<Host>)> = {
             let mut hosts = self.hosts.borrow_mut();
             let dead: Vec<Place> =
@@ -152,7 +152,7 @@ impl World {
             dead.into_iter().filter_map(|node| Some((node, hosts.remove(&node)?))).collect()
         };
         for (node, host) in dead {
-            host.bury();
+            host.drop_tasks();
             let starts_again =
                 self.machines.to_start_again.lock().expect("nothing panics while holding it").remove(&node);
             if starts_again {

@@ -73,8 +73,8 @@ impl NodeParts {
         let serve: CallHandler =
             Arc::new(move |call: Opaque| tries.serve_output(&call).unwrap_or_else(|| echo(call)));
         self.machines.links.lock().expect("nothing panics while holding it").insert(self.node, link);
-        tokio::task::spawn_local(watcher.clone().act(actors::host::run(tools)));
-        runtime::spawn(connection.run(serve).map(move |ended| end_as_told(&watcher, &ended)));
+        tokio::task::spawn_local(watcher.clone().run_actors(actors::host::run(tools)));
+        runtime::spawn(connection.run(serve).map(move |ended| end_when_rejected(&watcher, &ended)));
         while let Some(job) = jobs.recv().await {
             runtime::spawn(job());
         }
@@ -126,7 +126,7 @@ impl World {
     pub async fn run_copy(&self, worker: Place) -> DisconnectReason {
         let machine = self.machines.machine(worker);
         machine.note_copy();
-        let identity = machine.change_identity(|_| {});
+        let identity = machine.worker_identity();
         let copy = WorkerIdentity { boot: identity.boot + 1, ..identity };
         let (_link, connection) =
             self.machines.new_link(&self.ground, &copy, NONCE_OF_COPIES, SimEntropy::new(worker));
@@ -141,7 +141,7 @@ fn echo(worker: Place) -> CallHandler {
 }
 
 /// Ends an incarnation that the cluster refuses, as a real worker does.
-fn end_as_told(Watcher { node, incarnation_no, machines }: &Watcher, ended: &DisconnectReason) {
+fn end_when_rejected(Watcher { node, incarnation_no, machines }: &Watcher, ended: &DisconnectReason) {
     if !machines.is_current(*node, *incarnation_no) {
         return;
     }

@@ -15,7 +15,7 @@ use crate::{
 pub(in crate::requests) fn check(requests: &Requests, oracle: &Oracle, end: &View) {
     let is_trimmed = |id: &str| oracle.with_lifetimes(|lifetimes| lifetimes.is_trimmed(id));
     for decided in requests.decided.borrow().iter().filter(|decided| !is_trimmed(&decided.request)) {
-        if let Err(found) = is_stored(decided, end) {
+        if let Err(found) = check_decision_is_stored(decided, end) {
             oracle.violated("a decision is stored as its client was told, and once", found);
         }
     }
@@ -30,40 +30,41 @@ pub(in crate::requests) fn check(requests: &Requests, oracle: &Oracle, end: &Vie
     for (original, starts) in starts_by_original {
         let original: RequestId = original.parse().expect("clients were told ids");
         let stored = stored.get(&original).map_or(&[][..], Vec::as_slice);
-        if let Err(found) = agree(&starts, stored) {
+        if let Err(found) = check_retries_are_stored(&starts, stored) {
             let found = format!("of {original}: {found}");
             oracle.violated("a retry is stored as its client was told, and once", found);
         }
     }
     for (original, stored) in stored.iter().filter(|(original, _)| !is_trimmed(&original.to_string())) {
         let extras = archive::extras(end.state(), end, *original).expect("what nodes store can be read");
-        let told = extras.retried_by;
-        let left = stored.iter().filter(|id| !is_trimmed(&id.to_string()));
-        if told.iter().collect::<BTreeSet<_>>() != left.collect() {
-            let found = format!("{original} is gone on with by {stored:?}, and says {told:?}");
+        let retried_by = extras.retried_by;
+        let remaining_retries = stored.iter().filter(|id| !is_trimmed(&id.to_string()));
+        if retried_by.iter().collect::<BTreeSet<_>>() != remaining_retries.collect() {
+            let found = format!("{original} is gone on with by {stored:?}, and says {retried_by:?}");
             oracle.violated("a request names those that go on with it", found);
         }
     }
 }
 
-fn is_stored(decided: &Decided, end: &View) -> Result<(), String> {
+fn check_decision_is_stored(decided: &Decided, end: &View) -> Result<(), String> {
     let id = decided.request.parse().expect("clients were told ids");
     let stored = archive::extras(end.state(), end, id).expect("what nodes store can be read").decisions;
-    let same: Vec<_> = stored.iter().filter(|(.., decision)| *decision.comment == *decided.comment).collect();
-    let is_right = same.iter().all(|(job, try_no, decision)| {
-        let is_named = decided.try_no.is_none_or(|named| named == try_no.0);
-        is_named && job.to_string() == decided.job && decision.approved == decided.approved
+    let with_same_comment: Vec<_> =
+        stored.iter().filter(|(.., decision)| *decision.comment == *decided.comment).collect();
+    let is_right = with_same_comment.iter().all(|(job, try_no, decision)| {
+        let is_of_named_try = decided.try_no.is_none_or(|named| named == try_no.0);
+        is_of_named_try && job.to_string() == decided.job && decision.approved == decided.approved
     });
-    let holds = match (decided.is_done, same.len()) {
+    let holds = match (decided.is_done, with_same_comment.len()) {
         (Some(true), 1) | (Some(false), 0) | (None, 0 | 1) => is_right,
         _ => false,
     };
-    if holds { Ok(()) } else { Err(format!("{same:?} are stored: {decided:?}")) }
+    if holds { Ok(()) } else { Err(format!("{with_same_comment:?} are stored: {decided:?}")) }
 }
 
 /// Checks that each acknowledged retry is stored under an id of its own. Only calls with an unknown outcome may have
 /// stored more.
-fn agree(starts: &[&Start], stored: &[RequestId]) -> Result<(), String> {
+fn check_retries_are_stored(starts: &[&Start], stored: &[RequestId]) -> Result<(), String> {
     let done: BTreeSet<&str> = starts
         .iter()
         .filter_map(|start| match start {

@@ -37,7 +37,7 @@ impl LintedSpecs {
         let files = with_mentioned_files(path)?;
         let mut report = lint(texts(&files), &job_types());
         if report.sequences.is_empty() && report.is_ok() {
-            // This explains what a file in the steps format needs.
+            // The file defines nothing. Lint it as an ad hoc spec, whose errors say what the steps format needs.
             report = lint_ad_hoc(&own_name, texts(&files), &job_types());
         }
         if !report.is_ok() {

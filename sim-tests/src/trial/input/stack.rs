@@ -193,9 +193,11 @@ impl StackReader {
 
         let stand_in = self.programs.services.entry(service.guid().to_owned()).or_default();
         if let Some(setup) = &definition.setup {
-            add_setup_commands(setup, true, stand_in)?;
+            let must_end = true;
+            add_setup_commands(setup, must_end, stand_in)?;
         }
-        add_setup_commands(&definition.action, false, stand_in)
+        let must_end = false;
+        add_setup_commands(&definition.action, must_end, stand_in)
     }
 }
 

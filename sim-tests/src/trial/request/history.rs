@@ -90,7 +90,7 @@ impl Invariant for SharedHistory {
         match observation {
             Observation::Committed(committed) => {
                 for event in committed.workflow() {
-                    // An invariant judges the claims.
+                    // Errors are ignored here, because another invariant checks the claims.
                     drop(history.claims.record(committed.index, event));
                     history.record_event(event);
                 }

@@ -65,7 +65,7 @@ impl<'a> RequestTrial<'a> {
         let injector = FaultInjector::starting_now();
         let obstacle = tokio::select! {
             biased;
-            never = self.context.disturb_for_ever(&injector) => never,
+            never = self.context.disturb_then_wait_forever(&injector) => never,
             never = self.decide_approvals() => never,
             obstacle = self.await_end(&injector) => obstacle,
         };
@@ -81,7 +81,10 @@ impl<'a> RequestTrial<'a> {
         let mut had_hosts_at = Instant::now();
         loop {
             let state = self.context.world.machines.oracle.committed_state();
-            state.requests.get(&self.id)?;
+            let has_ended = state.requests.get(&self.id).is_none();
+            if has_ended {
+                return None;
+            }
             let lack_of_host = self.lack_of_host(&state);
             if lack_of_host.is_none() {
                 had_hosts_at = Instant::now();

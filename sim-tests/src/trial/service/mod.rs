@@ -70,8 +70,10 @@ impl<'a> ServiceTrial<'a> {
     }
 
     async fn deploy_and_disturb(&self) -> Result<RunOutcome, String> {
+        // The first deployment has no fault to wait for.
+        let is_fault_over = Cell::new(true);
         let deployment =
-            self.watch(&self.stack.services, &FaultInjector::starting_now(), &Cell::new(true)).await;
+            self.watch(&self.stack.services, &FaultInjector::starting_now(), &is_fault_over).await;
         if deployment.error.is_some() {
             return Ok(RunOutcome { outages: BTreeMap::new(), ..deployment });
         }
@@ -79,7 +81,8 @@ impl<'a> ServiceTrial<'a> {
         self.apply(&self.stack.updates).await?;
 
         let injector = FaultInjector::starting_now();
-        let is_fault_over = Cell::new(self.context.run.baseline().is_none());
+        let is_faultless = self.context.run.baseline().is_none();
+        let is_fault_over = Cell::new(is_faultless);
         let disturbing = async {
             self.context.disturb(&injector).await;
             sleep(WATCH_AFTER_FAULT).await;
