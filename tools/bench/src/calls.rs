@@ -86,7 +86,8 @@ pub(crate) async fn fill(nodes: &[SocketAddr], keys: Range<usize>) -> anyhow::Re
         });
     }
     while let Some(writer) = writers.join_next().await {
-        writer??;
+        let written = writer?;
+        written?;
     }
     Ok(())
 }

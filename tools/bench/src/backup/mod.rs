@@ -83,12 +83,11 @@ pub(crate) async fn run(args: &BackupArgs) -> anyhow::Result<()> {
     let mut rounds = Vec::new();
     for _ in 0..args.rounds {
         let writers = NodeCaller::spread(Kind::Write, args.clients, &cluster.addresses).await?;
-        // The block creates the `sleep` when the measured time begins, because a `sleep` counts from its
-        // creation.
+        // A `sleep` counts from its creation. The async block delays that until the warm-up is over.
         let wait = async {
             sleep(alone).await;
         };
-        let (without, grown) = load::run_during(writers, WARM_UP, growth(&pids, wait)).await;
+        let (without, grown) = load::run_during(writers, WARM_UP, with_memory_growth(&pids, wait)).await;
         let ((), grown_alone_mib) = grown?;
 
         let writers = NodeCaller::spread(Kind::Write, args.clients, &cluster.addresses).await?;
@@ -97,7 +96,7 @@ pub(crate) async fn run(args: &BackupArgs) -> anyhow::Result<()> {
             capstan(&program, &["backup", "save"], &file, &addresses).await?;
             anyhow::Ok(begun.elapsed())
         };
-        let (with, grown) = load::run_during(writers, WARM_UP, growth(&pids, save)).await;
+        let (with, grown) = load::run_during(writers, WARM_UP, with_memory_growth(&pids, save)).await;
         let (took, grown_during_mib) = grown?;
         cluster.check()?;
         for measured in [&without, &with] {
@@ -128,7 +127,7 @@ async fn capstan(program: &Path, command: &[&str], file: &Path, nodes: &str) -> 
 }
 
 /// Returns the result of `work`, and the largest growth of the memory of one process meanwhile, in MiB.
-async fn growth<T>(processes: &[u32], work: impl Future<Output = T>) -> anyhow::Result<(T, f64)> {
+async fn with_memory_growth<T>(processes: &[u32], work: impl Future<Output = T>) -> anyhow::Result<(T, f64)> {
     let resident = || processes.iter().map(resident_mib).collect::<Result<Vec<_>, _>>();
     let before = resident()?;
     let mut most = 0_f64;

@@ -44,9 +44,11 @@ impl Restored {
         let mut cluster = Self { addresses: Vec::new(), nodes: Vec::new(), scratch };
         cluster.add(args, |server| server.arg("--restore").arg(backup))?;
         let mut first = HttpClient::json(cluster.addresses[0]);
-        cluster.until(&mut first, "restored", |status| status.leader_id == Some(status.node_id)).await?;
+        cluster
+            .wait_for_status(&mut first, "restored", |status| status.leader_id == Some(status.node_id))
+            .await?;
         first.succeed(Method::POST, "/cluster/v1/release", Bytes::new()).await?;
-        cluster.until(&mut first, "released", |status| status.ready).await?;
+        cluster.wait_for_status(&mut first, "released", |status| status.ready).await?;
 
         let others = u32::try_from(args.nodes - 1)?;
         if others > 0 {
@@ -60,7 +62,7 @@ impl Restored {
         }
         // The number of voters is odd.
         let voters = (args.nodes - 1) / 2 * 2 + 1;
-        cluster.until(&mut first, "complete", |status| status.voters.len() == voters).await?;
+        cluster.wait_for_status(&mut first, "complete", |status| status.voters.len() == voters).await?;
         Cluster::running(cluster.addresses.clone()).await?;
         Ok(cluster)
     }
@@ -69,7 +71,7 @@ impl Restored {
     fn add(
         &mut self,
         args: &ClusterArgs,
-        how: impl FnOnce(&mut Command) -> &mut Command,
+        add_argument: impl FnOnce(&mut Command) -> &mut Command,
     ) -> anyhow::Result<()> {
         let number = u16::try_from(self.nodes.len())?;
         let port =
@@ -81,13 +83,13 @@ impl Restored {
         server.args(["server", "--log-level", "warn", "--cell-enabled", "false", "--data"]).arg(&directory);
         server.args(["--http-listen", &http.to_string(), "--peer-listen", &peer.to_string()]);
         let log = self.scratch.path().join(format!("n{number}.log"));
-        self.nodes.push(Process::start(how(&mut server), &log)?);
+        self.nodes.push(Process::start(add_argument(&mut server), &log)?);
         self.addresses.push(http);
         Ok(())
     }
 
     /// Waits until the status of a node fulfils a condition.
-    async fn until(
+    async fn wait_for_status(
         &mut self,
         node: &mut HttpClient,
         what: &str,
