@@ -54,33 +54,34 @@ struct RecordHead {
 pub fn read(message: &[u8]) -> Result<ValidQuery, InvalidQuery> {
     let header: &[u8; HEADER] = message.first_chunk().ok_or(InvalidQuery::Ignored)?;
     let [_, _, flags, more_flags, ..] = *header;
-    let is_answer = flags & 0x80 != 0;
-    let operation = flags & 0x78;
-    if is_answer {
+    let is_response = flags & 0x80 != 0;
+    let opcode = flags & 0x78;
+    if is_response {
         return Err(InvalidQuery::Ignored);
     }
     let number = |at: usize| u16::from_be_bytes([header[at], header[at + 1]]);
     let [id, questions, answers, authorities, additionals] = [0, 4, 6, 8, 10].map(number);
-    let end = (0..questions).try_fold(HEADER, |at, _| Some(end_of_name(message, at)? + 4));
-    let count = [answers, authorities, additionals].into_iter().map(usize::from).sum();
-    let records = end.and_then(|end| record_heads(message, end, count));
-    let extensions: Vec<&RecordHead> = records.iter().flatten().filter(|record| record.kind == OPT).collect();
-    let edns = extensions.first().map(|record| record.edns);
+    let questions_end = (0..questions).try_fold(HEADER, |at, _| Some(end_of_name(message, at)? + 4));
+    let record_count = [answers, authorities, additionals].into_iter().map(usize::from).sum();
+    let records = questions_end.and_then(|end| record_heads(message, end, record_count));
+    let opt_records: Vec<&RecordHead> =
+        records.iter().flatten().filter(|record| record.kind == OPT).collect();
+    let edns = opt_records.first().map(|record| record.edns);
     let refused = |code| InvalidQuery::Refused(refusal(header, code, edns));
-    if operation != 0 {
+    if opcode != 0 {
         return Err(refused(ResponseCode::NotImp));
     }
-    // This server has no keys, so it cannot sign its response.
+    // A signed query (TSIG) is rejected, because this server has no keys to sign its response.
     let is_legal = |record: &RecordHead| record.kind != TSIG && (record.kind != OPT || record.has_root_name);
     let has_only_a_question = questions == 1 && answers == 0 && authorities == 0;
     let has_legal_records = records.as_ref().is_some_and(|records| records.iter().all(is_legal));
-    let is_well_formed = has_only_a_question && extensions.len() <= 1 && has_legal_records;
+    let is_well_formed = has_only_a_question && opt_records.len() <= 1 && has_legal_records;
     if !is_well_formed {
         return Err(refused(ResponseCode::FormErr));
     }
-    let question_only = end.and_then(|end| message.get(..end));
+    let question_only = questions_end.and_then(|end| message.get(..end));
     let mut question_only = question_only.ok_or_else(|| refused(ResponseCode::FormErr))?.to_vec();
-    // The number of additional records.
+    // Sets ARCOUNT to 0, because the copy has no additional records.
     question_only[10..HEADER].fill(0);
     let parsed = Message::from_vec(&question_only).ok().and_then(|mut message| message.queries.pop());
     let question = parsed.ok_or_else(|| refused(ResponseCode::FormErr))?;
@@ -93,7 +94,7 @@ pub fn read(message: &[u8]) -> Result<ValidQuery, InvalidQuery> {
     })
 }
 
-/// `None` if the name is cut short, or is the first one and refers to an earlier name.
+/// `None` if the name is cut short, or is the first one and has a compression pointer.
 fn end_of_name(message: &[u8], start: usize) -> Option<usize> {
     let mut at = start;
     loop {

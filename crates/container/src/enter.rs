@@ -87,7 +87,7 @@ pub(crate) fn listen(dir: &Path) -> io::Result<UnixListener> {
     let listening = || {
         DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
         let dir = File::open(dir)?;
-        // Between bind and listen, a caller would take the container for ended.
+        // Between bind and listen, a caller would be refused, and conclude that the container has ended.
         let new = path_of(&dir).join("new.sock");
         let _ = fs::remove_file(&new);
         let listener = UnixListener::bind(&new)?;
@@ -101,7 +101,7 @@ fn connect(dir: &Path) -> io::Result<UnixStream> {
     let deadline = Instant::now() + SOCKET_WAIT;
     loop {
         match File::open(dir).and_then(|dir| UnixStream::connect(path_of(&dir).join(SOCKET))) {
-            Ok(socket) => return reply(&socket).map(|_| socket),
+            Ok(socket) => return receive_reply(&socket).map(|_| socket),
             Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => return Err(not_running()),
             Err(error) if error.kind() == io::ErrorKind::NotFound && Instant::now() < deadline => {
                 thread::sleep(SOCKET_POLL);
@@ -111,7 +111,7 @@ fn connect(dir: &Path) -> io::Result<UnixStream> {
     }
 }
 
-fn reply(socket: &UnixStream) -> io::Result<Reply> {
+fn receive_reply(socket: &UnixStream) -> io::Result<Reply> {
     match receive(socket).map_err(|_| not_running())? {
         Reply::Refused(reason) => Err(io::Error::other(reason)),
         reply => Ok(reply),
@@ -137,13 +137,13 @@ pub(crate) fn run(enter: Enter) -> io::Result<u8> {
         if enter.terminal { Some(tcgetwinsize(io::stdin()).cannot("use the terminal")?) } else { None };
     let mut streams = OutputCopiers::new()?;
     // With a terminal, the pipes carry only the errors of crun.
-    let pipes = if size.is_some() { streams.pipes(io::pipe()?.0) } else { streams.pipes(io::stdin()) }?;
+    let pipes = if enter.terminal { streams.pipes(io::pipe()?.0) } else { streams.pipes(io::stdin()) }?;
     send(&socket, &Call::Run { enter, size: size.map(|size| (size.ws_row, size.ws_col)) })?;
     pipes.into_iter().try_for_each(|pipe| send_fd(&socket, pipe))?;
 
     let mut _raw_mode = None;
     loop {
-        if let Reply::Exited(code) = reply(&socket)? {
+        if let Reply::Exited(code) = receive_reply(&socket)? {
             drop(streams);
             return Ok(code);
         }
@@ -154,12 +154,12 @@ pub(crate) fn run(enter: Enter) -> io::Result<u8> {
             streams.copy_output(terminal.try_clone()?, io::stdout().as_fd().try_clone_to_owned()?)?;
         }
         let socket = socket.try_clone()?;
-        thread::Builder::new().spawn(move || forward(signals, socket, terminal))?;
+        thread::Builder::new().spawn(move || forward_signals(signals, socket, terminal))?;
     }
 }
 
 /// Passes on signals and the size of the terminal. That fails only if the program has ended.
-fn forward(signals: SigSet, mut socket: UnixStream, terminal: Option<OwnedFd>) {
+fn forward_signals(signals: SigSet, mut socket: UnixStream, terminal: Option<OwnedFd>) {
     while let Ok(signal) = signals.wait() {
         if signal != Signal::SIGWINCH {
             let _ = socket.write_all(&[signal as u8]);
@@ -199,7 +199,7 @@ impl Enter {
     pub fn join(&self) -> io::Result<()> {
         let socket = connect(&self.dir)?;
         send(&socket, &Call::Join(self.clone()))?;
-        let Reply::Joined(identity) = reply(&socket)? else { return Err(not_running()) };
+        let Reply::Joined(identity) = receive_reply(&socket)? else { return Err(not_running()) };
         for kind in [CloneFlags::CLONE_NEWUSER, CloneFlags::CLONE_NEWNS] {
             setns(receive_fd(&socket)?, kind).cannot("join the container")?;
         }
@@ -207,7 +207,7 @@ impl Enter {
         setgid(Gid::from_raw(identity.gid))?;
         setuid(Uid::from_raw(identity.uid))?;
         if identity.uid != 0 {
-            // The kernel keeps them, because this process was never root in that namespace.
+            // setuid has not cleared the capabilities, because this process was never root in that namespace.
             drop_capabilities()?;
         }
         env::set_current_dir(&identity.dir).cannot(format_args!("enter {}", identity.dir.display()))

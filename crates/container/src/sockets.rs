@@ -31,7 +31,7 @@ use serde::{Deserialize, Serialize};
 use crate::network::{self, Transport};
 
 /// The descriptor of the first socket.
-const FIRST: RawFd = 3;
+const FIRST_FD: RawFd = 3;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -70,7 +70,7 @@ impl Sockets {
         let listen = |address: &SocketAddr| {
             let socket = network::bind(*address, Transport::SharedTcp)?;
             if self.check.is_some() {
-                demand_ttl(&socket, u8::MAX)?;
+                set_min_ttl(&socket, u8::MAX)?;
             }
             rustix::net::listen(&socket, network::BACKLOG)?;
             Ok(socket)
@@ -86,7 +86,8 @@ impl Sockets {
         values.map(|(name, value)| (format!("LISTEN_{name}"), value)).into()
     }
 
-    /// Blocks until then. Afterwards only the program has the sockets, so the ports close when it closes them.
+    /// Blocks until the check passes. Afterwards only the program has the sockets, so the ports close when it
+    /// closes them.
     pub(crate) fn open_when_healthy(&self, sockets: Vec<OwnedFd>) {
         let Some((address, request)) = &self.check else { return };
         while !is_healthy(address, request).unwrap_or(false) {
@@ -94,7 +95,7 @@ impl Sockets {
         }
         for socket in sockets {
             // The same call has worked before.
-            let _ = demand_ttl(&socket, 0);
+            let _ = set_min_ttl(&socket, 0);
         }
     }
 }
@@ -102,14 +103,14 @@ impl Sockets {
 /// Gives the sockets their descriptors in the process of a command. It has copies of them until it is dropped.
 #[expect(unsafe_code, reason = "std passes only the standard streams")]
 pub(crate) fn pass(command: &mut Command, sockets: &[OwnedFd]) -> io::Result<()> {
-    // Otherwise one socket could replace another.
-    let beyond = FIRST + RawFd::try_from(sockets.len()).map_err(io::Error::other)?;
+    // The copies lie above all target descriptors, so that no dup2 overwrites a socket that is still needed.
+    let first_free_fd = FIRST_FD + RawFd::try_from(sockets.len()).map_err(io::Error::other)?;
     let copies: Vec<_> =
-        sockets.iter().map(|socket| fcntl_dupfd_cloexec(socket, beyond)).collect::<Result<_, _>>()?;
+        sockets.iter().map(|socket| fcntl_dupfd_cloexec(socket, first_free_fd)).collect::<Result<_, _>>()?;
     // SAFETY: dup2 is async-signal-safe, and only the exec follows.
     unsafe {
         command.pre_exec(move || {
-            for (copy, number) in copies.iter().zip(FIRST..) {
+            for (copy, number) in copies.iter().zip(FIRST_FD..) {
                 if libc::dup2(copy.as_raw_fd(), number) != number {
                     return Err(io::Error::last_os_error());
                 }
@@ -122,9 +123,9 @@ pub(crate) fn pass(command: &mut Command, sockets: &[OwnedFd]) -> io::Result<()>
 
 /// A socket filter would need `CAP_NET_ADMIN` on new kernels.
 #[expect(unsafe_code, reason = "rustix and nix lack these options")]
-fn demand_ttl(socket: &OwnedFd, least: u8) -> io::Result<()> {
+fn set_min_ttl(socket: &OwnedFd, min_ttl: u8) -> io::Result<()> {
     let is_ipv6 = getsockname(socket)?.address_family() == AddressFamily::INET6;
-    let value = libc::c_int::from(least);
+    let value = libc::c_int::from(min_ttl);
     let mut options = vec![(libc::IPPROTO_IP, libc::IP_MINTTL)];
     if is_ipv6 {
         options.push((libc::IPPROTO_IPV6, libc::IPV6_MINHOPCOUNT));

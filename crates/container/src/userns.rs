@@ -50,7 +50,7 @@ fn enter(own: u32, first: u32) -> io::Result<()> {
     for (kind, id) in [("uid", geteuid().as_raw()), ("gid", getegid().as_raw())] {
         // Each line of a map is the id inside, the id outside, and the number of ids.
         let map = [[own, id, 1], [first, range_start(kind, geteuid())?, IDS]];
-        writers.push(start_writer(kind, map)?);
+        writers.push(spawn_id_map_writer(kind, map)?);
     }
     unshare(CloneFlags::CLONE_NEWUSER).cannot("create a user namespace").map_err(|error| {
         let remedy = "install capstan-containers and restart capstan-guardian, or allow user namespaces: see the \
@@ -71,7 +71,7 @@ fn enter(own: u32, first: u32) -> io::Result<()> {
 
 /// Starts a process that stays outside the namespace, as the kernel demands. It writes the map after a line on
 /// its standard input.
-fn start_writer(kind: &str, map: [[u32; 3]; 2]) -> io::Result<Child> {
+fn spawn_id_map_writer(kind: &str, map: [[u32; 3]; 2]) -> io::Result<Child> {
     let mut shell = tools::command("sh")?;
     if geteuid().is_root() {
         let file = format!("/proc/{}/{kind}_map", process::id());

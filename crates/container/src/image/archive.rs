@@ -23,7 +23,7 @@ pub(crate) struct Entry {
     pub(crate) header_bytes: u64,
     /// With the holes of a sparse file.
     pub(crate) size: u64,
-    /// The offset and the length of each part that is not a hole, in turns.
+    /// The offset and the length of each part that is not a hole: `[offset, length, offset, length, …]`.
     extents: Vec<u64>,
 }
 
@@ -47,15 +47,17 @@ impl<R: BufRead> Archive<R> {
                 EntryType::GNULongName => b"path",
                 EntryType::GNULongLink => b"linkpath",
                 EntryType::XHeader => b"",
-                _ => return self.find_content(&mut entry).map(|()| Some(entry)),
+                _ => return self.read_content_layout(&mut entry).map(|()| Some(entry)),
             };
             let size = entry.header.entry_size()?;
             self.begin_content(size);
             let data = entry.read(&mut self.input, size)?;
-            if key.is_empty() {
-                entry.records.extend(records(&data).ok_or_else(|| invalid("a pax record"))?);
+            let is_pax_header = key.is_empty();
+            if is_pax_header {
+                entry.records.extend(parse_pax_records(&data).ok_or_else(|| invalid("a pax record"))?);
             } else {
-                entry.records.push((key.into(), data.into_iter().take_while(|byte| *byte != 0).collect()));
+                let long_name = data.into_iter().take_while(|byte| *byte != 0).collect();
+                entry.records.push((key.into(), long_name));
             }
         }
         Ok(None)
@@ -63,6 +65,7 @@ impl<R: BufRead> Archive<R> {
 
     /// Returns false at the end of the archive.
     fn read_header(&mut self, entry: &mut Entry) -> io::Result<bool> {
+        // Skips what is left of the previous entry.
         copy_exactly(self.input.limit(), &mut self.input, &mut io::sink())?;
         let input = self.input.get_mut();
         io::copy(&mut input.take(self.padding), &mut io::sink())?;
@@ -87,7 +90,7 @@ impl<R: BufRead> Archive<R> {
     }
 
     /// Sets the size and the extents. GNU tar has four formats for those of a sparse file.
-    fn find_content(&mut self, entry: &mut Entry) -> io::Result<()> {
+    fn read_content_layout(&mut self, entry: &mut Entry) -> io::Result<()> {
         use EntryType::{Block, Char, Directory, Fifo, GNUSparse, Link, Symlink};
         let header = entry.header.clone();
         if !matches!(header.entry_type(), Block | Char | Directory | Fifo | Link | Symlink) {
@@ -206,8 +209,8 @@ impl Entry {
     }
 }
 
-/// Each is `LENGTH KEY=VALUE\n`. One without a value has no effect, unless it is the attribute of a user.
-fn records(mut data: &[u8]) -> Option<Vec<(Vec<u8>, Vec<u8>)>> {
+/// Each is `LENGTH KEY=VALUE\n`. One without a value has no effect, unless it is a `user.*` extended attribute.
+fn parse_pax_records(mut data: &[u8]) -> Option<Vec<(Vec<u8>, Vec<u8>)>> {
     let mut records = Vec::new();
     while let Some(space) = data.iter().position(|byte| *byte == b' ') {
         let length = usize::try_from(number(&data[..space]).ok()?).ok()?;

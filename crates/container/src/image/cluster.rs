@@ -23,16 +23,19 @@ pub(super) fn download(
     mut progress: impl FnMut() -> io::Result<u64>,
 ) -> Result<String, ImageError> {
     let manifest = image.digest.as_deref().and_then(Image::hex_of).unwrap_or_default();
-    let mut get = |name: &str| fetch(store, image, blobs, name, &mut progress);
+    let mut get = |name: &str| download_blob(store, image, blobs, name, &mut progress);
     get(manifest)?;
-    get(&pull::config_of(blobs, manifest)?)?;
-    // This refuses another platform before the first layer.
-    pull::read_download(blobs, manifest)?.layers.iter().try_for_each(|layer| get(layer))?;
+    get(&pull::config_blob_name(blobs, manifest)?)?;
+    // An image for another platform fails here, before any layer is downloaded.
+    let record = pull::read_image_record(blobs, manifest)?;
+    for layer in &record.layers {
+        get(layer)?;
+    }
     Ok(manifest.to_owned())
 }
 
-/// Continues where an earlier attempt has ended.
-fn fetch(
+/// Resumes the partial download of an earlier attempt.
+fn download_blob(
     store: &Store,
     image: &Image,
     blobs: &Path,

@@ -9,7 +9,7 @@ use std::{
 
 use super::{
     ImageError, RETRY_PREFIX, parse,
-    pull::{Pull, read_download},
+    pull::{Pull, read_image_record},
     store::remove_all,
     tag,
 };
@@ -20,33 +20,33 @@ use crate::{failure::report, request::Store};
 pub(crate) fn export(store: &Store, reference: &str, dir: &Path) -> Result<(String, PathBuf), ImageError> {
     let image = parse(reference)?;
     let blobs = dir.join("blobs/sha256");
-    let note = dir.join("digest");
-    let last = fs::read_to_string(&note).ok();
+    let digest_file = dir.join("digest");
+    let cached_digest = fs::read_to_string(&digest_file).ok();
     let resolved = match &image.digest {
         Some(digest) => Ok(digest.clone()),
-        None => tag::resolve(store, &image, last.is_some()),
+        None => tag::resolve(store, &image, cached_digest.is_some()),
     };
-    let digest = match (resolved, &last) {
-        (Err(error), Some(last)) if !matches!(error, ImageError::Refused(_)) => {
+    let digest = match (resolved, &cached_digest) {
+        (Err(error), Some(cached_digest)) if !matches!(error, ImageError::Refused(_)) => {
             report(format_args!("using the last digest of {image}: {error}"));
-            last.clone()
+            cached_digest.clone()
         }
         (resolved, _) => resolved?,
     };
-    if last.as_ref() != Some(&digest) {
+    if cached_digest.as_ref() != Some(&digest) {
         remove_all(dir)?;
         fs::create_dir_all(&blobs)?;
-        let manifest = download(Pull::new(store, image, Box::new(io::stderr())), &digest, dir)?;
-        // It refuses another platform.
-        read_download(&blobs, &manifest)?;
+        let manifest = download_with_retries(Pull::new(store, image, Box::new(io::stderr())), &digest, dir)?;
+        // Fails if the image is for another platform.
+        read_image_record(&blobs, &manifest)?;
         fs::rename(blobs.join(manifest), blobs.join("manifest.json"))?;
-        fs::write(note, &digest)?;
+        fs::write(digest_file, &digest)?;
     }
     Ok((digest, blobs))
 }
 
 /// Outlasts a restart of the node or the registry.
-fn download(mut pull: Pull<'_>, digest: &str, dir: &Path) -> Result<String, ImageError> {
+fn download_with_retries(mut pull: Pull<'_>, digest: &str, dir: &Path) -> Result<String, ImageError> {
     for seconds in [1, 4, 15, 40] {
         match pull.download(digest, dir) {
             Err(ImageError::Temporary(reason)) => report(format_args!("{RETRY_PREFIX}{reason}")),

@@ -17,14 +17,15 @@ const TIME_MAX: Duration = Duration::from_secs(15);
 pub(super) fn print(store: &Store, reference: &str) -> Result<(), ImageError> {
     let image = parse(reference)?;
     let digest = match image.digest.clone() {
-        None => store.last_image(&image)?.map(|last| last.digest.clone()),
+        None => store.cached_image(&image)?.map(|last| last.digest.clone()),
         given => given,
     };
     let digest = digest.ok_or_else(|| ImageError::Temporary("the node does not have it".to_owned()))?;
     let defaults = match store.open(&digest)? {
         Some(local) => local.config.defaults(digest),
         None => {
-            ImageDefaults::read(digest, &skopeo::config(store, &image, TIME_MAX)?).map_err(io::Error::from)?
+            let config = skopeo::config(store, &image, TIME_MAX)?;
+            ImageDefaults::read(digest, &config).map_err(io::Error::from)?
         }
     };
     Ok(writeln!(io::stdout(), "{}", serde_json::json!(defaults))?)

@@ -56,7 +56,7 @@ pub enum ImageError {
     /// The cluster lacks blobs of its image.
     #[error("{0}")]
     Incomplete(String),
-    /// A typing error, unless the cell has pulled from this host before.
+    /// Treated as a typo, unless the cell has pulled from this host before.
     #[error("{0}")]
     UnknownHost(String),
     #[error(
@@ -154,23 +154,25 @@ fn resolve(store: &Store, reference: &str) -> Result<(), ImageError> {
     if let Some(digest) = &image.digest {
         return Ok(writeln!(io::stdout(), "{digest}")?);
     }
-    let digest = match (tag::resolve(store, &image, false), store.last_image(&image)?) {
-        // The caller decides: other cells may run a newer image, which this one would replace.
+    let digest = match (tag::resolve(store, &image, false), store.cached_image(&image)?) {
+        // The error only names the cached digest, and the caller decides whether to use it. Other cells may run a
+        // newer image, which the cached one would replace.
         (Err(error), Some(last)) if !matches!(error, ImageError::Refused(_)) => {
             return Err(ImageError::Temporary(format!("{error}; a node has {image}@{}", last.digest)));
         }
         (digest, _) => digest?,
     };
-    // The pull that follows names the digest, so it does not learn that the tag has it.
-    if store.last_image(&image)?.is_none() || store.open(&digest)?.is_some() {
-        // A failure costs only the fallback.
+    // The pull that follows names the digest, so it cannot record which digest the tag has.
+    if store.cached_image(&image)?.is_none() || store.open(&digest)?.is_some() {
+        // If this fails, the tag only lacks a cached digest for an outage of the registry.
         let _ = store.create().and_then(|()| store.remember_digest(&image, &digest));
     }
     Ok(writeln!(io::stdout(), "{digest}")?)
 }
 
 fn pull(store: &Store, reference: &str, progress: Option<&Path>) -> Result<(), ImageError> {
-    // An instance starts as soon as its image is back. A step, which has no such file, should not hang.
+    // If the cluster lacks blobs of the image, an instance waits until it is pushed again. A step, which has no
+    // progress file, fails instead of hanging.
     let awaits_push = progress.is_some();
     let progress: Box<dyn Write> = match progress {
         Some(path) => Box::new(OpenOptions::new().append(true).open(path).map_err(at(path))?),
@@ -178,7 +180,8 @@ fn pull(store: &Store, reference: &str, progress: Option<&Path>) -> Result<(), I
     };
     let local = pull::Pull::new(store, parse(reference)?, progress).run(awaits_push)?;
     let pulled = PulledImage { digest: local.digest.clone(), health: local.config.health() };
-    Ok(writeln!(io::stdout(), "{}", serde_json::to_string(&pulled).map_err(io::Error::from)?)?)
+    let json = serde_json::to_string(&pulled).map_err(io::Error::from)?;
+    Ok(writeln!(io::stdout(), "{json}")?)
 }
 
 fn remove(dir: &Path) -> Result<(), ImageError> {

@@ -35,7 +35,7 @@ pub(super) struct Pull<'a> {
     digest: Option<String>,
     /// Keeps complete blobs for the next attempt, and makes other pulls of this image wait.
     scratch: Option<Scratch>,
-    owns_container_files: bool,
+    is_in_user_namespace: bool,
 }
 
 impl<'a> Pull<'a> {
@@ -46,7 +46,7 @@ impl<'a> Pull<'a> {
             image,
             progress,
             scratch: None,
-            owns_container_files: false,
+            is_in_user_namespace: false,
         }
     }
 
@@ -61,8 +61,8 @@ impl<'a> Pull<'a> {
                 }
                 Err(error) => error,
             };
-            if let Some(local) = self.store.last_image(&self.image)? {
-                say(
+            if let Some(local) = self.store.cached_image(&self.image)? {
+                log_progress(
                     &mut self.progress,
                     format!("using the last digest of {}, {}: {error}", self.image, local.digest),
                 );
@@ -71,13 +71,13 @@ impl<'a> Pull<'a> {
             if !error.is_temporary() {
                 return Err(error);
             }
-            if matches!(error, ImageError::DiskFull) && self.owns_container_files {
+            if matches!(error, ImageError::DiskFull) && self.is_in_user_namespace {
                 self.scratch = None;
                 if let Err(error) = self.store.shrink(0) {
-                    say(&mut self.progress, format!("unused layers were not deleted: {error}"));
+                    log_progress(&mut self.progress, format!("unused layers were not deleted: {error}"));
                 }
             }
-            say(
+            log_progress(
                 &mut self.progress,
                 format!("{RETRY_PREFIX}{error}; the next attempt is in {} s", wait.as_secs()),
             );
@@ -99,24 +99,24 @@ impl<'a> Pull<'a> {
         let tagged = Image { digest: None, ..self.image.clone() };
         if self.image.digest.is_none() {
             self.store.remember_digest(&tagged, &digest)?;
-        } else if tagged.tag.is_some() && self.store.last_image(&tagged)?.is_none() {
-            // Another cell may have read the tag. A failure costs only the fallback.
+        } else if tagged.tag.is_some() && self.store.cached_image(&tagged)?.is_none() {
+            // Another cell may have resolved the tag. If this fails, the tag only lacks a cached digest.
             let _ = self.store.remember_digest(&tagged, &digest);
         }
         Ok(local)
     }
 
     fn resolve(&mut self) -> Result<String, ImageError> {
-        // This is possible only before the first thread starts.
+        // A process with several threads cannot enter a user namespace, and `tag::resolve` starts threads.
         self.enter_namespace()?;
-        let fallback = self.store.last_image(&self.image)?;
+        let fallback = self.store.cached_image(&self.image)?;
         tag::resolve(self.store, &self.image, fallback.is_some())
     }
 
     fn enter_namespace(&mut self) -> io::Result<()> {
-        if !self.owns_container_files {
+        if !self.is_in_user_namespace {
             own_container_files()?;
-            self.owns_container_files = true;
+            self.is_in_user_namespace = true;
         }
         Ok(())
     }
@@ -129,8 +129,9 @@ impl<'a> Pull<'a> {
             None => {
                 let name =
                     sha256(format!("{}/{}@{digest}", self.image.registry, self.image.repository).as_bytes());
-                let waiting =
-                    || say(&mut self.progress, format!("waiting for another pull of {}", self.image));
+                let waiting = || {
+                    log_progress(&mut self.progress, format!("waiting for another pull of {}", self.image));
+                };
                 self.scratch.insert(self.store.scratch(&name, waiting)?).dir.clone()
             }
         };
@@ -139,6 +140,7 @@ impl<'a> Pull<'a> {
         }
         let blobs = dir.join("blobs/sha256");
         fs::create_dir_all(&blobs)?;
+        // A link for each stored layer keeps it from being downloaded again.
         for layer in self.store.layer_dirs()? {
             let link = blobs.join(layer.file_name().unwrap_or_default());
             if link.symlink_metadata().is_err() {
@@ -146,13 +148,13 @@ impl<'a> Pull<'a> {
             }
         }
         let manifest = self.download(digest, &dir)?;
-        let record = read_download(&blobs, &manifest)?;
-        say(&mut self.progress, format!("unpacking {}", self.image));
+        let record = read_image_record(&blobs, &manifest)?;
+        log_progress(&mut self.progress, format!("unpacking {}", self.image));
         let _in_use = self.add_layers(&record.layers, &dir)?;
         self.store.write_record(digest, &record)?;
         let local = self.store.open(digest)?.ok_or_else(deleted_meanwhile)?;
         if let Err(error) = self.store.shrink(self.store.bytes_max) {
-            say(&mut self.progress, format!("unused layers were not deleted: {error}"));
+            log_progress(&mut self.progress, format!("unused layers were not deleted: {error}"));
         }
         Ok(local)
     }
@@ -162,7 +164,7 @@ impl<'a> Pull<'a> {
         let store = self.store;
         let image = &self.image;
         let progress = &mut self.progress;
-        say(progress, format!("pulling {image}"));
+        log_progress(progress, format!("pulling {image}"));
         // skopeo writes a blob into `layout`, and moves it to `blobs` when it has checked the digest.
         let layout = dir.join("layout");
         let blobs = dir.join("blobs/sha256");
@@ -173,11 +175,11 @@ impl<'a> Pull<'a> {
             // In this order, a blob that moves meanwhile does not count twice.
             let bytes = file_bytes(&blobs) + file_bytes(&layout);
             if reported.elapsed() >= REPORT_EVERY {
-                say(progress, format!("pulling {image}: {}", mib(bytes)));
+                log_progress(progress, format!("pulling {image}: {}", mib(bytes)));
                 reported = Instant::now();
             }
             check_size(store, bytes)?;
-            store.check_room(0)?;
+            store.check_free_space(0)?;
             Ok(bytes)
         };
         if image.is_stored() {
@@ -207,13 +209,14 @@ impl<'a> Pull<'a> {
             }
             let blob = dir.join("blobs/sha256").join(hex);
             let layer = dir.join("unpacked").join(hex);
-            if blob.is_symlink() {
+            let download_was_skipped = blob.is_symlink();
+            if download_was_skipped {
                 return Err(deleted_meanwhile());
             }
             let before = total;
             let mut charge = |bytes| {
                 total = total.saturating_add(bytes);
-                check_size(store, total).and_then(|()| store.check_room(bytes))
+                check_size(store, total).and_then(|()| store.check_free_space(bytes))
             };
             let name = format!("layer sha256:{hex:.12}");
             let unpacked =
@@ -238,7 +241,7 @@ impl<'a> Pull<'a> {
 }
 
 /// A pull goes on if nobody can read its progress.
-fn say(progress: &mut impl Write, line: String) {
+fn log_progress(progress: &mut impl Write, line: String) {
     let _ = progress.write_all((line + "\n").as_bytes());
 }
 
@@ -301,12 +304,12 @@ fn read<T: DeserializeOwned>(path: &Path) -> io::Result<T> {
 }
 
 /// The name of the configuration that a manifest in `blobs` has.
-pub(super) fn config_of(blobs: &Path, manifest: &str) -> io::Result<String> {
+pub(super) fn config_blob_name(blobs: &Path, manifest: &str) -> io::Result<String> {
     read::<Manifest>(&blobs.join(manifest))?.config.hex()
 }
 
 /// Reads a manifest and its configuration in `blobs`, and checks that this machine can run them.
-pub(super) fn read_download(blobs: &Path, manifest: &str) -> io::Result<ImageRecord> {
+pub(super) fn read_image_record(blobs: &Path, manifest: &str) -> io::Result<ImageRecord> {
     let manifest: Manifest = read(&blobs.join(manifest))?;
     let Configuration { os, architecture, config } = read(&blobs.join(manifest.config.hex()?))?;
     let found = format!("{os}/{architecture}");

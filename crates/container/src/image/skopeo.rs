@@ -1,4 +1,4 @@
-//! Calls skopeo, which speaks to registries, and sorts its errors into those that may pass and the others.
+//! Calls skopeo, which speaks to registries, and sorts its errors into temporary and permanent ones.
 
 use std::{
     env,
@@ -62,7 +62,7 @@ const LOGIN_REFUSED: [&str; 5] = [
 /// Asks the registry for the digest of a tag.
 pub(super) fn resolve(store: &Store, image: &Image, time_max: Duration) -> Result<String, ImageError> {
     let mut command = skopeo(store, image, &["inspect", "--raw"], "--tls-verify=false")?;
-    let manifest = run(command.arg(format!("docker://{image}")), time_max, false, || Ok(0))?;
+    let manifest = run_with_timeout(command.arg(format!("docker://{image}")), time_max)?;
     Ok(format!("sha256:{}", sha256(&manifest)))
 }
 
@@ -70,7 +70,7 @@ pub(super) fn resolve(store: &Store, image: &Image, time_max: Duration) -> Resul
 pub(super) fn config(store: &Store, image: &Image, time_max: Duration) -> Result<Vec<u8>, ImageError> {
     let mut command = skopeo(store, image, &["inspect", "--raw", "--config"], "--tls-verify=false")?;
     command.arg(format!("docker://{}", Image { tag: None, ..image.clone() }));
-    run(&mut command, time_max, false, || Ok(0))
+    run_with_timeout(&mut command, time_max)
 }
 
 /// Downloads the image for this machine's platform into `dir`: `layout/index.json` names its manifest, and
@@ -93,15 +93,15 @@ pub(super) fn download(
     command.current_dir(dir).env("XDG_DATA_HOME", path::absolute(dir)?);
     let seconds = env::var(STALL_VARIABLE).ok().and_then(|seconds| seconds.parse().ok());
     let stall_max = seconds.map_or(STALL_TIME_MAX, Duration::from_secs);
-    let has_mirrors = tag::is_redirected(image);
+    let has_mirrors = tag::may_be_mirrored_or_blocked(image);
     run(&mut command, stall_max, has_mirrors, progress).map(drop)
 }
 
-fn skopeo(store: &Store, image: &Image, args: &[&str], insecure: &str) -> io::Result<Command> {
+fn skopeo(store: &Store, image: &Image, args: &[&str], insecure_flag: &str) -> io::Result<Command> {
     let mut command = command(store, "skopeo")?;
     command.args(args).args(["--debug", "--authfile"]).arg(auth_file(store)?);
     if is_insecure(store, image) {
-        command.arg(insecure);
+        command.arg(insecure_flag);
     }
     Ok(command)
 }
@@ -128,7 +128,8 @@ fn auth_file(store: &Store) -> io::Result<PathBuf> {
     path::absolute(store.auth_file.clone().unwrap_or_else(|| store.dir.join("auth.json")))
 }
 
-/// skopeo explains a damaged file, but would take a missing one for an empty one.
+/// Reads the auth file. A missing one is an error, because skopeo would treat it as empty. skopeo itself reports a
+/// damaged one.
 pub(super) fn logins(store: &Store) -> io::Result<Value> {
     let Some(file) = &store.auth_file else { return Ok(Value::Null) };
     Ok(serde_json::from_slice(&fs::read(file).map_err(at(file))?).unwrap_or_default())
@@ -146,10 +147,17 @@ fn is_loopback(registry: &str) -> bool {
     host.is_some_and(|host| host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback()))
 }
 
+/// As [`run`], for a command whose progress cannot be measured.
+pub(super) fn run_with_timeout(command: &mut Command, time_max: Duration) -> Result<Vec<u8>, ImageError> {
+    let has_mirrors = false;
+    let no_progress = || Ok(0);
+    run(command, time_max, has_mirrors, no_progress)
+}
+
 /// Returns the output of a command. Kills it if `progress` fails, or returns the same number for `stall_max`.
 ///
 /// After a 429 it ends sooner, unless skopeo `has_mirrors`: it tries the next one only after all its retries.
-pub(super) fn run(
+fn run(
     command: &mut Command,
     stall_max: Duration,
     has_mirrors: bool,
@@ -161,24 +169,24 @@ pub(super) fn run(
     command.stdout(stdout.try_clone()?).stderr(stderr.try_clone()?);
     let mut child = command.spawn().map_err(at(Path::new("skopeo")))?;
     let mut bytes = 0;
-    let mut since = Instant::now();
+    let mut progress_at = Instant::now();
     let status = loop {
         if let Some(status) = child.try_wait()? {
             break status;
         }
         thread::sleep(POLL);
-        let is_limited = || last_line(&stderr).is_some_and(|line| line.contains(RATE_LIMITED));
+        let is_rate_limited = || last_line(&stderr).is_some_and(|line| line.contains(RATE_LIMITED));
         let error = match progress() {
             Ok(now) if now != bytes => {
                 bytes = now;
-                since = Instant::now();
+                progress_at = Instant::now();
                 continue;
             }
-            Ok(_) if !has_mirrors && since.elapsed() >= RATE_LIMIT_TIME_MAX && is_limited() => {
+            Ok(_) if !has_mirrors && progress_at.elapsed() >= RATE_LIMIT_TIME_MAX && is_rate_limited() => {
                 ImageError::RateLimited
             }
-            Ok(_) if since.elapsed() < stall_max => continue,
-            Ok(_) if is_limited() => ImageError::RateLimited,
+            Ok(_) if progress_at.elapsed() < stall_max => continue,
+            Ok(_) if is_rate_limited() => ImageError::RateLimited,
             Ok(_) => ImageError::Stalled(stall_max),
             Err(error) => error.into(),
         };
@@ -187,7 +195,7 @@ pub(super) fn run(
         return Err(error);
     };
     if status.success() {
-        return Ok(content(&stdout)?);
+        return Ok(read_whole_file(&stdout)?);
     }
     Err(match last_line(&stderr).filter(|line| !line.contains(" level=debug ")) {
         Some(line) => classify(&line),
@@ -196,13 +204,13 @@ pub(super) fn run(
 }
 
 /// Keeps the offset, at which the child may be writing.
-fn content(file: &File) -> io::Result<Vec<u8>> {
+fn read_whole_file(file: &File) -> io::Result<Vec<u8>> {
     let mut bytes = vec![0; file.metadata()?.len().try_into().map_err(io::Error::other)?];
     file.read_exact_at(&mut bytes, 0).map(|()| bytes)
 }
 
 fn last_line(log: &File) -> Option<String> {
-    String::from_utf8_lossy(&content(log).ok()?).lines().next_back().map(str::to_owned)
+    String::from_utf8_lossy(&read_whole_file(log).ok()?).lines().next_back().map(str::to_owned)
 }
 
 /// Reads the last line of skopeo: `time="…" level=fatal msg="REASON"`.
@@ -214,7 +222,7 @@ fn classify(line: &str) -> ImageError {
         Some((preamble, rest)) if preamble.contains("docker://") => rest,
         _ => &message,
     };
-    // A registry chooses a part of it.
+    // The registry controls a part of the message, so it is truncated and loses its control characters.
     let reason: String = reason.chars().take(600).map(|c| if c.is_control() { ' ' } else { c }).collect();
 
     let lower = reason.to_lowercase();

@@ -55,7 +55,8 @@ pub(super) struct Layer(File);
 impl Layer {
     /// `None` if there is none at `dir`.
     pub(super) fn open(dir: &Path) -> io::Result<Option<Self>> {
-        Ok(lock(dir, File::lock_shared)?.map(Self).inspect(Self::touch))
+        let locked_dir = lock(dir, File::lock_shared)?;
+        Ok(locked_dir.map(Self).inspect(Self::touch))
     }
 
     /// A failure only changes the order of deletion.
@@ -131,16 +132,16 @@ impl Store {
     }
 
     /// The image that a tag had last, if it is present.
-    pub(super) fn last_image(&self, image: &Image) -> io::Result<Option<LocalImage>> {
-        self.last_digest(image)?.map_or(Ok(None), |digest| self.open(&digest))
+    pub(super) fn cached_image(&self, image: &Image) -> io::Result<Option<LocalImage>> {
+        self.cached_digest(image)?.map_or(Ok(None), |digest| self.open(&digest))
     }
 
-    fn last_digest(&self, image: &Image) -> io::Result<Option<String>> {
+    fn cached_digest(&self, image: &Image) -> io::Result<Option<String>> {
         read(&self.tag_file(image))
     }
 
     pub(super) fn remember_digest(&self, image: &Image, digest: &str) -> io::Result<()> {
-        if self.last_digest(image)?.as_deref() == Some(digest) {
+        if self.cached_digest(image)?.as_deref() == Some(digest) {
             return Ok(());
         }
         self.replace(&self.tag_file(image), digest.as_bytes())
@@ -151,8 +152,8 @@ impl Store {
         DraftFile::create(scratch.dir.join("new"), 0o666, bytes)?.sync()?.rename(path).map_err(at(path))
     }
 
-    /// Returns the empty directory `name`. If another process has it, this calls `waiting`, and waits.
-    pub(super) fn scratch(&self, name: &str, mut waiting: impl FnMut()) -> io::Result<Scratch> {
+    /// Returns the empty directory `name`. If another process has it, this calls `on_wait`, and waits.
+    pub(super) fn scratch(&self, name: &str, mut on_wait: impl FnMut()) -> io::Result<Scratch> {
         let dir = self.dir.join("scratch").join(name);
         loop {
             match fs::create_dir(&dir) {
@@ -161,7 +162,7 @@ impl Store {
             }
             let held = lock(&dir, |file| {
                 file.try_lock().or_else(|_| {
-                    waiting();
+                    on_wait();
                     file.lock()
                 })
             })?;
@@ -173,7 +174,7 @@ impl Store {
     }
 
     /// Fails unless the disk has room for `bytes` more.
-    pub(super) fn check_room(&self, bytes: u64) -> io::Result<()> {
+    pub(super) fn check_free_space(&self, bytes: u64) -> io::Result<()> {
         if Space::at(&self.dir)?.fits(bytes) { Ok(()) } else { Err(ErrorKind::StorageFull.into()) }
     }
 
@@ -183,7 +184,8 @@ impl Store {
         self.delete_layers(|total, _| total > bytes_max)
     }
 
-    /// The same for the layers that have been unused for this long, as long as the disk lacks room.
+    /// Deletes garbage, and then the layers that have been unused for `unused_for`, as long as the disk lacks room.
+    /// The images in `needed` stay.
     ///
     /// # Errors
     /// A file cannot be deleted.
@@ -195,7 +197,7 @@ impl Store {
     ) -> io::Result<()> {
         let open = |image: Image| match &image.digest {
             Some(digest) => self.open(digest),
-            None => self.last_image(&image),
+            None => self.cached_image(&image),
         };
         let _in_use: Vec<_> =
             needed.iter().filter_map(|reference| super::parse(reference).ok()).map(open).collect();
@@ -220,15 +222,15 @@ impl Store {
             return Ok(());
         }
         for dir in list(&self.dir.join("scratch"))? {
-            if let Some(_lock) = lock_unused(&dir)? {
+            if let Some(_lock) = lock_if_unused(&dir)? {
                 remove_all(&dir)?;
             }
         }
         Ok(())
     }
 
-    /// `is_due` gets the size of all layers, and the last use of the next one.
-    fn delete_layers(&self, is_due: impl Fn(u64, Option<SystemTime>) -> bool) -> io::Result<()> {
+    /// `should_delete` gets the size of all layers, and the last use of the next one.
+    fn delete_layers(&self, should_delete: impl Fn(u64, Option<SystemTime>) -> bool) -> io::Result<()> {
         self.delete_garbage()?;
         let mut layers = Vec::new();
         for dir in self.layer_dirs()? {
@@ -238,8 +240,8 @@ impl Store {
         layers.sort();
         let mut total: u64 = layers.iter().map(|(_, bytes, _)| bytes).sum();
         for (used_at, bytes, dir) in layers {
-            if is_due(total, used_at)
-                && let Some(_lock) = lock_unused(&dir)?
+            if should_delete(total, used_at)
+                && let Some(_lock) = lock_if_unused(&dir)?
             {
                 let garbage = self.dir.join("scratch").join(format!("layer-{}", dir.metadata()?.ino()));
                 fs::rename(&dir, &garbage).map_err(at(&dir))?;
@@ -247,10 +249,10 @@ impl Store {
                 total -= bytes;
             }
         }
-        self.forget_incomplete()
+        self.delete_dangling_records()
     }
 
-    fn forget_incomplete(&self) -> io::Result<()> {
+    fn delete_dangling_records(&self) -> io::Result<()> {
         for file in list(&self.dir.join("images"))? {
             let is_whole = |record: ImageRecord| record.layers.iter().all(|hex| self.layer_dir(hex).exists());
             if !read_record(&file)?.is_some_and(is_whole) {
@@ -275,22 +277,22 @@ pub(super) fn layer_bytes(dir: &Path) -> io::Result<u64> {
 pub(super) fn remove_all(path: &Path) -> io::Result<()> {
     let is_dir = path.symlink_metadata().is_ok_and(|file| file.is_dir());
     let removed = if is_dir { fs::remove_dir_all(path) } else { fs::remove_file(path) };
-    found(removed).map(drop).map_err(at(path))
+    none_if_not_found(removed).map(drop).map_err(at(path))
 }
 
-fn lock_unused(dir: &Path) -> io::Result<Option<File>> {
+fn lock_if_unused(dir: &Path) -> io::Result<Option<File>> {
     lock(dir, |file| Ok(file.try_lock()?))
 }
 
 /// Locks a directory. `None` if it is missing, was removed meanwhile, or `take` would block.
 fn lock(dir: &Path, take: impl FnOnce(&File) -> io::Result<()>) -> io::Result<Option<File>> {
-    let Some(file) = found(File::open(dir)).map_err(at(dir))? else { return Ok(None) };
+    let Some(file) = none_if_not_found(File::open(dir)).map_err(at(dir))? else { return Ok(None) };
     match take(&file) {
         Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(None),
         taken => taken.map_err(at(dir))?,
     }
     let locked_inode = file.metadata()?.ino();
-    let is_same_directory = found(dir.metadata())?.is_some_and(|now| now.ino() == locked_inode);
+    let is_same_directory = none_if_not_found(dir.metadata())?.is_some_and(|now| now.ino() == locked_inode);
     Ok(is_same_directory.then_some(file))
 }
 
@@ -300,7 +302,7 @@ fn read_record(path: &Path) -> io::Result<Option<ImageRecord>> {
 }
 
 fn read(path: &Path) -> io::Result<Option<String>> {
-    found(fs::read_to_string(path)).map_err(at(path))
+    none_if_not_found(fs::read_to_string(path)).map_err(at(path))
 }
 
 fn list(dir: &Path) -> io::Result<Vec<PathBuf>> {
@@ -308,7 +310,7 @@ fn list(dir: &Path) -> io::Result<Vec<PathBuf>> {
 }
 
 /// Turns `NotFound` into `None`.
-fn found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+fn none_if_not_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         result => result.map(Some),

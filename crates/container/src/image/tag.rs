@@ -33,7 +33,7 @@ pub(super) fn resolve(store: &Store, image: &Image, has_fallback: bool) -> Resul
     let begun = Instant::now();
     let limit = if has_fallback { TIME_WITH_FALLBACK_MAX } else { TIME_MAX };
     let lookup = TagLookup { store, image, logins: skopeo::logins(store)?, deadline: begun + limit };
-    if !is_redirected(image) {
+    if !may_be_mirrored_or_blocked(image) {
         match lookup.head() {
             Ok(response) => match (response.status().as_u16(), digest_of(&response)) {
                 (200, Some(digest)) => return Ok(digest),
@@ -55,8 +55,8 @@ pub(super) fn resolve(store: &Store, image: &Image, has_fallback: bool) -> Resul
 }
 
 /// Whether containers-registries.conf(5) may send the pull to a mirror, or block it.
-pub(super) fn is_redirected(image: &Image) -> bool {
-    let mut texts = read_all("/etc/containers/registries.conf.d".into(), "conf");
+pub(super) fn may_be_mirrored_or_blocked(image: &Image) -> bool {
+    let mut texts = read_files_with_extension("/etc/containers/registries.conf.d".into(), "conf");
     texts.extend(fs::read_to_string("/etc/containers/registries.conf"));
     let configs = Vec::from_iter(texts.iter().filter_map(|text| toml::from_str::<Value>(text).ok()));
     configs.iter().filter_map(|config| config["registry"].as_array()).flatten().any(|registry| {
@@ -103,9 +103,9 @@ impl TagLookup<'_> {
             .get(parameter("realm").unwrap_or_default())
             .query_pairs(parameter("service").map(|service| ("service", service)))
             .query("scope", format!("repository:{repository}:pull"));
-        let granted = self.call(request, login)?.body_mut().read_to_vec()?;
-        let granted: Value = serde_json::from_slice(&granted).unwrap_or_default();
-        let token = granted["token"].as_str().or(granted["access_token"].as_str());
+        let token_response = self.call(request, login)?.body_mut().read_to_vec()?;
+        let token_response: Value = serde_json::from_slice(&token_response).unwrap_or_default();
+        let token = token_response["token"].as_str().or(token_response["access_token"].as_str());
         head(scheme, token.map(|token| format!("Bearer {token}")))
     }
 
@@ -130,7 +130,7 @@ impl TagLookup<'_> {
         drop(writer);
         let mut command = skopeo::command(self.store, &format!("docker-credential-{helper}")).ok()?;
         let output =
-            skopeo::run(command.arg("get").stdin(input), self.deadline - Instant::now(), false, || Ok(0));
+            skopeo::run_with_timeout(command.arg("get").stdin(input), self.deadline - Instant::now());
         let login: Value = serde_json::from_slice(&output.ok()?).ok()?;
         Some(STANDARD.encode(format!("{}:{}", login["Username"].as_str()?, login["Secret"].as_str()?)))
     }
@@ -140,7 +140,7 @@ impl TagLookup<'_> {
 fn stored_login<'a>(logins: &'a Value, name: &str) -> Option<&'a str> {
     let matching = logins["auths"].as_object()?.iter().filter_map(|(key, login)| {
         let host_of_url = key.split_once("://").and_then(|(_, url)| url.split('/').next());
-        let prefix = canonical(host_of_url.unwrap_or(key));
+        let prefix = canonical_registry(host_of_url.unwrap_or(key));
         if !Path::new(name).starts_with(prefix) {
             return None;
         }
@@ -150,7 +150,8 @@ fn stored_login<'a>(logins: &'a Value, name: &str) -> Option<&'a str> {
 }
 
 fn agent(registry: &str, is_insecure: bool) -> Agent {
-    let pem = read_all(Path::new("/etc/containers/certs.d").join(registry), "crt").join("\n");
+    let pem =
+        read_files_with_extension(Path::new("/etc/containers/certs.d").join(registry), "crt").join("\n");
     let mut config = http_client::trusting(&pem).https_only(!is_insecure).proxy(None);
     if is_insecure {
         config = config.tls_config(TlsConfig::builder().disable_verification(true).build());
@@ -160,12 +161,12 @@ fn agent(registry: &str, is_insecure: bool) -> Agent {
 
 /// Such as `docker.io/library/redis`.
 fn full_name(image: &Image) -> String {
-    let registry = canonical(&image.registry);
+    let registry = canonical_registry(&image.registry);
     let library = if registry == HUB && !image.repository.contains('/') { "library/" } else { "" };
     format!("{registry}/{library}{}", image.repository)
 }
 
-fn canonical(registry: &str) -> &str {
+fn canonical_registry(registry: &str) -> &str {
     if matches!(registry, "" | "index.docker.io" | HUB_API) { HUB } else { registry }
 }
 
@@ -185,7 +186,7 @@ fn is_timeout(error: &ureq::Error) -> bool {
         || matches!(error, ureq::Error::Io(error) if error.kind() == ErrorKind::TimedOut)
 }
 
-fn read_all(dir: PathBuf, extension: &str) -> Vec<String> {
+fn read_files_with_extension(dir: PathBuf, extension: &str) -> Vec<String> {
     let files = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
     files.filter(|file| file.extension() == Some(extension.as_ref())).flat_map(fs::read_to_string).collect()
 }

@@ -43,37 +43,37 @@ const PADDING_BYTES: u64 = 1 << 20;
 type SizeCheck<'a> = &'a mut dyn FnMut(u64) -> io::Result<()>;
 
 /// As [`unpack`], but also for bzip2 and xz. They are rare, so the programs of the machine decompress them.
-pub(super) fn unpack_file(blob: File, root: &Path, charge: SizeCheck) -> io::Result<()> {
+pub(super) fn unpack_file(blob: File, root: &Path, check_size: SizeCheck) -> io::Result<()> {
     let mut magic = [0; 6];
     let name = match blob.read_exact_at(&mut magic, 0).map(|()| &magic) {
         Ok([b'B', b'Z', b'h', _, b'1', b'A']) => "bzip2",
         Ok(b"\xfd7zXZ\0") => "xz",
-        _ => return unpack(blob, root, charge),
+        _ => return unpack(blob, root, check_size),
     };
     let missing =
         |_| io::Error::other(format!("it is compressed with {name}: install that program on this node"));
     let mut child =
         tools::command(name).map_err(missing)?.arg("-d").stdin(blob).stdout(Stdio::piped()).spawn()?;
-    let unpacked = unpack(child.stdout.take().expect("it is piped"), root, charge);
+    let unpacked = unpack(child.stdout.take().expect("it is piped"), root, check_size);
     unpacked.and(tools::finish(Ok(child), "decompress it"))
 }
 
 /// Unpacks a tar archive, plain or compressed with gzip or zstd, into the new directory `root`.
 ///
 /// # Errors
-/// The archive is damaged, `charge` refuses an entry, or a write fails.
-pub fn unpack(blob: impl Read, root: &Path, charge: SizeCheck) -> io::Result<()> {
+/// The archive is damaged, `check_size` refuses an entry, or a write fails.
+pub fn unpack(blob: impl Read, root: &Path, check_size: SizeCheck) -> io::Result<()> {
     let decoded = decompress(blob)?;
     fs::create_dir_all(root)?;
-    let mut layer = LayerWriter { root: File::open(root)?.into(), charge };
-    set_access(&layer.root, OsStr::new("."), (0, 0), 0o755)?;
+    let mut layer = LayerWriter { root: File::open(root)?.into(), check_size };
+    set_owner_and_mode(&layer.root, OsStr::new("."), (0, 0), 0o755)?;
 
     let mut decoded = BufReader::with_capacity(1 << 16, decoded);
     let mut archive = Archive::new(&mut decoded);
     while let Some(entry) = archive.next_entry().map_err(damaged)? {
         let bytes = entry.size.max(archive.content_bytes()).saturating_add(entry.header_bytes);
-        (layer.charge)(bytes.checked_next_multiple_of(BLOCK_BYTES).unwrap_or(u64::MAX))?;
-        let path = relative(&entry.path());
+        (layer.check_size)(bytes.checked_next_multiple_of(BLOCK_BYTES).unwrap_or(u64::MAX))?;
+        let path = normalize_path(&entry.path());
         layer.add(&path, &entry, &mut archive).map_err(at(&path))?;
     }
     // The checksum of the compression comes last, after any amount of padding.
@@ -82,7 +82,7 @@ pub fn unpack(blob: impl Read, root: &Path, charge: SizeCheck) -> io::Result<()>
         if skipped < PADDING_BYTES {
             return Ok(());
         }
-        (layer.charge)(PADDING_BYTES)?;
+        (layer.check_size)(PADDING_BYTES)?;
     }
 }
 
@@ -97,25 +97,25 @@ pub(crate) fn decompress<'a>(blob: impl Read + 'a) -> io::Result<Box<dyn Read + 
 
 struct LayerWriter<'a> {
     root: OwnedFd,
-    charge: SizeCheck<'a>,
+    check_size: SizeCheck<'a>,
 }
 
 impl LayerWriter<'_> {
     fn add(&mut self, path: &Path, entry: &Entry, archive: &mut Archive<impl BufRead>) -> io::Result<()> {
         // The root of a container does not get its attributes from a layer.
         let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else { return Ok(()) };
-        let hidden = name.as_bytes().strip_prefix(b".wh.");
+        let whiteout_target = name.as_bytes().strip_prefix(b".wh.");
         // Some builders list the former content of a directory that this layer has deleted or replaced.
-        let is_hidden_already = hidden.is_some() && matches!(self.open(parent), Err(Errno::NOTDIR));
+        let is_hidden_already = whiteout_target.is_some() && matches!(self.open(parent), Err(Errno::NOTDIR));
         if is_hidden_already || entry.header.entry_type() == EntryType::XGlobalHeader {
             return Ok(());
         }
         let dir = self.make_parents(parent)?;
-        let times = times_of(&dir)?;
-        match hidden {
+        let times = timestamps_of(&dir)?;
+        match whiteout_target {
             Some(b".wh..opq") => make_opaque(&dir, OsStr::new("."))?,
-            Some(b"" | b"." | b"..") => return Err(leaves_layer()),
-            Some(hidden) => white_out(&dir, OsStr::from_bytes(hidden))?,
+            Some(b"" | b"." | b"..") => return Err(escapes_layer_error()),
+            Some(whiteout_target) => white_out(&dir, OsStr::from_bytes(whiteout_target))?,
             None => self.create(&dir, name, entry, archive)?,
         }
         Ok(futimens(&dir, &times)?)
@@ -152,8 +152,9 @@ impl LayerWriter<'_> {
             }
             EntryType::Symlink => symlinkat(entry.target(), dir, name)?,
             EntryType::Link => {
-                let target = relative(&entry.target());
-                let (parent, file) = target.parent().zip(target.file_name()).ok_or_else(leaves_layer)?;
+                let target = normalize_path(&entry.target());
+                let (parent, file) =
+                    target.parent().zip(target.file_name()).ok_or_else(escapes_layer_error)?;
                 let linked =
                     self.open(parent).and_then(|from| linkat(from, file, dir, name, AtFlags::empty()));
                 linked.map_err(io::Error::from).map_err(at(&target))?;
@@ -163,9 +164,14 @@ impl LayerWriter<'_> {
         }
         let [user, group] = entry.owner();
         // A change of the owner clears file capabilities, so they come after it.
-        set_access(dir, name, (id(user)?, id(group)?), header.mode().unwrap_or(0))?;
+        set_owner_and_mode(
+            dir,
+            name,
+            (container_id(user)?, container_id(group)?),
+            header.mode().unwrap_or(0),
+        )?;
         if let Some(file) = opened {
-            set_attributes(&file, entry)?;
+            set_xattrs(&file, entry)?;
         }
         Ok(utimensat(dir, name, &modified_at(entry.modified()), AtFlags::SYMLINK_NOFOLLOW)?)
     }
@@ -186,11 +192,11 @@ impl LayerWriter<'_> {
         match (self.open(path), path.parent().zip(path.file_name())) {
             (Err(Errno::NOENT | Errno::NOTDIR), Some((parent, name))) => {
                 let dir = self.make_parents(parent)?;
-                (self.charge)(BLOCK_BYTES)?;
-                let times = times_of(&dir)?;
+                (self.check_size)(BLOCK_BYTES)?;
+                let times = timestamps_of(&dir)?;
                 let made = make_directory(&dir, name)?;
                 futimens(&dir, &times)?;
-                set_access(&dir, name, (0, 0), 0o755).map(|()| made)
+                set_owner_and_mode(&dir, name, (0, 0), 0o755).map(|()| made)
             }
             (opened, _) => Ok(opened?),
         }
@@ -198,7 +204,7 @@ impl LayerWriter<'_> {
 }
 
 /// Archives have `/etc`, `./etc` and even `../etc` for `etc`.
-fn relative(path: &[u8]) -> PathBuf {
+fn normalize_path(path: &[u8]) -> PathBuf {
     let mut clean = PathBuf::new();
     for component in Path::new(OsStr::from_bytes(path)).components() {
         match component {
@@ -247,21 +253,21 @@ fn make_opaque(dir: &OwnedFd, name: &OsStr) -> Result<(), Errno> {
     fsetxattr(open_directory(dir, name)?, "user.overlay.opaque", b"y", XattrFlags::empty())
 }
 
-fn set_access(dir: &OwnedFd, name: &OsStr, (user, group): (u32, u32), mode: u32) -> io::Result<()> {
+fn set_owner_and_mode(dir: &OwnedFd, name: &OsStr, (user, group): (u32, u32), mode: u32) -> io::Result<()> {
     let file = statat(dir, name, AtFlags::SYMLINK_NOFOLLOW)?;
-    // Otherwise a hard link would clear the capabilities of its file.
+    // chown clears file capabilities. So the entry of a hard link must not repeat it for the same owner.
     if (file.st_uid, file.st_gid) != (user, group) {
         chownat(dir, name, Some(Uid::from_raw(user)), Some(Gid::from_raw(group)), AtFlags::SYMLINK_NOFOLLOW)?;
     }
-    // This call would follow a symlink.
+    // chmod would follow a symlink.
     if FileType::from_raw_mode(file.st_mode) != FileType::Symlink {
         chmodat(dir, name, Mode::from_raw_mode(mode & 0o7777), AtFlags::empty())?;
     }
     Ok(())
 }
 
-/// Sets file capabilities, ACLs and the attributes of users.
-fn set_attributes(file: &OwnedFd, entry: &Entry) -> io::Result<()> {
+/// Sets file capabilities, ACLs and `user.*` attributes.
+fn set_xattrs(file: &OwnedFd, entry: &Entry) -> io::Result<()> {
     for (key, value) in &entry.records {
         let Some(name) = key.strip_prefix(b"SCHILY.xattr.") else { continue };
         let set = || fsetxattr(file, name, value, XattrFlags::empty());
@@ -280,7 +286,7 @@ fn set_attributes(file: &OwnedFd, entry: &Entry) -> io::Result<()> {
     Ok(())
 }
 
-fn id(id: u64) -> io::Result<u32> {
+fn container_id(id: u64) -> io::Result<u32> {
     match u32::try_from(id) {
         Ok(id @ ..=ID_MAX) => Ok(id),
         // To chown(2), this means no owner.
@@ -291,7 +297,7 @@ fn id(id: u64) -> io::Result<u32> {
     }
 }
 
-fn times_of(dir: &OwnedFd) -> io::Result<Timestamps> {
+fn timestamps_of(dir: &OwnedFd) -> io::Result<Timestamps> {
     let dir = fstat(dir)?;
     Ok(modified_at(Timespec { tv_sec: dir.st_mtime, tv_nsec: dir.st_mtime_nsec.try_into().unwrap_or(0) }))
 }
@@ -300,7 +306,7 @@ pub(crate) fn modified_at(last_modification: Timespec) -> Timestamps {
     Timestamps { last_access: Timespec { tv_sec: 0, tv_nsec: UTIME_OMIT }, last_modification }
 }
 
-fn leaves_layer() -> io::Error {
+fn escapes_layer_error() -> io::Error {
     io::Error::other("the path leaves the layer")
 }
 

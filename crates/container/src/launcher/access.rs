@@ -25,34 +25,35 @@ use crate::{
 
 /// The owner of a file whose real owner has no id in this namespace.
 const UNMAPPED: u32 = 65_534;
-/// Another owner or ACL would damage the machine.
+/// The warning suggests no chown or setfacl for these, because that would damage the machine.
 const SYSTEM_PATHS: &str = "/ /boot /dev /etc /home /proc /root /run /sys /usr /var /var/lib /var/log";
 
-/// With `creates`, missing directories are created, and passed to `hand_over`.
+/// With `create_missing`, missing directories are created, and passed to `set_owner_and_mode`.
 pub(super) fn open(
     path: &Path,
-    creates: bool,
-    hand_over: &dyn Fn(&Path) -> io::Result<()>,
+    create_missing: bool,
+    set_owner_and_mode: &dyn Fn(&Path) -> io::Result<()>,
 ) -> io::Result<OwnedFd> {
     // A container may have put a symlink on the way since the node checked the path.
     let opened = openat2(CWD, path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty(), ResolveFlags::NO_SYMLINKS);
-    let must_create = creates && matches!(opened, Err(Errno::NOENT));
+    let must_create = create_missing && matches!(opened, Err(Errno::NOENT));
     let (true, Some(parent), Some(name)) = (must_create, path.parent(), path.file_name()) else {
         return opened.cannot(format_args!("open {} without symlinks", path.display()));
     };
-    match mkdirat(open(parent, true, hand_over)?, name, Mode::RWXU) {
-        Ok(()) => hand_over(&path_of(&open(path, false, hand_over)?))?,
+    let open_existing = || open(path, false, set_owner_and_mode);
+    match mkdirat(open(parent, create_missing, set_owner_and_mode)?, name, Mode::RWXU) {
+        Ok(()) => set_owner_and_mode(&path_of(&open_existing()?))?,
         Err(Errno::EXIST) => {}
         Err(error) => {
             let error = format!("cannot create the host path {}: {error}", path.display());
-            return Err(with_remedy(error, format_args!("on the node, run mkdir -p {}", quoted(path))));
+            return Err(with_remedy(error, format_args!("on the node, run mkdir -p {}", shell_quoted(path))));
         }
     }
-    open(path, false, hand_over)
+    open_existing()
 }
 
 /// Warns if `user` cannot use the mount `staged` of `path`. It is not an error, because the program may only read it.
-pub(super) fn warn(staged: &Path, path: &Path, user: (u32, u32), read_only: bool) {
+pub(super) fn warn_if_inaccessible(staged: &Path, path: &Path, user: (u32, u32), read_only: bool) {
     if TIME_ZONE_PATHS.iter().any(|zone| path.starts_with(zone)) {
         return;
     }
@@ -63,8 +64,9 @@ pub(super) fn warn(staged: &Path, path: &Path, user: (u32, u32), read_only: bool
             tools::command("test").and_then(|mut test| test.arg(flag).arg(staged).uid(uid).gid(gid).status());
         status.is_ok_and(|status| !status.success())
     };
-    let shown = quoted(path);
-    let is_foreign = fs::metadata(staged).is_ok_and(|metadata| [0, UNMAPPED].contains(&metadata.uid()));
+    let shown = shell_quoted(path);
+    let has_outside_owner =
+        fs::metadata(staged).is_ok_and(|metadata| [0, UNMAPPED].contains(&metadata.uid()));
     let is_system_path = SYSTEM_PATHS.split(' ').any(|system| path == Path::new(system));
     let is_mounted_read_only =
         || statvfs(staged).is_ok_and(|mount| mount.f_flag.contains(StatVfsMountFlags::RDONLY));
@@ -78,8 +80,8 @@ pub(super) fn warn(staged: &Path, path: &Path, user: (u32, u32), read_only: bool
         report(format_args!(
             "{HOST_PATH_WARNING} {shown} is read-only; next: add it to ReadWritePaths with systemctl edit capstan-guardian"
         ));
-    } else if is_foreign && is_denied() {
-        let uid = on_machine("uid", user.0);
+    } else if has_outside_owner && is_denied() {
+        let uid = host_id("uid", user.0);
         let chown = chown_command(path, user);
         report(format_args!(
             "{HOST_PATH_WARNING} {shown} has an owner outside the container, whose user cannot {verb} it; next: on the \
@@ -89,7 +91,7 @@ pub(super) fn warn(staged: &Path, path: &Path, user: (u32, u32), read_only: bool
 }
 
 /// Adds the remedy to an error in a volume whose files came from elsewhere.
-pub(super) fn explain(error: io::Error, volume: &Path, user: (u32, u32)) -> io::Error {
+pub(super) fn with_chown_remedy(error: io::Error, volume: &Path, user: (u32, u32)) -> io::Error {
     if error.kind() != io::ErrorKind::PermissionDenied {
         return error;
     }
@@ -98,11 +100,11 @@ pub(super) fn explain(error: io::Error, volume: &Path, user: (u32, u32)) -> io::
 }
 
 fn chown_command(path: &Path, (uid, gid): (u32, u32)) -> String {
-    format!("chown -R {}:{} {}", on_machine("uid", uid), on_machine("gid", gid), quoted(path))
+    format!("chown -R {}:{} {}", host_id("uid", uid), host_id("gid", gid), shell_quoted(path))
 }
 
 /// Translates an id of this namespace; see user_namespaces(7).
-fn on_machine(kind: &str, id: u32) -> u32 {
+fn host_id(kind: &str, id: u32) -> u32 {
     let map = fs::read_to_string(format!("/proc/self/{kind}_map")).unwrap_or_default();
     let numbers: Vec<u32> = map.split_whitespace().flat_map(str::parse).collect();
     let (ranges, _) = numbers.as_chunks();
@@ -110,7 +112,6 @@ fn on_machine(kind: &str, id: u32) -> u32 {
     range.map_or(id, |[inside, outside, _]| id - inside + outside)
 }
 
-/// For a shell.
-fn quoted(path: &Path) -> String {
+fn shell_quoted(path: &Path) -> String {
     format!("'{}'", path.to_string_lossy().replace('\'', r"'\''"))
 }

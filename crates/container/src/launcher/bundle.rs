@@ -42,22 +42,22 @@ struct Bundle<'a> {
     /// The default owner of further files.
     owner: (u32, u32),
     /// The paths of read-only directories, and their sources.
-    trees: Vec<(&'a str, PathBuf)>,
+    read_only_dirs: Vec<(&'a str, PathBuf)>,
     /// The directory for what is too large for memory.
     disk: PathBuf,
-    /// The files that keep all others from being copied into volumes.
+    /// The files that both the project and a program have changed. One of them stops the copy into all volumes.
     conflicts: Vec<String>,
 }
 
 /// Fills the volumes, and stages all sources. Of two with the same path, the later one counts.
 pub(super) fn prepare(plan: &Plan, user: &Identity) -> io::Result<Vec<StagedMount>> {
-    let launch = &packed::expanded(plan)?;
+    let launch = &packed::launch_with_packed_files(plan)?;
     let mut bundle = Bundle {
         launch,
         staged: Vec::new(),
         owner: (CONTAINER_ROOT, CONTAINER_ROOT),
-        trees: Vec::new(),
-        disk: plan.changes(),
+        read_only_dirs: Vec::new(),
+        disk: plan.changes_dir(),
         conflicts: launch.conflicts()?,
     };
     if !bundle.conflicts.is_empty() {
@@ -79,20 +79,20 @@ pub(super) fn prepare(plan: &Plan, user: &Identity) -> io::Result<Vec<StagedMoun
     }
     bundle.owner = (user.uid + CONTAINER_ROOT, user.gid + CONTAINER_ROOT);
     for path in launch.tmpfs_paths().filter(|path| launch.options(path).mount == "ro") {
-        bundle.tree(path).cannot(format_args!("create the directory {path}"))?;
+        bundle.stage_read_only_dir(path).cannot(format_args!("create the directory {path}"))?;
     }
     for mount in &launch.mounts {
         bundle.mount(mount)?;
     }
-    for path in launch.unmounted() {
-        bundle.create_in_root(Path::new(path))?;
+    for path in launch.unmounted_paths() {
+        bundle.create_dirs_in_rootfs(Path::new(path))?;
         if let Some(of_image) = open_in_root(&File::open(ROOT)?, path, OFlags::PATH)? {
             bundle.bind(&path_of(&of_image), path, false)?;
         }
     }
     for (path, device) in &launch.extras.devices {
         let staged = bundle.bind(Path::new(device), path, false)?;
-        access::warn(&staged, Path::new(device), bundle.owner, false);
+        access::warn_if_inaccessible(&staged, Path::new(device), bundle.owner, false);
     }
     for file in launch.files.iter().filter(|file| launch.volume_of(file).is_none()) {
         let mount = launch.options(&file.path).mount;
@@ -102,7 +102,8 @@ pub(super) fn prepare(plan: &Plan, user: &Identity) -> io::Result<Vec<StagedMoun
             .cannot(format_args!("create {}", file.path))?;
     }
     if launch.is_of_job {
-        // All users of the container may read its secrets. ssh refuses such a key only if it is the user's own.
+        // Secrets are readable by all users of the container. ssh rejects such a key if its own user owns the
+        // file, so they get another owner.
         bundle.owner.0 = shared::GROUP + CONTAINER_ROOT;
     }
     for file in &plan.copies {
@@ -132,7 +133,7 @@ impl Launch {
     }
 
     /// The deepest mount at or above a path, and the rest of the path.
-    pub(super) fn holder<'a>(&self, path: &'a Path) -> Option<(&str, &'a Path)> {
+    pub(super) fn enclosing_mount<'a>(&self, path: &'a Path) -> Option<(&str, &'a Path)> {
         let tops = self.mounts.iter().map(|mount| &*mount.path).chain(self.tmpfs_paths());
         tops.filter_map(|top| Some((top, path.strip_prefix(top).ok()?)))
             .min_by_key(|(_, rest)| rest.as_os_str().len())
@@ -140,7 +141,7 @@ impl Launch {
 
     /// The mount of the volume that a file is copied into, and the path below it.
     pub(super) fn volume_of<'a>(&self, file: &'a FileContent) -> Option<(&str, &'a Path)> {
-        let (top, rest) = self.holder(file.path.as_ref())?;
+        let (top, rest) = self.enclosing_mount(file.path.as_ref())?;
         let is_in_volume = self
             .mounts
             .iter()
@@ -153,7 +154,7 @@ impl Launch {
     pub(super) fn directories(&self, top: &str) -> impl Iterator<Item = (&str, &Path)> {
         let directories = self.extras.paths.iter().filter(|(_, options)| options.directory);
         directories.filter_map(move |(path, _)| {
-            let (holder, rest) = self.holder(path.as_ref())?;
+            let (holder, rest) = self.enclosing_mount(path.as_ref())?;
             (holder == top).then_some((path.as_str(), rest))
         })
     }
@@ -170,19 +171,21 @@ impl<'a> Bundle<'a> {
         let Bind { source, path, read_only } = mount;
         match source {
             BindSource::Volume(dir) => {
-                self.volume(dir, mount).cannot(format_args!("prepare the volume at {path}"))?;
+                self.stage_volume(dir, mount).cannot(format_args!("prepare the volume at {path}"))?;
             }
             BindSource::Host(host) => {
-                let creates = self.launch.options(path).directory;
-                let opened = access::open(host, creates, &|new| self.hand_over(new, path, 0o755))?;
+                let create_missing = self.launch.options(path).directory;
+                let opened =
+                    access::open(host, create_missing, &|new| self.set_owner_and_mode(new, path, 0o755))?;
                 let staged = self.bind(&path_of(&opened), path, *read_only)?;
-                access::warn(&staged, host, self.owner, *read_only);
+                access::warn_if_inaccessible(&staged, host, self.owner, *read_only);
             }
             BindSource::Shared(dir) => drop(self.bind(dir, path, *read_only)?),
             BindSource::Owned(dir) | BindSource::Workspace(dir) => {
-                shared::give(dir, self.owner).cannot(format_args!("give {path} to the container's user"))?;
+                shared::lend_to_user(dir, self.owner)
+                    .cannot(format_args!("give {path} to the container's user"))?;
                 if let Some(parent) = Path::new(path).parent() {
-                    self.create_in_root(parent)
+                    self.create_dirs_in_rootfs(parent)
                         .cannot(format_args!("create the directories above {path}"))?;
                 }
                 self.bind(dir, path, *read_only)?;
@@ -193,7 +196,7 @@ impl<'a> Bundle<'a> {
     }
 
     /// Creates a directory and those above it. crun would give them to root, and the user could add nothing to `~/.cache`.
-    fn create_in_root(&self, path: &Path) -> io::Result<()> {
+    fn create_dirs_in_rootfs(&self, path: &Path) -> io::Result<()> {
         let root = File::open(ROOT)?;
         for dir in Vec::from_iter(path.ancestors()).into_iter().rev() {
             let Some((above, name)) = dir.parent().zip(dir.file_name()) else { continue };
@@ -208,37 +211,37 @@ impl<'a> Bundle<'a> {
         Ok(())
     }
 
-    fn volume(&mut self, dir: &Path, mount: &Bind) -> io::Result<()> {
+    fn stage_volume(&mut self, dir: &Path, mount: &Bind) -> io::Result<()> {
         let launch = self.launch;
         let options = self.launch.options(&mount.path);
         let subpath = Path::new(&options.subpath);
         let in_image = path_in_image(&mount.path)?;
         // A local directory belongs to the user who runs in it. Only root can use one with the owner from the image.
-        let is_of_user = launch.extras.like_docker && options.nocopy && self.owner.0 != CONTAINER_ROOT;
-        let uses_image = options.uid.is_none() && !is_of_user;
+        let belongs_to_user = launch.extras.like_docker && options.nocopy && self.owner.0 != CONTAINER_ROOT;
+        let uses_image = options.uid.is_none() && !belongs_to_user;
         let seed = Seed {
             source: in_image.as_deref().filter(|source| source.is_dir() && uses_image),
             user: self.owner_of(&options),
             read_only: mount.read_only,
             options: &options,
         };
-        let mut of_top = PathOptions::default();
-        of_top.nocopy = options.nocopy;
-        // The first writer of the whole volume gets the rest.
+        let mut root_options = PathOptions::default();
+        root_options.nocopy = options.nocopy;
+        // A read-only seed sets no owner. With a subpath, that is left to the first writer of the whole volume.
         let read_only = mount.read_only || options.nocopy;
-        let top = if options.subpath.is_empty() {
+        let root_seed = if options.subpath.is_empty() {
             seed
         } else {
-            Seed { source: None, read_only, options: &of_top, ..seed }
+            Seed { source: None, read_only, options: &root_options, ..seed }
         };
         let fill = || {
-            top.apply(dir, dir)?;
+            root_seed.apply(dir, dir)?;
             if let Some(offer) = launch.offer(mount) {
-                self.copy(&offer)?;
+                self.copy_into_volume(&offer)?;
             }
             volume::open_below(dir, subpath, 0o755)
         };
-        let opened = fill().map_err(|error| access::explain(error, dir, self.owner))?;
+        let opened = fill().map_err(|error| access::with_chown_remedy(error, dir, self.owner))?;
         let staged = self.bind(&path_of(&opened), &mount.path, mount.read_only)?;
         if !options.subpath.is_empty() && staged.is_dir() {
             seed.apply(dir, &staged)?;
@@ -246,13 +249,13 @@ impl<'a> Bundle<'a> {
             let (uid, gid) = seed.user;
             chown(&staged, Some(uid), Some(gid))?;
         }
-        access::warn(&staged, dir, self.owner, mount.read_only);
+        access::warn_if_inaccessible(&staged, dir, self.owner, mount.read_only);
         if mount.read_only {
             return Ok(());
         }
         for path in launch.extras.image_volumes.iter().flatten() {
             if *path != mount.path
-                && let Some((holder, rest)) = launch.holder(path.as_ref())
+                && let Some((holder, rest)) = launch.enclosing_mount(path.as_ref())
                 && holder == mount.path
             {
                 self.seed_image_volume(dir, &subpath.join(rest), path)?;
@@ -279,7 +282,7 @@ impl<'a> Bundle<'a> {
         fs::remove_dir(staged)
     }
 
-    fn copy(&self, offer: &Offer) -> io::Result<()> {
+    fn copy_into_volume(&self, offer: &Offer) -> io::Result<()> {
         if !self.launch.extras.like_docker || offer.files.is_empty() {
             if self.conflicts.is_empty() {
                 for (path, mode) in &offer.directories {
@@ -305,29 +308,31 @@ impl<'a> Bundle<'a> {
     }
 
     /// Stages a read-only directory. [`Self::write`] adds its files.
-    fn tree(&mut self, top: &'a str) -> io::Result<()> {
+    fn stage_read_only_dir(&mut self, top: &'a str) -> io::Result<()> {
         let source = self.create(top, true, true)?;
         for (path, rest) in [(top, Path::new(""))].into_iter().chain(self.launch.directories(top)) {
             fs::create_dir_all(source.join(rest))?;
-            self.hand_over(&source.join(rest), path, 0o755)?;
+            self.set_owner_and_mode(&source.join(rest), path, 0o755)?;
         }
-        self.trees.push((top, source));
+        self.read_only_dirs.push((top, source));
         Ok(())
     }
 
     /// The place of a path in a read-only directory.
-    fn in_tree(&self, path: &str) -> Option<(&Path, PathBuf)> {
+    fn locate_in_read_only_dir(&self, path: &str) -> Option<(&Path, PathBuf)> {
         let path = Path::new(path);
-        let (top, rest) = self.launch.holder(path.parent()?)?;
-        let (_, source) = self.trees.iter().find(|(tree, _)| *tree == top)?;
+        let (top, rest) = self.launch.enclosing_mount(path.parent()?)?;
+        let (_, source) = self.read_only_dirs.iter().find(|(tree, _)| *tree == top)?;
         Some((source, rest.join(path.file_name()?)))
     }
 
-    /// crun cannot create them in a read-only mount. If this fails too, it reports the path.
+    /// Creates the mount points of nested mounts, which crun cannot do in a read-only mount.
+    /// If this fails too, it reports the path.
     fn create_mount_points(&self) {
         let staged = self.staged.iter().map(|staged| (&*staged.path, staged.source.is_dir()));
         for (path, is_dir) in staged.chain(self.launch.tmpfs_paths().map(|path| (path, true))) {
-            let Some((top, _)) = Path::new(path).parent().and_then(|parent| self.launch.holder(parent))
+            let Some((top, _)) =
+                Path::new(path).parent().and_then(|parent| self.launch.enclosing_mount(parent))
             else {
                 continue;
             };
@@ -345,16 +350,16 @@ impl<'a> Bundle<'a> {
         }
     }
 
-    fn add(&mut self, path: &str, read_only: bool) -> PathBuf {
+    fn add_staged_mount(&mut self, path: &str, read_only: bool) -> PathBuf {
         let source = Path::new(BUNDLE).join(format!("m{}", self.staged.len()));
         self.staged.push(StagedMount { source: source.clone(), path: path.to_owned(), read_only });
         source
     }
 
-    /// As [`Self::add`], but the files of an image get a place on disk.
+    /// As [`Self::add_staged_mount`], but the files of an image get a place on disk.
     fn create(&mut self, path: &str, read_only: bool, is_dir: bool) -> io::Result<PathBuf> {
         if self.launch.options(path).image.is_empty() {
-            return Ok(self.add(path, read_only));
+            return Ok(self.add_staged_mount(path, read_only));
         }
         let source = self.disk.join(format!("m{}", self.staged.len()));
         if is_dir { fs::create_dir(&source) } else { fs::write(&source, "") }?;
@@ -363,16 +368,16 @@ impl<'a> Bundle<'a> {
 
     fn write(&mut self, path: &str, mut content: impl Read, mode: u32, read_only: bool) -> io::Result<()> {
         let options = self.launch.options(path);
-        let may_be_in_tree = options.mount != "rw" && options.image.is_empty();
-        let file = match self.in_tree(path) {
-            Some((tree, rest)) if may_be_in_tree => {
+        let may_be_in_read_only_dir = options.mount != "rw" && options.image.is_empty();
+        let file = match self.locate_in_read_only_dir(path) {
+            Some((tree, rest)) if may_be_in_read_only_dir => {
                 volume::create_mount_point(tree, &rest, false)?;
                 tree.join(rest)
             }
             _ => self.create(path, read_only, false)?,
         };
         io::copy(&mut content, &mut File::create(&file)?)?;
-        self.hand_over(&file, path, mode)
+        self.set_owner_and_mode(&file, path, mode)
     }
 
     fn owner_of(&self, options: &PathOptions) -> (u32, u32) {
@@ -382,7 +387,7 @@ impl<'a> Bundle<'a> {
     }
 
     /// Gives a new file the owner and the mode of its path in the container.
-    fn hand_over(&self, file: &Path, path: &str, default_mode: u32) -> io::Result<()> {
+    fn set_owner_and_mode(&self, file: &Path, path: &str, default_mode: u32) -> io::Result<()> {
         let options = self.launch.options(path);
         let (uid, gid) = self.owner_of(&options);
         chown(file, Some(uid), Some(gid))?;
@@ -390,7 +395,7 @@ impl<'a> Bundle<'a> {
     }
 
     fn bind(&mut self, source: &Path, path: &str, read_only: bool) -> io::Result<PathBuf> {
-        let at = self.add(path, read_only);
+        let at = self.add_staged_mount(path, read_only);
         if source.is_dir() { fs::create_dir(&at) } else { fs::write(&at, "") }?;
         mount_bind_recursive(source, &at).cannot(format_args!("mount {} at {path}", source.display()))?;
         Ok(at)

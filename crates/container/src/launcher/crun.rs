@@ -32,7 +32,7 @@ fn crun(verb: &str) -> io::Result<Command> {
     let mut crun = tools::command("crun")?;
     // The guardian owns the cgroup.
     crun.arg(format!("--root={BUNDLE}/state")).args(["--cgroup-manager=disabled", "--log", LOG, verb]);
-    // It appends.
+    // crun appends to its log, and `spawn` must see only the messages of this call.
     let _ = fs::remove_file(LOG);
     Ok(crun)
 }
@@ -55,7 +55,7 @@ pub(super) fn create(
 }
 
 /// The seccomp filter that [`create`] has compiled.
-pub(super) fn filter() -> PathBuf {
+pub(super) fn seccomp_filter_path() -> PathBuf {
     format!("{BUNDLE}/state/{ID}/seccomp.bpf").into()
 }
 

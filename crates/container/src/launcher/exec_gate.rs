@@ -27,36 +27,37 @@ const OPTIONS: i32 = libc::PTRACE_O_TRACEEXEC
 pub(super) fn run(crun: &mut Command, prepare: impl FnOnce(Pid) + Send) -> io::Result<ExitStatus> {
     // A thread of its own waits only for these processes, and its end releases them.
     thread::scope(|scope| {
-        let tracer = thread::Builder::new().spawn_scoped(scope, || follow(crun, prepare))?;
+        let tracer = thread::Builder::new().spawn_scoped(scope, || trace_until_exec(crun, prepare))?;
         tracer.join().expect("it does not panic")
     })
 }
 
 #[expect(unsafe_code, reason = "the trace has to begin between fork and exec")]
-fn follow(crun: &mut Command, prepare: impl FnOnce(Pid)) -> io::Result<ExitStatus> {
+fn trace_until_exec(crun: &mut Command, prepare: impl FnOnce(Pid)) -> io::Result<ExitStatus> {
     // SAFETY: none of these requests takes a pointer. They fail only if tracing is forbidden, or the process has ended.
     let ptrace = |request, pid: Pid, data: i32| {
         _ = unsafe { libc::ptrace(request, pid.as_raw(), 0_usize, libc::c_long::from(data)) }
     };
-    let begin = move || {
+    let trace_me = move || {
         ptrace(libc::PTRACE_TRACEME, Pid::from_raw(0), 0);
         Ok(())
     };
     // SAFETY: the closure makes one system call.
-    let root = Pid::from_raw(unsafe { crun.pre_exec(begin) }.spawn()?.id().cast_signed());
-    let mut status = None;
+    unsafe { crun.pre_exec(trace_me) };
+    let crun_pid = Pid::from_raw(crun.spawn()?.id().cast_signed());
+    let mut crun_status = None;
     let mut program = None;
-    let mut known = BTreeSet::new();
-    while status.is_none() || (status == Some(0) && program.is_none()) {
+    let mut traced = BTreeSet::new();
+    while crun_status.is_none() || (crun_status == Some(0) && program.is_none()) {
         match waitpid(None, Some(WaitPidFlag::__WALL | WaitPidFlag::__WNOTHREAD)) {
-            Ok(WaitStatus::Exited(pid, code)) if pid == root => status = Some(code << 8),
-            Ok(WaitStatus::Signaled(pid, signal, _)) if pid == root => status = Some(signal as i32),
-            Ok(WaitStatus::PtraceEvent(pid, _, libc::PTRACE_EVENT_EXEC)) if pid != root => {
+            Ok(WaitStatus::Exited(pid, code)) if pid == crun_pid => crun_status = Some(code << 8),
+            Ok(WaitStatus::Signaled(pid, signal, _)) if pid == crun_pid => crun_status = Some(signal as i32),
+            Ok(WaitStatus::PtraceEvent(pid, _, libc::PTRACE_EVENT_EXEC)) if pid != crun_pid => {
                 program = Some(pid);
             }
             Ok(WaitStatus::PtraceEvent(pid, ..)) => ptrace(libc::PTRACE_CONT, pid, 0),
-            // The first stop of each process belongs to the trace.
-            Ok(WaitStatus::Stopped(pid, _)) if known.insert(pid) => {
+            // Tracing itself causes the first stop of each process, so that signal is not passed on.
+            Ok(WaitStatus::Stopped(pid, _)) if traced.insert(pid) => {
                 ptrace(libc::PTRACE_SETOPTIONS, pid, OPTIONS);
                 ptrace(libc::PTRACE_CONT, pid, 0);
             }
@@ -69,5 +70,5 @@ fn follow(crun: &mut Command, prepare: impl FnOnce(Pid)) -> io::Result<ExitStatu
         prepare(program);
         ptrace(libc::PTRACE_DETACH, program, 0);
     }
-    status.map(ExitStatus::from_raw).ok_or_else(|| Errno::ECHILD.into())
+    crun_status.map(ExitStatus::from_raw).ok_or_else(|| Errno::ECHILD.into())
 }

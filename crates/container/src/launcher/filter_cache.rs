@@ -22,7 +22,7 @@ pub(super) struct MissingFilter {
 }
 
 /// Adds the compiled form of its profile to a container's configuration, if the cache has it.
-pub(super) fn complete(config: &mut Value, directory: &Path) -> io::Result<Option<MissingFilter>> {
+pub(super) fn add_cached_filter(config: &mut Value, directory: &Path) -> io::Result<Option<MissingFilter>> {
     // A filter depends on the kernel too. And no file needs a sync, since none is read after a power cut.
     let boot = boot_id()?;
     let name = sha256(format!("{boot}{}", config["linux"]["seccomp"]).as_bytes());
@@ -58,8 +58,8 @@ mod tests {
         for number in 0..2 * FILTERS_MAX {
             let mut config = json!({"linux": {"seccomp": number}});
             fs::write(&compiled, number.to_string()).unwrap();
-            complete(&mut config, &cache).unwrap().unwrap().store(&compiled).unwrap();
-            assert!(complete(&mut config, &cache).unwrap().is_none());
+            add_cached_filter(&mut config, &cache).unwrap().unwrap().store(&compiled).unwrap();
+            assert!(add_cached_filter(&mut config, &cache).unwrap().is_none());
             assert_eq!(
                 config["annotations"]["run.oci.seccomp_bpf_data"],
                 STANDARD.encode(number.to_string())

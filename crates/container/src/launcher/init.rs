@@ -31,7 +31,7 @@ use crate::{
 /// What the second stage takes over from the first.
 pub(super) struct SecondStage<'a> {
     pub(super) plan: &'a Plan,
-    pub(super) entrance: UnixListener,
+    pub(super) enter_listener: UnixListener,
     pub(super) listeners: Vec<OwnedFd>,
     pub(super) bridges: &'a Bridges,
 }
@@ -46,12 +46,14 @@ impl SecondStage<'_> {
         // left since waits for a DNS server, and holds no lock that the child takes.
         if let ForkResult::Parent { child } = unsafe { fork() }.cannot("start the second stage")? {
             drop((self, first_stage));
+            // Waits until the child has closed the pipe in `die_with_parent`.
             io::copy(&mut reader, &mut io::sink())?;
             return Ok(child);
         }
         drop(reader);
         // It must never return, because the callers' destructors belong to the first stage.
-        let ended = panic::catch_unwind(AssertUnwindSafe(|| follow(first_stage).and_then(|()| run(self))));
+        let ended =
+            panic::catch_unwind(AssertUnwindSafe(|| die_with_parent(first_stage).and_then(|()| run(self))));
         let code = match ended {
             Ok(Ok(code)) => code,
             Ok(Err(error)) => {
@@ -65,7 +67,7 @@ impl SecondStage<'_> {
 }
 
 /// Makes this process end with the first stage.
-fn follow(mut first_stage: PipeWriter) -> io::Result<()> {
+fn die_with_parent(mut first_stage: PipeWriter) -> io::Result<()> {
     prctl::set_name(c"capstan-init")?;
     // Keepers signal the whole group, and slirp4netns must outlive a stop.
     setpgid(Pid::from_raw(0), Pid::from_raw(0))?;
@@ -75,45 +77,48 @@ fn follow(mut first_stage: PipeWriter) -> io::Result<()> {
 }
 
 /// Returns the exit code.
-fn run(SecondStage { plan, entrance, listeners, bridges }: SecondStage<'_>) -> io::Result<u8> {
+fn run(SecondStage { plan, enter_listener, listeners, bridges }: SecondStage<'_>) -> io::Result<u8> {
     // The container inherits the raised limit.
-    let connections = relay::allow_connections()?;
+    let connections_max = relay::allow_connections()?;
     if plan.launch.only_compares() {
         return offers::compare(plan).map(|()| 0);
     }
     let template = Template::new(&plan.launch)?;
-    let identity = template.identify(&mounts::mount_root(plan)?, "", "")?;
+    let (default_user, default_dir) = ("", "");
+    let identity = template.resolve_identity(&mounts::mount_root(plan)?, default_user, default_dir)?;
     let binds = bundle::prepare(plan, &identity)?;
     let sockets = plan.launch.sockets.clone();
-    let variables = sockets.as_ref().map(|sockets| sockets.variables(1)).unwrap_or_default();
+    let pid_in_container = 1;
+    let variables = sockets.as_ref().map(|sockets| sockets.variables(pid_in_container)).unwrap_or_default();
     let process = template.process(&identity, &plan.command, &variables, None)?;
     let mut config = oci::config(plan, process, binds, template.capabilities())?;
-    let missing_filter = filter_cache::complete(&mut config, &plan.launch.store.dir.join("seccomp"))?;
+    let missing_filter =
+        filter_cache::add_cached_filter(&mut config, &plan.launch.store.dir.join("seccomp"))?;
     fs::write("config.json", config.to_string())?;
 
     let mut streams = OutputCopiers::new()?;
-    let (silence, _kept_open) = io::pipe()?;
+    let (empty_stdin, _kept_open) = io::pipe()?;
     let pipes =
-        if plan.launch.container.stdin { streams.pipes(silence) } else { streams.pipes(io::stdin()) }?;
-    let passed = if sockets.is_some() { &listeners[..] } else { &[] };
-    let container = match crun::create(pipes, passed, ProcessLimit::of(&plan.launch)?)? {
+        if plan.launch.container.stdin { streams.pipes(empty_stdin) } else { streams.pipes(io::stdin()) }?;
+    let passed_sockets = if sockets.is_some() { &listeners[..] } else { &[] };
+    let container = match crun::create(pipes, passed_sockets, ProcessLimit::of(&plan.launch)?)? {
         Ok(container) => container,
         Err(code) => return Ok(code),
     };
-    if let Some(code) = super::program::failure(container, &config["process"]) {
+    if let Some(code) = super::program::predict_exec_failure(container, &config["process"]) {
         return Ok(code);
     }
-    template.limit(container)?;
+    template.apply_pids_limit(container)?;
     if let Some(filter) = missing_filter {
         // After an error the next container compiles it again.
-        let _ = filter.store(&crun::filter());
+        let _ = filter.store(&crun::seccomp_filter_path());
     }
     let network = match sockets {
         Some(sockets) => {
             thread::Builder::new().spawn(move || sockets.open_when_healthy(listeners))?;
             None
         }
-        None => Some(Network::start(&plan.launch, container, listeners, bridges, connections)?),
+        None => Some(Network::start(&plan.launch, container, listeners, bridges, connections_max)?),
     };
 
     let signals = SignalFd::with_flags(&signals(), SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)?;
@@ -122,5 +127,5 @@ fn run(SecondStage { plan, entrance, listeners, bridges }: SecondStage<'_>) -> i
         name => name,
     };
     let stop_wait = plan.launch.step.stop_wait;
-    Supervisor { container, network, template, stop_signal, stop_wait, signals, entrance }.run()
+    Supervisor { container, network, template, stop_signal, stop_wait, signals, enter_listener }.run()
 }

@@ -75,14 +75,14 @@ struct Plan {
     /// Each path whose files come in an image, and the layer with them.
     packed: Vec<(String, PathBuf)>,
     /// Whether the container runs containers itself. They can mount their `/proc` only if it hides no part of its own.
-    nests: bool,
+    runs_nested_containers: bool,
 }
 
 /// Returns the exit code.
 pub(crate) fn launch(launch: Launch) -> io::Result<u8> {
     // This signal restarts a node. `pkill -USR1 capstan` sends it here too.
     SigSet::from(Signal::SIGUSR1).thread_block()?;
-    let entrance = enter::listen(&launch.dir)?;
+    let enter_listener = enter::listen(&launch.dir)?;
     // No layer is deleted while this value exists.
     let image =
         image::acquire(&launch.store, &launch.image).map_err(|error| io::Error::other(error.to_string()))?;
@@ -95,7 +95,8 @@ pub(crate) fn launch(launch: Launch) -> io::Result<u8> {
             ));
         }
     }
-    if launch.extras.cpu_millis > 0 {
+    let has_unenforced_cpu_limit = launch.extras.cpu_millis > 0;
+    if has_unenforced_cpu_limit {
         report("warning: this node cannot limit CPU time\nnext: capstan cell show has the reason");
     }
     if image.config.has_start_period() {
@@ -113,13 +114,13 @@ pub(crate) fn launch(launch: Launch) -> io::Result<u8> {
         plan.packed.push((path.clone(), layer.clone()));
         in_use.push(files);
     }
-    run(&plan, entrance)
+    run(&plan, enter_listener)
 }
 
 /// Runs catatonit in an empty image.
 pub(crate) fn trial((dir, uses_slirp): (PathBuf, bool)) -> io::Result<u8> {
     tools::find("skopeo")?;
-    let entrance = enter::listen(&dir)?;
+    let enter_listener = enter::listen(&dir)?;
     let layer = dir.join("empty");
     DirBuilder::new().recursive(true).mode(0o755).create(&layer)?;
     let launch = Launch {
@@ -154,8 +155,15 @@ pub(crate) fn trial((dir, uses_slirp): (PathBuf, bool)) -> io::Result<u8> {
     };
     let command = vec![INIT.into(), "--version".into()];
     run(
-        &Plan { launch, command, layers: vec![layer], copies: Vec::new(), packed: Vec::new(), nests: false },
-        entrance,
+        &Plan {
+            launch,
+            command,
+            layers: vec![layer],
+            copies: Vec::new(),
+            packed: Vec::new(),
+            runs_nested_containers: false,
+        },
+        enter_listener,
     )
 }
 
@@ -172,13 +180,14 @@ impl Plan {
             }
         }
         let command = if launch.idle || launch.only_compares() {
+            // With -P, catatonit only pauses.
             vec![INIT.into(), "-P".into()]
         } else {
             command(&launch.container, image)?
         };
 
-        let of_image = image.env.iter().filter_map(|variable| variable.split_once('='));
-        launch.env.splice(..0, of_image.map(|(name, value)| (name.to_owned(), value.to_owned())));
+        let image_env = image.env.iter().filter_map(|variable| variable.split_once('='));
+        launch.env.splice(..0, image_env.map(|(name, value)| (name.to_owned(), value.to_owned())));
         let variable = |name: &str| {
             env::var(name).map_err(|error| match error {
                 // The error would show the value.
@@ -196,11 +205,11 @@ impl Plan {
                 copies.extend(files.cannot(format_args!("copy the files for {}", mount.path))?);
             }
         }
-        Ok(Self { launch, command, layers, copies, packed: Vec::new(), nests: false })
+        Ok(Self { launch, command, layers, copies, packed: Vec::new(), runs_nested_containers: false })
     }
 
     /// The directory on disk for the changes to the root file system.
-    fn changes(&self) -> PathBuf {
+    fn changes_dir(&self) -> PathBuf {
         self.launch.dir.join("changes")
     }
 }
@@ -230,16 +239,16 @@ fn read_files(dir: &str, path: &str) -> io::Result<Vec<FileContent>> {
     fs::read_dir(dir)?.map(|entry| read(entry?)).collect()
 }
 
-fn run(plan: &Plan, entrance: UnixListener) -> io::Result<u8> {
+fn run(plan: &Plan, enter_listener: UnixListener) -> io::Result<u8> {
     // In the namespace, this process loses its right to low ports.
     let listeners = network::listen(&plan.launch)?;
-    start(plan, entrance, listeners, &network::Bridges::enter(&plan.launch)?)
+    start(plan, enter_listener, listeners, &network::Bridges::enter(&plan.launch)?)
 }
 
 /// Call it in the user namespace.
 fn start(
     plan: &Plan,
-    entrance: UnixListener,
+    enter_listener: UnixListener,
     listeners: Vec<OwnedFd>,
     bridges: &network::Bridges,
 ) -> io::Result<u8> {
@@ -253,7 +262,7 @@ fn start(
             Some(LentDirectory::new(dir).cannot(format_args!("lend {}", dir.display())))
         }
         BindSource::Workspace(dir) => {
-            Some(LentDirectory::lasting(dir).cannot(format_args!("lend {}", dir.display())))
+            Some(LentDirectory::workspace(dir).cannot(format_args!("lend {}", dir.display())))
         }
         _ => None,
     });
@@ -261,9 +270,9 @@ fn start(
 
     signals().thread_block()?;
     unshare(CloneFlags::CLONE_NEWPID).cannot("create a pid namespace")?;
-    let code = wait(SecondStage { plan, entrance, listeners, bridges }.spawn()?);
+    let code = wait(SecondStage { plan, enter_listener, listeners, bridges }.spawn()?);
     // The node removes the directory anyway, but may need another process for these files.
-    let _ = fs::remove_dir_all(plan.changes());
+    let _ = fs::remove_dir_all(plan.changes_dir());
     code
 }
 

@@ -49,7 +49,7 @@ pub(super) fn mount_root(plan: &Plan) -> io::Result<File> {
     mount_new("tmpfs", BUNDLE, "mode=755")?;
     env::set_current_dir(BUNDLE)?;
 
-    let changes = plan.changes();
+    let changes = plan.changes_dir();
     if changes.exists() {
         fs::remove_dir_all(&changes).cannot(format_args!("remove {}", changes.display()))?;
     }

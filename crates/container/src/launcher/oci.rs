@@ -31,23 +31,23 @@ impl Launch {
 }
 
 pub(super) fn config(
-    Plan { launch, nests, .. }: &Plan,
+    Plan { launch, runs_nested_containers, .. }: &Plan,
     process: Value,
     binds: Vec<StagedMount>,
     capabilities: &[String],
 ) -> io::Result<Value> {
     let ids = [json!({"containerID": 0, "hostID": CONTAINER_ROOT, "size": IDS})];
-    let has_network = launch.sockets.is_none();
+    let has_own_network = launch.sockets.is_none();
     let mut kinds = vec!["user", "mount", "pid", "ipc", "uts", "cgroup"];
     let mut sysctls = BTreeMap::new();
-    if has_network {
+    if has_own_network {
         kinds.push("network");
         sysctls.extend(network::SYSCTLS);
     }
     let namespaces = Vec::from_iter(kinds.iter().map(|kind| json!({"type": kind})));
     sysctls.extend(launch.extras.sysctls.iter().map(|(name, value)| (&**name, &**value)));
-    let masked_paths = if *nests { "" } else { MASKED };
-    let read_only_paths = if *nests { "" } else { READ_ONLY };
+    let masked_paths = if *runs_nested_containers { "" } else { MASKED };
+    let read_only_paths = if *runs_nested_containers { "" } else { READ_ONLY };
     Ok(json!({
         "ociVersion": "1.0.2",
         "root": {"path": Path::new(BUNDLE).join(ROOT), "readonly": launch.container.read_only},
@@ -61,7 +61,7 @@ pub(super) fn config(
             "sysctl": sysctls,
             "maskedPaths": Vec::from_iter(masked_paths.split_whitespace()),
             "readonlyPaths": Vec::from_iter(read_only_paths.split_whitespace()),
-            "seccomp": seccomp::of_machine(capabilities)?,
+            "seccomp": seccomp::machine_profile(capabilities)?,
         },
     }))
 }
@@ -84,7 +84,8 @@ fn mounts(launch: &Launch, binds: &[StagedMount]) -> Vec<Value> {
     });
     let mut mounts = BTreeMap::new();
     // Only the owner of a network namespace may mount sysfs.
-    let usual = usual.into_iter().filter(|(path, ..)| launch.sockets.is_none() || !path.starts_with("/sys"));
+    let has_own_network = launch.sockets.is_none();
+    let usual = usual.into_iter().filter(|(path, ..)| has_own_network || !path.starts_with("/sys"));
     for (path, kind, options) in usual.chain(tmpfs) {
         let options = with_default_options(kind, options);
         let mount = json!({"destination": path, "type": kind, "source": kind, "options": options});

@@ -34,7 +34,7 @@ impl Launch {
             .iter()
             .filter(|(_, options)| !options.mount.is_empty() || !options.secret.is_empty())
             .map(|(path, _)| path);
-        let others = self.mounts.iter().map(|other| &other.path).chain(mounted).chain(self.unmounted());
+        let others = self.mounts.iter().map(|other| &other.path).chain(mounted).chain(self.unmounted_paths());
         let others = others.map(String::as_str).chain(self.tmpfs_paths()).filter(|path| *path != mount.path);
         Some(Offer {
             volume: volume.clone(),
@@ -50,7 +50,7 @@ impl Launch {
         })
     }
 
-    pub(super) fn unmounted(&self) -> impl Iterator<Item = &String> {
+    pub(super) fn unmounted_paths(&self) -> impl Iterator<Item = &String> {
         self.extras.one_off.iter().flat_map(|one_off| &one_off.unmounted)
     }
 
@@ -68,7 +68,7 @@ impl Launch {
 
 /// Prints the comparison of each volume.
 pub(super) fn compare(plan: &Plan) -> io::Result<()> {
-    let launch = packed::expanded(plan)?;
+    let launch = packed::launch_with_packed_files(plan)?;
     let offers = Vec::from_iter(launch.mounts.iter().filter_map(|mount| launch.offer(mount)));
     for offer in &offers {
         let backup_path = launch.extras.one_off.as_ref().and_then(|one_off| one_off.replace.get(&offer.path));

@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// The launch as if its manifest listed all these files and directories.
-pub(super) fn expanded(plan: &Plan) -> io::Result<Launch> {
+pub(super) fn launch_with_packed_files(plan: &Plan) -> io::Result<Launch> {
     let mut launch = plan.launch.clone();
     for (path, layer) in &plan.packed {
         let source = layer.join(PathOptions::IMAGE_ENTRY);
@@ -31,14 +31,14 @@ fn add(source: &Path, path: &str, given: &Launch, launch: &mut Launch) -> io::Re
     let mode = metadata.mode() & 0o1777;
     let mut options = PathOptions::default();
     if metadata.uid() != CONTAINER_ROOT {
-        let inside = |id: u32| u16::try_from(id.checked_sub(CONTAINER_ROOT)?).ok();
-        options.uid = inside(metadata.uid());
-        options.gid = inside(metadata.gid());
+        let container_id = |id: u32| u16::try_from(id.checked_sub(CONTAINER_ROOT)?).ok();
+        options.uid = container_id(metadata.uid());
+        options.gid = container_id(metadata.gid());
     }
     if metadata.is_file() {
         let source = Some(source.to_owned());
         launch.files.push(FileContent { path: path.to_owned(), base64: String::new(), mode, source });
-    } else if metadata.is_dir() && given.holder(path.as_ref()).is_some() {
+    } else if metadata.is_dir() && given.enclosing_mount(path.as_ref()).is_some() {
         let children = fs::read_dir(source)?.collect::<io::Result<Vec<_>>>()?;
         options.directory = children.is_empty() || mode != 0o755 || options.uid.is_some();
         options.mode = format!("{mode:o}");

@@ -79,13 +79,13 @@ impl Template {
             let resource = resource.ok_or_else(|| io::Error::other(format!("there is no ulimit {name}")))?;
             let [soft, hard] =
                 [limit.soft, limit.hard].map(|value| value.try_into().unwrap_or(RLIM_INFINITY));
-            let (_, most) = getrlimit(resource)?;
-            if hard > most {
+            let (_, node_limit) = getrlimit(resource)?;
+            if hard > node_limit {
                 report(format_args!(
-                    "warning: the ulimit {name} is lowered to {most}, the limit of this node"
+                    "warning: the ulimit {name} is lowered to {node_limit}, the limit of this node"
                 ));
             }
-            limits.insert(constant, (soft.min(most), hard.min(most)));
+            limits.insert(constant, (soft.min(node_limit), hard.min(node_limit)));
         }
         let (_, processes_max) =
             limits.get("RLIMIT_NPROC").copied().unwrap_or(getrlimit(Resource::RLIMIT_NPROC)?);
@@ -116,12 +116,12 @@ impl Template {
 
     /// Applies `pids_limit` to a new process. Linux counts by user namespace. A cgroup, or a limit that crun sets
     /// before it enters that namespace, would count the threads of the launcher too.
-    pub(super) fn limit(&self, new: nix::unistd::Pid) -> io::Result<()> {
+    pub(super) fn apply_pids_limit(&self, pid: nix::unistd::Pid) -> io::Result<()> {
         if self.pids_limit.is_none() {
             return Ok(());
         }
         let limit = Rlimit { current: self.pids_limit, maximum: self.pids_limit };
-        prlimit(process::Pid::from_raw(new.as_raw()), process::Resource::Nproc, limit)
+        prlimit(process::Pid::from_raw(pid.as_raw()), process::Resource::Nproc, limit)
             .map(drop)
             .cannot("set pids_limit")
     }
@@ -132,7 +132,7 @@ impl Template {
     }
 
     /// Looks a user up in the file system `root`. An empty `user` or `dir` is that of the container.
-    pub(super) fn identify(&self, root: &File, user: &str, dir: &str) -> io::Result<Identity> {
+    pub(super) fn resolve_identity(&self, root: &File, user: &str, dir: &str) -> io::Result<Identity> {
         let user = if user.is_empty() { &self.user } else { user };
         let mut identity = find_user(user, &read(root, "/etc/passwd")?, &read(root, "/etc/group")?)?;
         if self.has_shared_dir {
@@ -243,7 +243,7 @@ fn find_user(spec: &str, passwd: &str, group: &str) -> io::Result<Identity> {
         None => (None, user, "0", "/"),
     };
     // The fields are the name, the password, the gid and the members.
-    let (gid, further_groups) = if group_name.is_empty() {
+    let (gid, supplementary_groups) = if group_name.is_empty() {
         let memberships =
             entries(group, 4).filter(|entry| entry[3].split(',').any(|member| Some(member) == name));
         (gid, memberships.filter_map(|entry| id("group", entry[2]).ok()).collect())
@@ -254,7 +254,7 @@ fn find_user(spec: &str, passwd: &str, group: &str) -> io::Result<Identity> {
     let uid = id("user", uid)?;
     let gid = id("group", gid)?;
     let mut groups = vec![gid];
-    groups.extend(further_groups.into_iter().filter(|group| *group != gid));
+    groups.extend(supplementary_groups.into_iter().filter(|group| *group != gid));
     Ok(Identity { uid, gid, groups, home: home.to_owned(), dir: PathBuf::new() })
 }
 

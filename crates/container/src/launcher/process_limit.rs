@@ -22,8 +22,8 @@ use crate::{
     userns::{CONTAINER_ROOT, IDS},
 };
 
-/// crun needs this many processes to create a container. A lower limit holds for each user.
-const OF_CRUN: u64 = 4;
+/// crun needs this many processes to create a container. A lower `max_pids` is enforced only per user.
+const CRUN_PROCESSES: u64 = 4;
 
 /// A user namespace with the ids of the launcher's, and the limit for those below it.
 pub(super) struct ProcessLimit {
@@ -48,10 +48,13 @@ impl ProcessLimit {
             fs::write(format!("/proc/{}/{map}", holder.id()), same_ids).cannot("map the ids for max_pids")?;
         }
         let namespace = File::open(format!("/proc/{}/ns/user", holder.id()))?;
-        // It ends with its input.
+        // `wait` closes the standard input of the shell, which then exits.
         holder.wait()?;
-        let (_, most) = getrlimit(Resource::RLIMIT_NPROC)?;
-        Ok(Some(Self { namespace, processes: u64::from(launch.extras.max_pids).max(OF_CRUN).min(most) }))
+        let (_, node_limit) = getrlimit(Resource::RLIMIT_NPROC)?;
+        Ok(Some(Self {
+            namespace,
+            processes: u64::from(launch.extras.max_pids).max(CRUN_PROCESSES).min(node_limit),
+        }))
     }
 
     pub(super) fn apply(self, crun: &mut Command) {

@@ -21,7 +21,7 @@ use crate::{
 };
 
 /// If the `process` of a created container is certain to fail, this reports why, and returns the exit code.
-pub(super) fn failure(container: Pid, process: &Value) -> Option<u8> {
+pub(super) fn predict_exec_failure(container: Pid, process: &Value) -> Option<u8> {
     let starts_through_init = process["args"][0] == INIT && process["args"][1] == "--";
     if !starts_through_init {
         return None;

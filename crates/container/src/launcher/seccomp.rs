@@ -53,7 +53,7 @@ struct Condition {
     caps: Vec<String>,
 }
 
-pub(super) fn of_machine(capabilities: &[String]) -> io::Result<Value> {
+pub(super) fn machine_profile(capabilities: &[String]) -> io::Result<Value> {
     let found = PROFILES.into_iter().find_map(|path| Some((path, fs::read(path).ok()?)));
     let (path, json) =
         found.ok_or_else(|| with_remedy(format_args!("cannot read {}", PROFILES[1]), INSTALL))?;
@@ -66,7 +66,7 @@ fn convert(profile: Profile, arch: &str, capabilities: &[String]) -> Value {
     let family = profile.arch_map.into_iter().find(|family| family.architecture == native);
     let architectures =
         [vec![native], family.and_then(|family| family.sub_architectures).unwrap_or_default()];
-    // Conditions have the names of Go.
+    // The conditions of the profile use Go's names for architectures.
     let arch = match arch {
         "x86_64" => "amd64",
         "aarch64" => "arm64",
@@ -98,13 +98,13 @@ fn convert(profile: Profile, arch: &str, capabilities: &[String]) -> Value {
     }))
 }
 
-/// As Docker does, these close the keyrings and nested user namespaces, which open much of the kernel.
+/// As Docker does, these deny keyrings and nested user namespaces, which expose much of the kernel.
 fn own_rules(is_admin: bool) -> Vec<Rule> {
-    let rule = |names: &[&str], refusal: Option<Errno>, args: Option<Vec<Value>>| Rule {
+    let rule = |names: &[&str], errno: Option<Errno>, args: Option<Vec<Value>>| Rule {
         names: names.iter().map(ToString::to_string).collect(),
-        action: if refusal.is_some() { "SCMP_ACT_ERRNO" } else { "SCMP_ACT_ALLOW" }.to_owned(),
+        action: if errno.is_some() { "SCMP_ACT_ERRNO" } else { "SCMP_ACT_ALLOW" }.to_owned(),
         args,
-        errno_ret: refusal.map(|errno| errno as u32),
+        errno_ret: errno.map(|errno| errno as u32),
         includes: Condition::default(),
         excludes: Condition::default(),
     };

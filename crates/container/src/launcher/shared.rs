@@ -24,13 +24,13 @@ use capstan_os::{
 };
 use rustix::fs::{AtFlags, Gid, Uid, XattrFlags, chownat, getxattr, removexattr, setxattr};
 
-use super::tree::{walk, walk_unlinked};
+use super::tree::{walk, walk_breaking_hard_links};
 use crate::{
     failure::report,
     userns::{CONTAINER_ROOT, enter_launcher_namespace},
 };
 
-/// The further group of the container's user, to which the directory is open.
+/// The supplementary group of the container's user, to which the directory is open.
 pub(super) const GROUP: u32 = 65_533;
 
 /// For the log of a step that does not own all files of its workspace.
@@ -61,12 +61,12 @@ pub(crate) fn reclaim(dir: &Path) -> io::Result<()> {
         return Ok(());
     }
     enter_launcher_namespace()?;
-    hand_back(&File::open(dir)?, &File::open(dir.join(".."))?)
+    end_loan(&File::open(dir)?, &File::open(dir.join(".."))?)
 }
 
 /// Makes a user of the container the owner of a lent directory, or shares it with the container that owns it.
-pub(super) fn give(dir: &Path, (uid, gid): (u32, u32)) -> io::Result<()> {
-    let give = |file: &File| -> io::Result<()> {
+pub(super) fn lend_to_user(dir: &Path, (uid, gid): (u32, u32)) -> io::Result<()> {
+    let chown_to_user = |file: &File| -> io::Result<()> {
         let to_user =
             || chownat(file, "", Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)), AtFlags::EMPTY_PATH);
         if to_user().is_err() {
@@ -78,40 +78,40 @@ pub(super) fn give(dir: &Path, (uid, gid): (u32, u32)) -> io::Result<()> {
     };
     let owners_lock = File::create(dir.with_extension("lock"))?;
     let top = File::open(dir)?;
-    let record = dir.with_extension("user");
+    let user_file = dir.with_extension("user");
     owners_lock.lock()?;
-    let users = File::options().create(true).append(true).open(&record)?;
-    let is_given = top.metadata()?.uid() != 0;
-    let has_same_user = fs::read_to_string(&record)? == uid.to_string();
+    let users_lock = File::options().create(true).append(true).open(&user_file)?;
+    let is_owned_by_container = top.metadata()?.uid() != 0;
+    let has_same_user = fs::read_to_string(&user_file)? == uid.to_string();
     let has_new_files = fs::remove_file(dir.with_extension("new")).is_ok();
-    // `give` fails for the files of other users of the machine.
-    if is_given && has_same_user {
+    // `chown_to_user` fails for the files of other users of the machine.
+    if is_owned_by_container && has_same_user {
         if has_new_files {
             walk(&top, |file, metadata| {
                 if metadata.uid() == 0 {
-                    let _ = give(file);
+                    let _ = chown_to_user(file);
                 }
             })?;
         }
-    } else if !is_given || users.try_lock().is_ok() {
-        users.set_len(0)?;
-        walk_unlinked(&top, |file, _| drop(give(file)))?;
-        give(&top)?;
-        fs::write(&record, uid.to_string())?;
+    } else if !is_owned_by_container || users_lock.try_lock().is_ok() {
+        users_lock.set_len(0)?;
+        walk_breaking_hard_links(&top, |file, _| drop(chown_to_user(file)))?;
+        chown_to_user(&top)?;
+        fs::write(&user_file, uid.to_string())?;
     } else {
         share(&top)?;
     }
-    users.lock_shared()?;
+    users_lock.lock_shared()?;
     // The lock ends with this process, and so with the container.
-    mem::forget(users);
+    mem::forget(users_lock);
     Ok(())
 }
 
 fn share(dir: &File) -> io::Result<()> {
     report(SHARING_NOTE);
-    grant(dir, &dir.metadata()?)?;
+    add_acls(dir, &dir.metadata()?)?;
     // The files of other users stay closed.
-    walk_unlinked(dir, |file, metadata| drop(grant(file, metadata)))
+    walk_breaking_hard_links(dir, |file, metadata| drop(add_acls(file, metadata)))
 }
 
 /// A host directory that is shared with a container while it runs.
@@ -133,7 +133,7 @@ impl LentDirectory {
         Ok(Self { dir, parent, outlasts_container: false })
     }
 
-    pub(super) fn lasting(dir: &Path) -> io::Result<Self> {
+    pub(super) fn workspace(dir: &Path) -> io::Result<Self> {
         let mut loan = Self::new(dir)?;
         loan.outlasts_container = true;
         Ok(loan)
@@ -147,15 +147,16 @@ impl LentDirectory {
 
 impl Drop for LentDirectory {
     fn drop(&mut self) {
-        let stays = self.outlasts_container && !is_shared(&self.dir);
-        let ended = if stays { open_to_all(&self.dir) } else { hand_back(&self.dir, &self.parent) };
+        let stays_lent = self.outlasts_container && !is_shared(&self.dir);
+        let ended = if stays_lent { open_to_all(&self.dir) } else { end_loan(&self.dir, &self.parent) };
         if let Err(error) = ended {
             report(format_args!("cannot take back the files of the container: {error}"));
         }
     }
 }
 
-/// A program loses its further groups with `su`, and the launcher of the next step opens the directory as the work user.
+/// A program loses its supplementary groups with `su`, and the launcher of the next step opens the directory as
+/// the work user.
 fn open_to_all(dir: &File) -> io::Result<()> {
     dir.set_permissions(Permissions::from_mode(dir.metadata()?.mode() | 0o005))
 }
@@ -165,8 +166,8 @@ fn is_shared(dir: &File) -> bool {
 }
 
 /// While the directory has another loan, this only opens the new files of a shared one to later steps.
-fn hand_back(dir: &File, parent: &File) -> io::Result<()> {
-    let is_last = || -> io::Result<bool> {
+fn end_loan(dir: &File, parent: &File) -> io::Result<()> {
+    let try_lock_exclusively = || -> io::Result<bool> {
         parent.unlock()?;
         match parent.try_lock() {
             Ok(()) => Ok(true),
@@ -174,12 +175,12 @@ fn hand_back(dir: &File, parent: &File) -> io::Result<()> {
             Err(TryLockError::Error(error)) => Err(error),
         }
     };
-    if !is_last()? {
+    if !try_lock_exclusively()? {
         parent.lock_shared()?;
         if is_shared(dir) {
-            walk_unlinked(dir, |file, metadata| drop(grant(file, metadata)))?;
+            walk_breaking_hard_links(dir, |file, metadata| drop(add_acls(file, metadata)))?;
         }
-        if !is_last()? {
+        if !try_lock_exclusively()? {
             return Ok(());
         }
     }
@@ -187,13 +188,13 @@ fn hand_back(dir: &File, parent: &File) -> io::Result<()> {
         return Ok(());
     }
     // This fails for the files of other users of the machine.
-    walk(dir, |file, metadata| drop(revoke(file, metadata)))?;
-    revoke(dir, &dir.metadata()?)?;
+    walk(dir, |file, metadata| drop(return_to_work_user(file, metadata)))?;
+    return_to_work_user(dir, &dir.metadata()?)?;
     parent.set_permissions(Permissions::from_mode(parent.metadata()?.mode() & !LENT))
 }
 
 /// Gives the work user and [`GROUP`] the rights of the owner, also to the future files of a directory.
-fn grant(file: &File, metadata: &Metadata) -> io::Result<()> {
+fn add_acls(file: &File, metadata: &Metadata) -> io::Result<()> {
     if metadata.is_dir() {
         setxattr(path_of(file), DEFAULT, &acl(0o755), XattrFlags::empty())?;
     }
@@ -203,12 +204,12 @@ fn grant(file: &File, metadata: &Metadata) -> io::Result<()> {
     Ok(())
 }
 
-/// Makes a file the work user's, with the mode that it would have without [`grant`].
-fn revoke(file: &File, metadata: &Metadata) -> io::Result<()> {
+/// Makes a file the work user's, with the mode that it would have without [`add_acls`].
+fn return_to_work_user(file: &File, metadata: &Metadata) -> io::Result<()> {
     if metadata.uid() != 0 {
         chownat(file, "", Some(Uid::ROOT), Some(Gid::ROOT), AtFlags::EMPTY_PATH)?;
     }
-    // Such a file may have a further name outside.
+    // An untouched file keeps its mode, because it may have a hard link outside the directory.
     let is_untouched = metadata.uid() == 0 && getxattr(path_of(file), ACCESS, &mut [0_u8; 256]).is_err();
     if !metadata.is_symlink() && (metadata.is_dir() || !is_untouched) {
         // The new owner does not inherit the set-id bits of another.
@@ -251,7 +252,8 @@ pub(super) fn undo_umask(dir: &File) -> io::Result<()> {
         // A further link may be outside the private directory.
         let is_file_with_one_name = metadata.is_file() && metadata.nlink() == 1;
         if metadata.is_dir() || is_file_with_one_name {
-            let mode = metadata.mode() | (plain_mode(file, metadata) >> 3 & 0o5);
+            let group_read_and_execute = plain_mode(file, metadata) >> 3 & 0o5;
+            let mode = metadata.mode() | group_read_and_execute;
             // This fails for the files of other users of the machine.
             let _ = fs::set_permissions(path_of(file), Permissions::from_mode(mode));
         }

@@ -40,7 +40,7 @@ use crate::{
 /// The longest wait for the call on a new connection.
 const CALL_WAIT: Duration = Duration::from_secs(10);
 
-/// The network waits for its own programs.
+/// Reaps only the children of this thread, because the threads of the network wait for their own.
 const OF_THIS_THREAD: WaitOptions = WaitOptions::from_bits_retain(nix::libc::__WNOTHREAD.cast_unsigned());
 
 /// Starts a created container, runs further programs in it on request, and waits for it to exit.
@@ -52,14 +52,14 @@ pub(super) struct Supervisor {
     pub(super) stop_signal: String,
     pub(super) stop_wait: Option<Duration>,
     pub(super) signals: SignalFd,
-    pub(super) entrance: UnixListener,
+    pub(super) enter_listener: UnixListener,
 }
 
 impl Supervisor {
     /// Returns the exit code of the container.
     pub(super) fn run(self) -> io::Result<u8> {
         // Process 1 would miss the signal, because it has no handler yet.
-        if self.must_stop()? {
+        if self.received_sigterm()? {
             return Ok(exit_code(None, Some(Signal::SIGTERM as i32)));
         }
         crun::start()?;
@@ -81,7 +81,7 @@ impl Supervisor {
                 }
             }
 
-            let sources = [self.signals.as_fd(), self.entrance.as_fd()].into_iter();
+            let sources = [self.signals.as_fd(), self.enter_listener.as_fd()].into_iter();
             let sources = sources.chain(callers.values().map(AsFd::as_fd));
             let mut sources: Vec<_> = sources.map(|fd| PollFd::from_borrowed_fd(fd, PollFlags::IN)).collect();
             retry_on_intr(|| poll(&mut sources, None))?;
@@ -91,12 +91,12 @@ impl Supervisor {
             let mut callers_ready = ready[2..].iter();
             callers.retain(|program, caller| {
                 let is_readable = callers_ready.next() == Some(&true);
-                if is_readable { obey(*program, caller) } else { true }
+                if is_readable { forward_signal(*program, caller) } else { true }
             });
-            if self.must_stop()? {
+            if self.received_sigterm()? {
                 self.stop()?;
             }
-            if has_new_caller && let Ok((caller, _)) = self.entrance.accept() {
+            if has_new_caller && let Ok((caller, _)) = self.enter_listener.accept() {
                 match self.serve(&caller) {
                     Ok(Some(program)) => drop(callers.insert(program, caller)),
                     Ok(None) => {}
@@ -107,12 +107,12 @@ impl Supervisor {
     }
 
     /// Reads all pending signals.
-    fn must_stop(&self) -> io::Result<bool> {
-        let mut must_stop = false;
+    fn received_sigterm(&self) -> io::Result<bool> {
+        let mut received_sigterm = false;
         while let Some(signal) = self.signals.read_signal()? {
-            must_stop |= signal.ssi_signo == Signal::SIGTERM as u32;
+            received_sigterm |= signal.ssi_signo == Signal::SIGTERM as u32;
         }
-        Ok(must_stop)
+        Ok(received_sigterm)
     }
 
     /// Asks the container to end. Process 1 gets its stop signal unless [`Self::terminate_all`] has found other processes.
@@ -131,7 +131,7 @@ impl Supervisor {
 
     /// Sends SIGTERM to all processes below process 1, and waits for them. Returns whether there were any.
     fn terminate_all(&self, wait: Duration) -> io::Result<bool> {
-        // It would exit with its child, and the kernel would kill the rest.
+        // Process 1 is paused. Otherwise it would exit with its child, and the kernel would kill the rest.
         kill(self.container, Signal::SIGSTOP)?;
         let namespace = |pid: Pid, kind| fs::read_link(format!("/proc/{pid}/ns/{kind}")).ok();
         let outside = namespace(Pid::this(), "pid");
@@ -159,35 +159,35 @@ impl Supervisor {
         let (enter, size) = match receive(caller)? {
             Call::Run { enter, size } => (enter, size),
             Call::Join(enter) => {
-                send(caller, &Reply::Joined(self.identify(&enter)?))?;
-                send_fd(caller, self.open("ns/user")?)?;
-                return send_fd(caller, self.open("ns/mnt")?).map(|()| None);
+                send(caller, &Reply::Joined(self.resolve_identity(&enter)?))?;
+                send_fd(caller, self.open_proc_entry("ns/user")?)?;
+                return send_fd(caller, self.open_proc_entry("ns/mnt")?).map(|()| None);
             }
             Call::Network => {
                 send_fd(caller, File::open("/proc/self/ns/user")?)?;
-                return send_fd(caller, self.open("ns/net")?).map(|()| None);
+                return send_fd(caller, self.open_proc_entry("ns/net")?).map(|()| None);
             }
         };
         let pipes = [receive_fd(caller)?, receive_fd(caller)?, receive_fd(caller)?];
-        let identity = self.identify(&enter)?;
+        let identity = self.resolve_identity(&enter)?;
         let mut process = self.template.process(&identity, &enter.command, &enter.env, enter.open_files)?;
         if let Some((height, width)) = size {
             process["terminal"] = true.into();
             process["consoleSize"] = json!({"height": height, "width": width});
         }
-        // It has worked for process 1, so it fails only if the program has ended.
         let template = &self.template;
-        let limit = |program| drop(template.limit(program));
+        // Setting the limit has worked for process 1, so it fails only if the program has ended.
+        let apply_pids_limit = |program| drop(template.apply_pids_limit(program));
         let needs_gate = size.is_some() || template.pids_limit.is_some();
         let (spawned, terminal) = crun::exec(&process, pipes, |crun| {
-            if needs_gate { exec_gate::run(crun, limit) } else { crun.status() }
+            if needs_gate { exec_gate::run(crun, apply_pids_limit) } else { crun.status() }
         })?;
         let program = match spawned {
             Ok(program) => program,
             Err(code) => return send(caller, &Reply::Exited(code)).map(|()| None),
         };
-        // The machine may forbid the gate.
-        limit(program);
+        // The gate has not set the limit if the machine forbids ptrace.
+        apply_pids_limit(program);
         // If the caller is gone, the next poll shows it, and the program is killed.
         let _ = send(caller, &Reply::Started);
         if let Some(terminal) = terminal {
@@ -196,23 +196,23 @@ impl Supervisor {
         Ok(Some(program))
     }
 
-    fn identify(&self, enter: &Enter) -> io::Result<Identity> {
-        self.template.identify(&self.open("root")?, &enter.user, &enter.workdir)
+    fn resolve_identity(&self, enter: &Enter) -> io::Result<Identity> {
+        self.template.resolve_identity(&self.open_proc_entry("root")?, &enter.user, &enter.workdir)
     }
 
-    fn open(&self, name: &str) -> io::Result<File> {
+    fn open_proc_entry(&self, name: &str) -> io::Result<File> {
         File::open(format!("/proc/{}/{name}", self.container))
     }
 }
 
-/// Passes on a signal of the caller, or kills the program if the caller is gone. Returns whether it is there.
-fn obey(program: Pid, mut caller: &UnixStream) -> bool {
+/// Passes on a signal of the caller, or kills the program if the caller is gone. Returns whether it is connected.
+fn forward_signal(program: Pid, mut caller: &UnixStream) -> bool {
     let mut number = [0];
-    let is_there = caller.read_exact(&mut number).is_ok();
-    let signal = if is_there { Signal::try_from(i32::from(number[0])) } else { Ok(Signal::SIGKILL) };
+    let is_connected = caller.read_exact(&mut number).is_ok();
+    let signal = if is_connected { Signal::try_from(i32::from(number[0])) } else { Ok(Signal::SIGKILL) };
     // These calls fail only for processes that have ended.
     let _ = signal.and_then(|signal| killpg(getpgid(Some(program))?, signal));
-    if !is_there {
+    if !is_connected {
         // The jobs of a shell with a terminal have groups of their own.
         for pid in processes() {
             if getsid(Some(pid)) == Ok(program) {
@@ -220,7 +220,7 @@ fn obey(program: Pid, mut caller: &UnixStream) -> bool {
             }
         }
     }
-    is_there
+    is_connected
 }
 
 /// Those of the launcher's second stage, and those of its container.

@@ -19,20 +19,23 @@ pub(super) fn walk(top: &File, mut visit: impl FnMut(&File, &Metadata)) -> io::R
 
 /// As [`walk`], but it first replaces each file that also has a name elsewhere by a copy. `git clone` and pnpm link the
 /// files of other directories, and their owners and modes must stay.
-pub(super) fn walk_unlinked(top: &File, mut visit: impl FnMut(&File, &Metadata)) -> io::Result<()> {
+pub(super) fn walk_breaking_hard_links(
+    top: &File,
+    mut visit: impl FnMut(&File, &Metadata),
+) -> io::Result<()> {
     let id = |metadata: &Metadata| (metadata.dev(), metadata.ino());
-    let mut names_elsewhere = BTreeMap::new();
+    let mut outside_link_counts = BTreeMap::new();
     walk(top, |file, metadata| {
         if metadata.is_dir() || metadata.nlink() <= 1 {
             return visit(file, metadata);
         }
-        let left = names_elsewhere.entry(id(metadata)).or_insert(metadata.nlink());
+        let left = outside_link_counts.entry(id(metadata)).or_insert(metadata.nlink());
         *left = left.saturating_sub(1);
     })?;
-    if names_elsewhere.is_empty() {
+    if outside_link_counts.is_empty() {
         return Ok(());
     }
-    walk_names(top, |file, metadata, dir, name| match names_elsewhere.get(&id(metadata)) {
+    walk_names(top, |file, metadata, dir, name| match outside_link_counts.get(&id(metadata)) {
         Some(0) => visit(file, metadata),
         // A file that cannot be copied stays as it is.
         Some(_) if metadata.is_file() => {

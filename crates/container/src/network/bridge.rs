@@ -53,26 +53,26 @@ impl Bridges {
     /// Moves this process into its user namespace. It must have only one thread.
     pub(crate) fn enter(launch: &Launch) -> io::Result<Self> {
         let Neighbours { dir, networks } = Neighbours::of(launch);
-        let Some(id) = id_of(launch) else {
+        let Some(id) = bridge_member_id(launch) else {
             return userns::enter_launcher_namespace().map(|()| Self::default());
         };
         DirBuilder::new().recursive(true).mode(0o700).create(&dir)?;
         let dir_lock = File::open(&dir)?;
         dir_lock.lock()?;
-        let mut user = None;
+        let mut user_namespace = None;
         let mut existing = BTreeMap::new();
         for entry in fs::read_dir(&dir)? {
             let path = entry?.path();
             match open_namespaces(&path, &networks) {
-                Some((of_user, bridges)) => {
-                    user = Some(of_user);
+                Some((its_user_namespace, bridges)) => {
+                    user_namespace = Some(its_user_namespace);
                     existing.extend(bridges);
                 }
                 None => drop(fs::remove_file(path)),
             }
         }
-        match user {
-            Some(user) => setns(user, CloneFlags::CLONE_NEWUSER)
+        match user_namespace {
+            Some(user_namespace) => setns(user_namespace, CloneFlags::CLONE_NEWUSER)
                 .cannot("join the user namespace of other containers")?,
             None => userns::enter_launcher_namespace()?,
         }
@@ -102,12 +102,12 @@ fn open_namespaces(path: &Path, networks: &[PathBuf]) -> Option<(File, Vec<(Path
         let file = File::open(format!("/proc/{pid}/{name}")).ok()?;
         is_alive().then_some(file)
     };
-    let user = open("ns/user")?;
+    let user_namespace = open("ns/user")?;
     let mut namespaces = Vec::new();
     for (network, fd) in bridges {
         namespaces.push((network, open(&format!("fd/{fd}"))?));
     }
-    Some((user, namespaces))
+    Some((user_namespace, namespaces))
 }
 
 fn read(path: &Path) -> Option<Entry> {
@@ -132,7 +132,7 @@ pub(super) struct Neighbours {
 impl Neighbours {
     pub(super) fn of(launch: &Launch) -> Self {
         let networks = match &launch.network {
-            Some(membership) if id_of(launch).is_some() => membership.files().cloned().collect(),
+            Some(membership) if bridge_member_id(launch).is_some() => membership.files().cloned().collect(),
             _ => Vec::new(),
         };
         Self { dir: launch.store.dir.join("bridges"), networks }
@@ -141,13 +141,13 @@ impl Neighbours {
     /// Gives the container a [`device`] on each bridge. Without them, tunnels carry all packets.
     pub(super) fn join(launch: &Launch, container: Pid, namespaces: &[File]) -> Self {
         let mut neighbours = Self::of(launch);
-        let Some(mac) = id_of(launch).map(mac) else { return neighbours };
-        let plug = |(number, namespace)| {
+        let Some(mac) = bridge_member_id(launch).map(mac) else { return neighbours };
+        let add_veth_pair = |(number, namespace)| {
             setns(namespace, CloneFlags::CLONE_NEWNET)?;
             let peer = format!("name {} mtu {MTU} address {mac} netns {container}", device(number));
             ip(&[format!("link add mtu {MTU} master members up type veth peer {peer}")], "join a bridge")
         };
-        if let Err(error) = in_thread(|| namespaces.iter().enumerate().try_for_each(plug)) {
+        if let Err(error) = in_thread(|| namespaces.iter().enumerate().try_for_each(add_veth_pair)) {
             report(format_args!("warning: calls within this node are slower: {error}"));
             drop(fs::remove_file(neighbours.dir.join(mac)));
             neighbours.networks.clear();
@@ -163,7 +163,7 @@ impl Neighbours {
 }
 
 /// Only instances with a unique address join bridges.
-fn id_of(launch: &Launch) -> Option<PeerId> {
+fn bridge_member_id(launch: &Launch) -> Option<PeerId> {
     let membership = launch.network.as_ref()?;
     match (membership.address, &membership.tunnel_port) {
         (Some(_), Some(tunnel_port)) => Some(PeerId::of(tunnel_port)),

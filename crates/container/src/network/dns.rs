@@ -36,7 +36,7 @@ const IDLE_WAIT: Duration = Duration::from_secs(10);
 /// Short, so that proxies soon find new instances.
 const TTL_SECS: u32 = 5;
 /// So many fit into the 512 bytes that every client takes.
-const ANSWERS: usize = 24;
+const UDP_ANSWERS_MAX: usize = 24;
 
 /// The DNS resolver of a container.
 pub(super) struct Resolver {
@@ -101,7 +101,7 @@ impl Resolver {
             let query = buffer[..length].to_vec();
             tokio::spawn(async move {
                 if let Some(response) = resolver.respond(&query, false).await {
-                    // The client asks again.
+                    // If the response is lost, the client asks again.
                     let _ = socket.send_to(&response, client).await;
                 }
                 drop(permit);
@@ -114,7 +114,7 @@ impl Resolver {
         let query = match dns_query::read(bytes) {
             Ok(query) => query,
             Err(InvalidQuery::Ignored) => return None,
-            // Other servers may take updates and signed queries.
+            // This server rejects updates and signed queries, but an upstream server may accept them.
             Err(InvalidQuery::Refused(refusal)) => {
                 return self.forward("", bytes, is_tcp).await.or(Some(refusal));
             }
@@ -127,9 +127,9 @@ impl Resolver {
         response.add_query(question.clone());
         if let Some(mut answers) = self.look_up(&name, question) {
             answers.retain(|answer| answer.record_type() == question.query_type());
-            if !is_tcp && answers.len() > ANSWERS {
+            if !is_tcp && answers.len() > UDP_ANSWERS_MAX {
                 response.metadata.truncation = true;
-                answers.truncate(ANSWERS);
+                answers.truncate(UDP_ANSWERS_MAX);
             }
             for answer in answers {
                 response.add_answer(Record::from_rdata(question.name().clone(), TTL_SECS, answer));
@@ -165,7 +165,7 @@ impl Resolver {
         self.router.as_ref()?.names(|names| {
             if question.query_type() == RecordType::PTR {
                 let IpAddr::V4(address) = question.name().parse_arpa_name().ok()?.addr() else { return None };
-                let host = Name::from_ascii(&names.holder(address)?.host).ok()?;
+                let host = Name::from_ascii(&names.instance_at(address)?.host).ok()?;
                 return Some(vec![RData::PTR(PTR(host))]);
             }
             let short = self.suffixes.iter().filter_map(|suffix| name.strip_suffix(suffix));

@@ -14,9 +14,9 @@ const TURN_BYTES: usize = 32 * 1024;
 #[derive(Default)]
 pub(super) struct FairQueue {
     flows: HashMap<Flow, FlowQueue>,
-    /// Each key of `flows` is in one of these. The fresh ones have not had a turn yet.
-    fresh: VecDeque<Flow>,
-    served: VecDeque<Flow>,
+    /// Each key of `flows` is in one of these. The new ones have not had a turn yet.
+    new_flows: VecDeque<Flow>,
+    old_flows: VecDeque<Flow>,
     bytes: usize,
 }
 
@@ -34,7 +34,7 @@ impl FairQueue {
 
     pub(super) fn push(&mut self, flow: Flow, packet: Vec<u8>) {
         let queue = self.flows.entry(flow).or_insert_with(|| {
-            self.fresh.push_back(flow);
+            self.new_flows.push_back(flow);
             FlowQueue::default()
         });
         self.bytes += packet.len();
@@ -49,7 +49,7 @@ impl FairQueue {
 
     pub(super) fn pop(&mut self) -> Option<Vec<u8>> {
         loop {
-            let turns = if self.fresh.is_empty() { &mut self.served } else { &mut self.fresh };
+            let turns = if self.new_flows.is_empty() { &mut self.old_flows } else { &mut self.new_flows };
             let flow = turns.pop_front()?;
             let queue = self.flows.get_mut(&flow)?;
             let Some(packet) = queue.pop() else {
@@ -61,9 +61,9 @@ impl FairQueue {
             if queue.sent_in_turn < TURN_BYTES && !queue.packets.is_empty() {
                 turns.push_front(flow);
             } else {
-                // An emptied flow waits too. Otherwise it could be fresh each time, and starve the others.
+                // An emptied flow waits too. Otherwise it could count as new each time, and starve the others.
                 queue.sent_in_turn = 0;
-                self.served.push_back(flow);
+                self.old_flows.push_back(flow);
             }
             return Some(packet);
         }

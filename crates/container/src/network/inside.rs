@@ -44,7 +44,7 @@ pub(super) struct Sockets {
 /// A handle of the thread that runs programs and creates sockets in a container's network namespace.
 #[derive(Clone)]
 pub(super) struct NetworkNamespace {
-    orders: mpsc::Sender<Box<dyn FnOnce() + Send>>,
+    tasks: mpsc::Sender<Box<dyn FnOnce() + Send>>,
     pub(super) address: Ipv4Addr,
     pub(super) range: AddressRange,
 }
@@ -52,11 +52,11 @@ pub(super) struct NetworkNamespace {
 impl NetworkNamespace {
     pub(super) fn join(namespace: &str, launch: &Launch) -> io::Result<Self> {
         let namespace = File::open(namespace)?;
-        let (orders, ordered) = mpsc::channel::<Box<dyn FnOnce() + Send>>();
-        let inside = Self { orders, address: launch.address(), range: launch.range };
+        let (tasks, task_receiver) = mpsc::channel::<Box<dyn FnOnce() + Send>>();
+        let inside = Self { tasks, address: launch.address(), range: launch.range };
         thread::Builder::new().spawn(move || {
-            for order in ordered {
-                order();
+            for task in task_receiver {
+                task();
             }
         })?;
         inside.run(|| setns(namespace, CloneFlags::CLONE_NEWNET).cannot("join the container's network"))?;
@@ -66,7 +66,7 @@ impl NetworkNamespace {
     /// A namespace in which all work fails.
     #[cfg(test)]
     pub(super) fn closed() -> Self {
-        Self { orders: mpsc::channel().0, address: Ipv4Addr::LOCALHOST, range: AddressRange::default() }
+        Self { tasks: mpsc::channel().0, address: Ipv4Addr::LOCALHOST, range: AddressRange::default() }
     }
 
     /// Blocks until the work is done.
@@ -75,8 +75,8 @@ impl NetworkNamespace {
         work: impl FnOnce() -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         let (done, result) = mpsc::sync_channel(1);
-        // If the thread has gone, `done` is dropped with the order.
-        let _ = self.orders.send(Box::new(move || drop(done.send(work()))));
+        // If the thread has gone, `done` is dropped with the task.
+        let _ = self.tasks.send(Box::new(move || drop(done.send(work()))));
         result.recv().map_err(io::Error::other)?
     }
 

@@ -62,7 +62,7 @@ use self::{
     gateway::Uploads,
     inside::{NetworkNamespace, Sockets, TUN},
     policy::Policy,
-    ports::asynchronous,
+    ports::into_tokio_listener,
     router::Router,
     routes::PeerId,
     slirp::Slirp,
@@ -184,11 +184,11 @@ impl Network {
         private::forward(&launch.step.forwards, &self.inside, connections)?;
         sockets.dns_udp.set_nonblocking(true)?;
         let resolver = Resolver::new(launch, self.router.clone(), self.inside.clone());
-        resolver.serve(UdpSocket::from_std(sockets.dns_udp)?, asynchronous(sockets.dns_tcp)?);
+        resolver.serve(UdpSocket::from_std(sockets.dns_udp)?, into_tokio_listener(sockets.dns_tcp)?);
         if let Some(router) = self.router.clone() {
             let permits = Arc::new(Semaphore::new(connections));
             let relay = move |stream, _| tunnel_port::relay_call(stream, Arc::clone(&router));
-            tokio::spawn(accept_all(asynchronous(sockets.calls)?, permits, relay));
+            tokio::spawn(accept_all(into_tokio_listener(sockets.calls)?, permits, relay));
         }
         Ok(())
     }

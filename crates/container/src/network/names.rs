@@ -24,7 +24,7 @@ pub(super) struct Names {
     lookups: BTreeMap<Ipv4Addr, NameLookup>,
     /// The names whose instances have had no addresses, as those that 0.3.0 started.
     behind_tunnel_ports: BTreeSet<String>,
-    has_news: bool,
+    lookups_changed: bool,
     /// The number of calls of `rotate`.
     rotations: usize,
 }
@@ -53,7 +53,7 @@ impl Names {
             instances: BTreeMap::new(),
             lookups: BTreeMap::new(),
             behind_tunnel_ports: BTreeSet::new(),
-            has_news: false,
+            lookups_changed: false,
             rotations: 0,
         }
     }
@@ -94,18 +94,18 @@ impl Names {
     }
 
     /// The instance that has this address now.
-    pub(super) fn holder(&self, address: Ipv4Addr) -> Option<&Instance> {
+    pub(super) fn instance_at(&self, address: Ipv4Addr) -> Option<&Instance> {
         self.instances.get(&address)
     }
 
     /// The instances that have this name. The names of LRPs hide those of single instances.
-    fn named(&self, name: &str) -> Vec<&Instance> {
+    fn instances_named(&self, name: &str) -> Vec<&Instance> {
         if name.is_empty() {
             return Vec::new();
         }
-        let is_of_lrp = self.tunnel_ports.contains_key(name);
+        let is_lrp_name = self.tunnel_ports.contains_key(name);
         let has_name = |instance: &&Instance| {
-            if is_of_lrp {
+            if is_lrp_name {
                 instance.names.iter().any(|known| known == name)
             } else {
                 instance.host == name || instance.alias == name
@@ -135,10 +135,10 @@ impl Names {
                 .filter(|address| *address != self.own_address);
             return [self.own_address].into_iter().chain(others).collect();
         }
-        let is_of_lrp = self.tunnel_ports.contains_key(name);
-        if is_of_lrp
+        let is_lrp_name = self.tunnel_ports.contains_key(name);
+        if is_lrp_name
             && answers.is_empty()
-            && let Some(address) = self.stand_in(name)
+            && let Some(address) = self.pick_virtual_address(name)
         {
             answers.push((address, None));
         }
@@ -150,10 +150,10 @@ impl Names {
 
     /// The address and the host name of one instance for each index. Empty if one address has to stand for all.
     fn listed_addresses(&self, name: &str) -> Vec<(Ipv4Addr, Option<String>)> {
-        let mut instances = self.named(name);
-        let is_of_lrp = self.tunnel_ports.contains_key(name);
+        let mut instances = self.instances_named(name);
+        let is_lrp_name = self.tunnel_ports.contains_key(name);
         let has_unlisted = instances.iter().any(|instance| !instance.is_listed);
-        if is_of_lrp && (has_unlisted || self.behind_tunnel_ports.contains(name)) {
+        if is_lrp_name && (has_unlisted || self.behind_tunnel_ports.contains(name)) {
             return Vec::new();
         }
         // Of the copies of an index, this container comes first, and then one that serves.
@@ -166,42 +166,42 @@ impl Names {
 
     fn remember_lookup(&mut self, address: Ipv4Addr, lookup: NameLookup) {
         // Whoever has asked for one instance must not reach another.
-        let is_of_instance =
+        let is_lookup_of_same_instance =
             |known: &NameLookup| known.host == lookup.host && !self.tunnel_ports.contains_key(&known.name);
-        if lookup.host.is_some() && self.lookups.get(&address).is_some_and(is_of_instance) {
+        if lookup.host.is_some() && self.lookups.get(&address).is_some_and(is_lookup_of_same_instance) {
             return;
         }
         let previous = self.lookups.insert(address, lookup.clone());
-        self.has_news |= previous != Some(lookup);
+        self.lookups_changed |= previous != Some(lookup);
     }
 
     /// Whether the remembered lookups have changed since the last call.
-    pub(super) fn take_news(&mut self) -> bool {
-        std::mem::take(&mut self.has_news)
+    pub(super) fn take_lookups_changed(&mut self) -> bool {
+        std::mem::take(&mut self.lookups_changed)
     }
 
     /// Picks one address to stand for all instances of a name: the one that the name had, else an unused one, else
     /// that of a name that is gone.
-    fn stand_in(&self, name: &str) -> Option<Ipv4Addr> {
+    fn pick_virtual_address(&self, name: &str) -> Option<Ipv4Addr> {
         let rank = |address| match self.lookups.get(&address) {
             Some(lookup) if lookup.name == name => Some((0, address)),
             None => Some((1, address)),
             Some(lookup) if !self.tunnel_ports.contains_key(&lookup.name) => Some((2, address)),
             Some(_) => None,
         };
-        self.range.of_names().filter_map(rank).min().map(|(_, address)| address)
+        self.range.virtual_addresses().filter_map(rank).min().map(|(_, address)| address)
     }
 
     /// The instances that are equally right for a new connection to an address.
     pub(super) fn targets(&self, address: Ipv4Addr, is_up: impl Fn(&Instance) -> bool) -> Vec<&Instance> {
-        let holder = self.holder(address);
+        let holder = self.instance_at(address);
         if holder.is_some_and(|holder| holder.is_serving && is_up(holder)) {
             return Vec::from_iter(holder);
         }
         let Some(NameLookup { name, host }) = self.lookups.get(&address) else {
             return Vec::from_iter(holder);
         };
-        let mut instances = self.named(name);
+        let mut instances = self.instances_named(name);
         // Another LRP has got the address.
         if holder.is_some_and(|holder| !instances.contains(&holder)) {
             return Vec::from_iter(holder);
@@ -219,7 +219,7 @@ impl Names {
     /// the address is that of a name or `first` is new. Without a health check, it counts as healthy before it listens.
     pub(super) fn substitutes(&self, address: Ipv4Addr, first: &Instance, is_new: bool) -> Vec<&Instance> {
         let Some(NameLookup { name, host }) = self.lookups.get(&address) else { return Vec::new() };
-        let mut instances = self.named(name);
+        let mut instances = self.instances_named(name);
         let takes_any = (host.is_none() || is_new) && instances.contains(&first);
         instances.retain(|instance| {
             let is_eligible = instance.host == first.host || (takes_any && instance.is_serving);

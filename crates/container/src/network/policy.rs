@@ -14,7 +14,7 @@ use capstan_base::{
 use super::replaced_file::ReplacedFile;
 use crate::{failure::report, request::Launch};
 
-/// A call is allowed by a policy that is at most this old. A denial always has the newest.
+/// The longest time for which a cached policy allows calls. Before a denial, the file is always checked again.
 const FRESH_FOR: Duration = Duration::from_millis(100);
 /// The most destinations that the output names as denied or as mapped ports.
 const NOTES_MAX: usize = 100;
@@ -31,7 +31,7 @@ struct State {
     filter: Filter,
     refuses_plain_tunnels: bool,
     /// The calls that the output has named, and whether they were allowed.
-    noted: BTreeSet<(Call, bool)>,
+    logged: BTreeSet<(Call, bool)>,
 }
 
 impl Policy {
@@ -49,7 +49,7 @@ impl Policy {
             unit: UnitPolicy { project, ..UnitPolicy::default() },
             filter,
             refuses_plain_tunnels: false,
-            noted: BTreeSet::new(),
+            logged: BTreeSet::new(),
         };
         state.reload();
         Self(Mutex::new(state))
@@ -64,7 +64,7 @@ impl Policy {
     }
 
     /// Whether only the ingress may reach this port of the container.
-    pub(super) fn closes(&self, port: u16) -> bool {
+    pub(super) fn is_port_closed(&self, port: u16) -> bool {
         self.state().unit.closed_ports.contains(&port)
     }
 
@@ -76,10 +76,10 @@ impl Policy {
         }
         match verdict {
             Verdict::AllowAndLog => report(format_args!("egress: allowed a call to {call}")),
-            Verdict::AllowMappedPort if state.is_news(call, true) => {
+            Verdict::AllowMappedPort if state.should_log(call, true) => {
                 report(format_args!("egress: allowed a call to {call}, a mapped port of another project"));
             }
-            Verdict::Deny(denial) if denial.is_by_rule() && state.is_news(call, false) => {
+            Verdict::Deny(denial) if denial.is_by_rule() && state.should_log(call, false) => {
                 report(format_args!("egress: denied a call to {call}, because {denial}"));
             }
             _ => {}
@@ -97,7 +97,7 @@ impl Policy {
 }
 
 impl State {
-    /// Returns whether the file has changed. It lacks work that is stopping, which keeps its last policy.
+    /// Returns whether the file has changed. It no longer lists a stopping container, which keeps its last policy.
     fn reload(&mut self) -> bool {
         self.checked_at = Instant::now();
         let replaced = self.file.as_mut().filter(|file| file.is_replaced());
@@ -112,12 +112,12 @@ impl State {
         true
     }
 
-    /// Notes a call. Returns whether the output should name it: only the first time, and only up to [`NOTES_MAX`].
-    fn is_news(&mut self, call: Call, is_allowed: bool) -> bool {
-        if self.noted.len() > NOTES_MAX || !self.noted.insert((call, is_allowed)) {
+    /// Records a call. Returns whether to log it: only the first time, and only up to [`NOTES_MAX`].
+    fn should_log(&mut self, call: Call, is_allowed: bool) -> bool {
+        if self.logged.len() > NOTES_MAX || !self.logged.insert((call, is_allowed)) {
             return false;
         }
-        if self.noted.len() > NOTES_MAX {
+        if self.logged.len() > NOTES_MAX {
             report(format_args!("egress: {NOTES_MAX} destinations were named, so further ones are not"));
             return false;
         }

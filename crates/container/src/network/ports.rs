@@ -132,13 +132,15 @@ pub(super) fn serve(
             PortTarget::Tunnel(own) => {
                 let router = router.clone().expect("a container with a tunnel port is in a network");
                 let server = Arc::new(TunnelServer { own, inside, router, policy: Arc::clone(policy) });
-                let admit = move |stream, caller| Arc::clone(&server).admit(stream, caller);
-                tokio::spawn(accept_all(asynchronous(socket.into())?, permits(), admit));
+                let serve_connection =
+                    move |stream, caller| Arc::clone(&server).serve_connection(stream, caller);
+                tokio::spawn(accept_all(into_tokio_listener(socket.into())?, permits(), serve_connection));
             }
             PortTarget::Proxies(port) => {
                 let server = ProxyServer::new(launch, port, inside)?;
-                let admit = move |stream, caller| Arc::clone(&server).admit(stream, caller);
-                tokio::spawn(accept_all(asynchronous(socket.into())?, permits(), admit));
+                let serve_connection =
+                    move |stream, caller| Arc::clone(&server).serve_connection(stream, caller);
+                tokio::spawn(accept_all(into_tokio_listener(socket.into())?, permits(), serve_connection));
             }
         }
     }
@@ -152,13 +154,13 @@ async fn connect(
     caller: IpAddr,
     port: u16,
 ) -> io::Result<TcpStream> {
-    if !caller.to_canonical().is_loopback() && policy.is_some_and(|policy| policy.closes(port)) {
+    if !caller.to_canonical().is_loopback() && policy.is_some_and(|policy| policy.is_port_closed(port)) {
         return Err(io::ErrorKind::PermissionDenied.into());
     }
     inside.connect(caller, port).await
 }
 
-pub(super) fn asynchronous(listener: net::TcpListener) -> io::Result<TcpListener> {
+pub(super) fn into_tokio_listener(listener: net::TcpListener) -> io::Result<TcpListener> {
     listener.set_nonblocking(true)?;
     TcpListener::from_std(listener)
 }

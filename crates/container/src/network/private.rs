@@ -22,7 +22,7 @@ use tokio::{
     sync::Semaphore,
 };
 
-use super::{files, inside::NetworkNamespace, ports::asynchronous, tunnel_port};
+use super::{files, inside::NetworkNamespace, ports::into_tokio_listener, tunnel_port};
 use crate::{
     enter,
     failure::Context,
@@ -106,9 +106,9 @@ pub(super) fn forward(forwards: &[Forward], inside: &NetworkNamespace, connectio
         });
         for listener in listeners? {
             let pass = move |stream, _| async move {
-                relay::pass_or_reset(stream, tunnel_port::knock_in_clear(tunnel_port, port).await).await;
+                relay::pass_or_reset(stream, tunnel_port::connect_without_tls(tunnel_port, port).await).await;
             };
-            tokio::spawn(accept_all(asynchronous(listener)?, Arc::clone(&permits), pass));
+            tokio::spawn(accept_all(into_tokio_listener(listener)?, Arc::clone(&permits), pass));
         }
     }
     Ok(())
@@ -131,7 +131,7 @@ fn reserve_tunnel_port() -> io::Result<(TcpSocket, TunnelPort)> {
 impl Launch {
     /// Connects to a port of a member of a [`PrivateNetwork`].
     pub async fn connect(&self, port: u16) -> Option<TcpStream> {
-        tunnel_port::knock_in_clear(self.network.as_ref()?.tunnel_port?, port).await
+        tunnel_port::connect_without_tls(self.network.as_ref()?.tunnel_port?, port).await
     }
 
     /// Moves this process into the network of the container, with its names. The process keeps its user and the files
@@ -152,8 +152,8 @@ impl Launch {
         let kept = of_machine.lines().map(|line| {
             Vec::from_iter(line.split_whitespace().filter(|word| !is_hidden(word))).join(" ") + "\n"
         });
-        self.cover(hosts_path, &kept.chain([hosts]).collect::<String>())?;
-        self.cover(resolver_path, &resolver)?;
+        self.shadow_file(hosts_path, &kept.chain([hosts]).collect::<String>())?;
+        self.shadow_file(resolver_path, &resolver)?;
 
         // It is root in the launcher's user namespace. A nested one has its old ids, and no rights to the network.
         unshare(CloneFlags::CLONE_NEWUSER)?;
@@ -165,7 +165,7 @@ impl Launch {
     }
 
     /// Replaces a file of the machine in this mount namespace, if it exists.
-    fn cover(&self, path: &str, text: &str) -> io::Result<()> {
+    fn shadow_file(&self, path: &str, text: &str) -> io::Result<()> {
         if !Path::new(path).exists() {
             return Ok(());
         }

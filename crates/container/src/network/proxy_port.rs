@@ -41,21 +41,21 @@ impl ProxyServer {
         }))
     }
 
-    pub(super) async fn admit(self: Arc<Self>, stream: TcpStream, caller: IpAddr) {
-        relay::watch(&stream);
-        let handshake = timeout(HANDSHAKE_WAIT, Box::pin(self.shake_hands(stream)));
+    pub(super) async fn serve_connection(self: Arc<Self>, stream: TcpStream, caller: IpAddr) {
+        relay::set_nodelay_and_keepalive(&stream);
+        let handshake = timeout(HANDSHAKE_WAIT, Box::pin(self.accept_tls(stream)));
         let Ok(Some((proxy, port))) = handshake.await else { return };
         relay::pass_or_reset(proxy, self.inside.connect(caller, port).await.ok()).await;
     }
 
-    async fn shake_hands(&self, stream: TcpStream) -> Option<(TlsStream<TcpStream>, u16)> {
-        let begun = LazyConfigAcceptor::new(Acceptor::default(), stream).await.ok()?;
-        let port = self.port_named(begun.client_hello().server_name()?)?;
-        // A proxy tries another instance only as long as it has not sent the request.
+    async fn accept_tls(&self, stream: TcpStream) -> Option<(TlsStream<TcpStream>, u16)> {
+        let handshake_start = LazyConfigAcceptor::new(Acceptor::default(), stream).await.ok()?;
+        let port = self.port_named(handshake_start.client_hello().server_name()?)?;
+        // If nothing listens, the handshake fails. A proxy tries another instance only until it has sent the request.
         if self.listeners.has_any(&[SocketAddrV4::new(self.inside.address, port)]) == Some(false) {
             return None;
         }
-        Some((begun.into_stream(Arc::clone(&self.config)).await.ok()?, port))
+        Some((handshake_start.into_stream(Arc::clone(&self.config)).await.ok()?, port))
     }
 
     fn port_named(&self, server_name: &str) -> Option<u16> {

@@ -28,10 +28,10 @@ impl AddressRange {
             getifaddrs()?.filter_map(|interface| Some(interface.address?.as_sockaddr_in()?.ip().into()));
         let table = fs::read_to_string("/proc/thread-self/net/route")?;
         let routes = Vec::from_iter(table.lines().filter_map(route).chain(own_addresses));
-        Self::beside(&routes, wanted).map_err(io::Error::other)
+        Self::choose(&routes, wanted).map_err(io::Error::other)
     }
 
-    fn beside(routes: &[Ipv4Net], wanted: Option<Self>) -> Result<Self, String> {
+    fn choose(routes: &[Ipv4Net], wanted: Option<Self>) -> Result<Self, String> {
         // The most specific route that overlaps. VPNs split the default route into halves.
         let conflict = |Self(range): Self| {
             let overlapping = routes.iter().filter(|route| route.contains(&range) || range.contains(*route));
@@ -62,7 +62,7 @@ impl AddressRange {
         Ipv4Addr::from_bits(self.0.network().to_bits() + offset)
     }
 
-    fn quarter(self) -> u32 {
+    fn quarter_size(self) -> u32 {
         1 << (30 - self.0.prefix_len())
     }
 
@@ -76,17 +76,17 @@ impl AddressRange {
         self.at(100)
     }
 
-    pub(super) fn of_names(self) -> impl Iterator<Item = Ipv4Addr> {
+    pub(super) fn virtual_addresses(self) -> impl Iterator<Item = Ipv4Addr> {
         (257..511).map(move |offset| self.at(offset))
     }
 
     pub fn of_instances(self) -> Range<u32> {
-        self.at(512).to_bits()..self.at(3 * self.quarter()).to_bits()
+        self.at(512).to_bits()..self.at(3 * self.quarter_size()).to_bits()
     }
 
     /// Two tasks or steps may get the same. Their callees tell them apart by their tunnels.
-    pub fn of_guest(self, draw: u128) -> Ipv4Addr {
-        self.at(3 * self.quarter() + (draw % u128::from(self.quarter() - 1)) as u32)
+    pub fn of_guest(self, random: u128) -> Ipv4Addr {
+        self.at(3 * self.quarter_size() + (random % u128::from(self.quarter_size() - 1)) as u32)
     }
 }
 
@@ -156,7 +156,7 @@ mod tests {
         ];
         for (routes, wanted, expected) in cases {
             let parsed = Vec::from_iter(routes.split(' ').map(|route| route.parse().unwrap()));
-            let chosen = AddressRange::beside(&parsed, wanted.parse().ok());
+            let chosen = AddressRange::choose(&parsed, wanted.parse().ok());
             assert_eq!(chosen.ok().map(String::from).as_deref(), expected, "{routes}");
         }
         assert_eq!(

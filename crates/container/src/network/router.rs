@@ -99,7 +99,7 @@ impl Router {
         let mut state = self.state();
         state.reload();
         let response = ask(&mut state.routes.names);
-        state.is_dirty |= state.routes.names.take_news();
+        state.is_dirty |= state.routes.names.take_lookups_changed();
         self.refresh(&mut state);
         response
     }
@@ -113,49 +113,49 @@ impl Router {
     }
 
     /// Uses a connection as the tunnel to a container, until it ends.
-    pub(super) async fn link(
+    pub(super) async fn serve_tunnel(
         self: Arc<Self>,
         stream: Box<dyn Connection>,
         (id, address): (PeerId, Ipv4Addr),
     ) {
-        if self.names(|names| names.holder(address).is_some()) {
-            tunnel::give_up_after_silence(stream.tcp());
+        if self.names(|names| names.instance_at(address).is_some()) {
+            tunnel::set_silence_timeout(stream.tcp());
         }
         let tunnel = Arc::new(Tunnel::default());
-        self.change(|state| {
+        self.update_state(|state| {
             state.tunnels.entry(id).or_default().push(Arc::clone(&tunnel));
             state.routes.linked.insert(id, address);
             state.routes.down.remove(&id);
         });
         tunnel.carry(stream, |packet| self.deliver(id, packet)).await;
-        self.change(|state| state.lose(id));
+        self.update_state(|state| state.remove_closed_tunnels(id));
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn change(self: &Arc<Self>, change: impl FnOnce(&mut State)) {
+    fn update_state(self: &Arc<Self>, change: impl FnOnce(&mut State)) {
         let mut state = self.state();
         change(&mut state);
         state.is_dirty = true;
-        self.catch_up(&mut state);
+        self.refresh_and_retry(&mut state);
     }
 
     async fn tick(self: Arc<Self>) {
         loop {
             sleep(TICK).await;
-            self.catch_up(&mut self.state());
+            self.refresh_and_retry(&mut self.state());
         }
     }
 
-    fn catch_up(self: &Arc<Self>, state: &mut State) {
+    fn refresh_and_retry(self: &Arc<Self>, state: &mut State) {
         self.refresh(state);
         state.waiting_bytes = 0;
         for (deadline, packet) in mem::take(&mut state.waiting) {
             self.send(state, &packet, deadline);
         }
-        // No packet goes to these while their names have other instances.
+        // Redials the peers that are down. No packet would do so while their names have other instances.
         for id in state.routes.down.clone() {
             self.dial(state, id);
         }
@@ -163,22 +163,22 @@ impl Router {
 
     fn refresh(&self, state: &mut State) {
         state.reload();
-        state.is_dirty |= state.routes.has_news;
+        state.is_dirty |= state.routes.shortcuts_changed;
         if Instant::now() < state.retry_at || !state.is_dirty {
             return;
         }
         state.is_dirty = false;
         let State { routes, rules, .. } = state;
         let shortcuts = routes.shortcuts(|id| self.neighbours.bridge_to(id).is_some());
-        let near = shortcuts
+        let bridged = shortcuts
             .into_iter()
             .filter_map(|(address, id)| Some((address, Path::Bridge(self.neighbours.bridge_to(id)?, id))));
-        // Other cells may have other ranges.
+        // This cell's range is routed to the tunnels as a whole. Addresses of other ranges need their own routes.
         let addresses = routes.names.addresses().chain(routes.linked.values().copied());
-        let far = addresses
+        let tunneled = addresses
             .filter(|address| !self.inside.range.0.contains(address))
             .map(|address| (address, Path::Tunnel));
-        let wanted = Rules { paths: far.chain(near).collect(), relayed: routes.names.relayed() };
+        let wanted = Rules { paths: tunneled.chain(bridged).collect(), relayed: routes.names.relayed() };
         if let Err(error) = rules.change_to(wanted, &self.inside) {
             report(error);
             state.is_dirty = true;
@@ -218,7 +218,7 @@ impl Router {
                 state.waiting.push((deadline, packet.to_vec()));
             }
         } else if kind == PacketKind::Call || peer.is_none() {
-            // An open connection outlasts a partition, as long as its instance is a member.
+            // The wait for a tunnel is over. An open connection to a member gets no reset, so it outlasts a partition.
             if let Some(reset) = packet::reset(packet) {
                 self.device.write(&reset);
             }
@@ -239,10 +239,13 @@ impl Router {
     }
 
     /// A container that was killed has closed no connection. The responses to the probes lead to resets.
-    fn forget(&self, state: &mut State, id: PeerId) {
+    fn reset_connections_to(&self, state: &mut State, id: PeerId) {
         state.routes.down.remove(&id);
-        let open =
-            self.inside.open_connections().into_iter().filter(|flow| state.routes.bound(*flow) == Some(id));
+        let open = self
+            .inside
+            .open_connections()
+            .into_iter()
+            .filter(|flow| state.routes.bound_peer(*flow) == Some(id));
         for probe in open.filter_map(|flow| packet::probe(flow, self.inside.address)) {
             self.device.write(&probe);
         }
@@ -250,7 +253,7 @@ impl Router {
 
     fn dial(self: &Arc<Self>, state: &mut State, id: PeerId) {
         let Some(&Instance { tunnel_port, address, .. }) = state.routes.instance(id) else {
-            return self.forget(state, id);
+            return self.reset_connections_to(state, id);
         };
         if !state.dialing.insert(id) {
             return;
@@ -258,8 +261,8 @@ impl Router {
         let router = Arc::clone(self);
         tokio::spawn(async move {
             match tunnel::open(tunnel_port, (router.id, router.inside.address)).await {
-                Some(stream) => Arc::clone(&router).link(stream, (id, address)).await,
-                None => router.change(|state| state.lose(id)),
+                Some(stream) => Arc::clone(&router).serve_tunnel(stream, (id, address)).await,
+                None => router.update_state(|state| state.remove_closed_tunnels(id)),
             }
             sleep(REDIAL_PAUSE).await;
             router.state().dialing.remove(&id);
@@ -277,7 +280,7 @@ impl State {
     }
 
     /// Forgets the ended tunnels to a container.
-    fn lose(&mut self, id: PeerId) {
+    fn remove_closed_tunnels(&mut self, id: PeerId) {
         let tunnels = self.tunnels.entry(id).or_default();
         tunnels.retain(|tunnel| !tunnel.is_closed());
         if tunnels.is_empty() {

@@ -20,9 +20,9 @@ use crate::request::{Instance, TunnelPort};
 const GENERATION_FLOWS: usize = 50_000;
 
 /// A refused call is offered to at most this many further instances.
-const SUBSTITUTES: usize = 4;
+const SUBSTITUTES_MAX: usize = 4;
 /// With this many unanswered calls, all are forgotten. Their callers repeat them.
-const CALLS: usize = 10_000;
+const PENDING_CALLS_MAX: usize = 10_000;
 
 /// Identifies one container among the members of its networks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,11 +47,11 @@ pub(super) struct Routes {
     /// Those whose last tunnel has ended, or could not be opened.
     pub(super) down: BTreeSet<PeerId>,
     /// The calls that are not known to be answered.
-    calls: HashMap<Flow, Call>,
+    pending_calls: HashMap<Flow, Call>,
     /// The linked containers that have accepted a call.
     listening: BTreeSet<PeerId>,
     /// Whether [`Self::shortcuts`] may have changed since its last call.
-    pub(super) has_news: bool,
+    pub(super) shortcuts_changed: bool,
     /// The newer generation first.
     flows: [HashMap<Flow, PeerId>; 2],
     /// The containers that have had flows of each address.
@@ -83,9 +83,9 @@ impl Routes {
             names,
             linked: BTreeMap::new(),
             down: BTreeSet::new(),
-            calls: HashMap::new(),
+            pending_calls: HashMap::new(),
             listening: BTreeSet::new(),
-            has_news: false,
+            shortcuts_changed: false,
             flows: Default::default(),
             users: BTreeMap::new(),
             bypassed: BTreeMap::new(),
@@ -96,28 +96,32 @@ impl Routes {
         self.names.instances().find(|instance| PeerId::of(&instance.tunnel_port) == id)
     }
 
-    pub(super) fn bound(&self, flow: Flow) -> Option<PeerId> {
+    pub(super) fn bound_peer(&self, flow: Flow) -> Option<PeerId> {
         self.flows.iter().find_map(|flows| flows.get(&flow)).copied()
     }
 
     pub(super) fn choose(&self, flow: Flow, kind: PacketKind) -> Option<PeerId> {
         let exists = |id: &PeerId| self.linked.contains_key(id) || self.instance(*id).is_some();
-        let known = || self.bound(flow).filter(exists);
-        let holder = || self.holder(flow.remote);
-        let new = || {
+        let known = || self.bound_peer(flow).filter(exists);
+        let owner = || self.peer_at(flow.remote);
+        let balanced = || {
             let targets = self.targets(flow.remote);
             let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(flow) as usize;
             Some(targets[hash.checked_rem(targets.len())?])
         };
         match kind {
-            PacketKind::Call => {
-                self.calls.get(&flow).and_then(Call::substitute).filter(exists).or_else(new).or_else(holder)
-            }
+            PacketKind::Call => self
+                .pending_calls
+                .get(&flow)
+                .and_then(Call::substitute)
+                .filter(exists)
+                .or_else(balanced)
+                .or_else(owner),
             PacketKind::Data => {
                 let bypassed = || self.bypassed.get(&flow.remote).copied().filter(exists);
-                known().or_else(bypassed).or_else(holder).or_else(new)
+                known().or_else(bypassed).or_else(owner).or_else(balanced)
             }
-            PacketKind::Refusal | PacketKind::Other => known().or_else(holder).or_else(new),
+            PacketKind::Refusal | PacketKind::Other => known().or_else(owner).or_else(balanced),
         }
     }
 
@@ -128,15 +132,15 @@ impl Routes {
             self.end_call(flow, kind, callee);
             return;
         }
-        if self.calls.get(&flow).and_then(Call::substitute) == Some(callee) {
+        if self.pending_calls.get(&flow).and_then(Call::substitute) == Some(callee) {
             return;
         }
-        if self.calls.len() >= CALLS {
-            self.calls.clear();
+        if self.pending_calls.len() >= PENDING_CALLS_MAX {
+            self.pending_calls.clear();
         }
         let callees =
-            [callee].into_iter().chain(self.substitutes(flow.remote, callee).take(SUBSTITUTES)).collect();
-        self.calls.insert(flow, Call { packet: packet.to_vec(), callees, refusals: 0 });
+            [callee].into_iter().chain(self.substitutes(flow.remote, callee).take(SUBSTITUTES_MAX)).collect();
+        self.pending_calls.insert(flow, Call { packet: packet.to_vec(), callees, refusals: 0 });
     }
 
     /// A packet that opens a flow must have its sender's own address. A reply has the address that was called, which may
@@ -158,13 +162,13 @@ impl Routes {
         call.refusals = call.refusals.max(position + 1);
         // The call ends if nobody is left to ask.
         call.substitute()?;
-        Some(self.calls.entry(flow).or_insert(call).packet.clone())
+        Some(self.pending_calls.entry(flow).or_insert(call).packet.clone())
     }
 
     fn end_call(&mut self, flow: Flow, kind: PacketKind, callee: PeerId) -> Option<Call> {
-        let call = self.calls.remove(&flow)?;
+        let call = self.pending_calls.remove(&flow)?;
         if kind != PacketKind::Refusal {
-            self.has_news |= self.listening.insert(callee);
+            self.shortcuts_changed |= self.listening.insert(callee);
         }
         Some(call)
     }
@@ -193,12 +197,12 @@ impl Routes {
             *older = mem::take(newer);
         }
         newer.insert(flow, id);
-        self.has_news |= self.users.entry(flow.remote).or_default().insert(id);
+        self.shortcuts_changed |= self.users.entry(flow.remote).or_default().insert(id);
     }
 
-    /// The addresses whose packets all go to one container for which `is_near` holds. They need no launcher.
-    pub(super) fn shortcuts(&mut self, is_near: impl Fn(PeerId) -> bool) -> BTreeMap<Ipv4Addr, PeerId> {
-        self.has_news = false;
+    /// The addresses whose packets all go to one container for which `shares_bridge` holds. They need no launcher.
+    pub(super) fn shortcuts(&mut self, shares_bridge: impl Fn(PeerId) -> bool) -> BTreeMap<Ipv4Addr, PeerId> {
+        self.shortcuts_changed = false;
         self.listening.retain(|id| self.linked.contains_key(id));
         self.users.retain(|_, users| {
             users.retain(|id| self.linked.contains_key(id));
@@ -209,11 +213,11 @@ impl Routes {
             let mut candidates = users
                 .iter()
                 .copied()
-                .chain(self.holder(address))
+                .chain(self.peer_at(address))
                 .chain(self.targets(address))
                 .chain(self.substitutes(address, id));
             let is_only_peer = candidates.all(|other| other == id);
-            (is_only_peer && is_near(id)).then_some((address, id))
+            (is_only_peer && shares_bridge(id)).then_some((address, id))
         };
         let shortcuts: BTreeMap<_, _> = self.users.iter().filter_map(only_peer).collect();
         self.bypassed.extend(&shortcuts);
@@ -221,8 +225,8 @@ impl Routes {
     }
 
     /// Tasks, steps and instances that stop are known only by their tunnels.
-    fn holder(&self, address: Ipv4Addr) -> Option<PeerId> {
-        if let Some(instance) = self.names.holder(address) {
+    fn peer_at(&self, address: Ipv4Addr) -> Option<PeerId> {
+        if let Some(instance) = self.names.instance_at(address) {
             return Some(PeerId::of(&instance.tunnel_port));
         }
         self.linked.iter().find(|(_, linked_address)| **linked_address == address).map(|(id, _)| *id)

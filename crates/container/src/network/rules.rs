@@ -50,7 +50,7 @@ impl Rules {
     pub(super) fn change_to(&mut self, wanted: Self, inside: &NetworkNamespace) -> io::Result<()> {
         let own = inside.address;
         let mut lines = Vec::new();
-        // An earlier attempt may have deleted the route.
+        // `replace` comes first, because `delete` would fail if an earlier attempt has deleted the route.
         for address in self.paths.keys().filter(|address| !wanted.paths.contains_key(address)) {
             lines.push(format!("route replace {address} dev {TUN}\nroute delete {address}"));
         }
@@ -87,7 +87,7 @@ pub(super) fn start_nft(launch: &Launch, inside: &NetworkNamespace, sockets: &So
     let tcp = sockets.dns_tcp.local_addr()?;
     let calls = sockets.calls.local_addr()?;
     // The gateway has a filter that the container cannot change. slirp4netns has only these rules.
-    let limit = if !launch.egress.uses_slirp {
+    let egress_rule = if !launch.egress.uses_slirp {
         ""
     } else if launch.extras.internal {
         "ct direction original oifname eth0 reject"
@@ -115,7 +115,7 @@ pub(super) fn start_nft(launch: &Launch, inside: &NetworkNamespace, sockets: &So
                 meta l4proto udp meta mark {MARK} ct mark set {MARK}
                 meta l4proto udp ct mark {MARK} meta mark set {MARK}
                 tcp flags & rst == rst oifname "peers*" meta mark set {RESET_MARK}
-                {limit}
+                {egress_rule}
             }}
         }}"#,
         own = inside.address,

@@ -21,18 +21,18 @@ pub(super) const SESSIONS_MAX: usize = 8_192;
 pub(super) struct Sessions<K, S> {
     entries: HashMap<K, Entry<S>>,
     capacity: usize,
-    turn: u64,
+    use_count: u64,
 }
 
 struct Entry<S> {
     session: Weak<S>,
     task: AbortHandle,
-    last_turn: u64,
+    last_use: u64,
 }
 
 impl<K: Eq + Hash, S> Sessions<K, S> {
     pub(super) fn new(capacity: usize) -> Self {
-        Self { entries: HashMap::new(), capacity, turn: 0 }
+        Self { entries: HashMap::new(), capacity, use_count: 0 }
     }
 
     /// The session of a sender. A new one comes from `open`, and is given to `pass_replies`.
@@ -42,27 +42,28 @@ impl<K: Eq + Hash, S> Sessions<K, S> {
         open: impl FnOnce() -> io::Result<S>,
         pass_replies: impl FnOnce(Arc<S>) -> F,
     ) -> io::Result<Arc<S>> {
-        self.turn += 1;
+        self.use_count += 1;
         if let Some(entry) = self.entries.get_mut(&sender)
             && let Some(session) = entry.session.upgrade()
         {
-            entry.last_turn = self.turn;
+            entry.last_use = self.use_count;
             return Ok(session);
         }
         if self.entries.len() >= self.capacity {
-            self.end_quieter_half();
+            self.evict_least_recently_used_half();
         }
         let session = Arc::new(open()?);
         let task = tokio::spawn(pass_replies(Arc::clone(&session))).abort_handle();
-        self.entries.insert(sender, Entry { session: Arc::downgrade(&session), task, last_turn: self.turn });
+        self.entries
+            .insert(sender, Entry { session: Arc::downgrade(&session), task, last_use: self.use_count });
         Ok(session)
     }
 
-    fn end_quieter_half(&mut self) {
-        let mut turns = Vec::from_iter(self.entries.values().map(|entry| entry.last_turn));
-        turns.sort_unstable();
-        let Some(median) = turns.get(turns.len() / 2) else { return };
-        for (_, entry) in self.entries.extract_if(|_, entry| entry.last_turn <= *median) {
+    fn evict_least_recently_used_half(&mut self) {
+        let mut last_uses = Vec::from_iter(self.entries.values().map(|entry| entry.last_use));
+        last_uses.sort_unstable();
+        let Some(median) = last_uses.get(last_uses.len() / 2) else { return };
+        for (_, entry) in self.entries.extract_if(|_, entry| entry.last_use <= *median) {
             entry.task.abort();
         }
     }

@@ -49,13 +49,13 @@ pub(super) async fn open(
     tunnel_port: TunnelPort,
     (id, address): (PeerId, Ipv4Addr),
 ) -> Option<Box<dyn Connection>> {
-    let mut stream = tunnel_port::knock(tunnel_port, PORT).await?;
+    let mut stream = tunnel_port::connect_through(tunnel_port, PORT).await?;
     tunnel_port::send(&mut *stream, &[&id.0[..], &address.octets()].concat()).await?;
     Some(stream)
 }
 
 /// Only for a side that can open the next tunnel.
-pub(super) fn give_up_after_silence(stream: &TcpStream) {
+pub(super) fn set_silence_timeout(stream: &TcpStream) {
     // Without it, TCP gives up later.
     let _ = set_tcp_user_timeout(stream, SILENCE_MS);
 }

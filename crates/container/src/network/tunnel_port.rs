@@ -37,15 +37,15 @@ pub(super) struct TunnelServer {
 }
 
 impl TunnelServer {
-    pub(super) async fn admit(self: Arc<Self>, stream: TcpStream, caller: IpAddr) {
-        relay::watch(&stream);
-        let Ok(Some(mut stream)) = timeout(GREETING_WAIT, Box::pin(self.secure(stream))).await else {
+    pub(super) async fn serve_connection(self: Arc<Self>, stream: TcpStream, caller: IpAddr) {
+        relay::set_nodelay_and_keepalive(&stream);
+        let Ok(Some(mut stream)) = timeout(GREETING_WAIT, Box::pin(self.negotiate_tls(stream))).await else {
             return;
         };
         match timeout(GREETING_WAIT, read_port(&mut stream, self.own.token)).await.ok().flatten() {
             Some(tunnel::PORT) => {
                 if let Some(peer) = tunnel::accept(&mut *stream).await {
-                    return Arc::clone(&self.router).link(stream, peer).await;
+                    return Arc::clone(&self.router).serve_tunnel(stream, peer).await;
                 }
             }
             Some(port) => {
@@ -61,7 +61,7 @@ impl TunnelServer {
     }
 
     /// `None` for a caller without the secret, unless older launchers may still call.
-    async fn secure(&self, stream: TcpStream) -> Option<Box<dyn Connection>> {
+    async fn negotiate_tls(&self, stream: TcpStream) -> Option<Box<dyn Connection>> {
         let Some(secret) = &self.own.secret else { return Some(Box::new(stream)) };
         let mut first = [0];
         stream.peek(&mut first).await.ok()?;
@@ -78,10 +78,10 @@ impl TunnelServer {
 
 /// The port that a caller asks for, if it has the token.
 async fn read_port(caller: &mut (impl AsyncRead + Unpin), token: [u8; 16]) -> Option<u16> {
-    let shown = caller.read_u128().await.ok()?;
+    let received_token = caller.read_u128().await.ok()?;
     let port = caller.read_u16().await.ok()?;
     // One comparison of integers, whose duration reveals no prefix.
-    (shown == u128::from_be_bytes(token)).then_some(port)
+    (received_token == u128::from_be_bytes(token)).then_some(port)
 }
 
 pub(super) async fn confirm(caller: &mut dyn Connection) -> Option<()> {
@@ -106,7 +106,7 @@ async fn call(redirected: &TcpStream, router: &Router) -> Option<Box<dyn Connect
     let calling = async {
         loop {
             for tunnel_port in router.names(|names| names.listeners_at(*target.ip()))? {
-                if let Some(server) = knock(tunnel_port, target.port()).await {
+                if let Some(server) = connect_through(tunnel_port, target.port()).await {
                     return Some(server);
                 }
             }
@@ -117,29 +117,30 @@ async fn call(redirected: &TcpStream, router: &Router) -> Option<Box<dyn Connect
 }
 
 /// Connects to a port of another container, with TLS if its tunnel port has a secret.
-pub(super) async fn knock(tunnel_port: TunnelPort, port: u16) -> Option<Box<dyn Connection>> {
+pub(super) async fn connect_through(tunnel_port: TunnelPort, port: u16) -> Option<Box<dyn Connection>> {
     let Some(secret) = tunnel_port.secret else {
-        return Some(Box::new(knock_in_clear(tunnel_port, port).await?));
+        return Some(Box::new(connect_without_tls(tunnel_port, port).await?));
     };
-    let knocking = async {
+    let connecting = async {
         let mut stream = tls::connect(connect(tunnel_port).await?, &secret).await.ok()?;
         greet(&mut stream, tunnel_port, port).await.and(Some(stream))
     };
-    Some(Box::new(timeout(GREETING_WAIT, knocking).await.ok()??))
+    let stream = timeout(GREETING_WAIT, connecting).await.ok().flatten()?;
+    Some(Box::new(stream))
 }
 
 /// For a tunnel port without a secret.
-pub(super) async fn knock_in_clear(tunnel_port: TunnelPort, port: u16) -> Option<TcpStream> {
-    let knocking = async {
+pub(super) async fn connect_without_tls(tunnel_port: TunnelPort, port: u16) -> Option<TcpStream> {
+    let connecting = async {
         let mut stream = connect(tunnel_port).await?;
         greet(&mut stream, tunnel_port, port).await.and(Some(stream))
     };
-    timeout(GREETING_WAIT, knocking).await.ok()?
+    timeout(GREETING_WAIT, connecting).await.ok()?
 }
 
 async fn connect(tunnel_port: TunnelPort) -> Option<TcpStream> {
     let stream = TcpStream::connect((tunnel_port.address, tunnel_port.port)).await.ok()?;
-    relay::watch(&stream);
+    relay::set_nodelay_and_keepalive(&stream);
     Some(stream)
 }
 

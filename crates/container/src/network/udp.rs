@@ -44,9 +44,9 @@ async fn pass_requests(outside: Arc<UdpSocket>, inside: NetworkNamespace, port: 
     loop {
         coop::consume_budget().await;
         let received = outside.async_io(Interest::READABLE, || receive(&outside, &mut buffer)).await;
-        let Ok((length, from, called)) = received else { continue };
+        let Ok((length, from, destination)) = received else { continue };
         let open = || Ok(Client { socket: connect(&inside, from, port)?, has_sent: Notify::new() });
-        let replies = |client| pass_replies(client, Arc::clone(&outside), from, called);
+        let replies = |client| pass_replies(client, Arc::clone(&outside), from, destination);
         if let Ok(client) = clients.get_or_open(from, open, replies) {
             // Any network may lose a datagram.
             let _ = client.socket.send(&buffer[..length]).await;
@@ -58,8 +58,8 @@ async fn pass_requests(outside: Arc<UdpSocket>, inside: NetworkNamespace, port: 
 /// The server sees the port of the client too, unless the container may need that itself.
 fn connect(inside: &NetworkNamespace, client: SocketAddr, port: u16) -> io::Result<UdpSocket> {
     let any_port = |_| inside.udp_socket_of((client.ip(), 0).into());
-    let is_spare = client.port() >= FIRST_EPHEMERAL && client.port() != port;
-    let seen_port = if is_spare { client.port() } else { 0 };
+    let can_keep_port = client.port() >= FIRST_EPHEMERAL && client.port() != port;
+    let seen_port = if can_keep_port { client.port() } else { 0 };
     let seen = SocketAddr::new(client.ip(), seen_port);
     let socket = net::UdpSocket::from(inside.udp_socket_of(seen).or_else(any_port)?);
     socket.connect((inside.address, port))?;
@@ -80,18 +80,19 @@ fn receive(
         None => from.as_sockaddr_in6().map(|v6| SocketAddr::from(*v6)),
     });
     // An IPv4 call to an IPv6 socket has both kinds. Only that of IPv4 is right for a broadcast.
-    let called = message.cmsgs()?.max_by_key(|info| matches!(info, ControlMessageOwned::Ipv4PacketInfo(_)));
-    Ok((message.bytes, from.ok_or(io::ErrorKind::InvalidData)?, called))
+    let destination =
+        message.cmsgs()?.max_by_key(|info| matches!(info, ControlMessageOwned::Ipv4PacketInfo(_)));
+    Ok((message.bytes, from.ok_or(io::ErrorKind::InvalidData)?, destination))
 }
 
-/// A client takes only replies from the address that it has `called`.
+/// A client takes only replies from the address that it has sent to.
 async fn pass_replies(
     client: Arc<Client>,
     outside: Arc<UdpSocket>,
     to: SocketAddr,
-    mut called: Option<ControlMessageOwned>,
+    mut destination: Option<ControlMessageOwned>,
 ) {
-    if let Some(ControlMessageOwned::Ipv4PacketInfo(info)) = &mut called {
+    if let Some(ControlMessageOwned::Ipv4PacketInfo(info)) = &mut destination {
         // The routes choose the device.
         info.ipi_ifindex = 0;
     }
@@ -101,7 +102,7 @@ async fn pass_replies(
             () = client.has_sent.notified() => continue,
             () = sleep(IDLE_WAIT) => return,
         }
-        let source = match &called {
+        let source = match &destination {
             Some(ControlMessageOwned::Ipv4PacketInfo(info)) => Some(ControlMessage::Ipv4PacketInfo(info)),
             Some(ControlMessageOwned::Ipv6PacketInfo(info)) => Some(ControlMessage::Ipv6PacketInfo(info)),
             _ => None,

@@ -14,7 +14,7 @@ use tokio::{
     time::timeout,
 };
 
-use super::{PROBE_INTERVAL, reset, watch};
+use super::{PROBE_INTERVAL, reset, set_nodelay_and_keepalive};
 
 /// The size of one read.
 const BUFFER_BYTES: usize = 32 * 1024;
@@ -54,17 +54,20 @@ enum End {
 /// Copies bytes both ways until both sides have ended their streams. One side may end earlier than the other. If one
 /// connection breaks, the other gets a reset.
 pub(crate) async fn pass(one: &mut dyn Connection, other: &mut dyn Connection) {
-    watch(one.tcp());
-    watch(other.tcp());
-    let mut forth = Direction::default();
-    let mut back = Direction::default();
-    let (is_forth, end) = poll_fn(|context| match forth.poll_copy(context, one, other) {
+    set_nodelay_and_keepalive(one.tcp());
+    set_nodelay_and_keepalive(other.tcp());
+    let mut forward = Direction::default();
+    let mut backward = Direction::default();
+    let (forward_ended_first, end) = poll_fn(|context| match forward.poll_copy(context, one, other) {
         Poll::Ready(end) => Poll::Ready((true, end)),
-        Poll::Pending => back.poll_copy(context, other, one).map(|end| (false, end)),
+        Poll::Pending => backward.poll_copy(context, other, one).map(|end| (false, end)),
     })
     .await;
-    let is_complete =
-        if is_forth { back.finish(end, other, one).await } else { forth.finish(end, one, other).await };
+    let is_complete = if forward_ended_first {
+        backward.finish(end, other, one).await
+    } else {
+        forward.finish(end, one, other).await
+    };
     if !is_complete {
         reset(one.tcp());
         reset(other.tcp());

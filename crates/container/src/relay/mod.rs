@@ -42,9 +42,9 @@ const PROBES: u32 = 9;
 /// # Errors
 /// The limit cannot be changed.
 pub fn allow_connections() -> io::Result<usize> {
-    let (_, most) = getrlimit(Resource::RLIMIT_NOFILE)?;
-    setrlimit(Resource::RLIMIT_NOFILE, most, most)?;
-    let pairs = usize::try_from(most.saturating_sub(OTHER_DESCRIPTORS) / 2).unwrap_or(usize::MAX);
+    let (_, hard_limit) = getrlimit(Resource::RLIMIT_NOFILE)?;
+    setrlimit(Resource::RLIMIT_NOFILE, hard_limit, hard_limit)?;
+    let pairs = usize::try_from(hard_limit.saturating_sub(OTHER_DESCRIPTORS) / 2).unwrap_or(usize::MAX);
     Ok(pairs.clamp(1, CONNECTIONS_MAX))
 }
 
@@ -55,14 +55,16 @@ pub(crate) async fn accept_all<F: Future<Output = ()> + Send + 'static>(
     permits: Arc<Semaphore>,
     serve: impl Fn(TcpStream, IpAddr) -> F,
 ) -> Infallible {
-    let bound = permits.available_permits();
+    let connections_max = permits.available_permits();
     let mut was_full = false;
     loop {
         match listener.accept().await {
             Ok((stream, caller)) => {
                 if permits.available_permits() == 0 && !was_full {
                     was_full = true;
-                    report(format_args!("warning: {bound} connections are open, so further callers wait"));
+                    report(format_args!(
+                        "warning: {connections_max} connections are open, so further callers wait"
+                    ));
                 }
                 let permit = Arc::clone(&permits).acquire_owned().await;
                 let serving = serve(stream, caller.ip());
@@ -87,7 +89,7 @@ pub(crate) async fn pass_or_reset(mut caller: impl Connection, server: Option<im
 
 /// Finds peers that have vanished, so that they do not hold their place for ever. The connection also works
 /// without these options.
-pub(crate) fn watch(stream: &TcpStream) {
+pub(crate) fn set_nodelay_and_keepalive(stream: &TcpStream) {
     let _ = stream.set_nodelay(true);
     let _ = keep_alive(&SockRef::from(stream));
 }

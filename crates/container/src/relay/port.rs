@@ -84,6 +84,7 @@ impl RelayedPort {
 
     /// Before the server has listened once, the port is open. So its first caller never waits for a poll.
     async fn until_server_closes(&self, refused: &Notify) {
+        // Waits until the server listens, and then until it no longer does.
         for awaited in [true, false] {
             while self.server_listens() != Some(awaited) {
                 let _ = timeout(POLL_INTERVAL, refused.notified()).await;

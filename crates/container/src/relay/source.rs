@@ -55,7 +55,8 @@ pub async fn connect_from(
             connected => return connected,
         }
     }
-    connect(0).await
+    let kernel_chosen_port = 0;
+    connect(kernel_chosen_port).await
 }
 
 fn next_port() -> u16 {

@@ -92,7 +92,7 @@ pub(crate) fn run(request: TransferRequest) -> io::Result<()> {
         )));
     }
     let volumes = volume.with_file_name(".");
-    let owners = Owners::assume(&fs::metadata(&volumes)?, has_images)?;
+    let owners = Owners::gain_access(&fs::metadata(&volumes)?, has_images)?;
     let open_top = |path: &Path| {
         // Only root could read more through a symlink than the user who made it.
         let top = if owners.is_root { path.to_owned() } else { path.join(".") };
@@ -108,7 +108,7 @@ pub(crate) fn run(request: TransferRequest) -> io::Result<()> {
     let stage = |staged: &Path, top: &File, record: Vec<u8>| {
         let mut file = open(CWD, record_of(staged), OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL)?;
         file.write_all(&record)?;
-        fchown(&file, Some(owners.of_record(top.metadata()?.uid())), None)?;
+        fchown(&file, Some(owners.record_owner(top.metadata()?.uid())), None)?;
         Ok(syncfs(top)?)
     };
     match mode {
@@ -118,15 +118,15 @@ pub(crate) fn run(request: TransferRequest) -> io::Result<()> {
         }
         TransferMode::Import { staged, is_for_host } => {
             let top = open_top(&staged)?;
-            let of_archive = unpack(&mut io::stdin(), &top, owners, is_for_host)?;
-            stage(&staged, &top, record_after_import(&of_archive, &record))
+            let archived_record = unpack(&mut io::stdin(), &top, owners, is_for_host)?;
+            stage(&staged, &top, record_after_import(&archived_record, &record))
         }
         TransferMode::Restore { staged } => {
             let top = open_top(&staged)?;
-            let of_archive = restore(&mut io::stdin().lock(), &top, owners)?;
+            let archived_record = restore(&mut io::stdin().lock(), &top, owners)?;
             // The services return with the data, so the record of the present ones does not count.
-            let replaced = if of_archive.is_empty() { &record[..] } else { &[] };
-            stage(&staged, &top, record_after_import(&of_archive, replaced))
+            let replaced = if archived_record.is_empty() { &record[..] } else { &[] };
+            stage(&staged, &top, record_after_import(&archived_record, replaced))
         }
         TransferMode::Survey { small_bytes_max } => {
             let space = Space::at(&volumes)?;
@@ -161,7 +161,7 @@ fn restore(input: &mut dyn BufRead, top: &File, owners: Owners) -> io::Result<Ve
     let record = unpack(input, &target, owners, is_for_host)?;
     let unpacked = target.metadata()?;
     for directory in above.iter().rev() {
-        unpack::imply(directory, [unpacked.uid(), unpacked.gid()])?;
+        unpack::set_implicit_dir_owner(directory, [unpacked.uid(), unpacked.gid()])?;
     }
     Ok(record)
 }
@@ -173,6 +173,6 @@ fn open(directory: impl AsFd, path: impl AsRef<Path>, flags: OFlags) -> io::Resu
 }
 
 /// Whether an extended attribute belongs to the data. Labels of SELinux belong to the machine.
-fn travels(name: &[u8]) -> bool {
+fn is_portable_xattr(name: &[u8]) -> bool {
     name.starts_with(b"user.") || name.starts_with(b"system.posix_acl_") || name == b"security.capability"
 }

@@ -28,7 +28,7 @@ pub struct Owners {
 
 impl Owners {
     /// Gives this process access to the files of all owners. `volumes` is a directory of the work user.
-    pub(super) fn assume(volumes: &Metadata, has_images: bool) -> io::Result<Self> {
+    pub(super) fn gain_access(volumes: &Metadata, has_images: bool) -> io::Result<Self> {
         let mut owners =
             Self { work: [volumes.uid(), volumes.gid()], containers: None, is_root: geteuid().is_root() };
         if has_images && owners.is_root {
@@ -63,8 +63,8 @@ impl Owners {
     }
 
     /// The user who copies `files` into a volume with this owner.
-    pub(super) fn of_record(self, user: u32) -> u32 {
-        let is_of_machine = self.export(USER, user) > u64::from(IDS);
-        if is_of_machine { user } else { self.work[USER] }
+    pub(super) fn record_owner(self, user: u32) -> u32 {
+        let is_host_user = self.export(USER, user) > u64::from(IDS);
+        if is_host_user { user } else { self.work[USER] }
     }
 }

@@ -22,9 +22,8 @@ use rustix::{
 use tar::{EntryType, Header};
 
 use super::{
-    MARK, Owners, open,
+    MARK, Owners, is_portable_xattr, open,
     owners::{GROUP, USER},
-    travels,
 };
 use crate::image::at;
 
@@ -70,7 +69,7 @@ pub(super) fn write_entries(
     output: &mut dyn Output,
 ) -> io::Result<()> {
     let mut packer = Packer { output, owners, linked: BTreeMap::new(), records: Vec::new() };
-    packer.record("comment", [MARK, record].concat());
+    packer.add_pax_record("comment", [MARK, record].concat());
     let mut stack = Vec::from_iter(packer.add(top, ".".as_ref(), ".".as_ref())?);
     while let Some((path, directory, entries)) = stack.last_mut() {
         let Some(entry) = entries.next().transpose()? else {
@@ -88,7 +87,7 @@ pub(super) fn write_entries(
             Err(error) => Err(error),
         };
         match added {
-            // Only while programs use the volume.
+            // A program that uses the volume has deleted the file meanwhile.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             added => stack.extend(added.map_err(at(&path))?),
         }
@@ -143,7 +142,7 @@ pub(super) fn shortened() -> io::Error {
 }
 
 impl Packer<'_> {
-    /// Returns a directory with its entries.
+    /// Writes one entry. For a directory, returns its path, handle and children, which the caller adds next.
     fn add(&mut self, parent: &File, name: &OsStr, path: &Path) -> io::Result<Option<(PathBuf, File, Dir)>> {
         let found = open(parent, name, OFlags::PATH)?;
         let metadata = found.metadata()?;
@@ -151,22 +150,22 @@ impl Packer<'_> {
         if metadata.nlink() > 1
             && let Some(first) = self.linked.get(&inode).cloned()
         {
-            self.header(EntryType::Link, path, first.as_os_str().as_bytes(), &metadata, 0)?;
+            self.write_header(EntryType::Link, path, first.as_os_str().as_bytes(), &metadata, 0)?;
             return Ok(None);
         }
         match FileType::from_raw_mode(metadata.mode()) {
             FileType::Directory => {
                 let directory = self.open_with_attributes(&found)?;
-                self.header(EntryType::Directory, &path.join(""), b"", &metadata, 0)?;
+                self.write_header(EntryType::Directory, &path.join(""), b"", &metadata, 0)?;
                 let entries = Dir::read_from(&directory)?;
                 return Ok(Some((path.to_owned(), directory, entries)));
             }
             FileType::RegularFile => self.add_file(&found, path, &metadata)?,
             FileType::Symlink => {
                 let target = readlinkat(&found, "", Vec::new())?;
-                self.header(EntryType::Symlink, path, target.as_bytes(), &metadata, 0)?;
+                self.write_header(EntryType::Symlink, path, target.as_bytes(), &metadata, 0)?;
             }
-            FileType::Fifo => self.header(EntryType::Fifo, path, b"", &metadata, 0)?,
+            FileType::Fifo => self.write_header(EntryType::Fifo, path, b"", &metadata, 0)?,
             // A server creates its socket at each start.
             FileType::Socket => return Ok(None),
             _ => return Err(io::Error::other("a device cannot be copied; delete it")),
@@ -184,10 +183,10 @@ impl Packer<'_> {
             Ok(_) | Err(Errno::NOTSUP) => {}
             Err(errno) => return Err(errno.into()),
         }
-        for name in names.split(|byte| *byte == 0).filter(|name| travels(name)) {
+        for name in names.split(|byte| *byte == 0).filter(|name| is_portable_xattr(name)) {
             let mut value: Vec<u8> = Vec::with_capacity(ATTRIBUTE_BYTES);
             fgetxattr(&file, name, spare_capacity(&mut value))?;
-            self.record([&b"SCHILY.xattr."[..], name].concat(), value);
+            self.add_pax_record([&b"SCHILY.xattr."[..], name].concat(), value);
         }
         Ok(file)
     }
@@ -199,17 +198,17 @@ impl Packer<'_> {
         let mut map = Vec::new();
         let mut path = path.to_owned();
         if bytes < metadata.len() {
-            self.record("GNU.sparse.major", "1");
-            self.record("GNU.sparse.minor", "0");
-            self.record("GNU.sparse.name", path.as_os_str().as_bytes());
-            self.record("GNU.sparse.realsize", metadata.len().to_string());
+            self.add_pax_record("GNU.sparse.major", "1");
+            self.add_pax_record("GNU.sparse.minor", "0");
+            self.add_pax_record("GNU.sparse.name", path.as_os_str().as_bytes());
+            self.add_pax_record("GNU.sparse.realsize", metadata.len().to_string());
             writeln!(map, "{}", extents.len())?;
             extents.iter().try_for_each(|(offset, bytes)| writeln!(map, "{offset}\n{bytes}"))?;
             // A program that does not know this format must not take the content for the file.
             map = padded(map);
             path = format!("./GNUSparseFile.0/{}", metadata.ino()).into();
         }
-        self.header(EntryType::Regular, &path, b"", metadata, map.len() as u64 + bytes)?;
+        self.write_header(EntryType::Regular, &path, b"", metadata, map.len() as u64 + bytes)?;
         self.output.write_all(&map)?;
         for (offset, bytes) in extents {
             self.output.copy(&file, offset, bytes)?;
@@ -218,12 +217,12 @@ impl Packer<'_> {
         self.output.write_all(&[0; 512][..padding])
     }
 
-    fn header(
+    fn write_header(
         &mut self,
         kind: EntryType,
         path: &Path,
         target: &[u8],
-        of: &Metadata,
+        metadata: &Metadata,
         bytes: u64,
     ) -> io::Result<()> {
         let mut header = Header::new_ustar();
@@ -233,14 +232,14 @@ impl Packer<'_> {
         for (key, field, name) in names {
             let written = field.as_mut_slice().write(name)?;
             if written < name.len() {
-                self.record(key, name);
+                self.add_pax_record(key, name);
             }
         }
-        self.record("mtime", format!("{}.{:09}", of.mtime(), of.mtime_nsec()));
-        header.set_mtime(of.mtime().try_into().unwrap_or(0));
-        header.set_mode(of.mode() & 0o7777);
-        header.set_uid(self.owners.export(USER, of.uid()));
-        header.set_gid(self.owners.export(GROUP, of.gid()));
+        self.add_pax_record("mtime", format!("{}.{:09}", metadata.mtime(), metadata.mtime_nsec()));
+        header.set_mtime(metadata.mtime().try_into().unwrap_or(0));
+        header.set_mode(metadata.mode() & 0o7777);
+        header.set_uid(self.owners.export(USER, metadata.uid()));
+        header.set_gid(self.owners.export(GROUP, metadata.gid()));
         let records = std::mem::take(&mut self.records);
         for (kind, bytes, content) in
             [(EntryType::XHeader, records.len() as u64, records), (kind, bytes, Vec::new())]
@@ -255,7 +254,7 @@ impl Packer<'_> {
     }
 
     /// The length of a record counts its own digits.
-    fn record(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) {
+    fn add_pax_record(&mut self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) {
         let rest = [&b" "[..], key.as_ref(), b"=", value.as_ref(), b"\n"].concat();
         let with_digits = |length: usize| rest.len() + length.to_string().len();
         // Adding the digits may make the length one digit longer.

@@ -83,8 +83,8 @@ pub(super) fn pack(
     let mut snapshot = Snapshot::new(top)?;
     let watched = snapshot.file.try_clone()?;
     check_space(&watched)?;
-    thread::Builder::new().spawn(move || exit_without_space(&watched))?;
-    let mut await_order = |output: &mut dyn Write| {
+    thread::Builder::new().spawn(move || exit_when_disk_is_full(&watched))?;
+    let mut report_and_wait = |output: &mut dyn Write| {
         output.write_all(&[0])?;
         output.flush()?;
         input.read_exact(&mut [0])
@@ -94,10 +94,10 @@ pub(super) fn pack(
     snapshot.settled_before = Some(now.saturating_sub(SETTLED_AFTER).as_secs().cast_signed());
     syncfs(top)?;
     snapshot.copy_volume(top, record, owners)?;
-    await_order(output)?;
+    report_and_wait(output)?;
     snapshot.settled_before = None;
     snapshot.copy_volume(top, record, owners)?;
-    await_order(output)?;
+    report_and_wait(output)?;
 
     let mut archive = ArchiveWriter::new(output);
     for range in &snapshot.archive {
@@ -108,11 +108,12 @@ pub(super) fn pack(
 
 /// Whether files in a directory can share blocks.
 pub(super) fn has_reflinks(directory: &File) -> bool {
-    let cloned = || Ok::<_, io::Error>(ioctl_ficlone(nameless(directory)?, nameless(directory)?)?);
+    let cloned =
+        || Ok::<_, io::Error>(ioctl_ficlone(create_tmpfile(directory)?, create_tmpfile(directory)?)?);
     cloned().is_ok()
 }
 
-fn nameless(directory: &File) -> io::Result<File> {
+fn create_tmpfile(directory: &File) -> io::Result<File> {
     Ok(openat(directory, ".", OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC, Mode::RUSR)?.into())
 }
 
@@ -127,7 +128,7 @@ fn check_space(file: &File) -> io::Result<()> {
 }
 
 /// The main thread may wait for its reader at any time, while the volume's own writes fill the disk.
-fn exit_without_space(file: &File) {
+fn exit_when_disk_is_full(file: &File) {
     loop {
         thread::sleep(SPACE_POLL_INTERVAL);
         if let Err(error) = check_space(file) {
@@ -140,7 +141,7 @@ fn exit_without_space(file: &File) {
 impl Snapshot {
     fn new(top: &File) -> io::Result<Self> {
         Ok(Self {
-            file: nameless(top)?,
+            file: create_tmpfile(top)?,
             has_reflinks: has_reflinks(top),
             buffer: Vec::new(),
             end: 0,
@@ -160,15 +161,18 @@ impl Snapshot {
 
     fn end_entry(&mut self) {
         let entry = mem::take(&mut self.entry);
-        match (self.version.take(), self.settled_before) {
-            (Some(version), Some(_)) => drop(self.settled.insert(version, entry.into())),
-            (None, Some(_)) => {}
-            (_, None) => {
-                for range in entry {
-                    append(&mut self.archive, range);
-                }
+        let version = self.version.take();
+        if !self.is_first_pass() {
+            for range in entry {
+                append(&mut self.archive, range);
             }
+        } else if let Some(version) = version {
+            self.settled.insert(version, entry.into());
         }
+    }
+
+    fn is_first_pass(&self) -> bool {
+        self.settled_before.is_some()
     }
 
     /// Lets the kernel copy a part of a file, which it does by sharing blocks where it can.
@@ -203,7 +207,7 @@ impl Output for Snapshot {
         };
         match copied {
             // The file has changed, so the second pass copies it again.
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof && self.settled_before.is_some() => {
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof && self.is_first_pass() => {
                 self.version = None;
                 Ok(())
             }
@@ -222,6 +226,7 @@ impl Output for Snapshot {
         let changed_at = (status.stx_ctime.tv_sec, status.stx_ctime.tv_nsec);
         let version = FileVersion { path_hash: hasher.finish(), inode: status.stx_ino, changed_at };
         let Some(settled_before) = self.settled_before else {
+            // The second pass reuses the entry of the first if the file has not changed.
             let known = self.settled.remove(&version);
             self.entry.extend_from_slice(known.as_deref().unwrap_or_default());
             return Ok(known.is_none());

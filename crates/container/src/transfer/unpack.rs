@@ -23,9 +23,8 @@ use rustix::{
 use tar::EntryType;
 
 use super::{
-    MARK, Owners, open,
+    MARK, Owners, is_portable_xattr, open,
     owners::{GROUP, USER},
-    travels,
 };
 use crate::{
     image::{
@@ -59,7 +58,7 @@ pub fn unpack(input: &mut dyn Read, top: &File, owners: Owners, is_for_host: boo
         }
     };
     if let Some(first) = next.as_ref().and_then(|first| owner_of(first).ok()) {
-        imply(top, first)?;
+        set_implicit_dir_owner(top, first)?;
     }
     while let Some(entry) = next {
         if entry.header.entry_type() != EntryType::XGlobalHeader {
@@ -106,12 +105,12 @@ impl NewFile<'_> {
         }
         // The parent has its final mode and time already.
         let before = parent.metadata()?;
-        let is_closed = before.mode() & 0o200 == 0;
-        if is_closed {
+        let is_read_only = before.mode() & 0o200 == 0;
+        if is_read_only {
             parent.set_permissions(Permissions::from_mode(0o700))?;
         }
         self.create(&parent, &name, archive)?;
-        if is_closed {
+        if is_read_only {
             parent.set_permissions(before.permissions())?;
         }
         parent.set_modified(before.modified()?)
@@ -136,7 +135,7 @@ impl NewFile<'_> {
                 _ => error,
             })?;
             if is_new {
-                imply(&parent, self.owner)?;
+                set_implicit_dir_owner(&parent, self.owner)?;
             }
         }
         Ok((parent, last.unwrap_or(".".as_ref()).into()))
@@ -184,7 +183,7 @@ impl NewFile<'_> {
         // An archive must grant no rights on the machine. Version 3 of capabilities ends with the root that they are for.
         let root = self.owners.containers.map(|first| first[USER].to_le_bytes());
         for (key, value) in &self.entry.records {
-            let Some(name) = key.strip_prefix(b"SCHILY.xattr.").filter(|name| travels(name)) else {
+            let Some(name) = key.strip_prefix(b"SCHILY.xattr.").filter(|name| is_portable_xattr(name)) else {
                 continue;
             };
             let value = match (name, root) {
@@ -196,10 +195,10 @@ impl NewFile<'_> {
             };
             fsetxattr(file, name, &value, XattrFlags::empty())?;
         }
-        let is_of_host = [USER, GROUP]
+        let has_host_owner = [USER, GROUP]
             .into_iter()
             .any(|kind| self.owners.export(kind, self.owner[kind]) >= u64::from(IDS));
-        let mask = if is_of_host && !file.metadata()?.is_dir() { 0o1777 } else { 0o7777 };
+        let mask = if has_host_owner && !file.metadata()?.is_dir() { 0o1777 } else { 0o7777 };
         file.set_permissions(Permissions::from_mode(self.entry.header.mode()? & mask))
     }
 }
@@ -214,7 +213,7 @@ fn make_directory(parent: &File, name: &Path) -> io::Result<bool> {
 }
 
 /// A directory without an entry gets the owner of its first file.
-pub(super) fn imply(directory: &File, [user, group]: [u32; 2]) -> io::Result<()> {
+pub(super) fn set_implicit_dir_owner(directory: &File, [user, group]: [u32; 2]) -> io::Result<()> {
     fchown(directory, Some(user), Some(group))?;
     directory.set_permissions(Permissions::from_mode(0o755))
 }

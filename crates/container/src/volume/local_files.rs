@@ -23,7 +23,7 @@ use super::{
 use crate::{failure::Context, request::FileContent, tools};
 
 /// A comparison names so many files.
-const NAMED: usize = 10;
+const LISTED_FILES_MAX: usize = 10;
 /// The files of so many removals are kept.
 const REMOVALS_KEPT: u64 = 10;
 /// A record remembers so many offers, and so many consents.
@@ -99,10 +99,10 @@ impl Offer {
     }
 
     /// The first of these files, by their paths in the container.
-    fn named(&self, paths: &[impl AsRef<Path>]) -> Vec<String> {
+    fn container_paths(&self, paths: &[impl AsRef<Path>]) -> Vec<String> {
         let below = paths.iter().filter_map(|path| path.as_ref().strip_prefix(&self.subpath).ok());
         below
-            .take(NAMED)
+            .take(LISTED_FILES_MAX)
             .map(|rest| format!("{}/{}", self.path, rest.display()).trim_end_matches('/').to_owned())
             .collect()
     }
@@ -114,10 +114,10 @@ impl Merge<'_> {
     pub fn compare(mut self, backup: Option<&Path>) -> io::Result<VolumeComparison> {
         let mut comparison = VolumeComparison::default();
         comparison.path = self.offer.path.clone();
-        comparison.is_written = self.is_written()?;
-        comparison.conflicts = self.offer.named(&self.conflicts()?);
+        comparison.is_written = self.has_program_writes()?;
+        comparison.conflicts = self.offer.container_paths(&self.conflicts()?);
         if comparison.is_written || self.offer.files.is_empty() {
-            comparison.surplus = self.offer.named(&self.surplus()?);
+            comparison.surplus = self.offer.container_paths(&self.surplus()?);
         }
         let had_consent = self.record.consents.remove(&self.digest).is_some();
         if let Some(backup) = backup {
@@ -131,30 +131,33 @@ impl Merge<'_> {
 
     /// The conflicts that stop a deployment, by their paths in the container.
     pub fn obstacles(&self) -> io::Result<Vec<String>> {
-        let may_conflict = self.new_key().is_some() && self.backup().is_none();
-        Ok(if may_conflict { self.offer.named(&self.conflicts()?) } else { Vec::new() })
+        let may_conflict = self.key_if_offer_changed().is_some() && self.consented_backup_dir().is_none();
+        Ok(if may_conflict { self.offer.container_paths(&self.conflicts()?) } else { Vec::new() })
     }
 
     /// Copies the changed files, or none. A restart or a one-off container changes only a volume that no program has
     /// written to. Returns whether nothing was left out.
     pub fn copy(mut self) -> io::Result<bool> {
         let offer = self.offer;
-        let key = self.new_key();
-        let backup = self.backup().cloned();
-        let has_changes =
-            offer.files.iter().zip(&self.hashes).any(|(file, hash)| self.copied(&file.path) != Some(hash));
+        let key = self.key_if_offer_changed();
+        let backup = self.consented_backup_dir().cloned();
+        let has_changes = offer
+            .files
+            .iter()
+            .zip(&self.hashes)
+            .any(|(file, hash)| self.last_copied_hash(&file.path) != Some(hash));
         let is_service = offer.service.is_some();
         let is_deployment = key.is_some() || backup.is_some();
         if !is_deployment {
             if is_service && !has_changes {
                 return Ok(true);
             }
-            if self.is_written()? {
+            if self.has_program_writes()? {
                 return Ok(is_service || !has_changes);
             }
         }
         // This comes first, because a new directory may take the name of an old file.
-        if key.is_some() && !offer.files.is_empty() && !self.is_written()? {
+        if key.is_some() && !offer.files.is_empty() && !self.has_program_writes()? {
             self.remove(self.surplus()?)?;
         }
         if !self.conflicts()?.is_empty() {
@@ -187,13 +190,13 @@ impl Merge<'_> {
     }
 
     /// The key of the mount in the record, unless its service has brought the same files last time.
-    fn new_key(&self) -> Option<String> {
+    fn key_if_offer_changed(&self) -> Option<String> {
         let key = format!("{} {}", self.offer.service.as_ref()?, self.offer.path);
         let has_same_files = self.record.offers.get(&key) == Some(&self.digest);
         if has_same_files { None } else { Some(key) }
     }
 
-    fn backup(&self) -> Option<&PathBuf> {
+    fn consented_backup_dir(&self) -> Option<&PathBuf> {
         self.record
             .consents
             .get(&self.digest)
@@ -201,7 +204,7 @@ impl Merge<'_> {
     }
 
     /// The hash with which a file was last copied.
-    fn copied(&self, path: &str) -> Option<&str> {
+    fn last_copied_hash(&self, path: &str) -> Option<&str> {
         let (_mode, hash) = self.record.files.get(path)?.split_once(' ')?;
         Some(hash)
     }
@@ -212,20 +215,20 @@ impl Merge<'_> {
         if is_imported {
             return Ok(false);
         }
-        let Some(copied) = self.copied(path) else { return Ok(false) };
+        let Some(copied) = self.last_copied_hash(path) else { return Ok(false) };
         Ok(self.offer.content(path)? == Content::File(copied.to_owned()))
     }
 
     fn conflicts(&self) -> io::Result<Vec<&String>> {
         let mut conflicts = Vec::new();
         for (FileContent { path, .. }, hash) in self.offer.files.iter().zip(&self.hashes) {
-            if self.copied(path) == Some(hash) {
+            if self.last_copied_hash(path) == Some(hash) {
                 continue;
             }
             let is_safe = match self.offer.content(path)? {
-                Content::Missing => self.copied(path).is_none(),
+                Content::Missing => self.last_copied_hash(path).is_none(),
                 Content::File(present) => present == *hash || self.is_untouched(path)?,
-                Content::Other => !self.is_written()?,
+                Content::Other => !self.has_program_writes()?,
             };
             if !is_safe {
                 conflicts.push(path);
@@ -249,7 +252,7 @@ impl Merge<'_> {
     }
 
     /// Whether the mount has a file that is not an untouched copy. What cannot be read counts as such.
-    fn is_written(&self) -> io::Result<bool> {
+    fn has_program_writes(&self) -> io::Result<bool> {
         let mut pending = vec![self.offer.subpath.clone()];
         while let Some(path) = pending.pop() {
             match self.offer.locate(&path) {
@@ -271,7 +274,7 @@ impl Merge<'_> {
     fn write(&mut self, file: &FileContent, hash: &str) -> io::Result<()> {
         let path = &file.path;
         let version = format!("{:o} {hash}", file.mode);
-        if self.copied(path) != Some(hash) {
+        if self.last_copied_hash(path) != Some(hash) {
             let is_present = self.offer.content(path)? == Content::File(hash.to_owned());
             if let Some(imported) = &mut self.record.imported {
                 if is_present {

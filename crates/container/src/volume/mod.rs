@@ -52,10 +52,10 @@ struct Record {
 
 /// The record of imported data, from that in its archive and that of the data which it replaces. Both may be empty.
 /// The services keep their offers, so their next start changes nothing.
-pub fn record_after_import(of_archive: &[u8], replaced: &[u8]) -> Vec<u8> {
+pub fn record_after_import(archived_record: &[u8], replaced: &[u8]) -> Vec<u8> {
     let Record { files, offers, .. } = serde_json::from_slice(replaced).unwrap_or_default();
     let foreign = |_| Record { imported: Some(files.keys().cloned().collect()), files, ..Record::default() };
-    let mut record = serde_json::from_slice(of_archive).unwrap_or_else(foreign);
+    let mut record = serde_json::from_slice(archived_record).unwrap_or_else(foreign);
     record.offers.extend(offers);
     // An archive is not trusted, and must not name another volume.
     record.consents.clear();
@@ -138,23 +138,23 @@ impl Seed<'_> {
     pub(crate) fn apply(self, volume: &Path, dir: &Path) -> io::Result<()> {
         let Self { source, user, read_only, options } = self;
         let (lock, mut record) = open_record(volume)?;
-        let is_blank = is_empty(dir)?;
-        let is_ours = fs::metadata(dir)?.uid() == geteuid().as_raw();
-        let has_files = match source {
+        let is_dir_empty = is_empty(dir)?;
+        let is_owned_by_work_user = fs::metadata(dir)?.uid() == geteuid().as_raw();
+        let source_has_files = match source {
             Some(source) => !is_empty(source)?,
             None => false,
         };
-        let lacks_owner = if is_blank {
-            is_ours || dir != volume
+        let lacks_owner = if is_dir_empty {
+            is_owned_by_work_user || dir != volume
         } else {
             // With `nocopy`, a reader may have brought the files of its manifest.
-            is_ours && options.nocopy
+            is_owned_by_work_user && options.nocopy
         };
         let takes_owner = lacks_owner && !read_only;
-        let was_cut_off = record.is_seeding && record.subpath == options.subpath;
-        let lacks_files = has_files && (is_blank || was_cut_off);
+        let was_interrupted = record.is_seeding && record.subpath == options.subpath;
+        let lacks_files = source_has_files && (is_dir_empty || was_interrupted);
         let needs_copy = !options.nocopy && (takes_owner || lacks_files);
-        if is_ours {
+        if is_owned_by_work_user {
             // Capabilities apply only to files whose group is mapped too.
             chown(dir, None, Some(0))?;
             fs::set_permissions(dir, Permissions::from_mode(0o755))?;
@@ -167,7 +167,7 @@ impl Seed<'_> {
                 let mut copy = tools::command("cp")?;
                 copy.args(["-a", "--remove-destination"]).arg(source.join(".")).arg(dir);
                 tools::finish(copy.spawn(), "copy the files of the image")?;
-                if has_files {
+                if source_has_files {
                     syncfs(&lock)?;
                 }
                 record.is_seeding = false;
@@ -176,7 +176,7 @@ impl Seed<'_> {
             _ if takes_owner => {
                 let of_image = source.map(fs::metadata).transpose()?;
                 let (uid, gid) = of_image.as_ref().map_or(user, |dir| (dir.uid(), dir.gid()));
-                if !is_blank {
+                if !is_dir_empty {
                     let owner = format!("+{uid}:+{gid}");
                     let chown = tools::command("chown")?.args(["-hR", "--from=+0", &owner]).arg(dir).spawn();
                     tools::finish(chown, "set the owner of the files")?;
@@ -218,7 +218,7 @@ fn is_empty(dir: &Path) -> io::Result<bool> {
     Ok(fs::read_dir(dir).cannot(format_args!("read {}", dir.display()))?.next().is_none())
 }
 
-/// Locks the record until its file is dropped. An empty volume that is younger than its record has got nothing.
+/// Locks the record until its file is dropped. An empty volume that is younger than its record gets a new record.
 fn open_record(volume: &Path) -> io::Result<(File, Record)> {
     let path = record_of(volume);
     let file = File::options().read(true).write(true).create(true).truncate(false).mode(0o600).open(&path);
@@ -248,7 +248,7 @@ pub(crate) fn open_below(volume: &Path, path: &Path, mode: u32) -> io::Result<Fi
         let flags = access | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         opened = openat(&opened, name, flags, Mode::empty())?.into();
         if is_new {
-            hand_over(volume, &opened, mode)?;
+            set_owner_and_mode(volume, &opened, mode)?;
         } else if opened.metadata()?.is_symlink() {
             return Err(io::Error::other(format!("{} is a symlink", name.display())));
         }
@@ -264,7 +264,7 @@ pub(crate) fn create_mount_point(volume: &Path, path: &Path, is_dir: bool) -> io
     let (dir, name) = open_parent(volume, path)?;
     match openat(dir, name, OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC, Mode::RUSR) {
         Err(Errno::EXIST) => Ok(()),
-        created => hand_over(volume, &created?.into(), 0o644),
+        created => set_owner_and_mode(volume, &created?.into(), 0o644),
     }
 }
 
@@ -279,7 +279,7 @@ fn not_below() -> io::Error {
     io::Error::other("the path is not below it")
 }
 
-fn hand_over(volume: &Path, file: &File, mode: u32) -> io::Result<()> {
+fn set_owner_and_mode(volume: &Path, file: &File, mode: u32) -> io::Result<()> {
     let owner = fs::metadata(volume)?;
     if owner.uid() != geteuid().as_raw() {
         fchown(file, Some(owner.uid()), Some(owner.gid()))?;
@@ -305,9 +305,10 @@ fn write_below(volume: &Path, file: &FileContent) -> io::Result<()> {
         Mode::RUSR,
     )?);
     io::copy(&mut file.content()?, &mut new)?;
-    hand_over(volume, &new, file.mode)?;
+    set_owner_and_mode(volume, &new, file.mode)?;
     // One sync of the file system is faster than two for each of thousands of files.
-    let sync = |written: &File| if file.source.is_some() { Ok(()) } else { written.sync_all() };
+    let caller_syncs = file.source.is_some();
+    let sync = |written: &File| if caller_syncs { Ok(()) } else { written.sync_all() };
     sync(&new)?;
     renameat(&dir, PARTIAL, &dir, name)?;
     sync(&dir)

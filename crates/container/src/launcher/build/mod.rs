@@ -49,24 +49,25 @@ pub(crate) fn main((mut launch, build): (Launch, Build)) -> io::Result<u8> {
     // The lookup of a tag may leave a thread, which must not get SIGCHLD.
     SigSet::from_iter([Signal::SIGUSR1, Signal::SIGCHLD]).thread_block()?;
     umask(Mode::from_bits_truncate(0o022));
-    let entrance = enter::listen(&launch.dir)?;
+    let enter_listener = enter::listen(&launch.dir)?;
     let root = launch.dir.join("empty");
-    let written = launch.dir.join("image");
-    [&root, &written].into_iter().try_for_each(fs::create_dir)?;
+    let image_dir = launch.dir.join("image");
+    [&root, &image_dir].into_iter().try_for_each(fs::create_dir)?;
     launch.container.entrypoint = Some(vec!["bash".to_owned(), "/capstan/build.sh".to_owned()]);
-    // It reads the secrets, which are closed to another user namespace.
-    let mut plan = Plan { nests: true, ..Plan::new(launch, &ImageConfig::default(), vec![root])? };
+    // `Plan::new` reads the secrets, which are not readable from the user namespace that is entered next.
+    let mut plan =
+        Plan { runs_nested_containers: true, ..Plan::new(launch, &ImageConfig::default(), vec![root])? };
 
-    // Another container may own the workspace.
+    // Another container may own the workspace, whose files are then readable only in this namespace.
     enter_launcher_namespace()?;
     let launch = &mut plan.launch;
     let context = Path::new(&launch.container.dir).join(&build.context);
-    let top = File::open(work_directory(launch).ok_or(io::ErrorKind::NotFound)?)?;
+    let work_dir = File::open(work_directory(launch).ok_or(io::ErrorKind::NotFound)?)?;
     // `COPY` keeps modes, and the `USER` of an image must read the checkout of a host step.
-    shared::undo_umask(&top)?;
-    let (path, dockerfile) = read_dockerfile(&top, &build, &context)?;
+    shared::undo_umask(&work_dir)?;
+    let (path, dockerfile) = read_dockerfile(&work_dir, &build, &context)?;
     let bases = mount_bases(launch, &build, &dockerfile)?;
-    equip(launch, &build.cache, &written)?;
+    add_buildah_mounts(launch, &build.cache, &image_dir)?;
 
     plan.command.extend([build.image, format!("--file={}", path.display())].into_iter().chain(bases));
     plan.command.extend(build.target.map(|target| format!("--target={target}")));
@@ -82,18 +83,17 @@ pub(crate) fn main((mut launch, build): (Launch, Build)) -> io::Result<u8> {
         plan.command.push("--no-cache".to_owned());
     }
     plan.command.push(context.display().to_string());
-    // Once its pid namespace has ended, this process can start no other.
+    // Asked before the build: once its pid namespace has ended, this process can start no more children.
     let (_, buildah_version) = tools::version("buildah")?;
     let hint = buildah_version.and_then(|version| dockerfile.too_new_for(version));
-    let code = start(&plan, entrance, Vec::new(), &Bridges::default())?;
+    let code = start(&plan, enter_listener, Vec::new(), &Bridges::default())?;
+    let was_killed_by_signal = code >= 128;
     if code == 0 {
-        for entry in fs::read_dir(written)? {
+        for entry in fs::read_dir(image_dir)? {
             let entry = entry?;
             fs::rename(entry.path(), Build::file(&build.output, &entry.file_name().to_string_lossy()))?;
         }
-    } else if code < 128
-        && let Some(hint) = hint
-    {
+    } else if !was_killed_by_signal && let Some(hint) = hint {
         report(hint);
     }
     Ok(code)
@@ -108,14 +108,16 @@ fn work_directory(launch: &Launch) -> Option<&PathBuf> {
 }
 
 /// `context` and the returned path are those in the container.
-fn read_dockerfile(top: &File, build: &Build, context: &Path) -> io::Result<(PathBuf, Dockerfile)> {
+fn read_dockerfile(work_dir: &File, build: &Build, context: &Path) -> io::Result<(PathBuf, Dockerfile)> {
     let names = match build.dockerfile.as_deref() {
         Some(name) => vec![name],
         None => vec!["Dockerfile", "Containerfile"],
     };
     for path in names.iter().map(|name| context.join(name)) {
         let Ok(below) = path.strip_prefix(WORK) else { continue };
-        let Some(file) = open_in_root(top, &below.to_string_lossy(), OFlags::NONBLOCK)? else { continue };
+        let Some(file) = open_in_root(work_dir, &below.to_string_lossy(), OFlags::NONBLOCK)? else {
+            continue;
+        };
         let mut bytes = Vec::new();
         file.take(DOCKERFILE_BYTES_MAX + 1)
             .read_to_end(&mut bytes)
@@ -170,7 +172,7 @@ fn mount_bases(launch: &mut Launch, build: &Build, dockerfile: &Dockerfile) -> i
 }
 
 /// Gives the container what `build.sh` needs.
-fn equip(launch: &mut Launch, cache: &Path, written: &Path) -> io::Result<()> {
+fn add_buildah_mounts(launch: &mut Launch, cache: &Path, image_dir: &Path) -> io::Result<()> {
     let mut mount =
         |source, path: &str, read_only| launch.mounts.push(Bind { source, path: path.to_owned(), read_only });
     for path in SYSTEM {
@@ -178,12 +180,12 @@ fn equip(launch: &mut Launch, cache: &Path, written: &Path) -> io::Result<()> {
             mount(BindSource::Host(source), path, true);
         }
     }
-    // A loan would change the owners in the layers.
+    // The layers are mounted as a host path, because `BindSource::Owned` would change the owners of their files.
     let layers = cache.join("layers");
     fs::create_dir_all(&layers)?;
     chown(&layers, Some(CONTAINER_ROOT), Some(CONTAINER_ROOT))?;
     mount(BindSource::Host(layers), "/capstan/layers", false);
-    mount(BindSource::Owned(written.to_owned()), "/capstan/image", false);
+    mount(BindSource::Owned(image_dir.to_owned()), "/capstan/image", false);
 
     // buildah itself pulls nothing, because it would bypass the cell's rules for registries.
     let any = json!({"": [{"type": "insecureAcceptAnything"}]});
@@ -193,7 +195,7 @@ fn equip(launch: &mut Launch, cache: &Path, written: &Path) -> io::Result<()> {
         ("/capstan/build.sh", include_str!("build.sh").to_owned()),
         ("/etc/passwd", "root:x:0:0::/tmp:/bin/sh\n".to_owned()),
         ("/etc/containers/policy.json", policy.to_string()),
-        ("/etc/containers/seccomp.json", seccomp::of_machine(&capabilities(&[], &[])?)?.to_string()),
+        ("/etc/containers/seccomp.json", seccomp::machine_profile(&capabilities(&[], &[])?)?.to_string()),
     ];
     let file = |(path, text): (&str, String)| FileContent {
         path: path.to_owned(),

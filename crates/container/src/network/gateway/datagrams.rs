@@ -61,12 +61,12 @@ pub(super) struct DatagramRelay {
 struct Session {
     sender: Sender,
     socket: UdpSocket,
-    called: Mutex<Called>,
+    send_state: Mutex<SendState>,
     has_sent: Notify,
 }
 
 #[derive(Default)]
-struct Called {
+struct SendState {
     servers: HashSet<Ipv4Addr>,
     /// That of the socket; 0 before the first datagram.
     ttl: u8,
@@ -79,8 +79,8 @@ impl DatagramRelay {
 
     pub(super) fn send(&mut self, datagram: &Datagram<'_>) -> io::Result<()> {
         let open = || Session::open(datagram.sender);
-        let pass_replies = |session: Arc<Session>| session.pass_replies(Arc::clone(&self.link));
-        self.sessions.get_or_open(datagram.sender, open, pass_replies)?.send(datagram)
+        let relay_replies = |session: Arc<Session>| session.relay_replies(Arc::clone(&self.link));
+        self.sessions.get_or_open(datagram.sender, open, relay_replies)?.send(datagram)
     }
 }
 
@@ -93,18 +93,18 @@ impl Session {
         };
         setsockopt(&socket, sockopt::Ipv4RecvErr, &true)?;
         let socket = UdpSocket::from_std(socket.into())?;
-        Ok(Self { sender, socket, called: Mutex::default(), has_sent: Notify::new() })
+        Ok(Self { sender, socket, send_state: Mutex::default(), has_sent: Notify::new() })
     }
 
     fn send(&self, datagram: &Datagram<'_>) -> io::Result<()> {
-        let mut called = self.called();
-        if called.servers.len() >= SERVERS_MAX {
-            called.servers.clear();
+        let mut send_state = self.send_state();
+        if send_state.servers.len() >= SERVERS_MAX {
+            send_state.servers.clear();
         }
-        called.servers.insert(*datagram.to.ip());
-        if called.ttl != datagram.ttl {
+        send_state.servers.insert(*datagram.to.ip());
+        if send_state.ttl != datagram.ttl {
             self.socket.set_ttl(datagram.ttl.into())?;
-            called.ttl = datagram.ttl;
+            send_state.ttl = datagram.ttl;
         }
         self.has_sent.notify_one();
         let send = || SockRef::from(&self.socket).send_to(datagram.bytes, &datagram.to.into());
@@ -112,7 +112,7 @@ impl Session {
         send().or_else(|_| send()).map(drop)
     }
 
-    async fn pass_replies(self: Arc<Self>, link: Arc<Link>) {
+    async fn relay_replies(self: Arc<Self>, link: Arc<Link>) {
         loop {
             coop::consume_budget().await;
             tokio::select! {
@@ -120,10 +120,10 @@ impl Session {
                 () = self.has_sent.notified() => continue,
                 () = sleep(IDLE_WAIT) => return,
             }
-            let _ = self.socket.try_io(Interest::ERROR, || self.pass_error(&link));
+            let _ = self.socket.try_io(Interest::ERROR, || self.relay_icmp_error(&link));
             let mut reply = Vec::with_capacity(DATAGRAM_BYTES);
             if let Ok((_, SocketAddr::V4(server))) = self.socket.try_recv_buf_from(&mut reply)
-                && self.called().servers.contains(server.ip())
+                && self.send_state().servers.contains(server.ip())
                 && let Some(packet) = self.reply_packet(server, link.container, &reply)
             {
                 link.device.write(&packet);
@@ -132,7 +132,7 @@ impl Session {
     }
 
     /// Passes on the next ICMP error; see `IP_RECVERR` in ip(7).
-    fn pass_error(&self, link: &Link) -> io::Result<()> {
+    fn relay_icmp_error(&self, link: &Link) -> io::Result<()> {
         let mut sent = [0; ECHO_BYTES];
         let mut parts = [IoSliceMut::new(&mut sent)];
         let mut control = cmsg_space!(libc::sock_extended_err, libc::sockaddr_in);
@@ -156,14 +156,14 @@ impl Session {
         &self,
         container: Ipv4Addr,
         server: Option<SocketAddrV4>,
-        [.., high, low]: [u8; ECHO_BYTES],
+        [.., seq_high, seq_low]: [u8; ECHO_BYTES],
     ) -> Option<Vec<u8>> {
         let ip = PacketBuilder::ipv4(container.octets(), server?.ip().octets(), TTL);
         let mut packet = Vec::new();
         let written = match self.sender {
             Sender::Udp(port) => ip.udp(port, server?.port()).write(&mut packet, &[]),
             Sender::Ping(id) => {
-                ip.icmpv4_echo_request(id, u16::from_be_bytes([high, low])).write(&mut packet, &[])
+                ip.icmpv4_echo_request(id, u16::from_be_bytes([seq_high, seq_low])).write(&mut packet, &[])
             }
         };
         written.ok().and(Some(packet))
@@ -176,15 +176,15 @@ impl Session {
             Sender::Udp(port) => ip.udp(server.port(), port).write(&mut packet, reply),
             // The kernel has given the ping another id.
             Sender::Ping(id) => {
-                let (&[.., high, low], payload) = reply.split_first_chunk::<ECHO_BYTES>()?;
-                ip.icmpv4_echo_reply(id, u16::from_be_bytes([high, low])).write(&mut packet, payload)
+                let (&[.., seq_high, seq_low], payload) = reply.split_first_chunk::<ECHO_BYTES>()?;
+                ip.icmpv4_echo_reply(id, u16::from_be_bytes([seq_high, seq_low])).write(&mut packet, payload)
             }
         };
         written.ok().and(Some(packet))
     }
 
-    fn called(&self) -> MutexGuard<'_, Called> {
-        self.called.lock().unwrap_or_else(PoisonError::into_inner)
+    fn send_state(&self) -> MutexGuard<'_, SendState> {
+        self.send_state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

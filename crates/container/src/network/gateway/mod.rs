@@ -26,7 +26,7 @@ use self::{
     namespace::GatewayDevices,
     tcp::{Syn, TcpRelay},
 };
-use super::{inside::NetworkNamespace, packet, policy::Policy, ports::asynchronous, tun::Tun};
+use super::{inside::NetworkNamespace, packet, policy::Policy, ports::into_tokio_listener, tun::Tun};
 
 /// The launcher's way to send packets to its container.
 struct Link {
@@ -53,16 +53,17 @@ pub(super) fn serve(
     let link =
         Arc::new(Link { device: Tun::new(tun)?, container: inside.address, gateway: inside.range.gateway() });
     let uploads = Arc::default();
-    let tcp = TcpRelay::start(Arc::clone(&link), asynchronous(listener)?, Arc::clone(&uploads), connections);
+    let tcp =
+        TcpRelay::start(Arc::clone(&link), into_tokio_listener(listener)?, Arc::clone(&uploads), connections);
     let datagrams = DatagramRelay::new(Arc::clone(&link), connections);
     let mut gateway = Gateway { link: Arc::clone(&link), policy, tcp, datagrams };
     tokio::spawn(async move {
-        let take = |buffer: &mut [u8]| {
+        let forward_packet = |buffer: &mut [u8]| {
             let length = link.device.read(buffer)?;
             gateway.forward(&buffer[..length]);
             Ok(length)
         };
-        link.device.read_all(take).await;
+        link.device.read_all(forward_packet).await;
     });
     Ok(uploads)
 }
@@ -109,20 +110,20 @@ impl Gateway {
     }
 
     fn connect(&self, syn: Syn, packet: &[u8]) {
-        if self.tcp.is_repeat(syn, packet) {
+        if self.tcp.handle_retransmission(syn, packet) {
             return;
         }
         if self.policy.allows(Call { address: *syn.server.ip(), service: Service::Tcp(syn.server.port()) }) {
             self.tcp.connect(syn, packet);
         } else {
-            self.link.refuse(packet);
+            self.link.send_reset(packet);
         }
     }
 }
 
 impl Link {
     /// Responds to a SYN as a closed port does.
-    fn refuse(&self, syn: &[u8]) {
+    fn send_reset(&self, syn: &[u8]) {
         if let Some(reset) = packet::reset(syn) {
             self.device.write(&reset);
         }
@@ -131,11 +132,11 @@ impl Link {
     /// Gives the container's socket the error that the machine's has got for a packet.
     fn report_failure(&self, error: &io::Error, packet: &[u8]) {
         match error.kind() {
-            // The container has its own limits.
+            // The packet is dropped, and the container's own timeouts apply.
             io::ErrorKind::TimedOut | io::ErrorKind::WouldBlock => {}
             io::ErrorKind::NetworkUnreachable => self.send_error(IcmpError::NO_NETWORK, self.gateway, packet),
             io::ErrorKind::HostUnreachable => self.send_error(IcmpError::NO_HOST, self.gateway, packet),
-            _ if packet::reset(packet).is_some() => self.refuse(packet),
+            _ if packet::reset(packet).is_some() => self.send_reset(packet),
             _ => self.send_error(IcmpError::PROHIBITED, self.gateway, packet),
         }
     }

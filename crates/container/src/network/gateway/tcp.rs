@@ -43,8 +43,8 @@ pub(super) struct TcpRelay {
     /// By the port of the container, and the server.
     attempts: Mutex<HashMap<(u16, SocketAddr), Attempt>>,
     permits: Arc<Semaphore>,
-    bound: usize,
-    is_full: Once,
+    connections_max: usize,
+    limit_warning: Once,
 }
 
 /// A connection from its first SYN to its end.
@@ -65,17 +65,25 @@ impl TcpRelay {
         link: Arc<Link>,
         listener: TcpListener,
         uploads: Arc<Uploads>,
-        bound: usize,
+        connections_max: usize,
     ) -> Arc<Self> {
-        let permits = Arc::new(Semaphore::new(bound));
-        let relay = Self { link, uploads, attempts: Mutex::default(), permits, bound, is_full: Once::new() };
+        let permits = Arc::new(Semaphore::new(connections_max));
+        let relay = Self {
+            link,
+            uploads,
+            attempts: Mutex::default(),
+            permits,
+            connections_max,
+            limit_warning: Once::new(),
+        };
         let relay = Arc::new(relay);
         tokio::spawn(Arc::clone(&relay).accept_all(listener));
         relay
     }
 
-    /// Whether the container has sent this SYN before. It is then taken care of.
-    pub(super) fn is_repeat(&self, syn: Syn, packet: &[u8]) -> bool {
+    /// Returns whether the container has sent this SYN before. If so, and the server has accepted the connection, the
+    /// SYN goes to the kernel again.
+    pub(super) fn handle_retransmission(&self, syn: Syn, packet: &[u8]) -> bool {
         let Some(is_waiting) = self.with_attempt(syn, |attempt| attempt.waiting.is_some()) else {
             return false;
         };
@@ -87,10 +95,12 @@ impl TcpRelay {
 
     pub(super) fn connect(self: &Arc<Self>, syn: Syn, packet: &[u8]) {
         let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() else {
-            let warning =
-                format!("warning: {} outgoing connections are open, so further ones are refused", self.bound);
-            self.is_full.call_once(|| report(warning));
-            return self.link.refuse(packet);
+            let warning = format!(
+                "warning: {} outgoing connections are open, so further ones are refused",
+                self.connections_max
+            );
+            self.limit_warning.call_once(|| report(warning));
+            return self.link.send_reset(packet);
         };
         self.attempts().insert(syn.key(), Attempt { sequence: syn.sequence, waiting: None });
         let relay = Arc::clone(self);
