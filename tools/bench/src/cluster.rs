@@ -45,7 +45,7 @@ pub(crate) struct ClusterArgs {
 impl ClusterArgs {
     /// The program of the nodes.
     pub(crate) fn program(&self) -> anyhow::Result<PathBuf> {
-        self.capstan.clone().map_or_else(beside_this_program, Ok)
+        self.capstan.clone().map_or_else(default_capstan_binary, Ok)
     }
 }
 
@@ -111,13 +111,13 @@ impl Cluster {
         Self::start_in(scratch, args, &["--specs".as_ref(), directory.as_os_str()]).await
     }
 
-    async fn start_in(scratch: Scratch, args: &ClusterArgs, more: &[&OsStr]) -> anyhow::Result<Self> {
+    async fn start_in(scratch: Scratch, args: &ClusterArgs, extra_args: &[&OsStr]) -> anyhow::Result<Self> {
         let ready_file = scratch.path().join("ready.json");
         let mut command = Command::new(args.program()?);
         command.arg("dev").args(["--log-level", "warn"]).args(["--nodes", &args.nodes.to_string()]);
         command.args(["--base-port", &args.base_port.to_string()]);
         command.arg("--data").arg(scratch.path().join("nodes")).arg("--ready-file").arg(&ready_file);
-        command.args(more).envs([capstan_testing::isolation()]);
+        command.args(extra_args).envs([capstan_testing::isolation()]);
         let mut supervisor = Process::start(&mut command, &scratch.path().join("log"))?;
         let begun = Instant::now();
         while !ready_file.exists() {
@@ -172,9 +172,9 @@ impl Cluster {
         let mut common = None;
         for address in &self.addresses {
             let mut http = HttpClient::new(*address);
-            let (ready, why) = http.call(Method::GET, "/ready", Bytes::new()).await?;
+            let (ready, reason) = http.call(Method::GET, "/ready", Bytes::new()).await?;
             if ready != StatusCode::OK {
-                bail!("{address} is not ready: {}", String::from_utf8_lossy(&why));
+                bail!("{address} is not ready: {}", String::from_utf8_lossy(&reason));
             }
             let body = http.succeed(Method::GET, "/cluster/v1/status", Bytes::new()).await?;
             let status: ClusterStatus = serde_json::from_slice(&body)?;
@@ -198,7 +198,7 @@ fn read_ready_file(path: &Path) -> anyhow::Result<Vec<ReadyNode>> {
     Ok(file.nodes)
 }
 
-pub(crate) fn beside_this_program() -> anyhow::Result<PathBuf> {
+pub(crate) fn default_capstan_binary() -> anyhow::Result<PathBuf> {
     let program = std::env::current_exe()?.with_file_name("capstan");
     ensure!(program.exists(), "{} does not exist: build it, or pass --capstan FILE", program.display());
     Ok(program)

@@ -18,7 +18,7 @@ use nix::sys::prctl;
 use serde::Serialize;
 
 use crate::{
-    cluster::beside_this_program,
+    cluster::default_capstan_binary,
     process::{Memory, descendants},
     report::{finish, median, ms, table, write_json},
     scratch::Scratch,
@@ -57,12 +57,13 @@ struct Started {
 }
 
 pub(crate) fn run(args: &ContainersArgs) -> anyhow::Result<()> {
-    // podman leaves its helpers as orphans.
+    // podman orphans its helpers. A subreaper adopts them, so `descendants` finds them and their memory counts.
     prctl::set_child_subreaper(true)?;
-    let program = args.capstan.clone().map_or_else(beside_this_program, Ok)?;
+    let program = args.capstan.clone().map_or_else(default_capstan_binary, Ok)?;
     let scratch = Scratch::below(&args.data)?;
     let figures = compare(args, &program, scratch.path());
-    capstan(&program, ImageRequest::Remove { dir: scratch.path().join("images") }.invocation()).status()?;
+    capstan_command(&program, ImageRequest::Remove { dir: scratch.path().join("images") }.invocation())
+        .status()?;
     let figures = figures?;
 
     let mut rows = table(&["", "start ms", "anonymous MiB"]);
@@ -79,13 +80,13 @@ fn compare(args: &ContainersArgs, program: &Path, dir: &Path) -> anyhow::Result<
     let mut podman = Command::new("podman");
     podman.args(["run", "--rm", "--interactive", "--entrypoint", SHELL[0]]);
     podman.args(&args.podman).arg(&args.image).args(&SHELL[1..]);
-    let container = launcher(program, dir, &args.image)?;
+    let container = launcher_command(program, dir, &args.image)?;
     let mut kinds = [("host process", host), ("container", container), ("podman run", podman)]
         .map(|(kind, command)| (kind, command, Vec::new()));
     // The kinds take turns, so that other load slows all alike. In round 0, podman pulls the image.
     for round in 0..=args.rounds {
         for (kind, command, starts) in &mut kinds {
-            let start = start(command).with_context(|| format!("cannot measure a {kind}"))?;
+            let start = measure_start(command).with_context(|| format!("cannot measure a {kind}"))?;
             if round > 0 {
                 starts.push(start);
             }
@@ -99,7 +100,7 @@ fn compare(args: &ContainersArgs, program: &Path, dir: &Path) -> anyhow::Result<
 }
 
 /// Pulls the image, and returns the command that runs the shell in it.
-fn launcher(program: &Path, dir: &Path, image: &str) -> anyhow::Result<Command> {
+fn launcher_command(program: &Path, dir: &Path, image: &str) -> anyhow::Result<Command> {
     let store = Store {
         dir: dir.join("images"),
         bytes_max: u64::MAX,
@@ -108,7 +109,7 @@ fn launcher(program: &Path, dir: &Path, image: &str) -> anyhow::Result<Command> 
         socket: None,
     };
     let pull = ImageRequest::Pull { store: store.clone(), image: image.to_owned(), progress: None };
-    let output = capstan(program, pull.invocation()).stderr(Stdio::inherit()).output()?;
+    let output = capstan_command(program, pull.invocation()).stderr(Stdio::inherit()).output()?;
     let pulled: PulledImage = serde_json::from_slice(&output.stdout).context("the pull has failed")?;
     let launch = Launch {
         guid: String::new(),
@@ -134,17 +135,17 @@ fn launcher(program: &Path, dir: &Path, image: &str) -> anyhow::Result<Command> 
         egress: Egress::default(),
         proxy_port: None,
     };
-    Ok(capstan(program, launch.invocation()))
+    Ok(capstan_command(program, launch.invocation()))
 }
 
-fn capstan(program: &Path, invocation: Invocation) -> Command {
+fn capstan_command(program: &Path, invocation: Invocation) -> Command {
     let mut command = Command::new(program);
     command.args(invocation.args).envs(invocation.env);
     command
 }
 
 /// Returns the milliseconds and the MiB of one start.
-fn start(command: &mut Command) -> anyhow::Result<(f64, f64)> {
+fn measure_start(command: &mut Command) -> anyhow::Result<(f64, f64)> {
     let earlier = descendants("self");
     let begun = Instant::now();
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;

@@ -89,7 +89,7 @@ pub(crate) async fn run(args: &FailoverArgs) -> anyhow::Result<()> {
     let mut writers = JoinSet::new();
     for writer in 0..args.writers {
         let nodes = cluster.addresses.iter().map(|address| HttpClient::new(*address)).collect();
-        writers.spawn(write(writer, nodes, Arc::clone(&kills), sender.clone()));
+        writers.spawn(write_until_aborted(writer, nodes, Arc::clone(&kills), sender.clone()));
     }
     drop(sender);
     let mut next_write = histogram();
@@ -104,7 +104,7 @@ pub(crate) async fn run(args: &FailoverArgs) -> anyhow::Result<()> {
         kills.store(number, Ordering::SeqCst);
         let mut pauses_ms = Vec::new();
         for _ in 0..args.writers {
-            let at = resume(&mut resumed, number).await?;
+            let at = next_resumed_writer(&mut resumed, number).await?;
             let pause_ms = u64::try_from((at - killed).as_millis())?;
             each_writer.saturating_record(pause_ms);
             pauses_ms.push(pause_ms);
@@ -127,7 +127,7 @@ pub(crate) async fn run(args: &FailoverArgs) -> anyhow::Result<()> {
 }
 
 /// Writes until it is aborted, and reports its first success after each kill.
-async fn write(
+async fn write_until_aborted(
     writer: usize,
     mut nodes: Vec<HttpClient>,
     kills: Arc<AtomicU64>,
@@ -156,7 +156,10 @@ async fn write(
 }
 
 /// Waits until one more writer has succeeded after kill `number`, and returns the time of that success.
-async fn resume(resumed: &mut mpsc::UnboundedReceiver<Resumed>, number: u64) -> anyhow::Result<Instant> {
+async fn next_resumed_writer(
+    resumed: &mut mpsc::UnboundedReceiver<Resumed>,
+    number: u64,
+) -> anyhow::Result<Instant> {
     let next = timeout(PAUSE_MAX, resumed.recv()).await;
     let next = next.with_context(|| format!("no write succeeded within {PAUSE_MAX:?} of kill {number}"))?;
     let Resumed { kill, at } = next.context("the writers have ended")?;
@@ -165,9 +168,9 @@ async fn resume(resumed: &mut mpsc::UnboundedReceiver<Resumed>, number: u64) -> 
 }
 
 /// Waits until the supervisor has restarted the node.
-async fn wait_for_restart(cluster: &mut Cluster, node: u64, dead: i32) -> anyhow::Result<()> {
+async fn wait_for_restart(cluster: &mut Cluster, node: u64, killed_pid: i32) -> anyhow::Result<()> {
     let restarted = async {
-        while cluster.processes()?.iter().any(|process| process.id == node && process.pid == dead) {
+        while cluster.processes()?.iter().any(|process| process.id == node && process.pid == killed_pid) {
             cluster.check()?;
             sleep(RETRY_EVERY).await;
         }

@@ -87,7 +87,7 @@ pub(crate) async fn run(args: &GrowthArgs) -> anyhow::Result<()> {
     ensure!(args.clients > 0 && args.rounds > 0, "--clients and --rounds must be positive");
     let plan = Plan { warm_up: WARM_UP, measured: Duration::try_from_secs_f64(args.seconds)? };
     let mut cluster = Cluster::start_with_specs(&args.cluster, requests::SPECS).await?;
-    let idle = memory(&cluster)?;
+    let idle = largest_node_memory(&cluster)?;
     let first = Content { variables: args.variables, lrps: args.lrps, finished: args.finished };
     let variables = Content { variables: first.variables * args.times, ..first };
     let lrps = Content { lrps: first.lrps * args.times, ..variables };
@@ -111,7 +111,7 @@ impl Content {
     /// Creates the part of `content` that the cluster does not have.
     async fn grow_to(self, content: Self, nodes: &[SocketAddr]) -> anyhow::Result<()> {
         calls::fill(nodes, self.variables..content.variables).await?;
-        desire(nodes, self.lrps..content.lrps).await?;
+        create_lrps(nodes, self.lrps..content.lrps).await?;
         requests::run_sleeps(content.finished - self.finished, CREATORS, nodes).await
     }
 
@@ -130,17 +130,17 @@ impl Content {
             content: self,
             writes_per_second: median(runs.iter().map(|run| run.per_second).collect()),
             cpu_us_each: median(runs.iter().map(|run| run.cpu_us_each).collect()),
-            memory: memory(cluster)?,
+            memory: largest_node_memory(cluster)?,
         })
     }
 }
 
-fn memory(cluster: &Cluster) -> anyhow::Result<Memory> {
+fn largest_node_memory(cluster: &Cluster) -> anyhow::Result<Memory> {
     Memory::largest(cluster.processes()?.iter().map(|node| node.pid))
 }
 
 /// Creates the LRPs with these numbers.
-async fn desire(nodes: &[SocketAddr], lrps: Range<usize>) -> anyhow::Result<()> {
+async fn create_lrps(nodes: &[SocketAddr], lrps: Range<usize>) -> anyhow::Result<()> {
     let creators = (0..CREATORS).map(|creator| {
         let mut http = HttpClient::json(nodes[creator % nodes.len()]);
         let lrps = lrps.clone().skip(creator).step_by(CREATORS);

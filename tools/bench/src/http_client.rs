@@ -101,7 +101,7 @@ impl HttpClient {
         self.received.advance(head.bytes);
         let body = self.received.split_to(head.body_bytes).freeze();
         ensure!(self.received.is_empty(), "the server sent more than one answer to a call");
-        if head.closes {
+        if head.closes_connection {
             self.socket = None;
         }
         Ok((head.status, body))
@@ -115,7 +115,7 @@ struct Head {
     bytes: usize,
     body_bytes: usize,
     /// Whether the server closes the connection after this response.
-    closes: bool,
+    closes_connection: bool,
 }
 
 impl Head {
@@ -132,12 +132,17 @@ impl Head {
             None if status == StatusCode::NO_CONTENT => 0,
             None => bail!("the answer ({status}) has no Content-Length"),
         };
-        Ok(Some(Self { status, bytes, body_bytes, closes: closes(response.headers) }))
+        Ok(Some(Self {
+            status,
+            bytes,
+            body_bytes,
+            closes_connection: has_connection_close(response.headers),
+        }))
     }
 }
 
 /// Whether a call or a response is the last one of its connection.
-pub(crate) fn closes(headers: &[httparse::Header<'_>]) -> bool {
+pub(crate) fn has_connection_close(headers: &[httparse::Header<'_>]) -> bool {
     let mut connection = headers.iter().filter(|header| header.name.eq_ignore_ascii_case("connection"));
     connection.any(|header| header.value.eq_ignore_ascii_case(b"close"))
 }
@@ -151,10 +156,15 @@ mod tests {
     #[test]
     fn a_head_is_complete_or_not_yet() {
         let text = b"HTTP/1.1 201 Created\r\ncontent-length: 5\r\n\r\nhel";
-        let head = Head { status: StatusCode::CREATED, bytes: text.len() - 3, body_bytes: 5, closes: false };
+        let head = Head {
+            status: StatusCode::CREATED,
+            bytes: text.len() - 3,
+            body_bytes: 5,
+            closes_connection: false,
+        };
         assert_eq!(Head::parse(text).unwrap(), Some(head));
         let last = b"HTTP/1.1 200 OK\r\nConnection: Close\r\nContent-Length: 0\r\n\r\n";
-        assert!(Head::parse(last).unwrap().is_some_and(|head| head.closes));
+        assert!(Head::parse(last).unwrap().is_some_and(|head| head.closes_connection));
         assert_eq!(Head::parse(&text[..30]).unwrap(), None);
         assert!(Head::parse(b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n").is_err());
         assert!(Head::parse(b"no http").is_err());

@@ -87,7 +87,7 @@ pub(crate) async fn run(args: &InstancesArgs) -> anyhow::Result<()> {
     let stores = stores::start(&scratch, 1).await?;
     let cluster = &stores[0].handle;
     let api = local_api::new(cluster);
-    announce(cluster).await?;
+    register_cells(cluster).await?;
     let mut all = Vec::new();
     let mut lrps = 0;
     for &instances in &args.at {
@@ -97,7 +97,7 @@ pub(crate) async fn run(args: &InstancesArgs) -> anyhow::Result<()> {
             desire(&api, lrps, args.per_lrp).await?;
             lrps += 1;
         }
-        run_all(cluster).await?;
+        place_and_run_all(cluster).await?;
         let count = cluster.view().state().lrps.groups().count();
         let seconds_each = begun.elapsed().as_secs_f64() / (count - before).max(1) as f64;
         all.push(measure(cluster, &api, count, seconds_each).await?);
@@ -108,15 +108,15 @@ pub(crate) async fn run(args: &InstancesArgs) -> anyhow::Result<()> {
     write_json(args.json.as_deref(), &all)
 }
 
-fn cell(node: u64) -> Incarnation {
+fn cell_incarnation(node: u64) -> Incarnation {
     Incarnation { node: NodeId(1_000 + node), boot: 1, nonce: node }
 }
 
 /// Admits the nodes and announces their cells.
-async fn announce(cluster: &ClusterHandle) -> anyhow::Result<()> {
+async fn register_cells(cluster: &ClusterHandle) -> anyhow::Result<()> {
     for node in 1..=CELLS {
         let joined = NodeJoined {
-            incarnation: cell(node),
+            incarnation: cell_incarnation(node),
             disk: DiskId(node.into()),
             peer_address: "none".into(),
             http_address: "none".into(),
@@ -125,7 +125,7 @@ async fn announce(cluster: &ClusterHandle) -> anyhow::Result<()> {
         };
         propose(cluster, Command::NodeJoined(joined)).await?;
         let announcement = Announcement {
-            incarnation: cell(node),
+            incarnation: cell_incarnation(node),
             zone: format!("z{}", node % 3).into(),
             capacity: Capacity { memory_mb: 1 << 30, disk_mb: 1 << 30, containers: 1 << 20 },
             rootfs: RootfsProviders { preloaded: vec!["host".into()], schemes: vec![] },
@@ -166,7 +166,7 @@ async fn desire(api: &Api, lrp: usize, instances: usize) -> anyhow::Result<()> {
 }
 
 /// Places all waiting instances and reports them as running.
-async fn run_all(cluster: &ClusterHandle) -> anyhow::Result<()> {
+async fn place_and_run_all(cluster: &ClusterHandle) -> anyhow::Result<()> {
     loop {
         let view = cluster.view();
         let waiting = work(view.state(), Timestamp::ZERO, BATCH);
@@ -210,11 +210,11 @@ async fn measure(
     let page = format!("/v1/actual_lrps?limit={PAGE}");
     let mut pages = Vec::new();
     for _ in 0..ROUNDS {
-        pages.push(list(api, &page).await?);
+        pages.push(time_get(api, &page).await?);
     }
     pages.sort();
     let resident_mib = process::resident_mib("self")?;
-    let whole = list(api, "/v1/actual_lrps").await?;
+    let whole = time_get(api, "/v1/actual_lrps").await?;
     let view = cluster.view();
     let state = view.state();
     let at = view.state().log_time();
@@ -239,7 +239,7 @@ async fn measure(
 
 /// Reports one cell as silent. Returns the time until all its instances run elsewhere.
 async fn lose_cell(cluster: &ClusterHandle) -> anyhow::Result<Duration> {
-    let lost = cell(1);
+    let lost = cell_incarnation(1);
     let term = cluster.view().state().term();
     let begun = Instant::now();
     propose(cluster, Command::Lrp(LrpCommand::CellSilent { incarnation: lost, term })).await?;
@@ -247,7 +247,7 @@ async fn lose_cell(cluster: &ClusterHandle) -> anyhow::Result<Duration> {
     while has_steps(cluster.view()) {
         propose(cluster, Command::Lrp(LrpCommand::Converge { draw: rand::random() })).await?;
     }
-    run_all(cluster).await?;
+    place_and_run_all(cluster).await?;
     let took = begun.elapsed();
     propose(cluster, Command::Lrp(LrpCommand::CellHeard { incarnation: lost })).await?;
     Ok(took)
@@ -280,7 +280,7 @@ fn print(all: &[Grown]) {
 }
 
 /// Returns the time that a GET request of `path` takes.
-async fn list(api: &Api, path: &str) -> anyhow::Result<Duration> {
+async fn time_get(api: &Api, path: &str) -> anyhow::Result<Duration> {
     let begun = Instant::now();
     local_api::call(api, Request::get(path).body(Bytes::new())?).await?;
     Ok(begun.elapsed())

@@ -50,18 +50,18 @@ pub(crate) fn run(args: &LintArgs) -> anyhow::Result<()> {
 }
 
 fn measure(sequences: usize) -> Checked {
-    let clean = files(sequences);
+    let clean = generate_specs(sequences);
     let wrong: Vec<_> =
         clean.iter().map(|(path, text)| (path.clone(), text.replace("given: host", "given: hots"))).collect();
-    let (clean_ms, none) = time(&clean);
-    assert_eq!(none, 0, "the clean specs have findings");
-    let (wrong_ms, findings) = time(&wrong);
+    let (clean_ms, clean_findings) = time_lint(&clean);
+    assert_eq!(clean_findings, 0, "the clean specs have findings");
+    let (wrong_ms, findings) = time_lint(&wrong);
     let bytes = clean.iter().map(|(_, text)| text.len()).sum();
     Checked { sequences, bytes, clean_ms, wrong_ms, findings }
 }
 
 /// Returns the median time of a check in milliseconds, and the number of findings.
-fn time(files: &[(String, String)]) -> (f64, usize) {
+fn time_lint(files: &[(String, String)]) -> (f64, usize) {
     let mut times = Vec::new();
     let mut findings = 0;
     for _ in 0..ROUNDS {
@@ -76,7 +76,7 @@ fn time(files: &[(String, String)]) -> (f64, usize) {
 }
 
 /// Specs in which each sequence calls the next two. The last one calls none.
-fn files(sequences: usize) -> Vec<(String, String)> {
+fn generate_specs(sequences: usize) -> Vec<(String, String)> {
     let file = |first: usize| {
         let mut text = "sequences:\n".to_owned();
         for number in first..(first + SEQUENCES_PER_FILE).min(sequences) {

@@ -83,7 +83,7 @@ pub(crate) async fn run<C: Caller, T>(
     let before = read_counters().await;
     sleep_until(to).await;
     let after = read_counters().await;
-    (clients.end(to).await, before, after)
+    (clients.stop_and_collect(to).await, before, after)
 }
 
 /// Runs all callers at once, and measures them for as long as `work` takes. `work` begins after `warm_up`.
@@ -96,7 +96,7 @@ pub(crate) async fn run_during<C: Caller, T>(
     let clients = Clients::start(callers, Window { from, to: OnceLock::new() });
     sleep_until(from).await;
     let done = work.await;
-    (clients.end(Instant::now()).await, done)
+    (clients.stop_and_collect(Instant::now()).await, done)
 }
 
 struct Clients {
@@ -109,13 +109,13 @@ impl Clients {
         let window = Arc::new(window);
         let mut tasks = JoinSet::new();
         for caller in callers {
-            tasks.spawn(drive(caller, Arc::clone(&window)));
+            tasks.spawn(run_client(caller, Arc::clone(&window)));
         }
         Self { window, tasks }
     }
 
     /// Ends the measured time, unless its end is known, and waits for the last responses.
-    async fn end(self, now: Instant) -> Measured {
+    async fn stop_and_collect(self, now: Instant) -> Measured {
         let to = *self.window.to.get_or_init(|| now);
         let elapsed = to - self.window.from;
         let mut measured = Measured { elapsed, latency_us: histogram(), errors: 0, example: None };
@@ -147,7 +147,7 @@ struct Tally {
     example: Option<String>,
 }
 
-async fn drive(mut caller: impl Caller, window: Arc<Window>) -> Tally {
+async fn run_client(mut caller: impl Caller, window: Arc<Window>) -> Tally {
     let mut tally = Tally { latency_us: histogram(), errors: 0, example: None };
     let mut sent = Instant::now();
     while window.ends_after(sent) {

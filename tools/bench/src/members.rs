@@ -80,18 +80,21 @@ impl Servers<'_> {
         self.start_next(&["--bootstrap"])?;
         let file = self.data(0).join("admin-token");
         let read = async || fs::read_to_string(&file).ok().filter(|token| token.ends_with('\n'));
-        let token = self.until("the admin token", read).await?;
+        let token = self.poll_until("the admin token", read).await?;
         let client =
             Client::new(vec![format!("127.0.0.1:{}", self.args.base_port)])?.with_token(token.trim())?;
-        self.until("the first server", async || client.ready().await.ok()?.ready.then_some(())).await?;
+        self.poll_until("the first server", async || client.ready().await.ok()?.ready.then_some(())).await?;
         Ok(client)
     }
 
     /// Adds or removes one server after the other, and waits until all of them vote.
     async fn resize(&mut self, client: &Client, count: usize) -> anyhow::Result<()> {
         while self.running.len() > count {
-            client.remove_node(self.running.len() as u64, false, None).await?;
-            self.running.pop().context("a server runs")?.ended(TIMEOUT).await?;
+            let last_node = self.running.len() as u64;
+            let is_lost = false;
+            let any_revision = None;
+            client.remove_node(last_node, is_lost, any_revision).await?;
+            self.running.pop().context("a server runs")?.wait_for_exit(TIMEOUT).await?;
         }
         client.put_setting("voters", &count.to_string()).await?;
         while self.running.len() < count {
@@ -101,20 +104,20 @@ impl Servers<'_> {
                 let status = client.cluster_status().await.ok()?;
                 (status.members.len() == started).then_some(())
             };
-            self.until("a new member", has_joined).await?;
+            self.poll_until("a new member", has_joined).await?;
         }
         let all_vote = async || {
             let status = client.cluster_status().await.ok()?;
             (status.voters.len() == count).then_some(())
         };
-        self.until("all voters", all_vote).await
+        self.poll_until("all voters", all_vote).await
     }
 
     /// Kills all servers, and makes a new cluster of the first. Returns the time until it accepts a write.
     async fn recover(&mut self, client: &Client) -> anyhow::Result<Duration> {
         self.running.drain(..).try_for_each(|mut server| server.kill())?;
         let begun = Instant::now();
-        // An operator confirms the plan with the index of the last entry.
+        // `recover` asks for the index of the last entry as a confirmation. The script takes it from the plan.
         let script = r#""$0" recover --plan | awk '/^LAST ENTRY/ { print $3 }' | "$0" recover"#;
         let mut shell = Command::new("sh");
         shell.args(["-c", script]).arg(self.args.program()?).env("CAPSTAN_NODE_DATA", self.data(0));
@@ -125,12 +128,12 @@ impl Servers<'_> {
             String::from_utf8_lossy(&output.stderr)
         );
         self.start_next(&[])?;
-        self.until("a write", async || write(client).await.then_some(())).await?;
+        self.poll_until("a write", async || try_write(client).await.then_some(())).await?;
         Ok(begun.elapsed())
     }
 
     /// Polls until there is a value. Fails if a server ends meanwhile.
-    async fn until<T>(&mut self, what: &str, poll: impl AsyncFn() -> Option<T>) -> anyhow::Result<T> {
+    async fn poll_until<T>(&mut self, what: &str, poll: impl AsyncFn() -> Option<T>) -> anyhow::Result<T> {
         let begun = Instant::now();
         loop {
             if let Some(value) = poll().await {
@@ -152,7 +155,7 @@ async fn longest_pause(
     let longest = Cell::new(Duration::ZERO);
     let writers = (0..WRITERS).map(async |_| {
         loop {
-            if write(client).await {
+            if try_write(client).await {
                 let previous_success = last_success.replace(Instant::now());
                 longest.set(longest.get().max(previous_success.elapsed()));
             } else {
@@ -167,6 +170,6 @@ async fn longest_pause(
     Ok(longest.get().max(last_success.get().elapsed()))
 }
 
-async fn write(client: &Client) -> bool {
+async fn try_write(client: &Client) -> bool {
     client.put_variable("members", "value", Precondition::None).await.is_ok()
 }

@@ -86,10 +86,11 @@ pub(crate) async fn run(args: &PagesArgs) -> anyhow::Result<()> {
     let running = start_requests(&cluster.addresses).await?;
     let mut rounds = Vec::new();
     for _ in 0..args.rounds {
-        let (without, cpus_alone, _) = write(args, plan, &cluster.addresses, &AtomicU64::new(0)).await?;
+        let (without, cpus_alone, _) =
+            measure_writes(args, plan, &cluster.addresses, &AtomicU64::new(0)).await?;
         let mut pages = OpenPages::open(args.pages, &cluster.addresses, &running).await?;
         let (with, cpus_with_pages, received) =
-            write(args, plan, &cluster.addresses, &pages.received_bytes).await?;
+            measure_writes(args, plan, &cluster.addresses, &pages.received_bytes).await?;
         pages.check()?;
         cluster.check()?;
         rounds.push(Round {
@@ -115,7 +116,7 @@ pub(crate) async fn run(args: &PagesArgs) -> anyhow::Result<()> {
 
 /// Measures the writes. Also returns the processors that the nodes used, and how much `received` grew per
 /// second.
-async fn write(
+async fn measure_writes(
     args: &PagesArgs,
     plan: Plan,
     nodes: &[SocketAddr],
@@ -150,7 +151,7 @@ async fn start_requests(nodes: &[SocketAddr]) -> anyhow::Result<Vec<String>> {
 }
 
 /// The address of an open page. Of four pages, one is the first page, two show requests, and one is another.
-fn address(number: usize, requests: &[String]) -> String {
+fn page_path(number: usize, requests: &[String]) -> String {
     const OTHERS: [&str; 6] = ["processes", "cluster", "events", "variables", "specs", "access"];
     match number % 4 {
         0 => "/ui/".to_owned(),
@@ -170,13 +171,13 @@ impl OpenPages {
     async fn open(count: usize, nodes: &[SocketAddr], requests: &[String]) -> anyhow::Result<Self> {
         let opening = (0..count).map(|number| {
             let node = nodes[number % nodes.len()];
-            let address = address(number, requests);
+            let address = page_path(number, requests);
             open(node, address)
         });
         let received_bytes = Arc::new(AtomicU64::new(0));
         let mut readers = JoinSet::new();
         for (socket, address) in try_join_all(opening).await? {
-            readers.spawn(read(socket, address, Arc::clone(&received_bytes)));
+            readers.spawn(count_received_bytes(socket, address, Arc::clone(&received_bytes)));
         }
         Ok(Self { received_bytes, readers })
     }
@@ -197,7 +198,11 @@ async fn open(node: SocketAddr, address: String) -> anyhow::Result<(TcpStream, S
     Ok((socket, address))
 }
 
-async fn read(mut socket: TcpStream, address: String, received: Arc<AtomicU64>) -> anyhow::Result<()> {
+async fn count_received_bytes(
+    mut socket: TcpStream,
+    address: String,
+    received: Arc<AtomicU64>,
+) -> anyhow::Result<()> {
     let mut piece = BytesMut::with_capacity(PIECE_BYTES);
     loop {
         let bytes = socket.read_buf(&mut piece).await?;
@@ -218,7 +223,7 @@ mod tests {
     #[test]
     fn pages_are_mixed() {
         let requests: Vec<String> = (0..RUNNING).map(|number| number.to_string()).collect();
-        let pages: BTreeSet<String> = (0..200).map(|number| address(number, &requests)).collect();
+        let pages: BTreeSet<String> = (0..200).map(|number| page_path(number, &requests)).collect();
         assert_eq!(pages.len(), 2 + RUNNING + 6);
     }
 }

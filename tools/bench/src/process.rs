@@ -59,7 +59,7 @@ impl Process {
     }
 
     /// Waits until the program has ended by itself.
-    pub(crate) async fn ended(&mut self, within: Duration) -> anyhow::Result<ExitStatus> {
+    pub(crate) async fn wait_for_exit(&mut self, within: Duration) -> anyhow::Result<ExitStatus> {
         let begun = Instant::now();
         loop {
             if let Some(status) = self.child.try_wait()? {
@@ -115,7 +115,7 @@ pub(crate) fn descendants(process: &str) -> Vec<String> {
 
 /// The resident memory of a process. `process` is its id, or `self` for this process.
 pub(crate) fn resident_mib(process: impl Display) -> anyhow::Result<f64> {
-    mib_in(&format!("/proc/{process}/status"), "VmRSS:")
+    read_proc_mib(&format!("/proc/{process}/status"), "VmRSS:")
 }
 
 /// The memory of a process. Unlike its resident memory, neither figure counts a shared page in full.
@@ -133,15 +133,15 @@ impl Memory {
         let mut largest = Self { anonymous_mib: 0.0, pss_mib: 0.0 };
         for process in processes {
             let path = format!("/proc/{process}/smaps_rollup");
-            largest.anonymous_mib = largest.anonymous_mib.max(mib_in(&path, "Anonymous:")?);
-            largest.pss_mib = largest.pss_mib.max(mib_in(&path, "Pss:")?);
+            largest.anonymous_mib = largest.anonymous_mib.max(read_proc_mib(&path, "Anonymous:")?);
+            largest.pss_mib = largest.pss_mib.max(read_proc_mib(&path, "Pss:")?);
         }
         Ok(largest)
     }
 }
 
 /// Reads the line with this label from a file of `/proc`.
-fn mib_in(path: &str, label: &str) -> anyhow::Result<f64> {
+fn read_proc_mib(path: &str, label: &str) -> anyhow::Result<f64> {
     let text = fs::read_to_string(path).with_context(|| path.to_owned())?;
     let line = text.lines().find_map(|line| line.strip_prefix(label));
     let kib = line

@@ -108,7 +108,7 @@ impl Network {
                     let bytes = inbound.peek(&mut first).await?;
                     let dialer = find_dialer(&first[..bytes]);
                     let outbound = TcpStream::connect(target).await?;
-                    links.join(inbound, outbound, (dialer, Some(server))).await
+                    links.relay_connection(inbound, outbound, (dialer, Some(server))).await
                 });
             }
         });
@@ -138,7 +138,7 @@ impl Network {
 }
 
 impl Links {
-    async fn join(
+    async fn relay_connection(
         &self,
         mut inbound: TcpStream,
         mut outbound: TcpStream,

@@ -5,7 +5,7 @@ use std::{fs, net::SocketAddr, process::Command};
 
 use crate::{
     cluster::{Cluster, ClusterArgs, PEER_PORTS_AFTER},
-    guarded::{after, loopback, voter},
+    guarded::{loopback, voter_config, with_port_offset},
     process::Process,
     relay::{ANY_PORT, LinkArgs, Network},
     scratch::Scratch,
@@ -25,7 +25,7 @@ impl RelayedCluster {
         let network = Network::start(link)?;
         let count = u16::try_from(args.nodes)?;
         let addresses: Vec<SocketAddr> = (0..count).map(|node| loopback(args.base_port + node)).collect();
-        let voters: String = (1..).zip(&addresses).map(|(id, address)| voter(id, *address)).collect();
+        let voters: String = (1..).zip(&addresses).map(|(id, address)| voter_config(id, *address)).collect();
         let mut servers = Vec::new();
         for dialer in 0..args.nodes {
             let id = dialer + 1;
@@ -41,7 +41,7 @@ impl RelayedCluster {
             let mut command = Command::new(args.program()?);
             command.args(["server", "--config"]).arg(file).envs([capstan_testing::isolation()]);
             for peer in (0..args.nodes).filter(|peer| *peer != dialer) {
-                let target = after(addresses[peer], PEER_PORTS_AFTER);
+                let target = with_port_offset(addresses[peer], PEER_PORTS_AFTER);
                 let relay = network.relay(ANY_PORT, target, peer, move |_| Some(dialer))?;
                 command.args(["--peer-dial", &format!("{}={relay}", peer + 1)]);
             }
@@ -52,7 +52,7 @@ impl RelayedCluster {
 
     pub(crate) async fn wait_until_ready(&mut self) -> anyhow::Result<Cluster> {
         let cluster = Cluster::running(self.addresses.clone()).await;
-        // A server that has ended explains more than a missing response.
+        // Reports a server that has ended first, because its log explains more than a missing response.
         self.servers.iter_mut().try_for_each(Process::check)?;
         cluster
     }

@@ -139,7 +139,7 @@ pub(crate) fn print_rounds<R>(rounds: &[R], columns: &[Column<R>]) {
     let headings = ["round"].into_iter().chain(columns.iter().map(|(heading, ..)| *heading));
     let mut rows = table(&headings.collect::<Vec<_>>());
     // Each line shows the median of its rounds. All lines except the last have only one round.
-    let single_lines = rounds.iter().enumerate().map(|(place, round)| ((place + 1).to_string(), vec![round]));
+    let single_lines = rounds.iter().enumerate().map(|(index, round)| ((index + 1).to_string(), vec![round]));
     let median_line = ("median".to_owned(), rounds.iter().collect::<Vec<_>>());
     for (name, rounds) in single_lines.chain([median_line]) {
         let figures = columns.iter().map(|&(_, digits, figure_of)| {

@@ -136,7 +136,7 @@ impl Case {
         let finished = begun.elapsed();
         let counted = Counters::sum(&cluster.addresses).await.since(counted_before);
         let written = bytes_written(&nodes)? - written_before;
-        let requests = self.ended(cluster.addresses[0]).await?;
+        let requests = self.list_requests(cluster.addresses[0]).await?;
         let jobs = requests[0].total_jobs;
         let mut took = Histogram::<u64>::new(3)?;
         for request in &requests {
@@ -204,7 +204,7 @@ impl Case {
     }
 
     /// Lists the requests of this case, which are the newest of their type.
-    async fn ended(&self, node: SocketAddr) -> anyhow::Result<Vec<Request>> {
+    async fn list_requests(&self, node: SocketAddr) -> anyhow::Result<Vec<Request>> {
         let client = Client::new(vec![node.to_string()])?;
         let mut filter = RequestFilter { kind: Some(self.kind.to_owned()), ..RequestFilter::default() };
         let mut requests: Vec<Request> = Vec::new();
@@ -229,11 +229,11 @@ impl Case {
 
 /// Bytes that the nodes wrote to disk, counted by the kernel.
 fn bytes_written(nodes: &[ReadyNode]) -> anyhow::Result<u64> {
-    let written = |node: &ReadyNode| number_in(&format!("/proc/{}/io", node.pid), "write_bytes:");
+    let written = |node: &ReadyNode| read_proc_number(&format!("/proc/{}/io", node.pid), "write_bytes:");
     nodes.iter().map(written).sum()
 }
 
-fn number_in(path: &str, label: &str) -> anyhow::Result<u64> {
+fn read_proc_number(path: &str, label: &str) -> anyhow::Result<u64> {
     let text = fs::read_to_string(path).with_context(|| path.to_owned())?;
     let number = text.lines().find_map(|line| line.strip_prefix(label)?.split_whitespace().next());
     Ok(number.with_context(|| format!("{path} has no {label}"))?.parse()?)
@@ -343,7 +343,7 @@ mod tests {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             let address = listener.local_addr().unwrap();
             let listed = tokio::select! {
-                listed = case.ended(address) => listed,
+                listed = case.list_requests(address) => listed,
                 () = serve_list(listener, total) => unreachable!("it serves until it is dropped"),
             };
             match (listed, expected) {

@@ -16,7 +16,7 @@ use tokio::time::sleep;
 
 use crate::{
     cluster::ClusterArgs,
-    guarded::{Guarded, Room},
+    guarded::{CellCapacity, GuardedCluster},
     load,
     report::{ensure_none, finish, ms, table, write_json},
     scratch::Scratch,
@@ -24,7 +24,7 @@ use crate::{
         self,
         output::{self, Faults},
         proxy::{self, Proxy, Retries},
-        server::Answer,
+        server::InstanceStatus,
     },
 };
 
@@ -74,18 +74,18 @@ struct Waits {
 }
 
 pub(crate) async fn run(args: &RestartsArgs) -> anyhow::Result<()> {
-    proxy::program()?;
+    proxy::find_haproxy()?;
     let data = &args.cluster.data;
-    let room = Room { instances: args.instances, memory_mb: web::MEMORY_MB };
-    let mut cluster = Guarded::start(&args.cluster, room).await?;
+    let capacity = CellCapacity { instances: args.instances, memory_mb: web::MEMORY_MB };
+    let mut cluster = GuardedCluster::start(&args.cluster, capacity).await?;
     let client = cluster.client()?;
     let marks = Scratch::below(data)?;
     let count = args.instances * cluster.ids().len();
     eprintln!("starting {count} instances");
-    web::run(&client, &web::manifest(count, marks.path(), &[])?).await?;
+    web::deploy(&client, &web::manifest(count, marks.path(), &[])?).await?;
     let mut proxy = Proxy::start(&cluster, data, Retries::None).await?;
 
-    let first = web::answers(&client).await?;
+    let first = web::query_instances(&client).await?;
     ensure!(first.len() == count, "only {} of {count} instances answer", first.len());
     let mut before = first.clone();
     let mut faults_before = Faults::default();
@@ -95,20 +95,20 @@ pub(crate) async fn run(args: &RestartsArgs) -> anyhow::Result<()> {
         if !rounds.is_empty() {
             cluster.replace_program()?;
         }
-        let visitors = proxy.visitors(args.clients);
+        let proxy_clients = proxy.clients(args.clients);
         let (measured, longest) =
-            load::run_during(visitors, WARM_UP, restart_all(&mut cluster, &client)).await;
+            load::run_during(proxy_clients, WARM_UP, restart_all(&mut cluster, &client)).await;
         let longest = longest?;
         measured.print_errors("calls");
         cluster.check()?;
         proxy.check()?;
-        let after = web::answers(&client).await?;
-        let faults = output::check(&client, &unchanged(&first, &after)).await?;
+        let after = web::query_instances(&client).await?;
+        let faults = output::count_faults(&client, &with_same_pid(&first, &after)).await?;
         rounds.push(Round {
             program,
             calls: measured.calls(),
             failed_calls: measured.errors,
-            ended_instances: (count - unchanged(&before, &after).len()) as u64,
+            ended_instances: (count - with_same_pid(&before, &after).len()) as u64,
             lost_lines: faults.lost.saturating_sub(faults_before.lost),
             doubled_lines: faults.doubled.saturating_sub(faults_before.doubled),
             longest,
@@ -129,21 +129,24 @@ pub(crate) async fn run(args: &RestartsArgs) -> anyhow::Result<()> {
 }
 
 /// Returns the entries of `now` whose instances have the same process id as in `before`.
-fn unchanged(before: &BTreeMap<u32, Answer>, now: &BTreeMap<u32, Answer>) -> BTreeMap<u32, Answer> {
+fn with_same_pid(
+    before: &BTreeMap<u32, InstanceStatus>,
+    now: &BTreeMap<u32, InstanceStatus>,
+) -> BTreeMap<u32, InstanceStatus> {
     let is_same =
-        |index: &u32, response: &Answer| before.get(index).is_some_and(|old| old.pid == response.pid);
+        |index: &u32, response: &InstanceStatus| before.get(index).is_some_and(|old| old.pid == response.pid);
     now.iter()
         .filter(|(index, response)| is_same(index, response))
         .map(|(index, response)| (*index, *response))
         .collect()
 }
 
-async fn restart_all(cluster: &mut Guarded, client: &Client) -> anyhow::Result<Waits> {
+async fn restart_all(cluster: &mut GuardedCluster, client: &Client) -> anyhow::Result<Waits> {
     let mut longest = Waits::default();
     for node in cluster.ids() {
         let begun = u64::try_from(SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?.as_nanos())?;
         let guardian = cluster.restart(node).await?;
-        let adoption = adoption(client, node, UtcTime::from_unix_nanos(begun)).await?;
+        let adoption = wait_for_adoption(client, node, UtcTime::from_unix_nanos(begun)).await?;
         longest.guardian_ms = longest.guardian_ms.max(ms(guardian));
         longest.adoption_ms = longest.adoption_ms.max(ms(adoption));
     }
@@ -152,13 +155,13 @@ async fn restart_all(cluster: &mut Guarded, client: &Client) -> anyhow::Result<W
 
 /// Waits until the cell of a restarted node is back. Returns the time since the node joined, by the times in
 /// the log. `begun` is before the restart.
-async fn adoption(client: &Client, node: u64, begun: UtcTime) -> anyhow::Result<Duration> {
+async fn wait_for_adoption(client: &Client, node: u64, begun: UtcTime) -> anyhow::Result<Duration> {
     let waits_since = Instant::now();
     loop {
         let cells = client.cell_statuses().await?;
         let restarted = cells.into_iter().find(|cell| cell.node == node).and_then(|cell| cell.restarted);
         if let Some(restarted) = restarted.filter(|restarted| restarted.at > begun)
-            && let Some(joined) = joined(client, node, begun).await?
+            && let Some(joined) = last_join_time(client, node, begun).await?
         {
             let nanos = restarted.at.unix_nanos() - joined.unix_nanos();
             return Ok(Duration::from_nanos(u64::try_from(nanos)?));
@@ -172,7 +175,7 @@ async fn adoption(client: &Client, node: u64, begun: UtcTime) -> anyhow::Result<
 }
 
 /// The last time at which a node joined, if that was after `begun`.
-async fn joined(client: &Client, node: u64, begun: UtcTime) -> anyhow::Result<Option<UtcTime>> {
+async fn last_join_time(client: &Client, node: u64, begun: UtcTime) -> anyhow::Result<Option<UtcTime>> {
     let of_node = EventQuery {
         kinds: vec!["node".to_owned()],
         node: Some(node),

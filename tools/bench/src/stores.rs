@@ -120,8 +120,9 @@ pub(crate) async fn start_on(
 
 /// Admits every store that reports to the leader. In a node the liveness actor does this.
 async fn admit_all(nodes: &[Store]) -> anyhow::Result<()> {
-    let joined = |node: &Store| node.handle.view().state().sessions.of(node.handle.incarnation()).is_some();
-    while !nodes.iter().all(joined) {
+    let is_admitted =
+        |node: &Store| node.handle.view().state().sessions.of(node.handle.incarnation()).is_some();
+    while !nodes.iter().all(is_admitted) {
         sleep(POLL_EVERY).await;
         let Some(leader) = nodes.iter().find(|node| node.handle.leadership().borrow().is_some()) else {
             continue;

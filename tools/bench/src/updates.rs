@@ -13,7 +13,7 @@ use serde::Serialize;
 
 use crate::{
     cluster::ClusterArgs,
-    guarded::{Guarded, Room},
+    guarded::{CellCapacity, GuardedCluster},
     load,
     report::{ensure_none, finish, table, write_json},
     scratch::Scratch,
@@ -95,15 +95,16 @@ impl Version {
 }
 
 pub(crate) async fn run(args: &UpdatesArgs) -> anyhow::Result<()> {
-    proxy::program()?;
+    proxy::find_haproxy()?;
     let data = &args.cluster.data;
     // Each cell has room for all instances.
     let instances = args.instances + usize::try_from(args.at_once)?;
-    let mut cluster = Guarded::start(&args.cluster, Room { instances, memory_mb: web::MEMORY_MB }).await?;
+    let mut cluster =
+        GuardedCluster::start(&args.cluster, CellCapacity { instances, memory_mb: web::MEMORY_MB }).await?;
     let client = cluster.client()?;
     let marks = Scratch::below(data)?;
     eprintln!("starting {} instances", args.instances);
-    web::run(&client, &web::manifest(args.instances, marks.path(), &[])?).await?;
+    web::deploy(&client, &web::manifest(args.instances, marks.path(), &[])?).await?;
 
     let mut rounds = Vec::new();
     for version in [Version::Good, Version::Crashing, Version::NeverHealthy] {
@@ -112,9 +113,9 @@ pub(crate) async fn run(args: &UpdatesArgs) -> anyhow::Result<()> {
         let marks = marks.path().join(version.name());
         fs::create_dir(&marks)?;
         let mut proxy = Proxy::start(&cluster, data, version.retries()).await?;
-        let visitors = proxy.visitors(args.clients);
+        let proxy_clients = proxy.clients(args.clients);
         let updated = update(args, &client, version, &marks);
-        let (measured, took) = load::run_during(visitors, WARM_UP, updated).await;
+        let (measured, took) = load::run_during(proxy_clients, WARM_UP, updated).await;
         let took = took?;
         measured.print_errors("calls");
         cluster.check()?;

@@ -18,7 +18,7 @@ use nix::{
 use tokio::time::{sleep, timeout};
 
 use crate::{
-    guarded::Guarded,
+    guarded::GuardedCluster,
     http_client::HttpClient,
     load,
     web::{self, GUID},
@@ -49,7 +49,7 @@ impl Removal {
 
 /// Returns the times in microseconds from each removal until the last node no longer listed the instance.
 pub(super) async fn measure(
-    cluster: &Guarded,
+    cluster: &GuardedCluster,
     client: &Client,
     removal: Removal,
     rounds: usize,
@@ -58,12 +58,12 @@ pub(super) async fn measure(
     let mut nodes: Vec<Node> = cluster
         .addresses()
         .iter()
-        .map(|address| Node { http: HttpClient::new(*address), known: 0 })
+        .map(|address| Node { http: HttpClient::new(*address), list_version: 0 })
         .collect();
     let mut times = load::histogram();
     for round in 0..rounds {
         let index = u32::try_from(round % instances)?;
-        let took = timeout(ROUND_MAX, remove(&mut nodes, client, removal, index)).await;
+        let took = timeout(ROUND_MAX, time_removal(&mut nodes, client, removal, index)).await;
         let took =
             took.with_context(|| format!("index {index} did not leave all lists within {ROUND_MAX:?}"))??;
         times.saturating_record(u64::try_from(took.as_micros())?);
@@ -72,14 +72,14 @@ pub(super) async fn measure(
 }
 
 /// Removes the instance of an index, and returns the time until the last node no longer lists it.
-async fn remove(
+async fn time_removal(
     nodes: &mut [Node],
     client: &Client,
     removal: Removal,
     index: u32,
 ) -> anyhow::Result<Duration> {
-    let endpoint = listed(nodes, index).await?;
-    let pid = i32::try_from(web::answer(&endpoint.authority()).await?.pid)?;
+    let endpoint = wait_until_listed(nodes, index).await?;
+    let pid = i32::try_from(web::query_instance(&endpoint.authority()).await?.pid)?;
     let removed = async {
         let begun = Instant::now();
         match removal {
@@ -89,14 +89,14 @@ async fn remove(
         anyhow::Ok(begun)
     };
     // The calls to the nodes start before the removal, so each node responds as soon as its list changes.
-    let absent = try_join_all(nodes.iter_mut().map(|node| node.absence(&endpoint)));
+    let absent = try_join_all(nodes.iter_mut().map(|node| node.wait_until_unlisted(&endpoint)));
     let (absent, begun) = try_join(absent, removed).await?;
     let last = absent.into_iter().max().context("the cluster has no nodes")?;
     Ok(last - begun)
 }
 
 /// Waits until all nodes list the same instance of an index.
-async fn listed(nodes: &mut [Node], index: u32) -> anyhow::Result<Endpoint> {
+async fn wait_until_listed(nodes: &mut [Node], index: u32) -> anyhow::Result<Endpoint> {
     loop {
         let lists = try_join_all(nodes.iter_mut().map(|node| node.list(None))).await?;
         let has_index = |endpoint: &Endpoint| endpoint.instance == index;
@@ -113,7 +113,7 @@ async fn listed(nodes: &mut [Node], index: u32) -> anyhow::Result<Endpoint> {
 struct Node {
     http: HttpClient,
     /// The version of its last list.
-    known: u64,
+    list_version: u64,
 }
 
 impl Node {
@@ -123,13 +123,13 @@ impl Node {
         let path = format!("/cluster/v1/endpoints/{GUID}{query}");
         let response = self.http.succeed(Method::GET, &path, Bytes::new()).await?;
         let list: EndpointList = serde_json::from_slice(&response)?;
-        self.known = list.index;
+        self.list_version = list.index;
         Ok(list.endpoints)
     }
 
     /// Waits until the node does not list an endpoint any more.
-    async fn absence(&mut self, endpoint: &Endpoint) -> anyhow::Result<Instant> {
-        while self.list(Some(self.known)).await?.contains(endpoint) {}
+    async fn wait_until_unlisted(&mut self, endpoint: &Endpoint) -> anyhow::Result<Instant> {
+        while self.list(Some(self.list_version)).await?.contains(endpoint) {}
         Ok(Instant::now())
     }
 }

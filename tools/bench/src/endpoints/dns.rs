@@ -11,7 +11,7 @@ use tokio::{net::UdpSocket, time::timeout};
 use super::Load;
 use crate::{
     counters::Counters,
-    guarded::Guarded,
+    guarded::GuardedCluster,
     load::{self, Caller, Measured, Plan},
     web::GUID,
 };
@@ -36,7 +36,7 @@ pub(super) struct DnsArgs {
 }
 
 /// Measures the first node of the cluster.
-pub(super) async fn measure(cluster: &Guarded, args: &DnsArgs) -> anyhow::Result<(Measured, Load)> {
+pub(super) async fn measure(cluster: &GuardedCluster, args: &DnsArgs) -> anyhow::Result<(Measured, Load)> {
     let plan = Plan { warm_up: WARM_UP, measured: Duration::try_from_secs_f64(args.seconds)? };
     let mut resolvers = Vec::new();
     for _ in 0..args.dns_clients {
@@ -64,7 +64,7 @@ impl Resolver {
     }
 
     /// Waits for the answer to the last query, and skips late answers to earlier queries.
-    async fn answer(&mut self) -> anyhow::Result<&[u8]> {
+    async fn receive_response(&mut self) -> anyhow::Result<&[u8]> {
         loop {
             let length = self.socket.recv(&mut self.answer).await?;
             if length >= HEADER_BYTES && self.answer.starts_with(&self.id.to_be_bytes()) {
@@ -77,14 +77,15 @@ impl Resolver {
 impl Caller for Resolver {
     async fn call(&mut self) -> anyhow::Result<()> {
         self.id = self.id.wrapping_add(1);
-        self.socket.send(&query(self.id)).await?;
-        let response = timeout(RESPONSE_MAX, self.answer()).await.context("no answer to a DNS query")??;
-        check(response)
+        self.socket.send(&srv_query(self.id)).await?;
+        let response =
+            timeout(RESPONSE_MAX, self.receive_response()).await.context("no answer to a DNS query")??;
+        check_response(response)
     }
 }
 
 /// Asks for the SRV records of `_http._tcp.web.capstan`.
-fn query(id: u16) -> Vec<u8> {
+fn srv_query(id: u16) -> Vec<u8> {
     let mut query = id.to_be_bytes().to_vec();
     // A query with one question and nothing else.
     query.extend([0, 0, 0, 1, 0, 0, 0, 0, 0, 0]);
@@ -98,7 +99,7 @@ fn query(id: u16) -> Vec<u8> {
 }
 
 /// Checks the flags and the number of records. The answer has at least a header.
-fn check(response: &[u8]) -> anyhow::Result<()> {
+fn check_response(response: &[u8]) -> anyhow::Result<()> {
     let flags = [response[2], response[3]];
     let records = u16::from_be_bytes([response[6], response[7]]);
     // The TC bit and the RCODE of RFC 1035, section 4.1.1.
@@ -118,9 +119,9 @@ mod tests {
     #[test]
     fn an_answer_must_have_all_instances() {
         let name = b"\x05_http\x04_tcp\x03web\x07capstan\0\0\x21\0\x01";
-        assert_eq!(query(0x0102), [&b"\x01\x02\0\0\0\x01\0\0\0\0\0\0"[..], name].concat());
+        assert_eq!(srv_query(0x0102), [&b"\x01\x02\0\0\0\x01\0\0\0\0\0\0"[..], name].concat());
         let with = |flags: [u8; 2], records: u8| {
-            check(&[1, 2, flags[0], flags[1], 0, 1, 0, records, 0, 0, 0, 0]).is_ok()
+            check_response(&[1, 2, flags[0], flags[1], 0, 1, 0, records, 0, 0, 0, 0]).is_ok()
         };
         assert!(with([0x84, 0], INSTANCES));
         assert!(!with([0x84, 0], INSTANCES - 1));

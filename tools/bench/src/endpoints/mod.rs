@@ -16,7 +16,7 @@ use serde::Serialize;
 use self::absence::Removal;
 use crate::{
     cluster::ClusterArgs,
-    guarded::{Guarded, Room},
+    guarded::{CellCapacity, GuardedCluster},
     report::{ensure_none, finish, table, write_json},
     scratch::Scratch,
     web,
@@ -65,14 +65,14 @@ pub(crate) async fn run(args: &EndpointsArgs) -> anyhow::Result<()> {
         args.rounds <= 2 * args.instances,
         "--rounds must be at most twice --instances: after a third crash, an instance starts later"
     );
-    let room = Room { instances: args.instances, memory_mb: web::MEMORY_MB };
-    let mut cluster = Guarded::start(&args.cluster, room).await?;
+    let capacity = CellCapacity { instances: args.instances, memory_mb: web::MEMORY_MB };
+    let mut cluster = GuardedCluster::start(&args.cluster, capacity).await?;
     let client = cluster.client()?;
     let marks = Scratch::below(&args.cluster.data)?;
     let mut manifest = web::manifest(args.instances, marks.path(), &[])?;
-    // Otherwise each retired instance runs on for 5 s, and the next instance of its index starts only then.
+    // Stops retired instances at once. By default each runs for another 5 s, which delays its replacement.
     manifest.own.stop = Some(StopRules { after: Some("0s".to_owned()), ..StopRules::default() });
-    web::run(&client, &manifest).await?;
+    web::deploy(&client, &manifest).await?;
 
     let mut rows = Vec::new();
     for removal in [Removal::Kill, Removal::Retire] {
@@ -80,7 +80,7 @@ pub(crate) async fn run(args: &EndpointsArgs) -> anyhow::Result<()> {
         rows.push(Row::of(removal.name(), &times, "100 ms at p99"));
     }
     manifest.own.instances = Some(dns::INSTANCES.into());
-    web::run(&client, &manifest).await?;
+    web::deploy(&client, &manifest).await?;
     let (responses, load) = dns::measure(&cluster, &args.dns).await?;
     rows.push(Row { load: Some(load), ..Row::of("DNS query → answer", &responses.latency_us, "20000/s") });
     cluster.check()?;

@@ -72,7 +72,7 @@ impl Grpc {
             body.flow_control().release_capacity(chunk.len())?;
             bytes += chunk.len();
         }
-        // If a call fails at once, its status is in the head.
+        // The gRPC status is in the trailers, or in the headers if the call has failed at once.
         let trailers = body.trailers().await?.unwrap_or_default();
         let text = |headers: &HeaderMap, name| {
             headers.get(name).map(|v| String::from_utf8_lossy(v.as_bytes()).into_owned())

@@ -99,7 +99,7 @@ impl Etcd {
                 tokio::time::sleep(POLL_EVERY).await;
             }
         }
-        // Another program may hold the ports and have responded. Then a node has ended.
+        // The responses may have come from another program on these ports. Our nodes have then failed to bind.
         nodes.iter_mut().try_for_each(Process::check)?;
         Ok(Self { addresses, clients_per_connection, _nodes: nodes, _network: network, _scratch: scratch })
     }

@@ -41,14 +41,14 @@ const POLL_EVERY: Duration = Duration::from_millis(20);
 
 /// The capacity of each cell.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Room {
+pub(crate) struct CellCapacity {
     pub(crate) instances: usize,
     /// For each instance.
     pub(crate) memory_mb: usize,
 }
 
 /// A running cluster. When dropped, it ends all processes and removes their data.
-pub(crate) struct Guarded {
+pub(crate) struct GuardedCluster {
     cluster: Cluster,
     nodes: Vec<Node>,
     program: PathBuf,
@@ -56,9 +56,9 @@ pub(crate) struct Guarded {
     _scratch: Scratch,
 }
 
-impl Guarded {
+impl GuardedCluster {
     /// Starts the nodes, and waits until their guardians may keep instances.
-    pub(crate) async fn start(args: &ClusterArgs, room: Room) -> anyhow::Result<Self> {
+    pub(crate) async fn start(args: &ClusterArgs, capacity: CellCapacity) -> anyhow::Result<Self> {
         ensure!(args.base_port <= BASE_PORT_MAX, "--base-port must be at most {BASE_PORT_MAX}");
         let scratch = Scratch::below(&args.data)?;
         // The benchmark may replace this copy.
@@ -66,11 +66,12 @@ impl Guarded {
         copy(&args.program()?, &program)?;
         let count = u16::try_from(args.nodes)?;
         let addresses: Vec<SocketAddr> = (0..count).map(|node| loopback(args.base_port + node)).collect();
-        let voters: String = (1..).zip(&addresses).map(|(id, address)| voter(id, *address)).collect();
+        let voters: String = (1..).zip(&addresses).map(|(id, address)| voter_config(id, *address)).collect();
         let mut nodes = Vec::new();
         for (id, address) in (1..).zip(&addresses) {
             let data = scratch.path().join(format!("n{id}"));
-            let config = config(id, *address, &data, instance_ports(id, count, room)?, room) + &voters;
+            let config =
+                config(id, *address, &data, instance_ports(id, count, capacity)?, capacity) + &voters;
             nodes.push(Node::start(id.into(), &program, data, &config).await?);
         }
         let cluster = Cluster::running(addresses).await;
@@ -90,12 +91,12 @@ impl Guarded {
 
     /// The address at which the first node responds to DNS queries.
     pub(crate) fn dns(&self) -> SocketAddr {
-        after(self.cluster.addresses[0], DNS_PORTS_AFTER)
+        with_port_offset(self.cluster.addresses[0], DNS_PORTS_AFTER)
     }
 
     /// An address for a proxy.
     pub(crate) fn proxy(&self) -> SocketAddr {
-        after(self.cluster.addresses[0], PROXY_PORT_AFTER)
+        with_port_offset(self.cluster.addresses[0], PROXY_PORT_AFTER)
     }
 
     /// A client that calls any node.
@@ -128,9 +129,9 @@ impl Guarded {
     /// Restarts a node, and waits until it is ready. Returns the time of [`Node::restart`].
     pub(crate) async fn restart(&mut self, id: u64) -> anyhow::Result<Duration> {
         let node = self.nodes.iter_mut().find(|node| node.id == id).context("there is no such node")?;
-        let answered = node.restart().await?;
+        let response_time = node.restart().await?;
         self.cluster.wait_until_settled().await?;
-        Ok(answered)
+        Ok(response_time)
     }
 }
 
@@ -143,20 +144,23 @@ pub(crate) fn loopback(port: u16) -> SocketAddr {
     SocketAddr::from((Ipv4Addr::LOCALHOST, port))
 }
 
-pub(crate) fn after(address: SocketAddr, ports: u16) -> SocketAddr {
-    SocketAddr::new(address.ip(), address.port() + ports)
+pub(crate) fn with_port_offset(address: SocketAddr, offset: u16) -> SocketAddr {
+    SocketAddr::new(address.ip(), address.port() + offset)
 }
 
-pub(crate) fn voter(id: u16, http: SocketAddr) -> String {
-    format!("\n[[voter]]\nid = {id}\npeer = \"{}\"\nhttp = \"{http}\"\n", after(http, PEER_PORTS_AFTER))
+pub(crate) fn voter_config(id: u16, http: SocketAddr) -> String {
+    format!(
+        "\n[[voter]]\nid = {id}\npeer = \"{}\"\nhttp = \"{http}\"\n",
+        with_port_offset(http, PEER_PORTS_AFTER)
+    )
 }
 
 /// An equal part of the ports for each node, since all are on this machine.
-fn instance_ports(id: u16, nodes: u16, room: Room) -> anyhow::Result<(u16, u16)> {
+fn instance_ports(id: u16, nodes: u16, capacity: CellCapacity) -> anyhow::Result<(u16, u16)> {
     let (first, last) = INSTANCE_PORTS;
     let size = (last - first) / nodes;
     ensure!(
-        room.instances <= usize::from(size),
+        capacity.instances <= usize::from(size),
         "there are only {size} ports for the instances of each node"
     );
     let first = first + (id - 1) * size;
@@ -164,10 +168,16 @@ fn instance_ports(id: u16, nodes: u16, room: Room) -> anyhow::Result<(u16, u16)>
 }
 
 /// The settings of a node, without the voters.
-fn config(id: u16, http: SocketAddr, data: &Path, (first, last): (u16, u16), room: Room) -> String {
-    let dns = after(http, DNS_PORTS_AFTER);
+fn config(
+    id: u16,
+    http: SocketAddr,
+    data: &Path,
+    (first, last): (u16, u16),
+    capacity: CellCapacity,
+) -> String {
+    let dns = with_port_offset(http, DNS_PORTS_AFTER);
     let is_root = geteuid().is_root();
-    let Room { instances, memory_mb } = room;
+    let CellCapacity { instances, memory_mb } = capacity;
     format!(
         "node = {{ id = {id}, data = {data:?} }}\n\
          log = {{ level = \"warn\", color = false }}\n\
@@ -204,14 +214,17 @@ mod tests {
 
     #[test]
     fn nodes_share_the_ports_of_instances() {
-        let room = Room { instances: 250, memory_mb: 1 };
+        let capacity = CellCapacity { instances: 250, memory_mb: 1 };
         let mut last_before = 0;
         for id in 1..=3 {
-            let (first, last) = instance_ports(id, 3, room).unwrap();
-            assert!(first > last_before && usize::from(last - first) + 1 >= room.instances, "{first}-{last}");
+            let (first, last) = instance_ports(id, 3, capacity).unwrap();
+            assert!(
+                first > last_before && usize::from(last - first) + 1 >= capacity.instances,
+                "{first}-{last}"
+            );
             last_before = last;
         }
         assert!(last_before <= INSTANCE_PORTS.1);
-        assert!(instance_ports(1, 3, Room { instances: 2_000, ..room }).is_err());
+        assert!(instance_ports(1, 3, CellCapacity { instances: 2_000, ..capacity }).is_err());
     }
 }

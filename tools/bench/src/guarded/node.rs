@@ -47,7 +47,7 @@ impl Node {
         let log = data.with_extension("guardian.log");
         let mut guardian = Process::start(command(program).args(["guardian", "--config"]).arg(file), &log)?;
         let begun = Instant::now();
-        while greet(program, &data).await?.is_none() {
+        while ping_guardian(program, &data).await?.is_none() {
             guardian.check()?;
             ensure!(begun.elapsed() < STEP_MAX, "the guardian of node {id} does not answer");
             sleep(POLL_EVERY).await;
@@ -66,20 +66,21 @@ impl Node {
     /// the node was away. If there is a new program, the guardian first replaces its own.
     pub(super) async fn restart(&mut self) -> anyhow::Result<Duration> {
         self.server.signal(Signal::SIGUSR1)?;
-        let status = self.server.ended(STEP_MAX).await?;
+        let status = self.server.wait_for_exit(STEP_MAX).await?;
         ensure!(status.success(), "node {} ended with {status} instead of restarting", self.id);
-        let answered = greet(&self.program, &self.data).await?;
-        let answered = answered.with_context(|| format!("the guardian of node {} has ended", self.id))?;
+        let response_time = ping_guardian(&self.program, &self.data).await?;
+        let response_time =
+            response_time.with_context(|| format!("the guardian of node {} has ended", self.id))?;
         self.starts += 1;
         self.server = start_server(&self.program, &self.data, self.starts)?;
-        Ok(answered)
+        Ok(response_time)
     }
 }
 
 impl Drop for Node {
     fn drop(&mut self) {
-        // Kills the node, because SIGTERM would move the instances to other nodes. Then the guardian ends
-        // them.
+        // SIGKILL, because after SIGTERM the node would move its instances to other nodes. The guardian is
+        // dropped next, and ends them.
         if let Err(error) = self.server.kill() {
             eprintln!("bench: node {}: {error:#}", self.id);
         }
@@ -95,12 +96,12 @@ fn start_server(program: &Path, data: &Path, start: u32) -> anyhow::Result<Proce
 
 /// Greets the guardian of a data directory like a node that runs this binary, and leaves. Returns the time
 /// until the response; `None` if no guardian listens.
-async fn greet(program: &Path, data: &Path) -> anyhow::Result<Option<Duration>> {
+async fn ping_guardian(program: &Path, data: &Path) -> anyhow::Result<Option<Duration>> {
     let program = program.to_owned();
     let data = data.to_owned();
-    let answered = spawn_blocking(move || {
+    let response_time = spawn_blocking(move || {
         let begun = Instant::now();
         Guardian::reach_as(&program, &data).map(|guardian| guardian.map(|_| begun.elapsed()))
     });
-    Ok(answered.await??)
+    Ok(response_time.await??)
 }

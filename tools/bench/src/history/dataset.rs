@@ -125,11 +125,13 @@ impl Dataset {
         self.count = count;
         let dataset = &*self;
         stream::iter(numbers.map(Ok))
-            .try_for_each_concurrent(IN_FLIGHT, |number| async move { dataset.run(cluster, number).await })
+            .try_for_each_concurrent(IN_FLIGHT, |number| async move {
+                dataset.create_and_finish(cluster, number).await
+            })
             .await
     }
 
-    async fn run(&self, cluster: &ClusterHandle, number: u64) -> anyhow::Result<()> {
+    async fn create_and_finish(&self, cluster: &ClusterHandle, number: u64) -> anyhow::Result<()> {
         self.clock.tick();
         let id =
             RequestId::from_parts(u32::try_from(self.clock.wall().as_secs())?, mixed(number).to_be_bytes());
@@ -226,12 +228,12 @@ fn chain() -> anyhow::Result<ValidChain> {
     let specs = Arc::new(
         capstan_formats::spec::load([("specs.yaml", SPECS)]).expect("the specs of this file are valid"),
     );
-    let mut drawn = 0_u32;
-    let draw = move || {
-        drawn += 1;
-        format!("{drawn:04}").parse().expect("four digits")
+    let mut job_count = 0_u32;
+    let next_job_id = move || {
+        job_count += 1;
+        format!("{job_count:04}").parse().expect("four digits")
     };
-    let mut builder = Builder::new(specs, "of-one", &JsonMap::new(), draw);
+    let mut builder = Builder::new(specs, "of-one", &JsonMap::new(), next_job_id);
     let mut created = Vec::new();
     loop {
         match builder.step(std::mem::take(&mut created)) {

@@ -117,7 +117,7 @@ pub(crate) async fn run(args: &HistoryArgs) -> anyhow::Result<()> {
     let mut dataset = Dataset::new(clock.clone())?;
     let mut grown = Vec::new();
     for &requests in &args.at {
-        let (store, _) = start(scratch.path(), clock.clone()).await?;
+        let (store, _) = start_store(scratch.path(), clock.clone()).await?;
         let begun = Instant::now();
         let before = dataset.count();
         dataset.fill(&store.handle, requests).await?;
@@ -126,18 +126,18 @@ pub(crate) async fn run(args: &HistoryArgs) -> anyhow::Result<()> {
         let resident_filled_mib = resident_mib("self")?;
         store.stop().await;
         drop(store);
-        let started = start_elsewhere(scratch.path()).await?;
-        let (store, _) = start(scratch.path(), clock.clone()).await?;
+        let started = measure_start_in_subprocess(scratch.path()).await?;
+        let (store, _) = start_store(scratch.path(), clock.clone()).await?;
         let api = local_api::new(&store.handle);
         let mut lists = Vec::new();
         for query in QUERIES {
             lists.push(measure(&api, &dataset, query, args.rounds).await.context(query.name)?);
         }
         store.stop().await;
-        let disk_mib = size(scratch.path())? as f64 / MIB;
+        let disk_mib = disk_usage(scratch.path())? as f64 / MIB;
         grown.push(Grown { requests, filled_per_second, resident_filled_mib, disk_mib, started, lists });
     }
-    let (store, _) = start(scratch.path(), clock).await?;
+    let (store, _) = start_store(scratch.path(), clock).await?;
     let trimmed = dataset.trim(&store.handle, (last / 10).max(1)).await?;
     store.stop().await;
     let report = Report { grown, trimmed };
@@ -149,7 +149,7 @@ const MIB: f64 = 1024.0 * 1024.0;
 
 /// Starts the store as soon as its previous incarnation has released the files. Returns the time of the start
 /// without the wait.
-async fn start(directory: &Path, clock: Arc<dyn Clock>) -> anyhow::Result<(Store, Duration)> {
+async fn start_store(directory: &Path, clock: Arc<dyn Clock>) -> anyhow::Result<(Store, Duration)> {
     let first = Instant::now();
     loop {
         let begun = Instant::now();
@@ -160,8 +160,8 @@ async fn start(directory: &Path, clock: Arc<dyn Clock>) -> anyhow::Result<(Store
             Err(error) => error,
         };
         let mut causes = error.chain().filter_map(|cause| cause.downcast_ref::<io::Error>());
-        let is_held = causes.any(|cause| cause.kind() == io::ErrorKind::ResourceBusy);
-        if !is_held || first.elapsed() > TIMEOUT {
+        let is_locked = causes.any(|cause| cause.kind() == io::ErrorKind::ResourceBusy);
+        if !is_locked || first.elapsed() > TIMEOUT {
             return Err(error.context("the store does not start"));
         }
         sleep(POLL_EVERY).await;
@@ -169,7 +169,7 @@ async fn start(directory: &Path, clock: Arc<dyn Clock>) -> anyhow::Result<(Store
 }
 
 /// Starts another process with the data in a directory, because this process has memory in use already.
-async fn start_elsewhere(directory: &Path) -> anyhow::Result<Started> {
+async fn measure_start_in_subprocess(directory: &Path) -> anyhow::Result<Started> {
     let mut command = Command::new(env::current_exe()?);
     command.args(["history", "--started-with"]).arg(directory);
     let output = task::spawn_blocking(move || command.output()).await??;
@@ -178,9 +178,9 @@ async fn start_elsewhere(directory: &Path) -> anyhow::Result<Started> {
     Ok(serde_json::from_slice(&output.stdout)?)
 }
 
-/// The part of [`start_elsewhere`] in the other process. Prints [`Started`] as JSON.
+/// The part of [`measure_start_in_subprocess`] in the other process. Prints [`Started`] as JSON.
 async fn start_and_print(directory: &Path) -> anyhow::Result<()> {
-    let (store, took) = start(directory, Arc::new(SystemClock)).await?;
+    let (store, took) = start_store(directory, Arc::new(SystemClock)).await?;
     let api = local_api::new(&store.handle);
     for path in ["/api/v1/requests?limit=10", "/api/v1/requests?state=FAIL&limit=1000"] {
         local_api::call(&api, Request::get(path).body(Bytes::new())?).await?;
@@ -207,7 +207,7 @@ async fn measure(api: &Api, dataset: &Dataset, query: &Query, rounds: u32) -> an
 }
 
 /// The bytes of all files below a directory. A file with several names counts once.
-fn size(directory: &Path) -> anyhow::Result<u64> {
+fn disk_usage(directory: &Path) -> anyhow::Result<u64> {
     use std::os::unix::fs::MetadataExt;
 
     let mut directories = vec![directory.to_owned()];
@@ -249,9 +249,9 @@ impl Report {
             .flat_map(|grown| [format!("{} p50 ms", grown.requests), format!("{} p99 ms", grown.requests)]);
         let heads: Vec<String> = std::iter::once("list".to_owned()).chain(percentile_heads).collect();
         let mut rows = table(&heads.iter().map(String::as_str).collect::<Vec<_>>());
-        for (place, query) in QUERIES.iter().enumerate() {
+        for (query_index, query) in QUERIES.iter().enumerate() {
             let figures = self.grown.iter().flat_map(|grown| {
-                let listed = &grown.lists[place];
+                let listed = &grown.lists[query_index];
                 [format!("{:.2}", listed.p50_ms), format!("{:.2}", listed.p99_ms)]
             });
             rows.add_row(std::iter::once(query.name.to_owned()).chain(figures).collect::<Vec<_>>());

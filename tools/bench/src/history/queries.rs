@@ -20,11 +20,15 @@ pub(super) struct Query {
 /// The limit that `spinc`, the client of Spin Cycle, sends.
 const LIMIT: usize = 10;
 
-const fn query(name: &'static str, path: fn(&Dataset, u32) -> String) -> Query {
+const fn full_page(name: &'static str, path: fn(&Dataset, u32) -> String) -> Query {
     Query { name, finds: LIMIT..=LIMIT, is_slow: false, path }
 }
 
-const fn few(name: &'static str, finds: RangeInclusive<usize>, path: fn(&Dataset, u32) -> String) -> Query {
+const fn partial_page(
+    name: &'static str,
+    finds: RangeInclusive<usize>,
+    path: fn(&Dataset, u32) -> String,
+) -> Query {
     Query { name, finds, is_slow: false, path }
 }
 
@@ -34,61 +38,72 @@ const fn slow(name: &'static str, finds: RangeInclusive<usize>, path: fn(&Datase
 
 /// In the order of the report.
 pub(super) const QUERIES: &[Query] = &[
-    query("newest", |_, _| list("")),
-    query("state", |_, round| list(["state=FAIL", "state=STOPPED"][round as usize % 2])),
-    few("type", 1..=LIMIT, |dataset, round| list(&format!("type={}", Dataset::kind(any(dataset, round))))),
-    few("user", 1..=LIMIT, |dataset, round| list(&format!("user=USER-{}", any(dataset, round) % 200))),
-    query("arg, 50 have it", |dataset, round| {
-        list(&format!("arg=host={}", dataset.host(any(dataset, round))))
+    full_page("newest", |_, _| list_path("")),
+    full_page("state", |_, round| list_path(["state=FAIL", "state=STOPPED"][round as usize % 2])),
+    partial_page("type", 1..=LIMIT, |dataset, round| {
+        list_path(&format!("type={}", Dataset::kind(random_request(dataset, round))))
     }),
-    few("arg, one has it", 1..=1, |dataset, round| list(&format!("arg=ticket=T-{}", any(dataset, round)))),
-    few("arg, none has it", 0..=0, |_, round| list(&format!("arg=ticket=none-{round}"))),
-    query("until", |dataset, round| list(&until(dataset, round))),
-    query("since", |dataset, round| list(&since_last(dataset, 100 + u64::from(round)))),
-    query("since and until", |dataset, round| list(&window(dataset, round))),
-    query("type and state", |_, round| list(&format!("type=kind-{}&state=FAIL", 1 + round % 2))),
-    few("type, state and user", 0..=LIMIT, |dataset, round| {
-        list(&format!(
+    partial_page("user", 1..=LIMIT, |dataset, round| {
+        list_path(&format!("user=USER-{}", random_request(dataset, round) % 200))
+    }),
+    full_page("arg, 50 have it", |dataset, round| {
+        list_path(&format!("arg=host={}", dataset.host(random_request(dataset, round))))
+    }),
+    partial_page("arg, one has it", 1..=1, |dataset, round| {
+        list_path(&format!("arg=ticket=T-{}", random_request(dataset, round)))
+    }),
+    partial_page("arg, none has it", 0..=0, |_, round| list_path(&format!("arg=ticket=none-{round}"))),
+    full_page("until", |dataset, round| list_path(&until_filter(dataset, round))),
+    full_page("since", |dataset, round| list_path(&since_filter(dataset, 100 + u64::from(round)))),
+    full_page("since and until", |dataset, round| list_path(&since_and_until_filter(dataset, round))),
+    full_page("type and state", |_, round| list_path(&format!("type=kind-{}&state=FAIL", 1 + round % 2))),
+    partial_page("type, state and user", 0..=LIMIT, |dataset, round| {
+        list_path(&format!(
             "type={}&state=FAIL&user={}",
-            Dataset::kind(any(dataset, round)),
-            Dataset::user(any(dataset, round))
+            Dataset::kind(random_request(dataset, round)),
+            Dataset::user(random_request(dataset, round))
         ))
     }),
-    few("user, since and until", 0..=LIMIT, |dataset, round| {
-        list(&format!("user={}&{}", Dataset::user(any(dataset, round)), window(dataset, round)))
+    partial_page("user, since and until", 0..=LIMIT, |dataset, round| {
+        list_path(&format!(
+            "user={}&{}",
+            Dataset::user(random_request(dataset, round)),
+            since_and_until_filter(dataset, round)
+        ))
     }),
-    few("arg and state", 0..=LIMIT, |dataset, round| {
-        list(&format!("arg=host={}&state=FAIL", dataset.host(any(dataset, round))))
+    partial_page("arg and state", 0..=LIMIT, |dataset, round| {
+        list_path(&format!("arg=host={}&state=FAIL", dataset.host(random_request(dataset, round))))
     }),
-    few("two args and type", 0..=LIMIT, |dataset, round| {
-        let number = any(dataset, round);
-        list(&format!("arg=host={}&arg=side=left&type={}", dataset.host(number), Dataset::kind(number)))
+    partial_page("two args and type", 0..=LIMIT, |dataset, round| {
+        let number = random_request(dataset, round);
+        list_path(&format!("arg=host={}&arg=side=left&type={}", dataset.host(number), Dataset::kind(number)))
     }),
-    few("a rare user, since", 0..=1, |dataset, round| {
-        list(&format!("user=seldom&{}", since_last(dataset, 100 + u64::from(round))))
+    partial_page("a rare user, since", 0..=1, |dataset, round| {
+        list_path(&format!("user=seldom&{}", since_filter(dataset, 100 + u64::from(round))))
     }),
-    few("a rare user and a state", 0..=LIMIT, |_, _| list("user=seldom&state=COMPLETE")),
-    query("a page behind a cursor", |dataset, round| {
-        let place = ArchiveCursor::of(dataset.at(any(dataset, round).max(1_000)), RequestId([0; 12]));
-        list(&format!("after={place}"))
+    partial_page("a rare user and a state", 0..=LIMIT, |_, _| list_path("user=seldom&state=COMPLETE")),
+    full_page("a page behind a cursor", |dataset, round| {
+        let cursor =
+            ArchiveCursor::of(dataset.at(random_request(dataset, round).max(1_000)), RequestId([0; 12]));
+        list_path(&format!("after={cursor}"))
     }),
-    few("a cursor, type and state", 0..=LIMIT, |dataset, round| {
-        let place = ArchiveCursor::of(dataset.at(any(dataset, round)), RequestId([0; 12]));
-        list(&format!("after={place}&type=kind-1&state=FAIL"))
+    partial_page("a cursor, type and state", 0..=LIMIT, |dataset, round| {
+        let cursor = ArchiveCursor::of(dataset.at(random_request(dataset, round)), RequestId([0; 12]));
+        list_path(&format!("after={cursor}&type=kind-1&state=FAIL"))
     }),
     slow("offset of nine tenths", LIMIT..=LIMIT, |dataset, _| {
         format!("/api/v1/requests?limit={LIMIT}&offset={}", dataset.count() / 10 * 9)
     }),
     // All requests of the first type have `side=left`. So the two longest lists have no request in common.
-    slow("two halves that never meet", 0..=0, |_, _| list("type=kind-0&arg=side=right")),
+    slow("two halves that never meet", 0..=0, |_, _| list_path("type=kind-0&arg=side=right")),
 ];
 
-fn list(filters: &str) -> String {
+fn list_path(filters: &str) -> String {
     format!("/api/v1/requests?limit={LIMIT}&{filters}")
 }
 
 /// The number of a request that differs in each round.
-fn any(dataset: &Dataset, round: u32) -> u64 {
+fn random_request(dataset: &Dataset, round: u32) -> u64 {
     mixed(u64::from(round) + 1) % dataset.count()
 }
 
@@ -96,17 +111,17 @@ fn time(at: Timestamp) -> String {
     UtcTime::from_unix_nanos(at.0).to_string()
 }
 
-fn until(dataset: &Dataset, round: u32) -> String {
-    format!("until={}", time(dataset.at(any(dataset, round).max(1_000))))
+fn until_filter(dataset: &Dataset, round: u32) -> String {
+    format!("until={}", time(dataset.at(random_request(dataset, round).max(1_000))))
 }
 
 /// Matches requests that had not ended when the last `count` were created.
-fn since_last(dataset: &Dataset, count: u64) -> String {
+fn since_filter(dataset: &Dataset, count: u64) -> String {
     format!("since={}", time(dataset.at(dataset.count() - count)))
 }
 
 /// Matches requests that were live while 500 others were created.
-fn window(dataset: &Dataset, round: u32) -> String {
-    let from = any(dataset, round).min(dataset.count() - 1_000);
+fn since_and_until_filter(dataset: &Dataset, round: u32) -> String {
+    let from = random_request(dataset, round).min(dataset.count() - 1_000);
     format!("since={}&until={}", time(dataset.at(from)), time(dataset.at(from + 500)))
 }

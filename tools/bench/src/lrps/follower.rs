@@ -22,7 +22,7 @@ impl Follower {
     }
 
     /// The next instance that began to run.
-    pub(crate) async fn running(&mut self) -> anyhow::Result<ActualLrp> {
+    pub(crate) async fn next_running(&mut self) -> anyhow::Result<ActualLrp> {
         timeout(TIMEOUT, self.next()).await.context("timed out: no further instance runs")?
     }
 

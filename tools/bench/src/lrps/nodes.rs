@@ -47,7 +47,7 @@ async fn round(args: &LrpsArgs, victim: Victim, measured: &mut Histogram<u64>) -
     let mut follower = Follower::start(&cluster.addresses).await?;
     http.succeed(Method::POST, "/v1/desired_lrps", desired(GUID, wanted, directory)).await?;
     for _ in 0..wanted {
-        follower.running().await?;
+        follower.next_running().await?;
     }
 
     let leader = cluster.wait_until_settled().await?;
@@ -68,7 +68,7 @@ async fn round(args: &LrpsArgs, victim: Victim, measured: &mut Histogram<u64>) -
     let killed = Instant::now();
     kill(Pid::from_raw(process.pid), Signal::SIGKILL)?;
     while !lost.is_empty() {
-        let instance = follower.running().await?;
+        let instance = follower.next_running().await?;
         ensure!(instance.cell_id != cell, "an instance is reported as running on {cell}, which was killed");
         lost.remove(&instance.index);
     }

@@ -53,7 +53,7 @@ pub(crate) async fn measure(args: &LrpsArgs) -> anyhow::Result<(Histogram<u64>, 
 
 async fn wait_until_running(follower: &mut Follower, guid: &str) -> anyhow::Result<ActualLrp> {
     loop {
-        let instance = follower.running().await?;
+        let instance = follower.next_running().await?;
         if instance.process_guid == guid {
             return Ok(instance);
         }

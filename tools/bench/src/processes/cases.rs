@@ -54,7 +54,7 @@ pub(super) enum Case {
 
 /// The optional subjects that are installed.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Peers {
+pub(super) struct Competitors {
     pub(super) temporal: bool,
     pub(super) nomad: bool,
 }
@@ -94,26 +94,26 @@ impl Case {
         }
     }
 
-    pub(super) async fn round(self, args: &ProcessesArgs, peers: Peers) -> anyhow::Result<Round> {
+    pub(super) async fn round(self, args: &ProcessesArgs, competitors: Competitors) -> anyhow::Result<Round> {
         let mut round = Round::new();
         let mut sleep_mib = Vec::new();
         for &format in self.formats() {
             let mut cluster = Cluster::start_with_spec_files(&args.cluster, &specs::files()).await?;
-            let figure = self.of_capstan(&cluster, format, &mut sleep_mib).await?;
+            let figure = self.measure_capstan(&cluster, format, &mut sleep_mib).await?;
             cluster.check()?;
             round.push((if self.formats().len() > 1 { format.name() } else { "Capstan" }, figure));
         }
         if self == Self::Memory {
             round.push(("sleep", median(sleep_mib)));
         }
-        if let Some((subject, script)) = self.in_shell() {
+        if let Some((subject, script)) = self.shell_baseline() {
             round.push((subject, time_shell(&script, &Scratch::below(&args.cluster.data)?)?));
         }
-        round.extend(self.of_peer(args, peers).await?);
+        round.extend(self.measure_competitor(args, competitors).await?);
         Ok(round)
     }
 
-    async fn of_capstan(
+    async fn measure_capstan(
         self,
         cluster: &Cluster,
         format: Format,
@@ -123,7 +123,7 @@ impl Case {
             Client::new(vec![cluster.addresses[0].to_string()])?.put_secret(SECRET, SECRET_VALUE).await?;
         }
         let time = async |body, clients, each| {
-            // The first jobs of a cluster are not measured, as with Temporal and Nomad.
+            // Warms up with one request for each node. Temporal and Nomad get a warm-up too.
             clients::time(&cluster.addresses, format.one(), cluster.addresses.len(), 1).await?;
             clients::time(&cluster.addresses, body, clients, each).await
         };
@@ -151,7 +151,7 @@ impl Case {
     }
 
     /// The subject and the script that run the same processes without an orchestrator.
-    fn in_shell(self) -> Option<(&'static str, String)> {
+    fn shell_baseline(self) -> Option<(&'static str, String)> {
         let xargs =
             |count: usize, command: &str| ("xargs -P8", format!("seq {count} | xargs -P8 -n1 {command}"));
         let bash = format!("bash -euo pipefail -c '{SCRIPT}'");
@@ -167,24 +167,26 @@ impl Case {
         })
     }
 
-    async fn of_peer(
+    async fn measure_competitor(
         self,
         args: &ProcessesArgs,
-        peers: Peers,
+        competitors: Competitors,
     ) -> anyhow::Result<Option<(&'static str, f64)>> {
         let temporal = || Temporal::start(&args.cluster.data, args.temporal_port);
         let nomad = || Nomad::start(&args.cluster.data, args.nomad_port);
         Ok(Some(match self {
-            Self::Sequence if peers.temporal => {
+            Self::Sequence if competitors.temporal => {
                 ("Temporal", temporal().await?.time(SEQUENCE_JOBS, 1, 1).await?)
             }
-            Self::Requests if peers.temporal => {
+            Self::Requests if competitors.temporal => {
                 let seconds = temporal().await?.time(1, CLIENTS, WORKFLOWS_EACH).await?;
                 ("Temporal", per_second(WORKFLOWS_EACH, seconds))
             }
-            Self::Jobs if peers.nomad => ("Nomad", nomad().await?.time_jobs(ALLOCATIONS).await?),
-            Self::Instances if peers.nomad => ("Nomad", nomad().await?.time_instances(ALLOCATIONS).await?),
-            Self::InstanceMemory if peers.nomad => {
+            Self::Jobs if competitors.nomad => ("Nomad", nomad().await?.time_jobs(ALLOCATIONS).await?),
+            Self::Instances if competitors.nomad => {
+                ("Nomad", nomad().await?.time_instances(ALLOCATIONS).await?)
+            }
+            Self::InstanceMemory if competitors.nomad => {
                 let mut nomad = nomad().await?;
                 let agent = [nomad.agent.pid().to_string()];
                 ("Nomad", instances::mib_each(&agent, ALLOCATIONS, nomad.time_instances(ALLOCATIONS)).await?)

@@ -27,7 +27,7 @@ pub(super) async fn time(
     each: usize,
 ) -> anyhow::Result<f64> {
     let mut events = Events::follow(nodes[0]).await?;
-    // An event may arrive before the response with its id. Then `Notify` keeps it.
+    // A request may end before its client has the id. `Notify` stores that wakeup until the client waits.
     let ends = RefCell::new(HashMap::<String, Rc<Notify>>::new());
     let end_of = |id| Rc::clone(ends.borrow_mut().entry(id).or_default());
     let loops = (0..clients).map(|client| {

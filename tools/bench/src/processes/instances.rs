@@ -24,7 +24,7 @@ pub(super) async fn time(cluster: &Cluster, count: usize) -> anyhow::Result<f64>
         .succeed(Method::POST, "/v1/desired_lrps", lrp.to_string().into())
         .await?;
     for _ in 0..count {
-        follower.running().await?;
+        follower.next_running().await?;
     }
     Ok(begun.elapsed().as_secs_f64())
 }

@@ -35,7 +35,7 @@ pub(super) async fn for_each_process(cluster: &Cluster, format: Format) -> anyho
     let slots = thread::available_parallelism()?.get() * SLOTS_PER_CORE;
     let count = nodes.len() * slots;
     let before = Pss::of(&below())?;
-    // Each node gets a request, because `shell-command` jobs run on the owner of theirs.
+    // Each node gets a request, because a `shell-command` job runs on the node that owns its request.
     let mut ids = Vec::new();
     for &node in &cluster.addresses {
         ids.push(clients::create(&mut HttpClient::json(node), format.sleeps(slots)).await?);

@@ -18,7 +18,7 @@ use capstan_testing::Right;
 use clap::ValueEnum;
 use serde::Serialize;
 
-use self::cases::{Case, Peers, Round};
+use self::cases::{Case, Competitors, Round};
 use crate::{
     cluster::ClusterArgs,
     report::{finish, median, table, write_json},
@@ -68,8 +68,8 @@ pub(crate) async fn run(args: &ProcessesArgs) -> anyhow::Result<()> {
         println!("Temporal is not installed: {missing}");
         with_temporal = false;
     }
-    let peers = Peers { temporal: with_temporal, nomad: nomad::is_installed() };
-    if !peers.nomad {
+    let competitors = Competitors { temporal: with_temporal, nomad: nomad::is_installed() };
+    if !competitors.nomad {
         println!("Nomad is not installed: put `nomad` on the PATH, where all users can run it");
     }
     if !Right::SwitchUsers.is_held() {
@@ -80,7 +80,7 @@ pub(crate) async fn run(args: &ProcessesArgs) -> anyhow::Result<()> {
         let mut rounds = Vec::new();
         for round in 1..=args.rounds {
             eprintln!("{}: round {round} of {}", case.title(), args.rounds);
-            rounds.push(case.round(args, peers).await.context(case.title())?);
+            rounds.push(case.round(args, competitors).await.context(case.title())?);
         }
         rows.extend(case.rows(&rounds));
     }
@@ -92,9 +92,9 @@ impl Case {
     /// Makes a row for each subject. There must be at least one round.
     fn rows(self, rounds: &[Round]) -> Vec<Row> {
         let mut rows: Vec<Row> = Vec::new();
-        for (place, &(subject, _)) in rounds[0].iter().enumerate() {
+        for (subject_index, &(subject, _)) in rounds[0].iter().enumerate() {
             let figures: Vec<f64> =
-                rounds.iter().map(|round| round[place]).map(|(_, figure)| figure).collect();
+                rounds.iter().map(|round| round[subject_index]).map(|(_, figure)| figure).collect();
             let median = median(figures.clone());
             // Capstan's own rows come first, so this is empty for them.
             let capstan_rows = rows.get(..self.formats().len()).unwrap_or_default();

@@ -43,7 +43,7 @@ impl Nomad {
     /// Uses three ports from `port`. Returns after a first job, which is not measured.
     pub(super) async fn start(data: &Path, port: u16) -> anyhow::Result<Self> {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-        // The load must not reach another server.
+        // Fails if the port is in use, so that the benchmark never sends its load to another server.
         TcpListener::bind(address).with_context(|| format!("cannot use {address}: pass --nomad-port"))?;
         let scratch = Scratch::below(data)?;
         let dir = scratch.path();
@@ -51,7 +51,7 @@ impl Nomad {
         fs::write(dir.join("ports.json"), ports.to_string())?;
         fs::write(dir.join("nomad.hcl"), include_str!("nomad.hcl"))?;
         let mut command = Command::new("nomad");
-        // After a ctrl-C it must live until its tasks are killed.
+        // Its own process group shields the agent from ctrl-C: it must live until `drop` has killed its tasks.
         command
             .args(["agent", "-config", ".", "-data-dir"])
             .arg(dir.join("data"))

@@ -41,7 +41,7 @@ pub(super) struct Temporal {
 impl Temporal {
     pub(super) async fn start(data: &Path, port: u16) -> anyhow::Result<Self> {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-        // The load must not reach another server.
+        // Fails if the port is in use, so that the benchmark never sends its load to another server.
         TcpListener::bind(address).with_context(|| format!("cannot use {address}: pass --temporal-port"))?;
         let scratch = Scratch::below(data)?;
         let dir = scratch.path();
@@ -66,7 +66,7 @@ impl Temporal {
         let mut command = python(self.scratch.path(), self.address);
         command.args([jobs, clients, each].map(|number| number.to_string()));
         let log = self.scratch.path().join("clients.log");
-        let status = Process::start(&mut command, &log)?.ended(TIMEOUT).await;
+        let status = Process::start(&mut command, &log)?.wait_for_exit(TIMEOUT).await;
         self.server.check()?;
         self.worker.check()?;
         let status = status.context("Temporal's clients")?;

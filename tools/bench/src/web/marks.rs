@@ -16,7 +16,7 @@ use anyhow::Context;
 pub(super) struct Mark(File);
 
 impl Mark {
-    pub(super) fn leave(directory: &Path, index: u32) -> io::Result<Self> {
+    pub(super) fn create_for_start(directory: &Path, index: u32) -> io::Result<Self> {
         File::create(directory.join(format!("{index}-{}", process::id()))).map(Self)
     }
 

@@ -29,7 +29,7 @@ use nix::unistd::geteuid;
 use serde_json::json;
 use tokio::time::sleep;
 
-use self::server::Answer;
+use self::server::InstanceStatus;
 use crate::http_client::HttpClient;
 
 pub(crate) const GUID: &str = "web";
@@ -84,7 +84,7 @@ pub(crate) async fn update(client: &Client, manifest: &LrpManifest) -> anyhow::R
 }
 
 /// As [`update`], for a version that must not fail.
-pub(crate) async fn run(client: &Client, manifest: &LrpManifest) -> anyhow::Result<()> {
+pub(crate) async fn deploy(client: &Client, manifest: &LrpManifest) -> anyhow::Result<()> {
     if let Some(failed) = update(client, manifest).await?.failed {
         bail!("version {} has failed: {}", failed.version, failed.reason);
     }
@@ -92,12 +92,12 @@ pub(crate) async fn run(client: &Client, manifest: &LrpManifest) -> anyhow::Resu
 }
 
 /// Calls every instance, without a proxy. Instances that do not respond are missing.
-pub(crate) async fn answers(client: &Client) -> anyhow::Result<BTreeMap<u32, Answer>> {
+pub(crate) async fn query_instances(client: &Client) -> anyhow::Result<BTreeMap<u32, InstanceStatus>> {
     let mut answers = BTreeMap::new();
     for instance in client.instances_of(GUID).await? {
         let Some(port) = instance.ports.first() else { continue };
         let address = format!("{}:{}", instance.address, port.host_port);
-        if let Ok(answer) = answer(&address).await {
+        if let Ok(answer) = query_instance(&address).await {
             answers.insert(instance.index, answer);
         }
     }
@@ -105,7 +105,7 @@ pub(crate) async fn answers(client: &Client) -> anyhow::Result<BTreeMap<u32, Ans
 }
 
 /// Calls the instance at `host:port`.
-pub(crate) async fn answer(address: &str) -> anyhow::Result<Answer> {
+pub(crate) async fn query_instance(address: &str) -> anyhow::Result<InstanceStatus> {
     let text = HttpClient::new(address.parse()?).succeed(Method::GET, "/", Bytes::new()).await?;
     Ok(serde_json::from_slice(&text)?)
 }

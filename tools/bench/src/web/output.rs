@@ -10,7 +10,7 @@ use tokio::time::sleep;
 
 use super::{
     GUID,
-    server::{self, Answer},
+    server::{self, InstanceStatus},
 };
 
 /// A line that reaches the output later than this counts as lost.
@@ -26,14 +26,17 @@ pub(crate) struct Faults {
 }
 
 /// Compares the output of instances, by index, with the lines that they have written.
-pub(crate) async fn check(client: &Client, instances: &BTreeMap<u32, Answer>) -> anyhow::Result<Faults> {
+pub(crate) async fn count_faults(
+    client: &Client,
+    instances: &BTreeMap<u32, InstanceStatus>,
+) -> anyhow::Result<Faults> {
     let mut all = Faults::default();
     for (index, response) in instances {
         let begun = Instant::now();
-        let mut recorded = read(client, *index).await?;
+        let mut recorded = read_line_numbers(client, *index).await?;
         while recorded.last().is_none_or(|last| *last < response.lines) && begun.elapsed() < RECORDED_WITHIN {
             sleep(POLL_EVERY).await;
-            recorded = read(client, *index).await?;
+            recorded = read_line_numbers(client, *index).await?;
         }
         let faults = Faults::of(&recorded, response.lines);
         all.lost += faults.lost;
@@ -43,7 +46,7 @@ pub(crate) async fn check(client: &Client, instances: &BTreeMap<u32, Answer>) ->
 }
 
 /// The numbers of the lines in the output of an index.
-async fn read(client: &Client, index: u32) -> anyhow::Result<Vec<u64>> {
+async fn read_line_numbers(client: &Client, index: u32) -> anyhow::Result<Vec<u64>> {
     let query = LogQuery { stream: Some(Stream::Out), ..LogQuery::default() };
     let mut output = client.instance_logs(GUID, index, query).await?;
     let mut numbers = Vec::new();
@@ -60,10 +63,10 @@ impl Faults {
     /// Counts the lost and doubled lines from 1 to `written`. The instance may have written more since then.
     fn of(recorded: &[u64], written: u64) -> Self {
         let recorded: Vec<u64> = recorded.iter().copied().filter(|number| *number <= written).collect();
-        let different: BTreeSet<u64> = recorded.iter().copied().collect();
+        let distinct: BTreeSet<u64> = recorded.iter().copied().collect();
         let all = recorded.len() as u64;
-        let different = different.len() as u64;
-        Self { lost: written - different, doubled: all - different }
+        let distinct = distinct.len() as u64;
+        Self { lost: written - distinct, doubled: all - distinct }
     }
 }
 

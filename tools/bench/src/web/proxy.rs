@@ -15,7 +15,9 @@ use http::Method;
 use tokio::time::sleep;
 
 use super::GUID;
-use crate::{guarded::Guarded, http_client::HttpClient, load::Caller, process::Process, scratch::Scratch};
+use crate::{
+    guarded::GuardedCluster, http_client::HttpClient, load::Caller, process::Process, scratch::Scratch,
+};
 
 /// The second one is for users whose `PATH` has no programs for administrators.
 const PROGRAMS: [&str; 2] = ["haproxy", "/usr/sbin/haproxy"];
@@ -44,7 +46,7 @@ pub(crate) struct Proxy {
 }
 
 /// Finds HAProxy.
-pub(crate) fn program() -> anyhow::Result<&'static str> {
+pub(crate) fn find_haproxy() -> anyhow::Result<&'static str> {
     let runs = |program: &&str| {
         let mut version = Command::new(program);
         version.arg("-v").stdout(Stdio::null()).stderr(Stdio::null());
@@ -56,8 +58,12 @@ pub(crate) fn program() -> anyhow::Result<&'static str> {
 
 impl Proxy {
     /// Starts HAProxy for the healthy instances, with its files below `data`.
-    pub(crate) async fn start(cluster: &Guarded, data: &Path, retries: Retries) -> anyhow::Result<Self> {
-        let program = program()?;
+    pub(crate) async fn start(
+        cluster: &GuardedCluster,
+        data: &Path,
+        retries: Retries,
+    ) -> anyhow::Result<Self> {
+        let program = find_haproxy()?;
         let scratch = Scratch::below(data)?;
         let address = cluster.proxy();
         let main = scratch.path().join("haproxy.cfg");
@@ -93,8 +99,8 @@ impl Proxy {
     }
 
     /// Clients that call the instances through HAProxy.
-    pub(crate) fn visitors(&self, count: usize) -> Vec<Visitor> {
-        (0..count).map(|_| Visitor(HttpClient::new(self.address))).collect()
+    pub(crate) fn clients(&self, count: usize) -> Vec<ProxyClient> {
+        (0..count).map(|_| ProxyClient(HttpClient::new(self.address))).collect()
     }
 }
 
@@ -111,9 +117,9 @@ async fn wait_until_ready(haproxy: &mut Process, address: SocketAddr) -> anyhow:
     Ok(())
 }
 
-pub(crate) struct Visitor(HttpClient);
+pub(crate) struct ProxyClient(HttpClient);
 
-impl Caller for Visitor {
+impl Caller for ProxyClient {
     async fn call(&mut self) -> anyhow::Result<()> {
         sleep(PAUSE).await;
         self.0.succeed(Method::GET, "/", Bytes::new()).await.map(drop)

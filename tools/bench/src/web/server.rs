@@ -52,14 +52,14 @@ pub(crate) struct ServerArgs {
 
 /// The response to every call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Answer {
+pub(crate) struct InstanceStatus {
     pub(crate) pid: u32,
     /// The number of lines so far.
     pub(crate) lines: u64,
 }
 
 pub(crate) async fn run(args: &ServerArgs) -> anyhow::Result<()> {
-    let mark = Mark::leave(&args.marks, variable("CF_INSTANCE_INDEX")?)?;
+    let mark = Mark::create_for_start(&args.marks, variable("CF_INSTANCE_INDEX")?)?;
     let port: u16 = variable(&format!("CAPSTAN_PORT_{}", super::PORT))?;
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await?;
     let status = if args.unhealthy { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::OK };
@@ -112,7 +112,7 @@ async fn serve(mut caller: TcpStream, status: StatusCode, lines: Arc<AtomicU64>)
             }
         };
         received.advance(call.bytes);
-        let response = Answer { pid: process::id(), lines: lines.load(Ordering::Relaxed) };
+        let response = InstanceStatus { pid: process::id(), lines: lines.load(Ordering::Relaxed) };
         let body = serde_json::to_string(&response)?;
         let end = if call.is_last { "Connection: close\r\n" } else { "" };
         let text = format!("HTTP/1.1 {status}\r\n{end}Content-Length: {}\r\n\r\n{body}", body.len());
@@ -138,7 +138,7 @@ impl Call {
         let mut call = httparse::Request::new(&mut headers);
         let parsed = call.parse(received).map_err(io::Error::other)?;
         let httparse::Status::Complete(bytes) = parsed else { return Ok(None) };
-        let is_last = call.version != Some(1) || http_client::closes(call.headers);
+        let is_last = call.version != Some(1) || http_client::has_connection_close(call.headers);
         Ok(Some(Self { bytes, is_last }))
     }
 }
@@ -160,7 +160,7 @@ mod tests {
         let mut text = String::new();
         caller.read_to_string(&mut text).await.unwrap();
         served.await.unwrap().unwrap();
-        let body = serde_json::to_string(&Answer { pid: process::id(), lines: 7 }).unwrap();
+        let body = serde_json::to_string(&InstanceStatus { pid: process::id(), lines: 7 }).unwrap();
         let answer =
             |end: &str| format!("HTTP/1.1 200 OK\r\n{end}Content-Length: {}\r\n\r\n{body}", body.len());
         assert_eq!(text, answer("") + &answer("Connection: close\r\n"));

@@ -188,7 +188,7 @@ impl Executor for FakeProcesses {
 
     fn start(&self, spec: StartSpec) -> BoxFuture<'static, Result<StartOutcome, StartRefused>> {
         self.starts.jobs.fetch_add(1, Ordering::Relaxed);
-        // A killed worker reads no ends.
+        // Sending fails if the worker was killed, because nobody receives then.
         let _ = self.ends.send(ExecEvent::Ended { key: spec.key, outcome: success() });
         ready(Ok(StartOutcome::Now)).boxed()
     }

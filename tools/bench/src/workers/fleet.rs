@@ -46,7 +46,7 @@ use tokio::{
 
 use super::{
     fakes::{FakeProcesses, Starts},
-    outage::{DialerOn, Network},
+    outage::{FaultyDialer, Network},
 };
 
 /// The machines that join at the same time.
@@ -113,7 +113,7 @@ impl Fleet {
         let jobs = JobTypes::built_in();
         let job_types = jobs.names().map(Arc::from).collect();
         let (link, connection) = WorkerLink::new(WorkerParts {
-            dialer: Arc::new(DialerOn(self.network.clone(), dialer)),
+            dialer: Arc::new(FaultyDialer(self.network.clone(), dialer)),
             incarnation: Incarnation { node: joined.node, boot: 1, nonce: rand::random() },
             disk: DiskId(rand::random()),
             facts: NodeFacts { peer_address: "".into(), http_address: "".into(), slots: SLOTS, job_types },

@@ -75,7 +75,7 @@ async fn measure(args: &WorkersArgs, workers: usize, figures: &mut Figures) -> a
     let mut scenario = Scenario::start(args, workers).await?;
     figures.add("all join, s", scenario.join().await?);
     figures.add("all instances run, s", scenario.run_instances().await?);
-    let (cores, memory_mib) = scenario.idle().await?;
+    let (cores, memory_mib) = scenario.measure_idle().await?;
     figures.add("idle: cores of all servers", cores);
     figures.add("idle: their CPU time for each worker, us/s", cores * 1e6 / workers as f64);
     figures.add("memory of the largest server, MiB", memory_mib);
@@ -84,7 +84,7 @@ async fn measure(args: &WorkersArgs, workers: usize, figures: &mut Figures) -> a
     figures.add("cluster doctor, s", scenario.call_doctor().await?);
     let by_leader = scenario.kill_leader().await?;
     figures.add("instances moved by a killed leader", by_leader as f64);
-    let by_outage = scenario.cut_workers_off().await?;
+    let by_outage = scenario.partition_workers().await?;
     figures.add("instances moved by the outage", by_outage as f64);
     figures.add("worker killed until replaced, s", scenario.kill_worker().await?);
     Ok(by_leader + by_outage)
@@ -94,9 +94,9 @@ async fn measure(args: &WorkersArgs, workers: usize, figures: &mut Figures) -> a
 fn print(all: &[Figures]) {
     let mut rows = table(&[]);
     if let Some(Figures(first)) = all.first() {
-        for (place, (what, _)) in first.iter().enumerate() {
+        for (row, (what, _)) in first.iter().enumerate() {
             let figures = all.iter().map(|Figures(figures)| {
-                let (_, figure) = figures[place];
+                let (_, figure) = figures[row];
                 let rounded = (figure * 100.0).round() / 100.0;
                 rounded.to_string()
             });

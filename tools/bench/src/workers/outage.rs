@@ -19,7 +19,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 #[derive(Debug, Clone, Default)]
 pub(super) struct Network(Arc<AtomicU64>);
 
-pub(super) struct DialerOn(pub(super) Network, pub(super) TlsDialer);
+pub(super) struct FaultyDialer(pub(super) Network, pub(super) TlsDialer);
 
 /// Works until the next failure of its network.
 struct Connection {
@@ -39,7 +39,7 @@ impl Network {
     }
 }
 
-impl Dialer for DialerOn {
+impl Dialer for FaultyDialer {
     fn dial(&self, address: &str) -> BoxFuture<'static, io::Result<(Box<dyn Stream>, KeyHash)>> {
         let Self(network, dialer) = self;
         let network = network.clone();

@@ -63,7 +63,7 @@ impl<'a> Scenario<'a> {
             let invitation = InvitationCreate { uses, labels, worker: true, ..InvitationCreate::default() };
             self.fleet.grow(&self.client.invite(&invitation).await?.token.parse()?, count).await?;
         }
-        until("all workers are cells", async || self.fleet.is_up()).await?;
+        poll_until("all workers are cells", async || self.fleet.is_up()).await?;
         Ok(begun.elapsed().as_secs_f64())
     }
 
@@ -74,13 +74,13 @@ impl<'a> Scenario<'a> {
             async |first| self.desire(&format!("lrp-{first}"), INSTANCES_PER_LRP.min(total - first)).await;
         let desired = stream::iter((0..total).step_by(INSTANCES_PER_LRP)).map(&desire);
         desired.buffer_unordered(DESIRING_MAX).try_collect::<()>().await?;
-        until("all instances have started", async || Ok(self.starts() >= total)).await?;
-        self.until_all_run().await?;
+        poll_until("all instances have started", async || Ok(self.instance_starts() >= total)).await?;
+        self.wait_until_all_run().await?;
         Ok(begun.elapsed().as_secs_f64())
     }
 
     /// The cores that all servers use together, and the memory of the largest one.
-    pub(super) async fn idle(&self) -> anyhow::Result<(f64, f64)> {
+    pub(super) async fn measure_idle(&self) -> anyhow::Result<(f64, f64)> {
         let before = Counters::sum(&self.cluster.addresses).await;
         let begun = Instant::now();
         sleep(IDLE_FOR).await;
@@ -96,7 +96,7 @@ impl<'a> Scenario<'a> {
             let guid = format!("single-{number}");
             let begun = Instant::now();
             self.desire(&guid, 1).await?;
-            while follower.running().await?.process_guid != guid {}
+            while follower.next_running().await?.process_guid != guid {}
             times.push(begun.elapsed());
         }
         times.sort();
@@ -110,7 +110,7 @@ impl<'a> Scenario<'a> {
         let file = RunFile { spec: "check.yaml".to_owned(), files, args: serde_json::Map::new() };
         let begun = Instant::now();
         let mut request = self.client.run_file(&file).await?;
-        until("the request has ended", async || {
+        poll_until("the request has ended", async || {
             request = self.client.request_detail(&request.id, ReadOptions::default()).await?;
             Ok(request.finished_at.is_some())
         })
@@ -138,15 +138,15 @@ impl<'a> Scenario<'a> {
     /// Kills the leader, which then restarts. Returns the number of instances that moved.
     pub(super) async fn kill_leader(&mut self) -> anyhow::Result<usize> {
         let leader = self.cluster.wait_until_settled().await?;
-        let before = self.starts();
+        let before = self.instance_starts();
         let process = self.cluster.processes()?.into_iter().find(|node| node.id == leader);
         kill(Pid::from_raw(process.context("the leader has no process")?.pid), Signal::SIGKILL)?;
         self.moved_since(before).await
     }
 
     /// Partitions all workers from the servers for `--outage` seconds. Returns the number of instances that moved.
-    pub(super) async fn cut_workers_off(&mut self) -> anyhow::Result<usize> {
-        let before = self.starts();
+    pub(super) async fn partition_workers(&mut self) -> anyhow::Result<usize> {
+        let before = self.instance_starts();
         self.fleet.network.toggle();
         sleep(Duration::from_secs(self.args.outage)).await;
         self.fleet.network.toggle();
@@ -159,7 +159,7 @@ impl<'a> Scenario<'a> {
         let instances = self.fleet.kill_one()?;
         ensure!(instances > 0, "the killed worker had no instances");
         for _ in 0..instances {
-            follower.running().await?;
+            follower.next_running().await?;
         }
         Ok(begun.elapsed().as_secs_f64())
     }
@@ -168,14 +168,16 @@ impl<'a> Scenario<'a> {
     async fn moved_since(&mut self, starts_before: usize) -> anyhow::Result<usize> {
         sleep(Timing::default().workers().lost_after).await;
         self.cluster.wait_until_settled().await?;
-        until("all workers are connected", async || self.fleet.is_up()).await?;
-        self.until_all_run().await?;
-        Ok(self.starts() - starts_before)
+        poll_until("all workers are connected", async || self.fleet.is_up()).await?;
+        self.wait_until_all_run().await?;
+        Ok(self.instance_starts() - starts_before)
     }
 
-    async fn until_all_run(&self) -> anyhow::Result<()> {
-        until("all instances run", async || {
-            Ok(self.client.lrp_summaries(false).await?.iter().all(|lrp| lrp.running == lrp.wanted))
+    async fn wait_until_all_run(&self) -> anyhow::Result<()> {
+        poll_until("all instances run", async || {
+            let only_problems = false;
+            let summaries = self.client.lrp_summaries(only_problems).await?;
+            Ok(summaries.iter().all(|lrp| lrp.running == lrp.wanted))
         })
         .await
     }
@@ -190,12 +192,12 @@ impl<'a> Scenario<'a> {
         Ok(())
     }
 
-    fn starts(&self) -> usize {
+    fn instance_starts(&self) -> usize {
         self.fleet.starts.instances.load(Ordering::Relaxed)
     }
 }
 
-async fn until(what: &str, mut holds: impl AsyncFnMut() -> anyhow::Result<bool>) -> anyhow::Result<()> {
+async fn poll_until(what: &str, mut holds: impl AsyncFnMut() -> anyhow::Result<bool>) -> anyhow::Result<()> {
     let begun = Instant::now();
     while !holds().await? {
         ensure!(begun.elapsed() < TIMEOUT, "timed out waiting until {what}");
