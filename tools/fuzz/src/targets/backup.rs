@@ -66,7 +66,7 @@ fn seeds() -> Vec<Seed> {
     let line = file.split(|byte| *byte == b'\n').nth(1).expect("a file has two lines");
     let summary = BackupReader::new(&file[..]).and_then(BackupReader::finish).expect("a new file is intact");
     let last = Bytes::from(postcard::to_extend(&summary, vec![2_u8]).expect("summaries are serialisable"));
-    let stream: Vec<u8> = rows.iter().flat_map(encoded).collect();
+    let stream: Vec<u8> = rows.iter().flat_map(encode_row).collect();
     let plain = |name, parts: &[&[u8]]| {
         let parts = parts.iter().map(|part| Bytes::from([&[1_u8][..], *part].concat()));
         let frames = parts.chain([last.clone()]).collect();
@@ -79,7 +79,7 @@ fn seeds() -> Vec<Seed> {
 }
 
 /// A row, as it stands in a frame.
-fn encoded((key, value): &Row) -> Vec<u8> {
+fn encode_row((key, value): &Row) -> Vec<u8> {
     let length = |part: &Bytes| u32::try_from(part.len()).expect("small rows").to_le_bytes();
     [&length(key)[..], &length(value)[..], &key[..], &value[..]].concat()
 }

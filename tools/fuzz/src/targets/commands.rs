@@ -7,7 +7,7 @@ use capstan_model::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::world::{World, call, commands};
+use super::world::{World, commands, sample_idempotency};
 use crate::{Seed, Target, Verdict};
 
 pub(crate) const TARGET: Target = Target { name: "commands", run, seeds };
@@ -33,19 +33,19 @@ enum Step {
 fn run(input: &[u8]) -> Verdict {
     let mut world = World::small();
     let mut rest = input;
-    let mut done = 0;
-    while done < STEPS_MAX
-        && let Ok((step, behind)) = postcard::take_from_bytes::<Step>(rest)
+    let mut step_count = 0;
+    while step_count < STEPS_MAX
+        && let Ok((step, remaining)) = postcard::take_from_bytes::<Step>(rest)
     {
-        rest = behind;
-        done += 1;
-        take(&mut world, step);
+        rest = remaining;
+        step_count += 1;
+        apply_step(&mut world, step);
     }
     world.check();
-    Verdict::of(done > 0)
+    Verdict::of(step_count > 0)
 }
 
-fn take(world: &mut World, step: Step) {
+fn apply_step(world: &mut World, step: Step) {
     match step {
         Step::Commands { after_ms, settled_below, commands } => {
             let time = Timestamp(world.state.log_time().0.saturating_add(u64::from(after_ms) * 1_000_000));
@@ -71,7 +71,8 @@ fn seeds() -> Vec<Seed> {
     for (_, command) in &one_each {
         all.extend(encoded(&step(vec![(1, None, command.clone())])));
     }
-    let together = one_each.iter().map(|(_, command)| (2, Some(call()), command.clone())).collect();
+    let together =
+        one_each.iter().map(|(_, command)| (2, Some(sample_idempotency()), command.clone())).collect();
     let together = Seed::new("together", encoded(&step(together)));
     let singly = one_each
         .iter()

@@ -8,11 +8,11 @@ pub(crate) const TARGET: Target = Target { name: "event_stream", run, seeds };
 
 /// The first byte is the size of each read.
 fn run(input: &[u8]) -> Verdict {
-    let Some((portion, rest)) = input.split_first() else { return Verdict::Refused };
+    let Some((read_size, rest)) = input.split_first() else { return Verdict::Refused };
     let whole = read_stream(rest, rest.len());
     assert_eq!(
         whole,
-        read_stream(rest, usize::from(*portion) + 1),
+        read_stream(rest, usize::from(*read_size) + 1),
         "the size of the reads changes the events"
     );
     for notice in &whole.notices {

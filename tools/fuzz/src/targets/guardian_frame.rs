@@ -32,18 +32,21 @@ pub(crate) const TARGET: Target = Target { name: "guardian_frame", run, seeds };
 /// The first byte selects the format of the rest and the size of the reads.
 fn run(input: &[u8]) -> Verdict {
     let Some((mode, rest)) = input.split_first() else { return Verdict::Refused };
-    let portion = usize::from(mode >> 2) + 1;
+    let read_size = usize::from(mode >> 2) + 1;
     match mode & 3 {
-        0 => stream::<ToGuardian>(rest, portion),
-        1 => stream::<ToNode>(rest, portion),
-        2 => stream::<ToNode>(&framed(rest), portion),
+        0 => check_stream::<ToGuardian>(rest, read_size),
+        1 => check_stream::<ToNode>(rest, read_size),
+        2 => check_stream::<ToNode>(&framed(rest), read_size),
         _ => Verdict::of(read_failure(rest).is_some()),
     }
 }
 
-fn stream<M: Serialize + DeserializeOwned + Debug + PartialEq>(bytes: &[u8], portion: usize) -> Verdict {
+fn check_stream<M: Serialize + DeserializeOwned + Debug + PartialEq>(
+    bytes: &[u8],
+    read_size: usize,
+) -> Verdict {
     let whole = read::<M>(bytes, bytes.len());
-    assert_eq!(whole, read::<M>(bytes, portion), "the size of the reads changes the messages or the error");
+    assert_eq!(whole, read::<M>(bytes, read_size), "the size of the reads changes the messages or the error");
     let (messages, _) = whole;
     for message in &messages {
         let mut wire = Vec::new();
@@ -54,12 +57,12 @@ fn stream<M: Serialize + DeserializeOwned + Debug + PartialEq>(bytes: &[u8], por
     Verdict::of(!messages.is_empty())
 }
 
-/// Reads all messages of a stream, `portion` bytes at a time, up to the first error.
-fn read<M: DeserializeOwned>(stream: &[u8], portion: usize) -> (Vec<M>, Option<FrameError>) {
+/// Reads all messages of a stream, `read_size` bytes at a time, up to the first error.
+fn read<M: DeserializeOwned>(stream: &[u8], read_size: usize) -> (Vec<M>, Option<FrameError>) {
     let mut inbox = Inbox::default();
     let mut messages = Vec::new();
-    for portion in stream.chunks(portion.max(1)) {
-        inbox.extend(portion);
+    for chunk in stream.chunks(read_size.max(1)) {
+        inbox.extend(chunk);
         loop {
             match inbox.take() {
                 Ok(Some(message)) => messages.push(message),
@@ -160,8 +163,8 @@ fn seeds() -> Vec<Seed> {
     let payload = postcard::to_stdvec(&to_node[1]).expect("messages are serialisable");
     let failure = postcard::to_stdvec(&failure).expect("failures are serialisable");
     vec![
-        Seed::new("to-guardian", wire(4, &to_guardian)),
-        Seed::new("to-node", wire(5, &to_node)),
+        Seed::new("to-guardian", encode_input(4, &to_guardian)),
+        Seed::new("to-node", encode_input(5, &to_node)),
         Seed::new("payload", [&[2][..], &payload].concat()),
         Seed::new("start-failure", [&[3][..], &failure].concat()),
     ]
@@ -191,7 +194,7 @@ fn destination() -> Destination {
 }
 
 /// An input with a stream of messages.
-fn wire<M: Serialize>(mode: u8, messages: &[M]) -> Vec<u8> {
+fn encode_input<M: Serialize>(mode: u8, messages: &[M]) -> Vec<u8> {
     let mut wire = vec![mode];
     for message in messages {
         frame::encode(message, &mut wire).expect("small messages");

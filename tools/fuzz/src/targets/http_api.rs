@@ -23,22 +23,22 @@ const NEWEST: &str = "{id}";
 fn run(input: &[u8]) -> Verdict {
     runtime::block_on(async {
         let node = Node::start().await;
-        let mut newest = None;
+        let mut newest_id = None;
         let mut understood = false;
         for call in input.split(|byte| *byte == END).take(CALLS_MAX) {
-            let Some(call) = parse(call, newest.as_deref()) else { continue };
+            let Some(call) = parse(call, newest_id.as_deref()) else { continue };
             let method_and_uri = format!("{} {}", call.method(), call.uri());
-            let response = whole(node.api.open(call).await).await;
+            let response = collect_body(node.api.open(call).await).await;
             check(&method_and_uri, &response);
             understood |= response.status().is_success();
-            newest = created(&response).or(newest);
+            newest_id = created_request_id(&response).or(newest_id);
         }
         Verdict::of(understood)
     })
 }
 
 /// Returns `None` if the call could not arrive over HTTP.
-fn parse(call: &[u8], newest: Option<&str>) -> Option<Request<Bytes>> {
+fn parse(call: &[u8], newest_id: Option<&str>) -> Option<Request<Bytes>> {
     let (head, body) = match call.windows(2).position(|pair| pair == b"\n\n") {
         Some(at) => (&call[..at], &call[at + 2..]),
         None => (call, &b""[..]),
@@ -46,7 +46,7 @@ fn parse(call: &[u8], newest: Option<&str>) -> Option<Request<Bytes>> {
     let mut lines = head.split(|byte| *byte == b'\n');
     let first = std::str::from_utf8(lines.next()?).ok()?;
     let (method, path) = first.split_once(' ')?;
-    let path = newest.map_or_else(|| path.to_owned(), |newest| path.replace(NEWEST, newest));
+    let path = newest_id.map_or_else(|| path.to_owned(), |newest_id| path.replace(NEWEST, newest_id));
     let uri = path.parse::<Uri>().ok().filter(|uri| uri.path().starts_with('/'))?;
     let mut request = Request::builder().method(method).uri(uri);
     for line in lines {
@@ -57,7 +57,7 @@ fn parse(call: &[u8], newest: Option<&str>) -> Option<Request<Bytes>> {
 }
 
 /// Reads the body, except that of a stream, which has no end.
-async fn whole(response: Response<ResponseBody>) -> Response<Bytes> {
+async fn collect_body(response: Response<ResponseBody>) -> Response<Bytes> {
     let (parts, mut body) = response.into_parts();
     let piece = if body.is_whole() { body.next().await } else { None };
     let bytes = piece.transpose().expect("a whole body has no errors").unwrap_or_default();
@@ -78,7 +78,7 @@ fn check(call: &str, response: &Response<Bytes>) {
 }
 
 /// The id of the request that the call has created.
-fn created(response: &Response<Bytes>) -> Option<String> {
+fn created_request_id(response: &Response<Bytes>) -> Option<String> {
     let location = response.headers().get(http::header::LOCATION)?.to_str().ok()?;
     location.rsplit('/').next().map(str::to_owned)
 }

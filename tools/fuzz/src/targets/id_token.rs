@@ -21,11 +21,16 @@ fn run(input: &[u8]) -> Verdict {
 
 fn verify(input: &[u8]) -> Option<()> {
     let mut lines = input.split(|byte| *byte == b'\n');
-    let text = provider::sign(0, lines.next()?, lines.next()?);
-    let keys = [serde_json::from_slice(lines.next()?).ok()?, provider::public_key(0)];
+    let signing_key = 0;
+    let other_key = 1;
+    let text = provider::sign(signing_key, lines.next()?, lines.next()?);
+    let keys = [serde_json::from_slice(lines.next()?).ok()?, provider::public_key(signing_key)];
     let token = IdToken::parse(&text).ok()?;
     assert!(!token.describe().contains('\n'), "claims stay on one line");
-    assert!(token.verify(&[provider::public_key(1)], None, Timestamp::ZERO).is_err(), "another key fails");
+    assert!(
+        token.verify(&[provider::public_key(other_key)], None, Timestamp::ZERO).is_err(),
+        "another key fails"
+    );
     token.verify(&keys, None, Timestamp::ZERO).ok()?;
     let issuers = [Issuer { name: "n".into(), url: "i".into(), audience: "a".into(), ..Issuer::default() }];
     let caller = token.caller(token.issuer(&issuers).ok()?).ok()?;

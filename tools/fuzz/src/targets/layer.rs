@@ -62,7 +62,8 @@ fn unpack_below(top: &Path, blob: &[u8]) -> io::Result<Verdict> {
     let _ = Unpacker::new(Path::new("/artifacts"))?.unpack(&mut GzEncoder::new(blob, Compression::none()));
     assert_eq!(outside(), before, "the artifacts have changed something outside their directory");
     let owners = Owners { work: [0; 2], containers: Some([1; 2]), is_root: true };
-    let _ = transfer::unpack(&mut &*blob, &fs::File::open("/volume")?, owners, false);
+    let is_for_host = false;
+    let _ = transfer::unpack(&mut &*blob, &fs::File::open("/volume")?, owners, is_for_host);
     assert_eq!(outside(), before, "the import has changed something outside its volume");
     Ok(Verdict::of(fs::read_dir("/layer")?.next().is_some()))
 }
@@ -115,7 +116,7 @@ fn archive(lines: &[u8]) -> Vec<u8> {
     archive
 }
 
-/// Corrects the checksum of each header, because no mutation gets past one.
+/// Corrects the checksum of each header. Otherwise the unpacker would reject every mutated header.
 fn with_checksums(mut archive: Vec<u8>) -> Vec<u8> {
     for header in archive.chunks_exact_mut(BLOCK_BYTES).filter(|block| block[MAGIC_AT..].starts_with(MAGIC)) {
         // The checksum is the sum of all bytes, with spaces in its own field.

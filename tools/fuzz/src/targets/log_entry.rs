@@ -11,7 +11,7 @@ use capstan_model::{
 };
 use capstan_raft_store::fuzzing;
 
-use super::world::{World, author, call, commands, raise};
+use super::world::{World, author, commands, raise, sample_idempotency};
 use crate::{Seed, Target, Verdict};
 
 pub(crate) const TARGET: Target = Target { name: "log_entry", run, seeds };
@@ -22,12 +22,12 @@ fn run(input: &[u8]) -> Verdict {
     Verdict::of(match mode & 3 {
         0 => fuzzing::log_values(&Bytes::copy_from_slice(rest)),
         1 => fuzzing::log_values(&fuzzing::sealed(rest)),
-        _ => entry(rest),
+        _ => check_entry(rest),
     })
 }
 
 /// Reads an entry of the model and applies it.
-fn entry(bytes: &[u8]) -> bool {
+fn check_entry(bytes: &[u8]) -> bool {
     let Ok(entry) = postcard::from_bytes::<Entry>(bytes) else { return false };
     let written = postcard::to_stdvec(&entry).expect("entries are serialisable");
     assert_eq!(
@@ -59,8 +59,9 @@ fn seeds() -> Vec<Seed> {
     };
     let singly: Vec<_> = commands().into_iter().map(|(_, command)| sealed(None, command)).collect();
     let (_, put) = commands().swap_remove(3);
-    let called = sealed(Some(call()), put.clone());
-    let opened = DecodedCommand { author: Some(author()), idempotency: Some(call()), command: put };
+    let called = sealed(Some(sample_idempotency()), put.clone());
+    let opened =
+        DecodedCommand { author: Some(author()), idempotency: Some(sample_idempotency()), command: put };
     let authored = EncodedCommand::seal(called.id, opened).expect("a small command");
     let undecodable = EncodedCommand { bytes: "no command".into(), ..called.clone() };
     let incarnation = called.id.incarnation;

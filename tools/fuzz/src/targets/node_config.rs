@@ -12,7 +12,8 @@ fn run(input: &[u8]) -> Verdict {
     let Ok(text) = std::str::from_utf8(input) else { return Verdict::Refused };
     let read = || {
         let settings = Settings::parse(text, Path::new("node.toml")).map_err(|error| error.to_string())?;
-        Config::check(settings, true).map_err(|error| error.to_string())
+        let insecure = true;
+        Config::check(settings, insecure).map_err(|error| error.to_string())
     };
     let config = read();
     assert_eq!(config, read(), "the same file has two meanings");

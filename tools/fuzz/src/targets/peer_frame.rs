@@ -36,13 +36,13 @@ fn run(input: &[u8]) -> Verdict {
             std::slice::from_ref(message),
             "a message changes when it is written and read again"
         );
-        open(message);
+        decode_application_message(message);
     }
     Verdict::of(!decoded.is_empty())
 }
 
 /// Decodes application messages, which the store passes on without reading them.
-fn open(PeerMessage::V1(message): &PeerMessage) {
+fn decode_application_message(PeerMessage::V1(message): &PeerMessage) {
     match message {
         Message::Call { request: PeerRequest::Application(call), .. } => {
             drop((LIVE_STATUS.read_request(call), READ_OUTPUT.read_request(call)));

@@ -32,12 +32,12 @@ pub(crate) const TARGET: Target = Target { name: "peer_hello", run, seeds };
 /// The key of the other end of an encrypted connection.
 const KEY: KeyHash = KeyHash([5; 32]);
 /// The id of a machine that joins.
-const NEW: NodeId = NodeId(8);
+const JOINING_NODE: NodeId = NodeId(8);
 
 /// Node 1. It admits nodes up to 7, and has made one invitation.
-struct First;
+struct FirstNode;
 
-impl PeerService for First {
+impl PeerService for FirstNode {
     fn identity(&self) -> PeerIdentity {
         PeerIdentity {
             cluster: Some(ClusterId(3)),
@@ -72,8 +72,12 @@ impl PeerService for First {
 
     fn join(&self, request: JoinRequest) -> BoxFuture<'static, Result<JoinResult, JoinRefusal>> {
         assert_eq!((request.hash == messages::join_token().hash(), request.key), (true, KEY));
-        let joined =
-            JoinResult { cluster: ClusterId(3), node: NEW, peers: messages::members(), learner: false };
+        let joined = JoinResult {
+            cluster: ClusterId(3),
+            node: JOINING_NODE,
+            peers: messages::members(),
+            learner: false,
+        };
         Box::pin(future::ready(Ok(joined)))
     }
 
@@ -90,14 +94,14 @@ fn run(input: &[u8]) -> Verdict {
     let is_payload = mode & 2 != 0;
     let is_encrypted = mode & 4 != 0;
     let stream = if is_payload { messages::framed(rest) } else { rest.to_vec() };
-    let secured = is_encrypted.then_some(TlsFacts { peer: KEY, exported: [9; 32] });
-    Verdict::of(runtime::block_on(shake_hands(has_dialled, secured.as_ref(), &stream)))
+    let tls = is_encrypted.then_some(TlsFacts { peer: KEY, exported: [9; 32] });
+    Verdict::of(runtime::block_on(run_handshake(has_dialled, tls.as_ref(), &stream)))
 }
 
 /// Runs the handshake with a peer that sends `stream`. Returns whether the peer was admitted.
-async fn shake_hands(dialled: bool, secured: Option<&TlsFacts>, stream: &[u8]) -> bool {
+async fn run_handshake(dialled: bool, tls: Option<&TlsFacts>, stream: &[u8]) -> bool {
     let this = ThisNode {
-        service: Arc::new(First),
+        service: Arc::new(FirstNode),
         newest: versions::NEWEST,
         address: "10.0.0.1:8741".into(),
         secret: None,
@@ -107,15 +111,15 @@ async fn shake_hands(dialled: bool, secured: Option<&TlsFacts>, stream: &[u8]) -
     let mut socket = join(stream, &mut sent);
     let admitted = if dialled {
         let peer = Some(messages::INCARNATION.node);
-        this.greet(&mut socket, &mut frames, secured, peer, Channel::Raft).await
+        this.greet(&mut socket, &mut frames, tls, peer, Channel::Raft).await
     } else {
-        this.welcome(&mut socket, &mut frames, secured).await.map(|caller| match caller {
+        this.welcome(&mut socket, &mut frames, tls).await.map(|caller| match caller {
             Caller::Node(_, peer) => {
                 let node = peer.identity.node;
                 assert!(node != NodeId(1) && node.0 <= 7, "an unknown node was admitted");
-                assert_eq!(peer.key.is_some(), secured.is_some());
+                assert_eq!(peer.key.is_some(), tls.is_some());
             }
-            Caller::NewMember(node) => assert!(node == NEW && secured.is_some()),
+            Caller::NewMember(node) => assert!(node == JOINING_NODE && tls.is_some()),
         })
     };
     let mut responses = Frames::default();
@@ -124,7 +128,7 @@ async fn shake_hands(dialled: bool, secured: Option<&TlsFacts>, stream: &[u8]) -
         Ok(()) => {
             let first = responses.receive(&mut sent).await.expect("an admitted node has received a response");
             let PeerMessage::V1(first) = first;
-            match secured {
+            match tls {
                 None => assert!(matches!(first, Message::Hello(_))),
                 Some(_) => assert!(matches!(first, Message::Hello2(_) | Message::JoinProof { .. })),
             }

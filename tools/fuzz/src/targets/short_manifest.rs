@@ -21,14 +21,14 @@ fn run(input: &[u8]) -> Verdict {
     let lrp: Expand<Extended<LrpManifest>> = |short, manifest| short.expand_lrp(&mut manifest.lrp);
     let yaml = str::from_utf8(input).ok().and_then(|text| versioned_lrp_of_text(text).ok());
     let understood = [
-        check(yaml, lrp),
-        check(read(input, lrp), lrp),
-        check(read(input, ShortForms::expand_task), ShortForms::expand_task),
+        check_idempotent(yaml, lrp),
+        check_idempotent(read_and_expand(input, lrp), lrp),
+        check_idempotent(read_and_expand(input, ShortForms::expand_task), ShortForms::expand_task),
     ];
     Verdict::of(understood.contains(&true))
 }
 
-fn read<T: DeserializeOwned>(json: &[u8], expand: Expand<T>) -> Option<T> {
+fn read_and_expand<T: DeserializeOwned>(json: &[u8], expand: Expand<T>) -> Option<T> {
     let short = serde_json::from_slice(json).ok()?;
     let mut long = serde_json::from_slice(&without_env_map(json)).ok()?;
     expand(short, &mut long).ok()?;
@@ -37,11 +37,11 @@ fn read<T: DeserializeOwned>(json: &[u8], expand: Expand<T>) -> Option<T> {
 
 /// Checks that a second expansion changes nothing: the commands send the long form, and the API expands it again.
 /// Returns whether there is a manifest.
-fn check<T: Serialize + DeserializeOwned>(manifest: Option<T>, expand: Expand<T>) -> bool {
+fn check_idempotent<T: Serialize + DeserializeOwned>(manifest: Option<T>, expand: Expand<T>) -> bool {
     let json = |manifest: T| serde_json::to_string(&manifest).expect("manifests are serialisable");
     let Some(long) = manifest.map(json) else { return false };
     assert_eq!(
-        read(long.as_bytes(), expand).map(json),
+        read_and_expand(long.as_bytes(), expand).map(json),
         Some(long),
         "a second expansion changes the manifest"
     );

@@ -24,16 +24,16 @@ struct Stream {
 fn run(input: &[u8]) -> Verdict {
     let Some((mode, rest)) = input.split_first() else { return Verdict::Refused };
     Verdict::of(match mode & 3 {
-        0 => manifest(&Bytes::copy_from_slice(rest)),
-        1 => manifest(&fuzzing::sealed(rest)),
+        0 => check_manifest(&Bytes::copy_from_slice(rest)),
+        1 => check_manifest(&fuzzing::sealed(rest)),
         _ => match postcard::from_bytes(rest) {
-            Ok(stream) => receive(&stream),
+            Ok(stream) => check_stream(&stream),
             Err(_) => return Verdict::Refused,
         },
     })
 }
 
-fn manifest(bytes: &Bytes) -> bool {
+fn check_manifest(bytes: &Bytes) -> bool {
     let understood = fuzzing::manifest(bytes);
     let disk = VolatileDisk::default();
     let received = runtime::block_on(fuzzing::receive_snapshot(Arc::new(disk.clone()), bytes, []));
@@ -43,7 +43,7 @@ fn manifest(bytes: &Bytes) -> bool {
 }
 
 /// Receives a stream. It must succeed if all files arrive in order and have different, plain names.
-fn receive(stream: &Stream) -> bool {
+fn check_stream(stream: &Stream) -> bool {
     let mut files = stream.files.clone();
     files.sort_by(|a, b| a.0.cmp(&b.0));
     let manifest = fuzzing::manifest_of(&files);

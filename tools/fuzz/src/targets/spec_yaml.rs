@@ -44,16 +44,16 @@ fn run(input: &[u8]) -> Verdict {
     specs.request_list();
     let requests = specs.sequences().filter(|sequence| sequence.is_request);
     for sequence in requests.take(BUILT_MAX) {
-        build(&specs, sequence);
+        check_order_independent(&specs, sequence);
     }
     Verdict::Understood
 }
 
 /// Builds a request twice, with the `create` calls answered in different orders. The order must not matter.
-fn build(specs: &Arc<Specs>, sequence: &Sequence) {
+fn check_order_independent(specs: &Arc<Specs>, sequence: &Sequence) {
     let args = args(sequence);
-    let in_order = builder(specs, sequence, &args, |calls| calls);
-    let reversed = builder(specs, sequence, &args, |calls| calls.into_iter().rev().collect());
+    let in_order = build_request(specs, sequence, &args, |calls| calls);
+    let reversed = build_request(specs, sequence, &args, |calls| calls.into_iter().rev().collect());
     if let (Ok(in_order), Ok(reversed)) = (&in_order, &reversed) {
         assert_eq!(in_order.args, reversed.args, "the order of answers changes the args");
         assert_eq!(
@@ -69,24 +69,24 @@ fn build(specs: &Arc<Specs>, sequence: &Sequence) {
     }
 }
 
-pub(super) fn builder(
+pub(super) fn build_request(
     specs: &Arc<Specs>,
     sequence: &Sequence,
     args: &JsonMap,
     order: impl Fn(Vec<CreateCall>) -> Vec<CreateCall>,
 ) -> Result<capstan_model::requests::build::graph::BuiltRequest, BuildError> {
     let mut next = 0_u32;
-    let draw = move || {
+    let next_job_id = move || {
         next += 1;
         job_id(next - 1)
     };
-    let mut builder = Builder::new(Arc::clone(specs), &sequence.name, args, draw).with_outline();
+    let mut builder = Builder::new(Arc::clone(specs), &sequence.name, args, next_job_id).with_outline();
     let mut responses = Vec::new();
     loop {
         match builder.step(std::mem::take(&mut responses)) {
             BuildProgress::Done(built) => return Ok(*built),
             BuildProgress::Refused(error) => return Err(error),
-            BuildProgress::Need(calls) => responses.extend(order(calls).into_iter().map(created)),
+            BuildProgress::Need(calls) => responses.extend(order(calls).into_iter().map(echo_args)),
         }
     }
 }
@@ -101,7 +101,7 @@ fn job_id(number: u32) -> JobId {
 }
 
 /// Responds to a `create` call. The job returns its args.
-fn created(call: CreateCall) -> CreateResponse {
+fn echo_args(call: CreateCall) -> CreateResponse {
     let output = CreateOutput { args: call.args, ..CreateOutput::default() };
     CreateResponse { job: call.job, result: Ok(output) }
 }

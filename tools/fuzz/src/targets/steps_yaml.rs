@@ -27,7 +27,7 @@ fn run(input: &[u8]) -> Verdict {
         let Some(frame) = &sequence.frame else { continue };
         let stored = encoding::decode_whole::<Frame>(&encoding::encode(&**frame));
         assert_eq!(stored.as_ref(), Ok(&**frame), "the stored steps cannot be read again");
-        drop(spec_yaml::builder(&specs, sequence, &JsonMap::new(), |calls| calls));
+        drop(spec_yaml::build_request(&specs, sequence, &JsonMap::new(), |calls| calls));
     }
     Verdict::Understood
 }

@@ -29,11 +29,11 @@ fn run(input: &[u8]) -> Verdict {
     Verdict::of(match mode & 3 {
         0 => fuzzing::state_values(&Bytes::copy_from_slice(rest)),
         1 => fuzzing::state_values(&fuzzing::sealed(rest)),
-        _ => rows(rest),
+        _ => check_rows(rest),
     })
 }
 
-fn rows(bytes: &[u8]) -> bool {
+fn check_rows(bytes: &[u8]) -> bool {
     let Ok(rows) = postcard::from_bytes::<BTreeMap<Bytes, Bytes>>(bytes) else { return false };
     for (key, value) in &rows {
         let _ = KeyReader::new(key).text();

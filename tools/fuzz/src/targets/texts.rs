@@ -17,21 +17,21 @@ fn run(input: &[u8]) -> Verdict {
     let Ok(text) = std::str::from_utf8(input) else { return Verdict::Refused };
     Verdict::of(
         [
-            prints_as_given::<RequestId>(text),
-            prints_as_given::<JobId>(text),
-            prints_as_given::<VariableName>(text),
-            reads_again::<JoinToken>(text),
-            reads_again::<KeyHash>(text),
-            reads_again::<Site>(text),
+            check_prints_as_given::<RequestId>(text),
+            check_prints_as_given::<JobId>(text),
+            check_prints_as_given::<VariableName>(text),
+            check_round_trip::<JoinToken>(text),
+            check_round_trip::<KeyHash>(text),
+            check_round_trip::<Site>(text),
             has_route(text),
-            wait(text),
-            json(text),
+            check_wait(text),
+            check_json(text),
         ]
         .contains(&true),
     )
 }
 
-fn prints_as_given<T: FromStr + Display>(text: &str) -> bool {
+fn check_prints_as_given<T: FromStr + Display>(text: &str) -> bool {
     let Ok(value) = text.parse::<T>() else { return false };
     assert_eq!(value.to_string(), text);
     true
@@ -39,7 +39,7 @@ fn prints_as_given<T: FromStr + Display>(text: &str) -> bool {
 
 /// Checks that a value prints as a string that parses to the same value, which may differ from `text`. Returns
 /// whether `text` parses.
-fn reads_again<T: FromStr + Display + PartialEq>(text: &str) -> bool {
+fn check_round_trip<T: FromStr + Display + PartialEq>(text: &str) -> bool {
     let Ok(value) = text.parse::<T>() else { return false };
     let again = value.to_string().parse::<T>();
     assert!(again.is_ok_and(|again| again == value), "a text changes when it is written and read again");
@@ -51,7 +51,7 @@ fn has_route(text: &str) -> bool {
     routes.any(|route| route.is_ok())
 }
 
-fn wait(text: &str) -> bool {
+fn check_wait(text: &str) -> bool {
     let Ok(wait) = Wait::try_from(Arc::from(text)) else { return false };
     assert_eq!(&**wait.text(), text, "the text of a wait changes");
     let nanos = u64::try_from(wait.duration().as_nanos()).expect("a wait fits into Go's time.Duration");
@@ -59,7 +59,7 @@ fn wait(text: &str) -> bool {
     true
 }
 
-fn json(text: &str) -> bool {
+fn check_json(text: &str) -> bool {
     let Ok(value) = JsonText::try_from(Arc::from(text)) else { return false };
     drop((value.to_value(), value.elements()));
     if let Some(inner) = value.to_text() {

@@ -39,9 +39,9 @@ pub(crate) const TARGET: Target = Target { name: "to_worker", run, seeds };
 const KEY: KeyHash = KeyHash([1; 32]);
 
 /// Has one connection.
-struct Once(Mutex<Option<Box<dyn Stream>>>);
+struct SingleUseDialer(Mutex<Option<Box<dyn Stream>>>);
 
-impl Dialer for Once {
+impl Dialer for SingleUseDialer {
     fn dial(&self, _: &str) -> BoxFuture<'static, io::Result<(Box<dyn Stream>, KeyHash)>> {
         let stream = self.0.lock().expect("no holder panics").take();
         ready(stream.map(|stream| (stream, KEY)).ok_or_else(|| io::Error::other("it is down"))).boxed()
@@ -52,7 +52,7 @@ fn run(input: &[u8]) -> Verdict {
     runtime::block_on(async {
         let (mut near, far) = duplex(BUFFER_BYTES);
         let (link, connection) = WorkerLink::new(WorkerParts {
-            dialer: Arc::new(Once(Mutex::new(Some(Box::new(far))))),
+            dialer: Arc::new(SingleUseDialer(Mutex::new(Some(Box::new(far))))),
             incarnation: Incarnation { node: NodeId(2), boot: 1, nonce: 7 },
             disk: DiskId(1),
             facts: facts(),

@@ -26,8 +26,9 @@ const PAUSE: Duration = Duration::from_millis(300);
 pub(super) async fn send(mut input: &[u8], stream: &mut DuplexStream) {
     for _ in 0..FRAMES_MAX {
         let [kind, length, rest @ ..] = input else { return };
-        let content;
-        (content, input) = rest.split_at(rest.len().min(usize::from(*length)));
+        let content_bytes = rest.len().min(usize::from(*length));
+        let (content, remaining) = rest.split_at(content_bytes);
+        input = remaining;
         let piece = match kind % 3 {
             0 => Piece::Last,
             1 => Piece::More,
@@ -50,7 +51,8 @@ pub(super) fn input(messages: &[impl Serialize]) -> Vec<u8> {
         let bytes = encoding::encode(message);
         let mut pieces = bytes.chunks(u8::MAX.into()).peekable();
         while let Some(piece) = pieces.next() {
-            input.extend([u8::from(pieces.peek().is_some()), piece.len() as u8]);
+            let has_more = pieces.peek().is_some();
+            input.extend([u8::from(has_more), piece.len() as u8]);
             input.extend(piece);
         }
     }

@@ -75,12 +75,12 @@ impl World {
             .get_or_init(|| {
                 let mut world = Self::default();
                 for command in scenario() {
-                    world.succeed(command);
+                    world.apply_accepted(command);
                 }
                 let act = Act::Raise(Box::new(raise(versions::MEMBERS)));
                 world.apply(&Entry::V2 { time: world.state.log_time(), act });
                 for command in [MembersCommand::Invite(invite(1)), admit(3)] {
-                    world.succeed(Command::Members(command));
+                    world.apply_accepted(Command::Members(command));
                 }
                 world
             })
@@ -88,7 +88,7 @@ impl World {
     }
 
     /// Applies a command of the scenario.
-    fn succeed(&mut self, command: Command) {
+    fn apply_accepted(&mut self, command: Command) {
         let sealed = EncodedCommand::new(self.next_id(1), None, command).expect("a small command");
         let time = Timestamp((10 + self.seq) * 1_000_000_000);
         let applied = self.apply(&Entry::V1 { time, settled: vec![], commands: vec![sealed] });
@@ -115,7 +115,7 @@ impl World {
         for (id, reply) in &applied.replies {
             assert!(!matches!(reply, Err(Rejection::Bug { .. })), "command {id}: {reply:?}");
         }
-        self.write(&applied.rows);
+        self.write_rows(&applied.rows);
         invariant::check(&self.state).expect("every invariant holds");
         applied
     }
@@ -124,7 +124,7 @@ impl World {
     pub(crate) fn apply_blank(&mut self, term: u64) {
         let index = self.state.index() + 1;
         let rows = apply::apply_blank(&mut self.state, index, term);
-        self.write(&rows);
+        self.write_rows(&rows);
     }
 
     /// Checks that State loads from its rows, and that the archive is readable.
@@ -145,7 +145,7 @@ impl World {
         }
     }
 
-    fn write(&mut self, changes: &[RowChange]) {
+    fn write_rows(&mut self, changes: &[RowChange]) {
         for change in changes {
             match change {
                 RowChange::Put { key, value } => {
@@ -197,8 +197,8 @@ pub(crate) fn commands() -> Vec<(&'static str, Command)> {
         ("put-revision", put("a", WriteCondition::Revision(1))),
         ("delete", Command::DeleteVariable { name: name("a"), condition: WriteCondition::Any }),
         ("setting", Command::SetSetting(Setting::SuspendedHours(300))),
-        ("create", Command::CreateRequest(create(9, "plain"))),
-        ("create-expanded", Command::CreateRequest(create(9, "expanded"))),
+        ("create", Command::CreateRequest(create_request(9, "plain"))),
+        ("create-expanded", Command::CreateRequest(create_request(9, "expanded"))),
         ("finish", finish(id, TryEnd::Complete)),
         ("fail", finish(id, TryEnd::Failed)),
         ("cut-off", finish(id, TryEnd::CutOff)),
@@ -314,7 +314,7 @@ pub(crate) fn author() -> Author {
     }
 }
 
-pub(crate) fn call() -> Idempotency {
+pub(crate) fn sample_idempotency() -> Idempotency {
     let [caller, method, path, key] = ["ann", "PUT", "/cluster/v1/variables/a", "k"].map(Arc::from);
     Idempotency { scope: IdempotencyScope { caller, method, path, key }, body_hash: 0xfeed << 64 }
 }
@@ -325,15 +325,15 @@ fn scenario() -> Vec<Command> {
         Command::NodeJoined(joined(1, 1)),
         put("a", WriteCondition::Any),
         Command::SetSetting(Setting::VariablesMax(300)),
-        Command::CreateRequest(create(1, "plain")),
+        Command::CreateRequest(create_request(1, "plain")),
         finish(try_id(1, "0004"), TryEnd::Failed),
-        Command::CreateRequest(create(2, "plain")),
+        Command::CreateRequest(create_request(2, "plain")),
         Command::StopRequest(StopRequest { request: request(2), force: false }),
         finish(try_id(2, "0004"), TryEnd::Stopped),
         finish(try_id(2, "0005"), TryEnd::Stopped),
-        Command::CreateRequest(create(3, "expanded")),
+        Command::CreateRequest(create_request(3, "expanded")),
         Command::NodeJoined(joined(2, 1)),
-        Command::CreateRequest(create(4, "plain")),
+        Command::CreateRequest(create_request(4, "plain")),
     ]
 }
 
@@ -390,7 +390,7 @@ fn finish(id: TryId, end: TryEnd) -> Command {
     Command::FinishTry(Box::new(FinishTry { id, report }))
 }
 
-fn create(number: u8, request_type: &str) -> Arc<CreateRequest> {
+fn create_request(number: u8, request_type: &str) -> Arc<CreateRequest> {
     let specs =
         Arc::new(capstan_formats::spec::load([("specs.yaml", SPECS)]).expect("these specs are valid"));
     let args = match request_type {
@@ -398,11 +398,11 @@ fn create(number: u8, request_type: &str) -> Arc<CreateRequest> {
         _ => JsonMap::from([("host".into(), JsonText::string("db7"))]),
     };
     let mut next = 0_u32;
-    let draw = move || {
+    let next_job_id = move || {
         next += 1;
         format!("{:04}", next - 1).parse::<JobId>().expect("four digits")
     };
-    let mut builder = Builder::new(specs, request_type, &args, draw);
+    let mut builder = Builder::new(specs, request_type, &args, next_job_id);
     let mut responses = Vec::new();
     loop {
         match builder.step(std::mem::take(&mut responses)) {
