@@ -27,7 +27,7 @@ impl Invariant for CapacityIsKept {
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
         let mut has_placed = false;
         for event in &committed.events {
-            let placed = match event {
+            let target_cell = match event {
                 Event::Lrp(LrpEvent::CellChanged(cell)) => {
                     self.cells.insert(cell.incarnation, (**cell).clone());
                     None
@@ -48,22 +48,23 @@ impl Invariant for CapacityIsKept {
                     task::TaskPhase::Running { cell } => Some(cell),
                     _ => None,
                 },
-                // A drained cell keeps its work too when its node restarts.
+                // After a restart even a drained cell may adopt its work, so only its capacity is checked.
                 Event::Lrp(LrpEvent::Adopted { .. }) | Event::Task(TaskEvent::Adopted { .. }) => {
                     has_placed = true;
                     None
                 }
                 _ => None,
             };
-            let Some(incarnation) = placed else { continue };
+            let Some(incarnation) = target_cell else { continue };
             has_placed = true;
             judged();
             let is_drained = [&committed.before, &committed.after].iter().all(|state| {
                 let node = state.record(incarnation.node);
                 node.is_none_or(|node| node.draining || node.leaving)
             });
-            let is_open = self.cells.get(&incarnation).is_some_and(|cell| !cell.silent && !cell.evacuating);
-            if is_drained || !is_open {
+            let takes_new_work =
+                self.cells.get(&incarnation).is_some_and(|cell| !cell.silent && !cell.evacuating);
+            if is_drained || !takes_new_work {
                 return Err(format!("at {} {incarnation:?} gets {event:?}", committed.index));
             }
         }

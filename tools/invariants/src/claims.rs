@@ -35,11 +35,11 @@ pub struct Claim {
 /// All requests and claims so far, recorded without the rules of the model.
 #[derive(Default)]
 pub struct Claims {
-    requests: BTreeMap<RequestId, Known>,
+    requests: BTreeMap<RequestId, TrackedRequest>,
     tries: BTreeMap<Try, Claim>,
 }
 
-struct Known {
+struct TrackedRequest {
     created: Arc<CreateRequest>,
     policy: Arc<RequestPolicy>,
     owner: Option<Incarnation>,
@@ -58,7 +58,7 @@ impl Claims {
                 let policy = Arc::clone(policy);
                 self.requests.insert(
                     request.id,
-                    Known { created, policy, owner: None, epoch: Epoch(0), hosts: BTreeMap::new() },
+                    TrackedRequest { created, policy, owner: None, epoch: Epoch(0), hosts: BTreeMap::new() },
                 );
             }
             WorkflowEvent::RequestOwned { request, owner, .. } => {
@@ -106,7 +106,7 @@ impl Claims {
             }
             WorkflowEvent::JobWithdrawn { request, job } => self.set_host(*request, *job, None),
             WorkflowEvent::SequenceFailed { request, sequence } => {
-                if let Some(Known { created, hosts, .. }) = self.requests.get_mut(request) {
+                if let Some(TrackedRequest { created, hosts, .. }) = self.requests.get_mut(request) {
                     hosts.retain(|job, _| {
                         !created.chain.encloses(*sequence, created.chain.job(*job).sequence)
                     });
@@ -177,10 +177,11 @@ impl Claims {
             return ended.then;
         }
         let Some(step) = frame.step(ended.job) else { return ended.then };
-        let is_guarded = frame.shape == FrameShape::Guarded && ended.job == JobPlace(1);
-        let may_fail = is_guarded || step.continue_on_error || frame.shape == FrameShape::Finally;
+        let is_group_before_finally = frame.shape == FrameShape::Guarded && ended.job == JobPlace(1);
+        let may_fail =
+            is_group_before_finally || step.continue_on_error || frame.shape == FrameShape::Finally;
         match ended.report.end {
-            TryEnd::Stopped if is_guarded => AfterTry::Stopped,
+            TryEnd::Stopped if is_group_before_finally => AfterTry::Stopped,
             TryEnd::Failed | TryEnd::Unknown | TryEnd::KilledStopping if may_fail => AfterTry::Failed,
             _ => ended.then,
         }

@@ -33,7 +33,7 @@ impl Invariant for CompleteIsKept {
 
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
         for event in committed.workflow() {
-            // Other invariants judge the claims themselves.
+            // Only tracks the tries. `EndsAreRecordedOnce` reports the errors of `record`.
             drop(self.claims.record(committed.index, event));
             self.record(event)
                 .map_err(|violation| format!("index {}: {violation}: {event:?}", committed.index))?;
@@ -51,19 +51,21 @@ impl CompleteIsKept {
             WorkflowEvent::RequestCreated { request: created, policy, .. } => {
                 complete.extend(self.claims.kept(request));
                 kept.extend(self.claims.kept(request));
-                return self.created(&created.chain, policy);
+                return self.check_kept_jobs(&created.chain, policy);
             }
             WorkflowEvent::TryStarted { job, .. } if kept.contains(job) => {
                 return Err("it was complete from the start".to_owned());
             }
             WorkflowEvent::TryEnded(ended) if ended.then == AfterTry::Complete => {
                 let frame = self.claims.policy(request).frame.as_ref();
+                let is_opening_noop = ended.job.0 == 0;
                 let runs_again = frame.is_some_and(|frame| match frame.shape {
                     FrameShape::Guarded => {
-                        ended.job.0 > 1 || self.claims.real_end(ended) != AfterTry::Complete
+                        let follows_main_group = ended.job.0 > 1;
+                        follows_main_group || self.claims.real_end(ended) != AfterTry::Complete
                     }
-                    _ if frame.workspace != Workspace::None => ended.job.0 > 0,
-                    FrameShape::Each { .. } if ended.job.0 > 0 => {
+                    _ if frame.workspace != Workspace::None => !is_opening_noop,
+                    FrameShape::Each { .. } if !is_opening_noop => {
                         frame.item(ended.job).is_none()
                             || frame.skips(ended.job)
                             || self.claims.real_end(ended) != AfterTry::Complete
@@ -90,7 +92,7 @@ impl CompleteIsKept {
     }
 
     /// Checks that a new retry keeps exactly the jobs that the original request has completed.
-    fn created(&self, chain: &ValidChain, policy: &RequestPolicy) -> Result<(), String> {
+    fn check_kept_jobs(&self, chain: &ValidChain, policy: &RequestPolicy) -> Result<(), String> {
         let Some(RetryOf { request: original, kept, .. }) = &policy.retry_of else { return Ok(()) };
         judged();
         let ended = self.ended.get(original);
@@ -105,17 +107,17 @@ impl CompleteIsKept {
         }
         let old = &self.claims.created(*original).chain;
         let changed_list = list_frames.filter(|(old, new)| old.shape != new.shape);
-        // The jobs of a child have other ids each time, but the same places.
-        let is_same = if let Some((old, new)) = changed_list {
+        let keeps_right_jobs = if let Some((old, new)) = changed_list {
             let complete: BTreeSet<_> = complete.iter().filter_map(|job| old.item(*job)).collect();
             let mut items = chain.places().skip(1).filter_map(|job| Some((job, new.item(job)?)));
             items.all(|(job, item)| kept.contains(&job) == complete.contains(item))
         } else if chain == old || policy.parent.is_some() {
+            // A child request gets new job ids each time, so its chains differ. The positions of its jobs stay.
             kept == complete
         } else {
             keeps_same_names(chain, kept, old, complete)
         };
-        if is_same { Ok(()) } else { Err(format!("request {original} has completed {complete:?}")) }
+        if keeps_right_jobs { Ok(()) } else { Err(format!("request {original} has completed {complete:?}")) }
     }
 }
 

@@ -38,14 +38,20 @@ impl Invariant for CrashesBackOff {
         let now = committed.after.log_time();
         for event in &committed.events {
             let Event::Lrp(LrpEvent::ActualChanged { before, after, .. }) = event else { continue };
-            // Another version begins without the crashes of the one before.
+            // A new version starts with a crash count of zero, so these rules do not apply to an update.
             if before.version != after.version {
                 continue;
             }
             let is_legal = match (&before.phase, &after.phase) {
-                (InstancePhase::Crashed, _) => is_due(now, before) && after.crash_count == before.crash_count,
-                (old_phase, new_phase) if old_phase == new_phase && was_healed(committed, after) => true,
-                _ if has_crashed(committed, before) => is_counted(now, before, after),
+                (InstancePhase::Crashed, _) => {
+                    is_restart_due(now, before) && after.crash_count == before.crash_count
+                }
+                (old_phase, new_phase)
+                    if old_phase == new_phase && was_restarted_in_place(committed, after) =>
+                {
+                    true
+                }
+                _ if has_crashed(committed, before) => is_crash_recorded_correctly(now, before, after),
                 (_, InstancePhase::Crashed) => false,
                 _ => after.crash_count == before.crash_count,
             };
@@ -75,7 +81,7 @@ fn has_crashed(committed: &Committed, before: &ActualRecord) -> bool {
 }
 
 /// Whether its cell reports this count of crashes, after a restart in place that the rules allow.
-fn was_healed(committed: &Committed, after: &ActualRecord) -> bool {
+fn was_restarted_in_place(committed: &Committed, after: &ActualRecord) -> bool {
     may_restart(after)
         && committed.commands.iter().any(|(command, _)| match command {
             Command::Lrp(LrpCommand::Healed { instance, crash_count, .. }) => {
@@ -86,7 +92,7 @@ fn was_healed(committed: &Committed, after: &ActualRecord) -> bool {
 }
 
 /// Whether a crashed instance may restart, and has waited for long enough.
-fn is_due(now: Timestamp, crashed: &ActualRecord) -> bool {
+fn is_restart_due(now: Timestamp, crashed: &ActualRecord) -> bool {
     judged();
     let count = crashed.crash_count;
     let backoff =
@@ -101,7 +107,7 @@ fn may_restart(crashed: &ActualRecord) -> bool {
 }
 
 /// Whether a crash has the right count and time, and the instance waits exactly if it must not restart at once.
-fn is_counted(now: Timestamp, before: &ActualRecord, after: &ActualRecord) -> bool {
+fn is_crash_recorded_correctly(now: Timestamp, before: &ActualRecord, after: &ActualRecord) -> bool {
     if before.instance() == after.instance() {
         // The same entry first reports it as healthy and then as crashed.
         return after.crash_count == before.crash_count;

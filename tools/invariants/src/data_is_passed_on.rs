@@ -20,7 +20,7 @@ pub(crate) struct DataIsPassedOn {
     claims: Claims,
     data: BTreeMap<RequestId, BTreeMap<JobPlace, JsonMap>>,
     /// The data of finished requests.
-    last: BTreeMap<RequestId, BTreeMap<JobPlace, JsonMap>>,
+    finished_data: BTreeMap<RequestId, BTreeMap<JobPlace, JsonMap>>,
 }
 
 impl Invariant for DataIsPassedOn {
@@ -31,12 +31,14 @@ impl Invariant for DataIsPassedOn {
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
         let mut started = Vec::new();
         for event in committed.workflow() {
-            // Other invariants judge the claims themselves.
+            // Only tracks the tries. `EndsAreRecordedOnce` reports the errors of `record`.
             drop(self.claims.record(committed.index, event));
             let data = self.data.entry(event.request()).or_default();
             match event {
                 WorkflowEvent::RequestCreated { request, policy, .. } => {
-                    if let Some(first) = first_data(&self.last, &self.claims, &request.chain, policy) {
+                    if let Some(first) =
+                        initial_data_of_retry(&self.finished_data, &self.claims, &request.chain, policy)
+                    {
                         *data = first;
                     }
                 }
@@ -54,7 +56,7 @@ impl Invariant for DataIsPassedOn {
                     }
                 }
                 WorkflowEvent::RequestEnded { request, .. } => {
-                    self.last.insert(*request, std::mem::take(data));
+                    self.finished_data.insert(*request, std::mem::take(data));
                 }
                 _ => {}
             }
@@ -78,28 +80,28 @@ impl Invariant for DataIsPassedOn {
 /// The first data of the jobs in a retry of a finished request. If the chain is the same, each job has all
 /// its data from there. If the chain was built again, only kept jobs have theirs, found by name, and pass it
 /// on to later jobs. The same goes for steps, which must not see their own earlier outputs.
-fn first_data(
-    last: &BTreeMap<RequestId, BTreeMap<JobPlace, JsonMap>>,
+fn initial_data_of_retry(
+    finished_data: &BTreeMap<RequestId, BTreeMap<JobPlace, JsonMap>>,
     claims: &Claims,
     chain: &ValidChain,
     policy: &RequestPolicy,
 ) -> Option<BTreeMap<JobPlace, JsonMap>> {
     let RetryOf { request, kept, .. } = policy.retry_of.as_ref()?;
     let old = &claims.created(*request).chain;
-    let old_data = last.get(request)?;
-    // The jobs of a child have other ids each time, but the same places.
-    let is_same = chain == old || policy.parent.is_some();
-    if is_same && policy.frame.is_none() {
+    let old_data = finished_data.get(request)?;
+    // A child request gets new job ids each time, so its chains differ. The positions of its jobs stay.
+    let has_same_positions = chain == old || policy.parent.is_some();
+    if has_same_positions && policy.frame.is_none() {
         return Some(old_data.clone());
     }
     let frames = claims.policy(*request).frame.as_ref().zip(policy.frame.as_ref());
     let old_place_of = |job: JobPlace| match frames {
-        // The machines of `everywhere` have changed.
+        // The machines of `everywhere` have changed, so the old job is found by its item.
         Some((then, now)) if then.shape != now.shape => {
             old.places().find(|place| then.item(*place) == now.item(job))
         }
-        _ if is_same => Some(job),
-        _ => old.places().find(|place| names(old, *place) == names(chain, job)),
+        _ if has_same_positions => Some(job),
+        _ => old.places().find(|place| name_path(old, *place) == name_path(chain, job)),
     };
     let mut data: BTreeMap<JobPlace, JsonMap> =
         kept.iter().filter_map(|job| Some((*job, old_data.get(&old_place_of(*job)?)?.clone()))).collect();
@@ -117,7 +119,7 @@ fn first_data(
 
 /// The names of a job and of the sequences around it. The simulator's clients change args only where these
 /// names are unique.
-fn names(chain: &ValidChain, job: JobPlace) -> Vec<&str> {
+fn name_path(chain: &ValidChain, job: JobPlace) -> Vec<&str> {
     let begins = chain.enclosing(job).map(|sequence| chain.sequence(sequence).begin);
     std::iter::once(job).chain(begins).map(|place| &*chain.job(place).name).collect()
 }

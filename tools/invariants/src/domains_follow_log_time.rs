@@ -38,7 +38,7 @@ impl Invariant for DomainsFollowLogTime {
         for event in &committed.events {
             match event {
                 Event::Lrp(LrpEvent::DomainFresh { domain, until }) => {
-                    if !commanded_ends(committed, domain).any(|end| end == *until) {
+                    if !requested_expiries(committed, domain).any(|end| end == *until) {
                         return Err(format!("at {}, {now:?}: no command led to {event:?}", committed.index));
                     }
                     self.until.insert(Arc::clone(domain), *until);
@@ -60,7 +60,7 @@ impl Invariant for DomainsFollowLogTime {
                 _ => {}
             }
         }
-        // Nothing expires in an entry without a time.
+        // An entry without commands has no log time, so no domain expires in it.
         if committed.commands.is_empty() {
             return Ok(());
         }
@@ -82,7 +82,7 @@ impl Invariant for DomainsFollowLogTime {
 
 /// The ends of a domain's time to live according to the commands of an entry. One of them may be a copy that
 /// was executed before.
-fn commanded_ends(committed: &Committed, domain: &str) -> impl Iterator<Item = Option<Timestamp>> {
+fn requested_expiries(committed: &Committed, domain: &str) -> impl Iterator<Item = Option<Timestamp>> {
     let now = committed.after.log_time();
     committed.commands.iter().filter_map(move |(command, reply)| match command {
         Command::Lrp(LrpCommand::UpsertDomain { domain: of, ttl_secs })

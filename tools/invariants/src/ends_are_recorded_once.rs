@@ -24,11 +24,11 @@ impl Invariant for EndsAreRecordedOnce {
             let (Command::FinishTry(finish), Ok(_)) = (command, reply) else { continue };
             let id = finish.id;
             let claim = self.claims.of(&(id.request, id.job, id.try_no));
-            let is_its_end = claim.is_some_and(|claim| {
+            let matches_claim = claim.is_some_and(|claim| {
                 (claim.owner, claim.epoch, claim.ended) == (id.incarnation, id.epoch, Some(committed.index))
             });
             judged();
-            if !is_its_end {
+            if !matches_claim {
                 return Err(format!("index {} accepts a report of {id:?} on {claim:?}", committed.index));
             }
         }

@@ -28,7 +28,7 @@ pub(crate) struct EndsFollowJobs {
 struct Jobs {
     complete: BTreeSet<JobPlace>,
     failed: BTreeSet<JobPlace>,
-    /// The real ends of such steps.
+    /// The real ends of the steps and items that failed or were stopped, but let later ones run.
     passed_over: Vec<AfterTry>,
     is_stopped: bool,
     is_out_of_time: bool,
@@ -41,7 +41,7 @@ impl Invariant for EndsFollowJobs {
 
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
         for event in committed.workflow() {
-            // Other invariants judge the claims themselves.
+            // Only tracks the tries. `EndsAreRecordedOnce` reports the errors of `record`.
             drop(self.claims.record(committed.index, event));
             let request = event.request();
             let jobs = self.requests.entry(request).or_default();
@@ -57,7 +57,7 @@ impl Invariant for EndsFollowJobs {
                             let is_guarded = matches!(frame.shape, FrameShape::Guarded | FrameShape::Finally);
                             let must_succeed =
                                 || frame.step(ended.job).is_some_and(|step| !step.continue_on_error);
-                            is_of_items(&frame.shape) || (is_guarded && must_succeed())
+                            runs_items(&frame.shape) || (is_guarded && must_succeed())
                         });
                     if decides_request_state && real_end != ended.then {
                         jobs.passed_over.push(real_end);
@@ -82,7 +82,7 @@ impl Invariant for EndsFollowJobs {
                 WorkflowEvent::RequestEnded { state, .. } => {
                     let Jobs { complete, failed, passed_over, is_stopped, is_out_of_time } = &*jobs;
                     let frame = self.claims.policy(request).frame.as_ref();
-                    let has_items = frame.is_some_and(|frame| is_of_items(&frame.shape));
+                    let has_items = frame.is_some_and(|frame| runs_items(&frame.shape));
                     let end = if complete.len() == self.claims.created(request).chain.len() {
                         match &passed_over[..] {
                             [] => RequestState::Complete,
@@ -111,6 +111,6 @@ impl Invariant for EndsFollowJobs {
     }
 }
 
-fn is_of_items(shape: &FrameShape) -> bool {
+fn runs_items(shape: &FrameShape) -> bool {
     matches!(shape, FrameShape::Each { .. } | FrameShape::Single)
 }

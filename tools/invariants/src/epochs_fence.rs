@@ -24,8 +24,8 @@ impl Invariant for EpochsFence {
                 continue;
             };
             let is_taken_over = after.owner.is_some() && before.owner != after.owner;
-            let is_unfenced = is_taken_over && before.epoch == after.epoch;
-            if before.epoch > after.epoch || is_unfenced {
+            let new_owner_has_old_epoch = is_taken_over && before.epoch == after.epoch;
+            if before.epoch > after.epoch || new_owner_has_old_epoch {
                 return Err(format!("at index {index} request {request} went from {before:?} to {after:?}"));
             }
         }
@@ -39,8 +39,12 @@ impl Invariant for EpochsFence {
             let TryId { request, job, epoch, .. } = id;
             let current = committed.before.requests.get(&request).and_then(|live| {
                 let job = live.chain().place(job)?;
-                let is_of_host = live.is_placed(job) && matches!(command, Command::FinishTry(_));
-                if is_of_host { live.host(job).map(|host| host.epoch) } else { Some(live.progress.epoch) }
+                let is_sent_by_host = live.is_placed(job) && matches!(command, Command::FinishTry(_));
+                if is_sent_by_host {
+                    live.host(job).map(|host| host.epoch)
+                } else {
+                    Some(live.progress.epoch)
+                }
             });
             judged();
             if reply.is_ok() && current.is_some_and(|current| epoch < current) {

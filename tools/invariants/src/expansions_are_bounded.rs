@@ -43,7 +43,7 @@ impl Invariant for ExpansionsAreBounded {
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
         let mut result = Ok(());
         for event in committed.workflow() {
-            // Other invariants judge the claims themselves.
+            // Only tracks the tries. `EndsAreRecordedOnce` reports the errors of `record`.
             drop(self.claims.record(committed.index, event));
             let request = event.request();
             match event {
@@ -52,24 +52,26 @@ impl Invariant for ExpansionsAreBounded {
                     self.requests.insert(request, parallels.map(Expansions::new).collect());
                     let kept: Vec<JobPlace> = self.claims.kept(request).collect();
                     for job in kept {
-                        for expansions in self.of(request) {
-                            expansions.was_complete(job);
+                        for expansions in self.expansions_of(request) {
+                            expansions.record_kept(job);
                         }
                     }
                 }
-                WorkflowEvent::TryStarted { job, .. } => result = result.and(self.begun(request, *job)),
+                WorkflowEvent::TryStarted { job, .. } => {
+                    result = result.and(self.check_job_start(request, *job));
+                }
                 WorkflowEvent::TryEnded(ended) => {
                     if &*self.claims.spec(request, ended.job).job_type == "noop" {
-                        result = result.and(self.begun(request, ended.job));
+                        result = result.and(self.check_job_start(request, ended.job));
                     }
                     if ended.then == AfterTry::Complete {
-                        for expansions in self.of(request) {
-                            expansions.completed(ended.job);
+                        for expansions in self.expansions_of(request) {
+                            expansions.record_complete(ended.job);
                         }
                     }
                 }
                 WorkflowEvent::ParallelClosed { parallel, .. } => {
-                    if let Some(expansions) = self.of(request).nth(parallel.0 as usize) {
+                    if let Some(expansions) = self.expansions_of(request).nth(parallel.0 as usize) {
                         expansions.close();
                     }
                 }
@@ -82,10 +84,10 @@ impl Invariant for ExpansionsAreBounded {
                         Command::EndSuspended { request: suspended } => *suspended == request,
                         _ => false,
                     };
-                    let may_leave =
+                    let may_end_early =
                         self.stopped.contains(&request) || committed.commands.iter().any(is_given_up);
-                    let left = self.of(request).find(|expansions| expansions.could_begin());
-                    if !may_leave && let Some(left) = left {
+                    let left = self.expansions_of(request).find(|expansions| expansions.could_begin());
+                    if !may_end_early && let Some(left) = left {
                         let begun = left.begun.len();
                         result = result.and(Err(format!("request {request} has ended, {begun} have begun")));
                     }
@@ -99,12 +101,12 @@ impl Invariant for ExpansionsAreBounded {
 }
 
 impl ExpansionsAreBounded {
-    fn of(&mut self, request: RequestId) -> impl Iterator<Item = &mut Expansions> {
+    fn expansions_of(&mut self, request: RequestId) -> impl Iterator<Item = &mut Expansions> {
         self.requests.get_mut(&request).into_iter().flatten()
     }
 
-    fn begun(&mut self, request: RequestId, job: JobPlace) -> Result<(), String> {
-        let checked = self.of(request).try_for_each(|expansions| expansions.begins(job));
+    fn check_job_start(&mut self, request: RequestId, job: JobPlace) -> Result<(), String> {
+        let checked = self.expansions_of(request).try_for_each(|expansions| expansions.record_start(job));
         checked.map_err(|violation| format!("request {request}: {violation}"))
     }
 
@@ -125,7 +127,7 @@ impl Expansions {
     }
 
     /// Records that a job starts. Fails if it begins an expansion beyond the limits.
-    fn begins(&mut self, job: JobPlace) -> Result<(), String> {
+    fn record_start(&mut self, job: JobPlace) -> Result<(), String> {
         let Some(number) = self.spec.expansions.iter().position(|one| one.first == job) else {
             return Ok(());
         };
@@ -151,17 +153,20 @@ impl Expansions {
 
     fn could_begin(&self) -> bool {
         let unfinished = self.begun.difference(&self.complete).count();
-        let is_left = self.begun.len() < self.spec.expansions.len();
-        self.is_reached && is_left && self.begun_max.is_none() && unfinished < self.spec.running_max as usize
+        let has_unstarted = self.begun.len() < self.spec.expansions.len();
+        self.is_reached
+            && has_unstarted
+            && self.begun_max.is_none()
+            && unfinished < self.spec.running_max as usize
     }
 
     /// Records a job that a retry keeps from another request.
-    fn was_complete(&mut self, job: JobPlace) {
+    fn record_kept(&mut self, job: JobPlace) {
         self.begun.extend(self.spec.expansions.iter().position(|one| one.first == job));
-        self.completed(job);
+        self.record_complete(job);
     }
 
-    fn completed(&mut self, job: JobPlace) {
+    fn record_complete(&mut self, job: JobPlace) {
         self.is_reached |= self.spec.begin == job;
         let number = self.spec.expansions.iter().position(|one| one.last == job);
         self.complete.extend(number);

@@ -38,7 +38,7 @@ impl Invariant for HostsAreKept {
         if changed.is_empty() {
             return Ok(());
         }
-        // The hosts that unchanged LRPs had before the entry. They must not lose them.
+        // An LRP that the entry does not change must keep the hosts that it had before.
         let mut held_hosts = BTreeSet::new();
         for (desired, route) in routes::all(&before.lrps) {
             match route {
@@ -53,7 +53,7 @@ impl Invariant for HostsAreKept {
         let mut owners = BTreeMap::new();
         for (desired, route) in routes::all(&after.lrps) {
             let domain = &desired.definition.domain;
-            let holds = match &route {
+            let is_legal = match &route {
                 Ok(route) => {
                     let first_domain = *owners.entry(route.site.host.clone()).or_insert(domain);
                     first_domain == domain
@@ -64,7 +64,7 @@ impl Invariant for HostsAreKept {
                 Err(_) => true,
             };
             judged();
-            if !holds {
+            if !is_legal {
                 return Err(format!("at {index}: {} has {route:?}", desired.guid));
             }
         }

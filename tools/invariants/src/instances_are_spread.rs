@@ -1,5 +1,6 @@
 //! An index goes to a cell in the zone with the fewest instances of its LRP, and there to the cell with the
-//! fewest. Only cells with room count. While the leader's brake holds, only servers count.
+//! fewest. Only cells with room count. While most workers are unreachable at once (the leader's *brake*, ADR 42), only
+//! servers count.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +24,7 @@ pub(crate) struct InstancesAreSpread {
     /// The log index of the last event that matters to an auction.
     changed: u64,
     /// The log index at which each record got its present form.
-    formed: BTreeMap<ActualKey, u64>,
+    record_changed_at: BTreeMap<ActualKey, u64>,
     /// Whether the brake has held in any auction since `changed`. That auction's placement may be committed late.
     was_braked: bool,
 }
@@ -36,8 +37,8 @@ impl Invariant for InstancesAreSpread {
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
         let is_server = |cell: &Cell| !committed.before.is_worker(cell.incarnation.node);
         self.was_braked |= committed.follows_brake;
-        let result = match self.judge(committed, |_| true) {
-            Err(_) if self.was_braked && self.judge(committed, is_server).is_ok() => Ok(()),
+        let result = match self.check_placement(committed, |_| true) {
+            Err(_) if self.was_braked && self.check_placement(committed, is_server).is_ok() => Ok(()),
             result => result,
         };
         for event in &committed.events {
@@ -46,7 +47,7 @@ impl Invariant for InstancesAreSpread {
                 | LrpEvent::ActualChanged { key, presence: Presence::Ordinary, .. },
             ) = event
             {
-                self.formed.insert(key.clone(), committed.index);
+                self.record_changed_at.insert(key.clone(), committed.index);
             }
             if matters_to_auction(event) {
                 self.changed = committed.index;
@@ -58,36 +59,41 @@ impl Invariant for InstancesAreSpread {
 }
 
 impl InstancesAreSpread {
-    /// Fails if the entry places an index on a cell that is not the best of those for which `counts` holds.
-    fn judge(&self, committed: &Committed, counts: impl Fn(&Cell) -> bool) -> Result<(), String> {
-        let mut happened = committed.events.iter().filter(|event| matters_to_auction(event));
-        let (Some(event), None) = (happened.next(), happened.next()) else { return Ok(()) };
+    /// Fails if the entry places an index on a cell that is not the best of those for which `is_considered` holds.
+    fn check_placement(
+        &self,
+        committed: &Committed,
+        is_considered: impl Fn(&Cell) -> bool,
+    ) -> Result<(), String> {
+        let mut auction_events = committed.events.iter().filter(|event| matters_to_auction(event));
+        let (Some(event), None) = (auction_events.next(), auction_events.next()) else { return Ok(()) };
         let Event::Lrp(LrpEvent::ActualChanged { key, before, after, .. }) = event else { return Ok(()) };
         let (InstancePhase::Unclaimed { .. }, InstancePhase::Claimed { instance, .. }) =
             (&before.phase, &after.phase)
         else {
             return Ok(());
         };
-        if self.formed.get(key) != Some(&self.changed) {
+        let is_planned_from_this_state = self.record_changed_at.get(key) == Some(&self.changed);
+        if !is_planned_from_this_state {
             return Ok(());
         }
         judged();
         let state = &committed.before;
-        let mates = mates(state, key);
-        let mates_on = |incarnation: Incarnation| mates.get(&incarnation).copied().unwrap_or(0);
-        let open: Vec<&Cell> = open(state, key, before).into_iter().filter(|cell| counts(cell)).collect();
-        let mates_in_zone = |zone: &str| {
-            let cells = state
-                .lrps
-                .cells()
-                .filter(|(_, cell)| !cell.silent && !cell.evacuating && *cell.zone == *zone && counts(cell));
-            cells.map(|(_, cell)| mates_on(cell.incarnation)).sum::<usize>()
+        let siblings = siblings(state, key);
+        let siblings_on = |incarnation: Incarnation| siblings.get(&incarnation).copied().unwrap_or(0);
+        let candidates: Vec<&Cell> =
+            feasible_cells(state, key, before).into_iter().filter(|cell| is_considered(cell)).collect();
+        let siblings_in_zone = |zone: &str| {
+            let cells = state.lrps.cells().filter(|(_, cell)| {
+                !cell.silent && !cell.evacuating && *cell.zone == *zone && is_considered(cell)
+            });
+            cells.map(|(_, cell)| siblings_on(cell.incarnation)).sum::<usize>()
         };
-        let Some(chosen) = open.iter().find(|cell| cell.incarnation == instance.cell) else {
+        let Some(chosen) = candidates.iter().find(|cell| cell.incarnation == instance.cell) else {
             return Err(format!("at {} {key} goes to {instance:?}, which cannot take it", committed.index));
         };
-        let rank = |cell: &Cell| (mates_in_zone(&cell.zone), mates_on(cell.incarnation));
-        match open.iter().find(|cell| rank(cell) < rank(chosen)) {
+        let rank = |cell: &Cell| (siblings_in_zone(&cell.zone), siblings_on(cell.incarnation));
+        match candidates.iter().find(|cell| rank(cell) < rank(chosen)) {
             Some(better) => Err(format!(
                 "at {} {key} goes to {instance:?} of rank {:?}, and {:?} has {:?}",
                 committed.index,
@@ -105,21 +111,21 @@ fn matters_to_auction(event: &Event) -> bool {
 }
 
 /// The number of instances of the same LRP on each cell. The old copies that an update replaces do not count.
-fn mates(state: &State, key: &ActualKey) -> BTreeMap<Incarnation, usize> {
-    let mut mates = BTreeMap::new();
+fn siblings(state: &State, key: &ActualKey) -> BTreeMap<Incarnation, usize> {
+    let mut siblings = BTreeMap::new();
     for (_, group) in state.lrps.groups_of(&key.guid) {
         let is_replaced =
             |old: &ActualRecord| group.instance.as_ref().is_some_and(|new| new.version != old.version);
         let staying = group.records().filter(|(_, actual)| !is_replaced(actual));
         for instance in staying.filter_map(|(_, actual)| actual.instance()) {
-            *mates.entry(instance.cell).or_default() += 1;
+            *siblings.entry(instance.cell).or_default() += 1;
         }
     }
-    mates
+    siblings
 }
 
 /// The cells that can take an index.
-fn open<'a>(state: &'a State, key: &ActualKey, actual: &ActualRecord) -> Vec<&'a Cell> {
+fn feasible_cells<'a>(state: &'a State, key: &ActualKey, actual: &ActualRecord) -> Vec<&'a Cell> {
     let Some(program) = state.lrps.program(&key.guid, actual.version) else { return Vec::new() };
     let cells = state.lrps.cells().map(|(_, cell)| cell).filter(|cell| !cell.silent && !cell.evacuating);
     let can_take = |cell: &&Cell| {

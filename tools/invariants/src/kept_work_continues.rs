@@ -21,9 +21,9 @@ impl Invariant for KeptWorkContinues {
         for (command, _) in &committed.commands {
             let Command::Lrp(LrpCommand::AnnounceKept { announcement, kept }) = command else { continue };
             let me = announcement.incarnation;
-            if has_returned(committed, me)
+            if has_returned_in_time(committed, me)
                 && let Some(Restart::Away { cell, .. }) = committed.before.lrps.restart_of(me.node)
-                && let Some(guid) = left_behind(&committed.after, cell.incarnation, me, kept)
+                && let Some(guid) = wrongly_dropped(&committed.after, cell.incarnation, me, kept)
             {
                 return Err(format!("at {} {me} has kept {guid:032x}, but loses it", committed.index));
             }
@@ -33,7 +33,7 @@ impl Invariant for KeptWorkContinues {
 }
 
 /// Whether the cluster has waited for the announcement of this incarnation.
-fn has_returned(committed: &Committed, me: Incarnation) -> bool {
+fn has_returned_in_time(committed: &Committed, me: Incarnation) -> bool {
     committed.events.iter().any(|event| match event {
         Event::Lrp(LrpEvent::Restarted { now: Some(Restart::Over { incarnation, .. }), .. }) => {
             *incarnation == me
@@ -43,7 +43,7 @@ fn has_returned(committed: &Committed, me: Incarnation) -> bool {
 }
 
 /// An instance or a task of the earlier incarnation that was kept and would fit.
-fn left_behind(state: &State, before: Incarnation, me: Incarnation, kept: &[u128]) -> Option<u128> {
+fn wrongly_dropped(state: &State, before: Incarnation, me: Incarnation, kept: &[u128]) -> Option<u128> {
     let host = state.lrps.cell_of(me)?;
     judged();
     let has_room = |needs: ResourceNeeds| {
@@ -56,6 +56,6 @@ fn left_behind(state: &State, before: Incarnation, me: Incarnation, kept: &[u128
         Some((instance.instance_guid, record.actual.needs))
     });
     let tasks = state.tasks.on_cell(before).map(|task| (task.instance_guid(), task.definition.needs()));
-    let mut left = instances.chain(tasks);
-    left.find(|(guid, needs)| kept.contains(guid) && has_room(*needs)).map(|(guid, _)| guid)
+    let mut not_adopted = instances.chain(tasks);
+    not_adopted.find(|(guid, needs)| kept.contains(guid) && has_room(*needs)).map(|(guid, _)| guid)
 }

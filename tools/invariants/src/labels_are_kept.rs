@@ -27,24 +27,25 @@ impl Invariant for LabelsAreKept {
 
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
         let state = &committed.after;
-        for (place, event) in committed.events.iter().enumerate() {
+        for (position, event) in committed.events.iter().enumerate() {
             // The state shows the labels and definitions at the end of the entry.
-            let are_rules_final = || !committed.events[place + 1..].iter().any(changes_rules);
-            let holds = match event {
+            let are_rules_final = || !committed.events[position + 1..].iter().any(changes_rules);
+            let is_legal = match event {
                 Event::Lrp(LrpEvent::ActualChanged { key, before, after, .. }) => {
                     match (&before.phase, after.instance()) {
                         (InstancePhase::Unclaimed { .. }, Some(instance)) => {
                             judged();
                             // A later placement of another version may have another limit.
-                            let is_alone = state.lrps.on_cell(instance.cell).all(|other| {
+                            let is_limit_known = state.lrps.on_cell(instance.cell).all(|other| {
                                 other.key.guid != key.guid
                                     || other.actual.version == after.version
-                                    || was_there(committed, other.actual, other.key)
+                                    || was_placed_before(committed, other.actual, other.key)
                             });
                             let node = instance.cell.node;
                             let may_be_there =
                                 may_run(state, key, after, node) || has_data_on(state, key, node);
-                            may_be_there && (!is_alone || has_place(state, key, after, instance.cell))
+                            may_be_there
+                                && (!is_limit_known || is_below_per_cell(state, key, after, instance.cell))
                         }
                         _ => true,
                     }
@@ -69,7 +70,7 @@ impl Invariant for LabelsAreKept {
                 }),
                 _ => true,
             };
-            if !holds && are_rules_final() {
+            if !is_legal && are_rules_final() {
                 return Err(format!("at {}: {event:?}", committed.index));
             }
         }
@@ -83,7 +84,7 @@ fn changes_rules(event: &Event) -> bool {
 }
 
 /// Whether the instance of a record was placed before the entry.
-fn was_there(committed: &Committed, actual: &ActualRecord, key: &ActualKey) -> bool {
+fn was_placed_before(committed: &Committed, actual: &ActualRecord, key: &ActualKey) -> bool {
     let group = committed.before.lrps.group(key);
     group.zip(actual.instance()).is_some_and(|(group, instance)| group.presence_of(instance).is_some())
 }
@@ -108,7 +109,12 @@ pub fn has_data_on(state: &State, key: &ActualKey, node: NodeId) -> bool {
 }
 
 /// Whether a cell has fewer other indexes of the LRP than `per_cell` allows.
-pub(super) fn has_place(state: &State, key: &ActualKey, actual: &ActualRecord, cell: Incarnation) -> bool {
+pub(super) fn is_below_per_cell(
+    state: &State,
+    key: &ActualKey,
+    actual: &ActualRecord,
+    cell: Incarnation,
+) -> bool {
     let program = state.lrps.program(&key.guid, actual.version);
     let Some(per_cell) = program.and_then(|program| program.definition.per_cell) else { return true };
     let is_here = |actual: &ActualRecord| actual.instance().is_some_and(|instance| instance.cell == cell);

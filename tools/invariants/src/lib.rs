@@ -204,24 +204,23 @@ pub fn is_allowed(state: &State, key: &ActualKey, actual: &ActualRecord, cell: &
         None => may_run(state, key, actual, node),
     };
     if !is_right_node
-        || !labels_are_kept::has_place(state, key, actual, cell.incarnation)
+        || !labels_are_kept::is_below_per_cell(state, key, actual, cell.incarnation)
         || lacks_filter(state, key, actual, node)
     {
         return false;
     }
     let Some(bindings) = &actual.bindings else { return true };
     let attached = instance::attached(&state.volumes, key);
-    let is_open = |home| {
+    let can_stay_on = |home| {
         state.lrps.cell_on(home).is_some_and(|cell| !cell.evacuating) && may_run(state, key, actual, home)
     };
     let is_held_elsewhere = bindings.has_own_volume
-        && attached.is_some_and(|(_, volume)| volume.node != node && is_open(volume.node))
+        && attached.is_some_and(|(_, volume)| volume.node != node && can_stay_on(volume.node))
         && !bindings.is_pinned();
-    // Only work with further fields has rules for restarts.
-    let is_old =
+    let is_worker_before_v5 =
         state.workers.get(node).is_some_and(|worker| worker.newest < capstan_model::machine::versions::V5);
-    let lacks_restarts = is_old && bindings.restarts.is_some();
-    if is_held_elsewhere || lacks_restarts {
+    let lacks_restart_rules = is_worker_before_v5 && bindings.restarts.is_some();
+    if is_held_elsewhere || lacks_restart_rules {
         return false;
     }
     let mut volumes = bindings.volumes.iter().map(|name| state.volumes.get(name.as_str()));

@@ -47,9 +47,11 @@ impl Invariant for MembersAreUnique {
         let index = committed.index;
         for (sent, (command, reply)) in committed.sent.iter().zip(&committed.commands) {
             let result = match (command, reply) {
-                (Command::NodeJoined(joined), Ok(_)) => self.joined(joined.node()),
-                (Command::Members(command), Ok(response)) => self.accepted(index, sent, command, response),
-                (Command::Workers(command), Ok(output)) => self.of_workers(sent, command, output),
+                (Command::NodeJoined(joined), Ok(_)) => self.check_join(joined.node()),
+                (Command::Members(command), Ok(response)) => {
+                    self.observe_server_command(index, sent, command, response)
+                }
+                (Command::Workers(command), Ok(output)) => self.observe_worker_command(sent, command, output),
                 _ => Ok(()),
             };
             result.map_err(|violation| format!("at {index}: {violation}: {command:?}"))?;
@@ -65,7 +67,7 @@ impl Invariant for MembersAreUnique {
         }
         if committed.commands.is_empty() {
             for event in &committed.events {
-                self.changed_alone(index, event)
+                self.observe_commandless_event(index, event)
                     .map_err(|violation| format!("at {index}: {violation}: {event:?}"))?;
             }
         }
@@ -76,7 +78,7 @@ impl Invariant for MembersAreUnique {
 impl MembersAreUnique {
     /// Takes an event of an entry without commands. The first members come with the cluster version, and a
     /// new cluster has other members than the old one.
-    fn changed_alone(&mut self, index: u64, event: &Event) -> Result<(), &'static str> {
+    fn observe_commandless_event(&mut self, index: u64, event: &Event) -> Result<(), &'static str> {
         match event {
             Event::Members(MembersEvent::Changed { node, member }) => {
                 self.changed = index;
@@ -99,12 +101,12 @@ impl MembersAreUnique {
         Ok(())
     }
 
-    fn joined(&mut self, node: NodeId) -> Result<(), &'static str> {
+    fn check_join(&mut self, node: NodeId) -> Result<(), &'static str> {
         self.nodes.insert(node);
         if self.removed.contains(&node) { Err("a removed node has joined") } else { Ok(()) }
     }
 
-    fn accepted(
+    fn observe_server_command(
         &mut self,
         index: u64,
         sent: &Sent,
@@ -113,14 +115,14 @@ impl MembersAreUnique {
     ) -> Result<(), &'static str> {
         match (command, response) {
             (MembersCommand::Invite(invite), CommandOutput::Invited { id }) => {
-                self.invited(sent, *id, Kind::Server, invite.uses);
+                self.record_invitation(sent, *id, Kind::Server, invite.uses);
             }
             (MembersCommand::Admit(admit), CommandOutput::Admitted { node }) => {
-                return self.admitted(index, admit, *node);
+                return self.check_admission(index, admit, *node);
             }
-            (MembersCommand::SetRole { seen, .. }, _) => return self.compare(sent, *seen),
+            (MembersCommand::SetRole { seen, .. }, _) => return self.check_revision(sent, *seen),
             (MembersCommand::Remove { node, seen, .. }, _) => {
-                self.compare(sent, *seen)?;
+                self.check_revision(sent, *seen)?;
                 if self.removed.insert(*node) {
                     self.changed = index;
                 }
@@ -130,12 +132,12 @@ impl MembersAreUnique {
         Ok(())
     }
 
-    fn admitted(&mut self, index: u64, admit: &Admit, node: NodeId) -> Result<(), &'static str> {
+    fn check_admission(&mut self, index: u64, admit: &Admit, node: NodeId) -> Result<(), &'static str> {
         if self.removed.contains(&node) {
             return Err("a removed node was admitted");
         }
         match self.keys.insert(admit.key, node) {
-            // The machine has asked again.
+            // The same machine has repeated its request, which uses up nothing.
             Some(known) if known == node => return Ok(()),
             Some(_) => return Err("the key belongs to another node"),
             None => {}
@@ -144,10 +146,10 @@ impl MembersAreUnique {
             return Err("another node had this id");
         }
         self.changed = index;
-        self.used(admit.invitation, Kind::Server)
+        self.use_invitation(admit.invitation, Kind::Server)
     }
 
-    fn of_workers(
+    fn observe_worker_command(
         &mut self,
         sent: &Sent,
         command: &WorkersCommand,
@@ -155,7 +157,7 @@ impl MembersAreUnique {
     ) -> Result<(), &'static str> {
         match (command, output) {
             (WorkersCommand::Invite(invite), CommandOutput::Invited { id }) => {
-                self.invited(sent, *id, Kind::Worker, invite.uses);
+                self.record_invitation(sent, *id, Kind::Worker, invite.uses);
                 Ok(())
             }
             (WorkersCommand::Admit(admit), CommandOutput::Admitted { node }) => {
@@ -167,22 +169,22 @@ impl MembersAreUnique {
                 if !self.nodes.insert(*node) {
                     return Err("another node had this id");
                 }
-                self.used(admit.invitation, Kind::Worker)
+                self.use_invitation(admit.invitation, Kind::Worker)
             }
             _ => Ok(()),
         }
     }
 
     /// Records a join token. A command that may be a repeat does not restore the uses that are spent.
-    fn invited(&mut self, sent: &Sent, id: InvitationId, kind: Kind, uses: u32) {
-        if self.is_first(sent) {
+    fn record_invitation(&mut self, sent: &Sent, id: InvitationId, kind: Kind, uses: u32) {
+        if self.record_first_copy(sent) {
             self.uses_left.insert(id, (kind, uses));
         } else {
             self.uses_left.entry(id).or_insert((kind, uses));
         }
     }
 
-    fn used(&mut self, invitation: InvitationId, by: Kind) -> Result<(), &'static str> {
+    fn use_invitation(&mut self, invitation: InvitationId, by: Kind) -> Result<(), &'static str> {
         judged();
         match self.uses_left.get_mut(&invitation) {
             Some((kind, _)) if *kind != by => Err("the join token is for the other kind of machine"),
@@ -195,15 +197,15 @@ impl MembersAreUnique {
     }
 
     /// Fails if the members have changed since the log index at which the caller saw them. A possible repeat passes.
-    fn compare(&mut self, sent: &Sent, seen: Option<u64>) -> Result<(), &'static str> {
+    fn check_revision(&mut self, sent: &Sent, seen: Option<u64>) -> Result<(), &'static str> {
         let is_outdated = seen.is_some_and(|seen| seen < self.changed);
-        let is_first = self.is_first(sent);
+        let is_first = self.record_first_copy(sent);
         if is_first && is_outdated { Err("the caller had seen other members") } else { Ok(()) }
     }
 
     /// Remembers a command, and returns whether it is certainly no repeat. A repeat gets the reply of its first copy,
     /// and a call with an idempotency key may be a repeat.
-    fn is_first(&mut self, sent: &Sent) -> bool {
+    fn record_first_copy(&mut self, sent: &Sent) -> bool {
         sent.idempotency.is_none() && self.executed.insert(sent.id)
     }
 }

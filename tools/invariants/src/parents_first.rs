@@ -35,7 +35,7 @@ impl Invariant for ParentsFirst {
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
         let mut result = Ok(());
         for event in committed.workflow() {
-            // Other invariants judge the claims themselves.
+            // Only tracks the tries. `EndsAreRecordedOnce` reports the errors of `record`.
             drop(self.claims.record(committed.index, event));
             match event {
                 WorkflowEvent::RequestCreated { request, .. } => {
@@ -43,14 +43,14 @@ impl Invariant for ParentsFirst {
                     self.complete.extend(kept);
                 }
                 WorkflowEvent::TryStarted { request, job, try_no, .. } => {
-                    result = result.and(self.claimed(*request, *job, *try_no));
+                    result = result.and(self.check_try_start(*request, *job, *try_no));
                 }
                 WorkflowEvent::TryEnded(ended) => {
                     let request = ended.request;
                     let job = ended.job;
                     let is_noop = &*self.claims.spec(request, job).job_type == "noop";
                     if is_noop {
-                        result = result.and(self.claimed(request, job, ended.try_no));
+                        result = result.and(self.check_try_start(request, job, ended.try_no));
                     }
                     match ended.then {
                         AfterTry::Complete => {
@@ -74,7 +74,7 @@ impl Invariant for ParentsFirst {
 
 impl ParentsFirst {
     /// Records a new try. Fails if a parent is not complete, a try number is skipped, or no retry is left.
-    fn claimed(&mut self, request: RequestId, job: JobPlace, try_no: TryNo) -> Result<(), String> {
+    fn check_try_start(&mut self, request: RequestId, job: JobPlace, try_no: TryNo) -> Result<(), String> {
         let chain = &self.claims.created(request).chain;
         let spec = chain.job(job);
         let is_parent = |place: &JobPlace| chain.job(*place).successors.contains(&job);

@@ -39,7 +39,7 @@ impl Invariant for PartsStayOnHosts {
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
         let mut result = Ok(());
         for event in committed.workflow() {
-            // Other invariants judge the claims themselves.
+            // Only tracks the tries. `EndsAreRecordedOnce` reports the errors of `record`.
             drop(self.claims.record(committed.index, event));
             let recorded = self.record(committed, event);
             result = result.and(
@@ -78,7 +78,7 @@ impl PartsStayOnHosts {
                 let claim = self.claims.of(&self.claims.name(request, job, try_no));
                 match claim {
                     Some(claim) if takes_slot(&self.claims.spec(request, job).job_type) => {
-                        self.started(committed, claim.owner, request, job)
+                        self.check_try_start(committed, claim.owner, request, job)
                     }
                     _ => Ok(()),
                 }
@@ -111,7 +111,7 @@ impl PartsStayOnHosts {
         }
     }
 
-    fn started(
+    fn check_try_start(
         &mut self,
         committed: &Committed,
         host: Incarnation,
@@ -121,14 +121,15 @@ impl PartsStayOnHosts {
         let running = self.slots.entry(host).or_default();
         running.insert((request, job));
         // The node may have changed in the same entry.
-        let holds = |rule: &dyn Fn(&State) -> bool| rule(&committed.before) || rule(&committed.after);
+        let holds_before_or_after =
+            |rule: &dyn Fn(&State) -> bool| rule(&committed.before) || rule(&committed.after);
         let has_slot = |state: &State| {
             state
                 .record(host.node)
                 .is_some_and(|record| record.incarnation != host || running.len() <= record.slots as usize)
         };
         judged();
-        if !holds(&has_slot) {
+        if !holds_before_or_after(&has_slot) {
             return Err("its node has no free slot");
         }
         let Some(part) = self.claims.policy(request).part(job) else { return Ok(()) };
@@ -136,7 +137,8 @@ impl PartsStayOnHosts {
             .events
             .iter()
             .filter(|event| matches!(event, Event::LabelsChanged { node, .. } if *node == host.node));
-        let matches = holds(&|state| labels_are_kept::matches(state, host.node, &part.needs.selector));
+        let matches =
+            holds_before_or_after(&|state| labels_are_kept::matches(state, host.node, &part.needs.selector));
         // After several changes, neither state need show the labels that the host had at the start of the try.
         let are_labels_unknown = label_changes.count() > 1;
         if matches || are_labels_unknown { Ok(()) } else { Err("its host does not match") }

@@ -42,7 +42,7 @@ impl Invariant for PausedStartNothing {
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
         let index = committed.index;
         for event in committed.workflow() {
-            // Other invariants judge the claims themselves.
+            // Only tracks the tries. `EndsAreRecordedOnce` reports the errors of `record`.
             drop(self.claims.record(index, event));
             let request = event.request();
             let jobs = self.requests.entry(request).or_default();
@@ -73,12 +73,12 @@ impl PausedStartNothing {
         let has_owner = owner
             .and_then(|owner| committed.after.nodes.get(&owner.node))
             .is_some_and(|record| record.is_available() && Some(record.incarnation) == owner);
-        let is_free = jobs.paused.is_none() && jobs.failing.is_empty() && !jobs.is_stopped;
+        let may_start_jobs = jobs.paused.is_none() && jobs.failing.is_empty() && !jobs.is_stopped;
         let chain = &self.claims.created(request).chain;
-        if !is_free || !has_owner {
+        if !may_start_jobs || !has_owner {
             return Ok(());
         }
-        match jobs.left_to_do(chain) {
+        match jobs.startable_job(chain) {
             Some(job) => Err(format!(
                 "index {}: request {request} is resumed, and job {} does not start",
                 committed.index,
@@ -139,7 +139,7 @@ impl Jobs {
                 }
             }
             WorkflowEvent::RequestEnded { .. } if self.paused.is_some() && !self.is_stopped => {
-                if let Some(job) = self.left_to_do(chain) {
+                if let Some(job) = self.startable_job(chain) {
                     return Err(format!("job {} has not run", chain.job(job).name));
                 }
             }
@@ -153,7 +153,7 @@ impl Jobs {
     }
 
     /// A job that could start. Expansions are left out, since their start depends on other expansions too.
-    fn left_to_do(&self, chain: &ValidChain) -> Option<JobPlace> {
+    fn startable_job(&self, chain: &ValidChain) -> Option<JobPlace> {
         let are_parents_complete = |job: &JobPlace| {
             let mut parents = chain.places().filter(|place| chain.job(*place).successors.contains(job));
             parents.all(|place| self.complete.contains(&place))

@@ -7,7 +7,7 @@ use capstan_model::{
 
 use crate::{
     Committed, Invariant,
-    restarts_are_awaited::{is_replaced, is_reported},
+    restarts_are_awaited::{awaits_new_cell, is_end_reported},
     verdicts::judged,
 };
 
@@ -31,9 +31,9 @@ impl Invariant for PinnedStay {
                 continue;
             }
             let is_silent = |state: &State| state.lrps.cell_of(instance.cell).is_some_and(|cell| cell.silent);
-            let stays = is_silent(&committed.before) && is_silent(&committed.after);
+            let stays_silent = is_silent(&committed.before) && is_silent(&committed.after);
             judged();
-            if stays && is_replaced(committed, key) && !is_reported(committed, instance) {
+            if stays_silent && awaits_new_cell(committed, key) && !is_end_reported(committed, instance) {
                 return Err(format!("at {}: {event:?}", committed.index));
             }
         }

@@ -19,7 +19,7 @@ use crate::{Committed, Invariant, verdicts::judged};
 pub(crate) struct RecordsAreUnique {
     records: BTreeMap<(ActualKey, Presence), Arc<ActualRecord>>,
     /// Every instance that any cell ever got.
-    given: BTreeSet<u128>,
+    used_guids: BTreeSet<u128>,
 }
 
 impl Invariant for RecordsAreUnique {
@@ -36,7 +36,7 @@ impl Invariant for RecordsAreUnique {
                 .map_err(|violation| format!("at {}: {violation}: {event:?}", committed.index))?;
             touched.extend(key);
         }
-        touched.iter().try_for_each(|key| self.compare(committed, key))
+        touched.iter().try_for_each(|key| self.compare_with_state(committed, key))
     }
 }
 
@@ -59,7 +59,7 @@ impl RecordsAreUnique {
                 let was_unclaimed = matches!(before.phase, InstancePhase::Unclaimed { .. });
                 if let Some(instance) = after.instance()
                     && was_unclaimed
-                    && !self.given.insert(instance.instance_guid)
+                    && !self.used_guids.insert(instance.instance_guid)
                 {
                     return Err("the instance id was used before");
                 }
@@ -113,7 +113,7 @@ impl RecordsAreUnique {
 
     /// Compares the records of an index with those in State. At most one of them may be healthy, unless an
     /// update replaces one version by another.
-    fn compare(&self, committed: &Committed, key: &ActualKey) -> Result<(), String> {
+    fn compare_with_state(&self, committed: &Committed, key: &ActualKey) -> Result<(), String> {
         let recorded = |presence| self.records.get(&(key.clone(), presence));
         let ordinary = recorded(Presence::Ordinary);
         let evacuating = recorded(Presence::Evacuating);

@@ -29,14 +29,15 @@ impl Invariant for RecordsChangeLegally {
 
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
         for event in &committed.events {
-            let wrong = match event {
+            let violation = match event {
                 Event::Lrp(LrpEvent::ActualCreated { key, presence, actual }) => {
-                    let continues = *presence == Presence::Ordinary
+                    let continues_instance = *presence == Presence::Ordinary
                         && (was_evacuating(committed, key, actual) || self.has_returned(actual));
-                    let judged_as = if continues { Presence::Evacuating } else { *presence };
-                    self.wrong_start(key, judged_as, actual)
+                    // Such a record starts as running, so the rules for a new evacuating record apply.
+                    let judged_as = if continues_instance { Presence::Evacuating } else { *presence };
+                    self.creation_violation(key, judged_as, actual)
                 }
-                Event::Lrp(LrpEvent::ActualChanged { before, after, .. }) => wrong_change(before, after),
+                Event::Lrp(LrpEvent::ActualChanged { before, after, .. }) => change_violation(before, after),
                 Event::Lrp(LrpEvent::ActualRemoved { actual, .. })
                     if actual.is_serving() && committed.before.allows(V6) =>
                 {
@@ -45,8 +46,8 @@ impl Invariant for RecordsChangeLegally {
                 }
                 _ => None,
             };
-            if let Some(wrong) = wrong {
-                return Err(format!("at {}: {wrong}: {event:?}", committed.index));
+            if let Some(violation) = violation {
+                return Err(format!("at {}: {violation}: {event:?}", committed.index));
             }
         }
         Ok(())
@@ -65,7 +66,7 @@ impl RecordsChangeLegally {
     }
 
     /// Records the epoch of a new record. Returns what is wrong with the record, if anything.
-    fn wrong_start(
+    fn creation_violation(
         &mut self,
         key: &ActualKey,
         presence: Presence,
@@ -100,7 +101,7 @@ fn was_evacuating(committed: &Committed, key: &ActualKey, actual: &ActualRecord)
 }
 
 /// Returns what is wrong with a change of a record, if anything.
-fn wrong_change(before: &ActualRecord, after: &ActualRecord) -> Option<&'static str> {
+fn change_violation(before: &ActualRecord, after: &ActualRecord) -> Option<&'static str> {
     // An update gives an index another definition. The index then waits for a cell again.
     let is_renewed = before.version != after.version;
     let keeps_domain_and_needs = is_renewed || (&before.domain, before.needs) == (&after.domain, after.needs);

@@ -36,7 +36,7 @@ impl Invariant for RestartsAreAwaited {
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
         let now = committed.after.log_time();
         for event in &committed.events {
-            let is_right = match event {
+            let is_legal = match event {
                 Event::NodeJoined(joined) => {
                     self.newest.insert(joined.node(), joined.incarnation);
                     true
@@ -50,17 +50,18 @@ impl Invariant for RestartsAreAwaited {
                 Event::Lrp(LrpEvent::Restarted { node, now: next }) => {
                     let waited = self.away.remove(node);
                     let is_wait_over = waited.is_none_or(|(_, until)| until <= now);
-                    next.is_some() || is_wait_over || is_for_good(committed)
+                    let has_returned = next.is_some();
+                    has_returned || is_wait_over || is_gone_for_good(committed)
                 }
                 Event::Lrp(LrpEvent::ActualRemoved { key, presence: Presence::Ordinary, actual }) => {
                     let awaited = actual.instance().filter(|instance| self.is_awaited(instance.cell));
                     awaited.is_none_or(|instance| {
-                        is_reported(committed, instance) || !is_replaced(committed, key)
+                        is_end_reported(committed, instance) || !awaits_new_cell(committed, key)
                     })
                 }
                 _ => true,
             };
-            if !is_right {
+            if !is_legal {
                 return Err(format!("at {}, {now:?}: {event:?}", committed.index));
             }
         }
@@ -85,7 +86,7 @@ impl RestartsAreAwaited {
 }
 
 /// Whether the node was removed, or the cluster is a new one.
-fn is_for_good(committed: &Committed) -> bool {
+fn is_gone_for_good(committed: &Committed) -> bool {
     let may_remove = |(command, _): &(Command, _)| {
         matches!(command, Command::Members(_) | Command::Workers(WorkersCommand::Forget))
     };
@@ -93,7 +94,7 @@ fn is_for_good(committed: &Committed) -> bool {
 }
 
 /// Whether the cell itself reported the end of the instance, before its node ended.
-pub(super) fn is_reported(committed: &Committed, ended: InstanceKey) -> bool {
+pub(super) fn is_end_reported(committed: &Committed, ended: InstanceKey) -> bool {
     committed.commands.iter().any(|(command, reply)| match command {
         Command::Lrp(LrpCommand::Crashed { instance, .. } | LrpCommand::Stopped { instance, .. }) => {
             *instance == ended && reply.is_ok()
@@ -103,7 +104,7 @@ pub(super) fn is_reported(committed: &Committed, ended: InstanceKey) -> bool {
 }
 
 /// Whether the index waits for another cell now.
-pub(super) fn is_replaced(committed: &Committed, key: &ActualKey) -> bool {
+pub(super) fn awaits_new_cell(committed: &Committed, key: &ActualKey) -> bool {
     let group = committed.after.lrps.group(key);
     let instance = group.and_then(|group| group.instance.as_ref());
     instance.is_some_and(|actual| matches!(actual.phase, InstancePhase::Unclaimed { .. }))

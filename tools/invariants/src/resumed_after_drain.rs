@@ -60,7 +60,7 @@ impl Invariant for ResumedAfterDrain {
 
 impl ResumedAfterDrain {
     fn record(&mut self, index: u64, event: &WorkflowEvent) -> Result<(), String> {
-        // Other invariants judge the claims themselves.
+        // Only tracks the tries. `EndsAreRecordedOnce` reports the errors of `record`.
         drop(self.claims.record(index, event));
         if let WorkflowEvent::TryDelegated { request, job, .. } = event
             && let Some((job_id, try_no)) = self.claims.newest_try(*request, *job)

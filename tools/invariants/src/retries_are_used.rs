@@ -40,8 +40,8 @@ struct Progress {
     is_stopped: bool,
 }
 
-/// The command that created a request.
-struct Created<'a> {
+/// The chain and the policy with which a request was created.
+struct RequestDefinition<'a> {
     chain: &'a ValidChain,
     policy: &'a RequestPolicy,
 }
@@ -55,11 +55,11 @@ impl Invariant for RetriesAreUsed {
         let mut result = Ok(());
         let now = committed.after.log_time();
         for event in committed.workflow() {
-            // Other invariants judge the claims themselves.
+            // Only tracks the tries. `EndsAreRecordedOnce` reports the errors of `record`.
             drop(self.claims.record(committed.index, event));
             let request = event.request();
             let chain = &self.claims.created(request).chain;
-            let created = Created { chain, policy: self.claims.policy(request) };
+            let created = RequestDefinition { chain, policy: self.claims.policy(request) };
             let recorded = self.requests.entry(request).or_default().record(&created, now, event);
             result = result.and(recorded.map_err(|violation| {
                 format!("index {}, log time {now:?}: {violation}: {event:?}", committed.index)
@@ -73,14 +73,19 @@ impl Invariant for RetriesAreUsed {
 }
 
 impl Progress {
-    fn record(&mut self, created: &Created<'_>, now: Timestamp, event: &WorkflowEvent) -> Result<(), String> {
-        let Created { chain, policy } = created;
+    fn record(
+        &mut self,
+        created: &RequestDefinition<'_>,
+        now: Timestamp,
+        event: &WorkflowEvent,
+    ) -> Result<(), String> {
+        let RequestDefinition { chain, policy } = created;
         match event {
             WorkflowEvent::TryStarted { job, .. } => match self.waits.remove(job) {
                 Some(until) if now < until => return Err(format!("it had to wait until {until:?}")),
                 _ => {}
             },
-            WorkflowEvent::TryEnded(ended) => return self.ended(created, now, ended),
+            WorkflowEvent::TryEnded(ended) => return self.record_try_end(created, now, ended),
             WorkflowEvent::SequenceFailed { sequence, .. } => {
                 self.failing.insert(*sequence);
             }
@@ -115,8 +120,13 @@ impl Progress {
         Ok(())
     }
 
-    fn ended(&mut self, created: &Created<'_>, now: Timestamp, ended: &EndedTry) -> Result<(), String> {
-        let Created { chain, policy } = created;
+    fn record_try_end(
+        &mut self,
+        created: &RequestDefinition<'_>,
+        now: Timestamp,
+        ended: &EndedTry,
+    ) -> Result<(), String> {
+        let RequestDefinition { chain, policy } = created;
         let job = ended.job;
         let spec = chain.job(ended.job);
         let spent = self.spent.get(&job).copied().unwrap_or(0);

@@ -43,7 +43,7 @@ impl Invariant for SequencesRetry {
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
         let mut result = Ok(());
         for event in committed.workflow() {
-            // Other invariants judge the claims themselves.
+            // Only tracks the tries. `EndsAreRecordedOnce` reports the errors of `record`.
             drop(self.claims.record(committed.index, event));
             let request = event.request();
             let chain = &self.claims.created(request).chain;
@@ -71,9 +71,9 @@ impl Progress {
             _ if due.is_some() => return Err(format!("{due:?} has failed and is not retried")),
             WorkflowEvent::TryStarted { job, .. } => {
                 self.running.insert(*job);
-                return self.may_start(chain, *job);
+                return self.check_may_start(chain, *job);
             }
-            WorkflowEvent::TryEnded(ended) => return self.ended(chain, ended),
+            WorkflowEvent::TryEnded(ended) => return self.record_try_end(chain, ended),
             WorkflowEvent::SequenceReset { sequence, .. } => return self.reset(chain, *sequence),
             WorkflowEvent::ApprovalDecided { job, decision, .. } if !decision.approved => {
                 self.rejected.extend(chain.enclosing(*job));
@@ -87,7 +87,7 @@ impl Progress {
         Ok(())
     }
 
-    fn may_start(&self, chain: &ValidChain, job: JobPlace) -> Result<(), String> {
+    fn check_may_start(&self, chain: &ValidChain, job: JobPlace) -> Result<(), String> {
         if self.is_failing(chain, job) { Err("its sequence has yet to be reset".to_owned()) } else { Ok(()) }
     }
 
@@ -96,17 +96,17 @@ impl Progress {
     }
 
     /// Records the end of a try. If its job has failed for good, notes the sequence that must be retried.
-    fn ended(&mut self, chain: &ValidChain, ended: &EndedTry) -> Result<(), String> {
+    fn record_try_end(&mut self, chain: &ValidChain, ended: &EndedTry) -> Result<(), String> {
         let job = ended.job;
         let is_noop = &*chain.job(job).job_type == "noop";
         self.running.remove(&job);
         if is_noop {
-            self.may_start(chain, job)?;
+            self.check_may_start(chain, job)?;
         }
-        // A `noop` that failed stays failed.
-        let is_final = ended.then == AfterTry::Failed && !is_noop;
+        // A failed `noop` does not cause a retry of its sequence.
+        let has_failed_for_good = ended.then == AfterTry::Failed && !is_noop;
         let is_rejection = std::mem::take(&mut self.is_rejection);
-        if is_final && !is_rejection && !self.is_stopped && !self.is_failing(chain, job) {
+        if has_failed_for_good && !is_rejection && !self.is_stopped && !self.is_failing(chain, job) {
             let may_retry = |sequence: &SequencePlace| {
                 self.resets_of(*sequence) < chain.sequence(*sequence).retry
                     && !self.rejected.contains(sequence)

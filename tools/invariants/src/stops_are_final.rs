@@ -44,7 +44,7 @@ impl Invariant for StopsAreFinal {
             }
         }
         for key in changed {
-            for guid in wanted(&committed.after, &key) {
+            for guid in wanted_instances(&committed.after, &key) {
                 if let Some((cause, index)) = self.stopped.get(&guid) {
                     let instance = format!("instance {:08x} of {key}", guid >> 96);
                     return Err(format!(
@@ -85,7 +85,7 @@ impl StopsAreFinal {
         let keys = committed.before.lrps.groups_of(&desired.guid).map(|(key, _)| key);
         let retired: Vec<ActualKey> =
             keys.filter(|key| !committed.after.lrps.is_desired(key)).cloned().collect();
-        for instance in retired.iter().flat_map(|key| wanted(&committed.before, key)) {
+        for instance in retired.iter().flat_map(|key| wanted_instances(&committed.before, key)) {
             judged();
             self.stopped.insert(instance, ("removed", committed.index));
         }
@@ -94,7 +94,7 @@ impl StopsAreFinal {
 }
 
 /// The instances of an index that need not stop, also a stranded one.
-fn wanted<'a>(state: &'a State, key: &'a ActualKey) -> impl Iterator<Item = u128> + 'a {
+fn wanted_instances<'a>(state: &'a State, key: &'a ActualKey) -> impl Iterator<Item = u128> + 'a {
     let records = state.lrps.group(key).into_iter().flat_map(Group::records).map(|(_, actual)| actual);
     records.chain(state.lrps.stranded(key)).filter(|actual| actual.stopping().is_none()).filter_map(guid)
 }

@@ -29,8 +29,8 @@ const STEP_MAX: Duration = Duration::from_millis(500);
 pub(crate) struct TimeoutsAreKept {
     claims: Claims,
     requests: BTreeMap<RequestId, Times>,
-    late: Late,
-    late_tries: Late,
+    late: OverdueTimer,
+    late_tries: OverdueTimer,
 }
 
 #[derive(Debug, Default)]
@@ -41,12 +41,12 @@ struct Times {
     /// The total time without an owner, between owners.
     unowned: Duration,
     is_stopped: bool,
-    tries: BTreeMap<JobPlace, Trying>,
+    tries: BTreeMap<JobPlace, TimedTry>,
 }
 
 /// A try that has a timeout.
 #[derive(Debug)]
-struct Trying {
+struct TimedTry {
     due: Timestamp,
     /// Whether it is an approval, which runs nowhere.
     is_approval: bool,
@@ -58,7 +58,7 @@ struct Trying {
 
 /// The time for which one leader has ignored the earliest passed timeout.
 #[derive(Debug, Default)]
-struct Late {
+struct OverdueTimer {
     term: u64,
     due: Option<Timestamp>,
     counted: Duration,
@@ -73,7 +73,7 @@ impl Invariant for TimeoutsAreKept {
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
         let now = committed.after.log_time();
         for event in committed.workflow() {
-            // Other invariants judge the claims themselves.
+            // Only tracks the tries. `EndsAreRecordedOnce` reports the errors of `record`.
             drop(self.claims.record(committed.index, event));
             let request = event.request();
             let times = self.requests.entry(request).or_default();
@@ -121,51 +121,52 @@ impl Times {
                     let due = now.after(timeout.duration());
                     let is_approval = &*claims.spec(*request, *job).job_type == "approval";
                     let is_offered = claims.host(*request, *job).is_some_and(|host| host.has_open_offer());
-                    self.tries.insert(*job, Trying { due, is_approval, is_overdue: false, is_offered });
+                    self.tries.insert(*job, TimedTry { due, is_approval, is_overdue: false, is_offered });
                 }
             }
             WorkflowEvent::HostChanged { of: HostOf::Job(job), .. } => {
-                self.tries.entry(*job).and_modify(|trying| trying.is_offered = false);
+                self.tries.entry(*job).and_modify(|timed_try| timed_try.is_offered = false);
             }
             WorkflowEvent::TryOverdue { job, .. } => {
                 let mut due = None;
-                if let Some(trying) = self.tries.get_mut(job)
-                    && !trying.is_overdue
-                    && !trying.is_offered
+                if let Some(timed_try) = self.tries.get_mut(job)
+                    && !timed_try.is_overdue
+                    && !timed_try.is_offered
                     && !self.is_stopped
                 {
-                    trying.is_overdue = true;
-                    due = Some(trying.due);
+                    timed_try.is_overdue = true;
+                    due = Some(timed_try.due);
                 }
                 return check_timed_out(due, now);
             }
             WorkflowEvent::TryEnded(ended) => {
                 let is_approval = &*claims.spec(ended.request, ended.job).job_type == "approval";
-                return self.ended(is_approval, now, ended, claims.real_end(ended));
+                return self.record_try_end(is_approval, now, ended, claims.real_end(ended));
             }
             _ => {}
         }
         Ok(())
     }
 
-    fn ended(
+    fn record_try_end(
         &mut self,
         is_approval: bool,
         now: Timestamp,
         ended: &EndedTry,
         then: AfterTry,
     ) -> Result<(), String> {
-        let trying = self.tries.remove(&ended.job);
+        let timed_try = self.tries.remove(&ended.job);
         let has_failed = matches!(then, AfterTry::Failed | AfterTry::RetryAt(_) | AfterTry::RetryNow);
-        let is_overdue = trying.as_ref().is_some_and(|trying| trying.is_overdue);
-        let is_passed_over = matches!(then, AfterTry::Complete | AfterTry::Resumed | AfterTry::RunAgain);
-        if is_overdue && is_passed_over && !self.is_stopped {
+        let is_overdue = timed_try.as_ref().is_some_and(|timed_try| timed_try.is_overdue);
+        let is_not_counted_as_failure =
+            matches!(then, AfterTry::Complete | AfterTry::Resumed | AfterTry::RunAgain);
+        if is_overdue && is_not_counted_as_failure && !self.is_stopped {
             return Err("it was out of time".to_owned());
         }
         // A rejected approval has another error.
         let is_undecided = ended.report.end == TryEnd::Failed && !ended.report.error.starts_with("rejected");
         if is_approval && has_failed && is_undecided {
-            return check_timed_out(trying.map(|trying| trying.due), now);
+            return check_timed_out(timed_try.map(|timed_try| timed_try.due), now);
         }
         Ok(())
     }
@@ -184,13 +185,14 @@ impl Times {
         if self.is_stopped {
             return None;
         }
-        let counts =
-            |trying: &&Trying| trying.is_approval == is_approval && !trying.is_overdue && !trying.is_offered;
-        self.tries.values().filter(counts).map(|trying| trying.due).min()
+        let counts = |timed_try: &&TimedTry| {
+            timed_try.is_approval == is_approval && !timed_try.is_overdue && !timed_try.is_offered
+        };
+        self.tries.values().filter(counts).map(|timed_try| timed_try.due).min()
     }
 }
 
-impl Late {
+impl OverdueTimer {
     /// Fails if one leader has ignored the same passed timeout for longer than `late_max`.
     fn record(
         &mut self,
@@ -199,9 +201,9 @@ impl Late {
         late_max: Duration,
     ) -> Result<(), String> {
         let due = earliest.map(|(due, _)| due).filter(|due| *due <= now);
-        let continues = due.is_some() && self.due == due && self.term == committed.term;
+        let is_same_delay = due.is_some() && self.due == due && self.term == committed.term;
         let step = now.since(self.now).min(STEP_MAX);
-        let counted = if continues { self.counted + step } else { Duration::ZERO };
+        let counted = if is_same_delay { self.counted + step } else { Duration::ZERO };
         *self = Self { term: committed.term, due, counted, now };
         if counted <= late_max {
             return Ok(());

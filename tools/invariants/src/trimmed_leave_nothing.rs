@@ -18,7 +18,7 @@ use capstan_model::{
 use crate::{Committed, Invariant, verdicts::judged};
 
 /// Tables whose keys begin with a request: all data of a finished one.
-const OF_REQUESTS: [Table; 9] = [
+const TABLES_WITH_ID_PREFIX: [Table; 9] = [
     Table::Child,
     Table::FinishedRequest,
     Table::FinishedChain,
@@ -30,7 +30,7 @@ const OF_REQUESTS: [Table; 9] = [
     Table::Try,
 ];
 /// Tables whose keys end with a request: the indexes, and the lists of retries.
-const TO_REQUESTS: [Table; 7] = [
+const TABLES_WITH_ID_SUFFIX: [Table; 7] = [
     Table::ByCreation,
     Table::ByType,
     Table::ByUser,
@@ -59,7 +59,7 @@ impl Invariant for TrimmedLeaveNothing {
 
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
         for row in &committed.rows {
-            self.follow(row);
+            self.apply_row_change(row);
         }
         for event in committed.workflow() {
             if let WorkflowEvent::RequestCreated { request, policy, .. } = event
@@ -93,13 +93,13 @@ impl Invariant for TrimmedLeaveNothing {
 
 impl TrimmedLeaveNothing {
     /// Applies a changed row to `rows` or `numbers`.
-    fn follow(&mut self, row: &RowChange) {
+    fn apply_row_change(&mut self, row: &RowChange) {
         let (key, is_put) = match row {
             RowChange::Put { key, .. } => (key, true),
             RowChange::Delete { key } => (key, false),
         };
-        let is_of = |table: &Table| key.first() == Some(&(*table as u8));
-        if is_of(&Table::ByEnd) {
+        let is_in_table = |table: &Table| key.first() == Some(&(*table as u8));
+        if is_in_table(&Table::ByEnd) {
             if is_put {
                 self.numbers.insert(key.clone())
             } else {
@@ -107,9 +107,9 @@ impl TrimmedLeaveNothing {
             };
             return;
         }
-        let id = if OF_REQUESTS.iter().any(is_of) {
+        let id = if TABLES_WITH_ID_PREFIX.iter().any(is_in_table) {
             key[1..].first_chunk()
-        } else if TO_REQUESTS.iter().any(is_of) {
+        } else if TABLES_WITH_ID_SUFFIX.iter().any(is_in_table) {
             key.last_chunk()
         } else {
             return;

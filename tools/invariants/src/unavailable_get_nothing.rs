@@ -40,7 +40,7 @@ impl Invariant for UnavailableGetNothing {
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
         for event in &committed.events {
             if let Event::Workflow(event) = event {
-                // Other invariants judge the claims themselves.
+                // Only tracks the tries. `EndsAreRecordedOnce` reports the errors of `record`.
                 drop(self.claims.record(committed.index, event));
             }
             match event {
@@ -78,20 +78,27 @@ impl Invariant for UnavailableGetNothing {
                         self.sharing.remove(request).and_then(|parent| self.owners.get(&parent));
                     let is_inherited = parent_owner == Some(owner);
                     self.owners.insert(*request, *owner);
-                    let is_bound = is_inherited && self.is_beside_workspace(committed, *request);
-                    self.given(committed.index, *request, Some(owner), is_bound)?;
+                    let is_bound_to_workspace =
+                        is_inherited && self.is_owner_on_workspace_host(committed, *request);
+                    self.check_available(committed.index, *request, Some(owner), is_bound_to_workspace)?;
                 }
                 Event::Workflow(
                     WorkflowEvent::TryStarted { request, job, .. } | WorkflowEvent::JobReady { request, job },
                 ) => {
-                    let is_bound = self.is_beside_workspace(committed, *request);
+                    let is_bound_to_workspace = self.is_owner_on_workspace_host(committed, *request);
                     if self.claims.policy(*request).part(*job).is_none() {
-                        self.given(committed.index, *request, self.owners.get(request), is_bound)?;
+                        self.check_available(
+                            committed.index,
+                            *request,
+                            self.owners.get(request),
+                            is_bound_to_workspace,
+                        )?;
                     } else if let Some(host) = self.claims.host(*request, *job) {
                         // A step may wait for the adoption of its workspace.
-                        let waits = matches!(event, Event::Workflow(WorkflowEvent::JobReady { .. }));
-                        if !(waits && host.survives && host.has_workspace) {
-                            self.given(
+                        let is_queued = matches!(event, Event::Workflow(WorkflowEvent::JobReady { .. }));
+                        let may_await_adoption = is_queued && host.survives && host.has_workspace;
+                        if !may_await_adoption {
+                            self.check_available(
                                 committed.index,
                                 *request,
                                 Some(&host.incarnation),
@@ -106,7 +113,13 @@ impl Invariant for UnavailableGetNothing {
                     if let Some(host) = host
                         && node != earlier_node
                     {
-                        self.given(committed.index, *request, Some(&host.incarnation), false)?;
+                        let is_bound_to_workspace = false;
+                        self.check_available(
+                            committed.index,
+                            *request,
+                            Some(&host.incarnation),
+                            is_bound_to_workspace,
+                        )?;
                     }
                 }
                 _ => {}
@@ -124,24 +137,24 @@ impl UnavailableGetNothing {
     }
 
     /// Whether the owner of a request has its workspace. Before version 5, that may be anywhere.
-    fn is_beside_workspace(&self, committed: &Committed, request: RequestId) -> bool {
+    fn is_owner_on_workspace_host(&self, committed: &Committed, request: RequestId) -> bool {
         let Some(holder) = self.holders.get(&request) else { return false };
         let host = self.workspaces.get(holder).copied().flatten();
         host == self.owners.get(&request).map(|owner| owner.node) || !committed.after.allows(versions::V5)
     }
 
-    /// Fails if `owner` must not get work. `is_bound` says that the work belongs to a workspace on that node.
-    fn given(
+    /// Fails if `owner` must not get work. A drained node may still get the work that is bound to its workspace.
+    fn check_available(
         &self,
         index: u64,
         request: RequestId,
         owner: Option<&Incarnation>,
-        is_bound: bool,
+        is_bound_to_workspace: bool,
     ) -> Result<(), String> {
         let node = owner.and_then(|owner| self.nodes.get(&owner.node));
         let is_available = node.is_some_and(|node| {
             let is_newest = Some(&node.newest) == owner;
-            let takes_this_work = !node.is_drained || is_bound;
+            let takes_this_work = !node.is_drained || is_bound_to_workspace;
             is_newest && takes_this_work && !node.is_leaving
         });
         judged();

@@ -27,7 +27,7 @@ impl Invariant for WorkersAreForgottenByRule {
             let Some(worker) = committed.before.workers.get(*node) else { continue };
             judged();
             if !worker.is_leaving && !is_removed(committed, *node) {
-                judge(committed, *node, worker)
+                check_may_forget(committed, *node, worker)
                     .map_err(|violation| format!("node {node} is forgotten, {violation}"))?;
             }
         }
@@ -43,12 +43,17 @@ fn is_removed(committed: &Committed, worker: NodeId) -> bool {
 }
 
 /// Fails if it is too early to forget a worker that no operator has removed, or if it has a volume.
-fn judge(Committed { before, after, .. }: &Committed, node: NodeId, worker: &Worker) -> Result<(), String> {
+fn check_may_forget(
+    Committed { before, after, .. }: &Committed,
+    node: NodeId,
+    worker: &Worker,
+) -> Result<(), String> {
     let Some(since) = worker.absent_since else { return Err("although it is not lost".to_owned()) };
     let absent_for = after.log_time().since(since);
+    let has_started = worker.record.is_some();
     // Another command of the entry may have changed the setting or the volumes.
     let wait = |state: &State| {
-        if worker.record.is_some() { state.settings.forget_after() } else { Some(STARTS_WITHIN) }
+        if has_started { state.settings.forget_after() } else { Some(STARTS_WITHIN) }
     };
     if [before, after].into_iter().filter_map(wait).all(|wait| absent_for < wait) {
         return Err(format!("although it has been away for only {absent_for:.0?}"));
@@ -56,7 +61,7 @@ fn judge(Committed { before, after, .. }: &Committed, node: NodeId, worker: &Wor
     let volume =
         before.volumes.kept_on(node).find(|name| after.volumes.kept_on(node).any(|kept| kept == *name));
     match volume {
-        Some(name) if worker.record.is_some() => Err(format!("although it has the volume {name}")),
+        Some(name) if has_started => Err(format!("although it has the volume {name}")),
         _ => Ok(()),
     }
 }

@@ -104,9 +104,9 @@ impl File {
     pub fn texts(&self) -> BTreeMap<String, String> {
         let mut lines = vec![format!("name: {}", self.name), format!("args: {{a: {ARG}}}")];
         lines.extend(self.options.lines());
-        lines.extend(block("steps", self.steps.iter().flat_map(Step::lines)));
+        lines.extend(yaml_block("steps", self.steps.iter().flat_map(Step::lines)));
         if !self.finally.is_empty() {
-            lines.extend(block("finally", self.finally.iter().flat_map(Step::lines)));
+            lines.extend(yaml_block("finally", self.finally.iter().flat_map(Step::lines)));
         }
         let mut texts = BTreeMap::from([(format!("{}.yaml", self.name), lines.join("\n"))]);
         for step in self.steps.iter().chain(&self.finally).flat_map(Step::with_inner) {
@@ -192,7 +192,7 @@ impl Step {
             }
         }
         lines.extend(self.action_lines());
-        block(&self.name, lines.into_iter())
+        yaml_block(&self.name, lines.into_iter())
     }
 
     /// Returns the YAML of the action. The values are between `<` and `>`, so that they can be found in any args.
@@ -219,7 +219,7 @@ impl Step {
             Action::Group(steps) if matches!(steps[0].action, Action::ComposeJob) => {
                 return steps[0].action_lines();
             }
-            Action::Group(steps) => return block("steps", steps.iter().flat_map(Self::lines)),
+            Action::Group(steps) => return yaml_block("steps", steps.iter().flat_map(Self::lines)),
         }]
     }
 }
@@ -228,6 +228,6 @@ fn as_json(expression: &Expression) -> String {
     format!("${{{{ ({expression}) | tojson }}}}")
 }
 
-fn block(key: &str, lines: impl Iterator<Item = String>) -> Vec<String> {
+fn yaml_block(key: &str, lines: impl Iterator<Item = String>) -> Vec<String> {
     [format!("{key}:")].into_iter().chain(lines.map(|line| format!("  {line}"))).collect()
 }

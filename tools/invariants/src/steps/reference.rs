@@ -23,13 +23,13 @@ const PENDING: &str = "PENDING";
 /// What a retry of the request knows about a file, a step or an item.
 #[derive(Default)]
 pub struct Memory {
-    kept: Option<Ended>,
+    kept: Option<StepResult>,
     steps: BTreeMap<String, Self>,
     items: Vec<(Value, Self)>,
 }
 
 #[derive(Clone)]
-struct Ended {
+struct StepResult {
     state: &'static str,
     at: Duration,
     /// By `STEP.OUTPUT`.
@@ -67,8 +67,8 @@ pub fn run(file: &File, scenario: &Scenario, memory: &mut Memory) -> Option<Outc
     let stop = scenario.stop.min(scenario.forced_stop);
     let context = Context { arg: ARG.to_owned(), pause: scenario.pause.clone(), stop, ..Context::default() };
     let mut interpreter = Interpreter { scenario, tries: Vec::new(), has_race: false };
-    let Ended { state, at, mut artifacts, .. } =
-        interpreter.file(file, &context, Duration::ZERO, NEVER, memory);
+    let StepResult { state, at, mut artifacts, .. } =
+        interpreter.run_file(file, &context, Duration::ZERO, NEVER, memory);
     preview.sort();
     artifacts.sort_unstable();
     interpreter.tries.sort();
@@ -79,18 +79,20 @@ pub fn run(file: &File, scenario: &Scenario, memory: &mut Memory) -> Option<Outc
 }
 
 impl Interpreter<'_> {
-    fn file(
+    fn run_file(
         &mut self,
         file: &File,
         outer: &Context,
         start: Duration,
         deadline: Duration,
         memory: &mut Memory,
-    ) -> Ended {
+    ) -> StepResult {
         let deadline = deadline.min(start + file.options.timeout.unwrap_or(NEVER));
-        let mut context = outer.with(&file.options);
-        let main = context.until(deadline, |context| {
-            context.finish(self.steps(&file.steps, context, start, false, memory))
+        let mut context = outer.with_options(&file.options);
+        let main = context.with_deadline(deadline, |context| {
+            let continues_after_failure = false;
+            let result = self.run_steps(&file.steps, context, start, continues_after_failure, memory);
+            context.finish_after_pause(result)
         });
         if file.options.has_workspace && (file.finally.is_empty() || main.state != COMPLETE) {
             *memory = Memory::default();
@@ -98,37 +100,39 @@ impl Interpreter<'_> {
         if file.finally.is_empty() {
             return main;
         }
-        // A stop ends a pause. The timeout ends one that holds back `finally`.
+        // A pause ends early at a stop. If it delays `finally`, it also ends at the timeout of the request.
         let is_held_back = context.pause.contains(&main.at);
         let pause_deadline = if is_held_back { deadline } else { NEVER };
         context.pause.end = context.pause.end.min(context.stop).min(pause_deadline);
         context.stop = self.scenario.forced_stop;
         context.request_state = Some(main.state);
         context.outputs = main.outputs;
-        let last = self.steps(&file.finally, &context, main.at, true, &mut Memory::default());
+        let continues_after_failure = true;
+        let last =
+            self.run_steps(&file.finally, &context, main.at, continues_after_failure, &mut Memory::default());
         let state = if last.state == COMPLETE { main.state } else { last.state };
         let artifacts = [main.artifacts, last.artifacts].concat();
-        match context.start(last.at) {
-            Ok(at) => Ended {
+        match context.start_time(last.at) {
+            Ok(at) => StepResult {
                 is_rejected: main.is_rejected || last.is_rejected,
                 artifacts,
-                ..Ended::new(state, at)
+                ..StepResult::new(state, at)
             },
-            Err(at) => Ended { artifacts, ..Ended::new(STOPPED, at) },
+            Err(at) => StepResult { artifacts, ..StepResult::new(STOPPED, at) },
         }
     }
 
-    /// Runs the steps of a group. With `runs_all`, as in `finally`, a failed step does not hold back later ones.
-    fn steps(
+    /// Runs the steps of a group, or those of `finally`, which continue after a failure.
+    fn run_steps(
         &mut self,
         steps: &[Step],
         outer: &Context,
         start: Duration,
-        runs_all: bool,
+        continues_after_failure: bool,
         memory: &mut Memory,
-    ) -> Ended {
+    ) -> StepResult {
         let mut context = outer.clone();
-        let mut group = Ended::new(COMPLETE, start);
+        let mut group = StepResult::new(COMPLETE, start);
         // The end times of the steps that let later ones start.
         let mut passed = BTreeMap::<&String, Duration>::new();
         for (position, step) in steps.iter().enumerate() {
@@ -140,10 +144,11 @@ impl Interpreter<'_> {
                 continue;
             };
             let memory = memory.steps.entry(step.name.clone()).or_default();
-            let ended = memory.recall(start).unwrap_or_else(|| self.step(step, &context, ready, memory));
+            let ended =
+                memory.kept_result(start).unwrap_or_else(|| self.run_step(step, &context, ready, memory));
             let has_failed = ended.state == FAIL;
-            let is_done = ended.is_good() || (has_failed && step.continues);
-            if is_done || (has_failed && runs_all) {
+            let is_done = ended.has_succeeded() || (has_failed && step.continues);
+            if is_done || (has_failed && continues_after_failure) {
                 passed.insert(&step.name, ended.at);
             }
             memory.kept = is_done.then(|| ended.clone());
@@ -157,32 +162,40 @@ impl Interpreter<'_> {
         group
     }
 
-    fn step(&mut self, step: &Step, context: &Context, ready: Duration, memory: &mut Memory) -> Ended {
-        let start = match context.start(ready) {
+    fn run_step(
+        &mut self,
+        step: &Step,
+        context: &Context,
+        ready: Duration,
+        memory: &mut Memory,
+    ) -> StepResult {
+        let start = match context.start_time(ready) {
             Ok(start) => start,
-            Err(at) => return Ended::new(PENDING, at),
+            Err(at) => return StepResult::new(PENDING, at),
         };
         match &step.each {
-            None => context.skip(step, start).unwrap_or_else(|| self.tries(step, context, start, memory)),
+            None => context
+                .result_if_skipped(step, start)
+                .unwrap_or_else(|| self.run_with_retries(step, context, start, memory)),
             Some(each) => {
                 let is_checked_per_item = matches!(step.condition, Some(Expression::ItemIsNotOne));
-                match context.skip(step, start) {
+                match context.result_if_skipped(step, start) {
                     Some(skipped) if !is_checked_per_item => skipped,
-                    _ => self.items(step, each, context, start, memory),
+                    _ => self.run_items(step, each, context, start, memory),
                 }
             }
         }
     }
 
     /// Runs a step once for each item, in as many slots as `parallel` allows.
-    fn items(
+    fn run_items(
         &mut self,
         step: &Step,
         each: &Each,
         outer: &Context,
         start: Duration,
         memory: &mut Memory,
-    ) -> Ended {
+    ) -> StepResult {
         if memory.items.is_empty() {
             let items = each.items.as_ref().map_or(json!(MACHINES), |items| outer.evaluate(items).unwrap());
             memory
@@ -192,23 +205,27 @@ impl Interpreter<'_> {
         let fails_fast = each.fails_fast && !step.continues;
         // The time at which each slot is free again.
         let mut free_at = vec![start; each.parallel.unwrap_or(memory.items.len())];
-        let mut all = Ended::new(COMPLETE, start);
+        let mut all = StepResult::new(COMPLETE, start);
         let mut ends = Vec::new();
         let mut failed_at = NEVER;
         for (item, memory) in &mut memory.items {
             let mut context = Context { item: Some(item.clone()), ..outer.clone() };
             let is_everywhere = each.items.is_none();
             if is_everywhere {
-                context.environment.insert("where".to_owned(), plain(item));
+                context.environment.insert("where".to_owned(), unquoted(item));
             }
-            let ended = memory.recall(start).unwrap_or_else(|| {
+            let ended = memory.kept_result(start).unwrap_or_else(|| {
                 let free_at = free_at.iter_mut().min().unwrap();
-                let ended = match context.start(*free_at) {
-                    Ok(at) | Err(at) if at > failed_at || at >= NEVER => return Ended::new(PENDING, start),
-                    Err(at) => return Ended::new(PENDING, at),
+                let ended = match context.start_time(*free_at) {
+                    Ok(at) | Err(at) if at > failed_at || at >= NEVER => {
+                        return StepResult::new(PENDING, start);
+                    }
+                    Err(at) => return StepResult::new(PENDING, at),
                     Ok(at) => {
                         self.has_race |= at == failed_at;
-                        context.skip(step, at).unwrap_or_else(|| self.tries(step, &context, at, memory))
+                        context
+                            .result_if_skipped(step, at)
+                            .unwrap_or_else(|| self.run_with_retries(step, &context, at, memory))
                     }
                 };
                 *free_at = ended.at;
@@ -218,11 +235,11 @@ impl Interpreter<'_> {
                 }
                 ended
             });
-            memory.kept = ended.is_good().then(|| ended.clone());
-            all.include(&ended, ended.is_good());
+            memory.kept = ended.has_succeeded().then(|| ended.clone());
+            all.include(&ended, ended.has_succeeded());
             ends.push(ended);
         }
-        // Such a step fails only after all its items have run.
+        // Without `fail_fast`, a step counts as failed only if all its items have run.
         if !fails_fast && ends.iter().any(|ended| [STOPPED, PENDING].contains(&ended.state)) {
             all.state = STOPPED;
         }
@@ -236,13 +253,19 @@ impl Interpreter<'_> {
     }
 
     /// Runs a step or one of its items, with its retries.
-    fn tries(&mut self, step: &Step, outer: &Context, mut start: Duration, memory: &mut Memory) -> Ended {
+    fn run_with_retries(
+        &mut self,
+        step: &Step,
+        outer: &Context,
+        mut start: Duration,
+        memory: &mut Memory,
+    ) -> StepResult {
         let values = step.reads.iter().map(|read| Some(outer.evaluate(read)?.to_string()));
-        let Some(values) = values.collect::<Option<Vec<_>>>() else { return Ended::new(FAIL, start) };
-        let context = outer.with(&step.options);
+        let Some(values) = values.collect::<Option<Vec<_>>>() else { return StepResult::new(FAIL, start) };
+        let context = outer.with_options(&step.options);
         let mut failures = 0;
         loop {
-            let ended = self.action(step, &values.join(";"), &context, start, memory);
+            let ended = self.run_action(step, &values.join(";"), &context, start, memory);
             if step.options.has_workspace {
                 *memory = Memory::default();
             }
@@ -252,51 +275,62 @@ impl Interpreter<'_> {
             }
             let backoff_factor = 2_u32.pow(failures).min(3);
             let wait = step.wait.unwrap_or_default() * backoff_factor;
-            start = match context.start(ended.at + wait) {
+            start = match context.start_time(ended.at + wait) {
                 Ok(start) => start,
-                Err(_) => return Ended { artifacts: ended.artifacts, ..Ended::new(STOPPED, context.stop) },
+                Err(_) => {
+                    return StepResult {
+                        artifacts: ended.artifacts,
+                        ..StepResult::new(STOPPED, context.stop)
+                    };
+                }
             };
             *memory = Memory::default();
             failures += 1;
         }
     }
 
-    fn action(
+    fn run_action(
         &mut self,
         step: &Step,
         values: &str,
         context: &Context,
         start: Duration,
         memory: &mut Memory,
-    ) -> Ended {
+    ) -> StepResult {
         let is_in_finally = context.request_state.is_some();
         let is_group = matches!(step.action, Action::Group(_));
         let default_timeout = if is_in_finally && !is_group { FINALLY_TIMEOUT } else { NEVER };
         let deadline = start + step.options.timeout.unwrap_or(default_timeout);
         match &step.action {
             Action::Group(steps) => {
-                context.until(deadline, |context| self.steps(steps, context, start, false, memory))
+                let continues_after_failure = false;
+                context.with_deadline(deadline, |context| {
+                    self.run_steps(steps, context, start, continues_after_failure, memory)
+                })
             }
             Action::Request(file) => {
                 let arg = format!("({values})");
                 let pause = context.pause.clone();
                 let context = Context { arg, pause, stop: context.stop, ..Context::default() };
-                Ended { outputs: BTreeMap::new(), ..self.file(file, &context, start, deadline, memory) }
+                StepResult {
+                    outputs: BTreeMap::new(),
+                    ..self.run_file(file, &context, start, deadline, memory)
+                }
             }
-            _ => self.process(step, values, context, start, deadline),
+            _ => self.run_process(step, values, context, start, deadline),
         }
     }
 
-    fn process(
+    fn run_process(
         &mut self,
         step: &Step,
         values: &str,
         context: &Context,
         start: Duration,
         deadline: Duration,
-    ) -> Ended {
+    ) -> StepResult {
         let mut environment =
-            if matches!(step.action, Action::Run) { context.exported() } else { BTreeMap::new() };
+            if matches!(step.action, Action::Run) { context.run_environment() } else { BTreeMap::new() };
         for input in &step.options.inputs {
             let artifacts =
                 context.outputs.get(&format!("{input}.artifact")).map(numbers).unwrap_or_default();
@@ -310,15 +344,15 @@ impl Interpreter<'_> {
         let sigterm_at = deadline.min(context.stop);
         let mut ended = if start + behaviour.takes < sigterm_at {
             let state = if behaviour.fails { FAIL } else { COMPLETE };
-            Ended {
+            StepResult {
                 is_rejected: is_approval && behaviour.fails,
-                ..Ended::new(state, start + behaviour.takes)
+                ..StepResult::new(state, start + behaviour.takes)
             }
         } else {
             let at = if is_approval { sigterm_at } else { sigterm_at + behaviour.lingers };
             let is_complete = behaviour.finishes_anyway && !is_approval && sigterm_at < deadline;
             let state = if at < context.stop { FAIL } else { STOPPED };
-            Ended::new(if is_complete { COMPLETE } else { state }, at)
+            StepResult::new(if is_complete { COMPLETE } else { state }, at)
         };
         if step.options.has_artifacts {
             ended.artifacts.push(behaviour.artifact());
@@ -334,40 +368,40 @@ impl Interpreter<'_> {
 impl Context {
     /// Returns when work starts that is ready at `ready`. If a stop prevents it, `Err` has the time at which its
     /// wait ends.
-    fn start(&self, ready: Duration) -> Result<Duration, Duration> {
+    fn start_time(&self, ready: Duration) -> Result<Duration, Duration> {
         let start = if self.pause.contains(&ready) { self.pause.end } else { ready };
         if start < self.stop { Ok(start) } else { Err(ready.max(self.stop)) }
     }
 
     /// Delays the completion of a request until its pause is over. After a stop, it ends as stopped instead.
-    fn finish(&self, ended: Ended) -> Ended {
-        match self.start(ended.at) {
+    fn finish_after_pause(&self, ended: StepResult) -> StepResult {
+        match self.start_time(ended.at) {
             _ if ended.state != COMPLETE => ended,
-            Ok(at) => Ended { at, ..ended },
-            Err(at) => Ended { at, state: STOPPED, ..ended },
+            Ok(at) => StepResult { at, ..ended },
+            Err(at) => StepResult { at, state: STOPPED, ..ended },
         }
     }
 
     /// Calls `run` with a timeout, which stops the steps inside and counts as a failure.
-    fn until(&self, deadline: Duration, run: impl FnOnce(&Self) -> Ended) -> Ended {
+    fn with_deadline(&self, deadline: Duration, run: impl FnOnce(&Self) -> StepResult) -> StepResult {
         let ended = run(&Self { stop: self.stop.min(deadline), ..self.clone() });
         let has_timed_out = deadline < self.stop && deadline <= ended.at;
-        if has_timed_out { Ended { state: FAIL, ..ended } } else { ended }
+        if has_timed_out { StepResult { state: FAIL, ..ended } } else { ended }
     }
 
     /// Returns the end of a step whose `if` is false or fails. `None` means that the step runs.
-    fn skip(&self, step: &Step, at: Duration) -> Option<Ended> {
+    fn result_if_skipped(&self, step: &Step, at: Duration) -> Option<StepResult> {
         let condition = step.condition.as_ref()?;
-        let Some(holds) = self.evaluate(condition) else { return Some(Ended::new(FAIL, at)) };
+        let Some(holds) = self.evaluate(condition) else { return Some(StepResult::new(FAIL, at)) };
         if holds != json!(false) {
             return None;
         }
         let states =
             step.with_inner().into_iter().map(|step| (format!("{}.state", step.name), json!(SKIPPED)));
-        Some(Ended { outputs: states.collect(), ..Ended::new(SKIPPED, at) })
+        Some(StepResult { outputs: states.collect(), ..StepResult::new(SKIPPED, at) })
     }
 
-    fn with(&self, options: &Options) -> Self {
+    fn with_options(&self, options: &Options) -> Self {
         let mut inner = self.clone();
         for (&key, &value) in &options.defaults {
             inner.environment.insert(key.to_owned(), value.to_owned());
@@ -382,12 +416,12 @@ impl Context {
     }
 
     /// The environment of a `run` step. Its own variables override the item and the arg.
-    fn exported(&self) -> BTreeMap<String, String> {
+    fn run_environment(&self) -> BTreeMap<String, String> {
         let mut variables = BTreeMap::from([("a".to_owned(), self.arg.clone())]);
         if let Some(item) = &self.item
             && !item.is_null()
         {
-            variables.insert("item".to_owned(), plain(item));
+            variables.insert("item".to_owned(), unquoted(item));
         }
         variables.extend(self.environment.clone());
         variables
@@ -412,12 +446,12 @@ impl Context {
     }
 }
 
-impl Ended {
+impl StepResult {
     fn new(state: &'static str, at: Duration) -> Self {
         Self { state, at, outputs: BTreeMap::new(), artifacts: Vec::new(), is_rejected: false }
     }
 
-    fn is_good(&self) -> bool {
+    fn has_succeeded(&self) -> bool {
         [COMPLETE, SKIPPED].contains(&self.state)
     }
 
@@ -434,8 +468,8 @@ impl Ended {
 
 impl Memory {
     /// Returns the result that a retry keeps, as if it had ended at `at`.
-    fn recall(&self, at: Duration) -> Option<Ended> {
-        self.kept.clone().map(|kept| Ended { at, ..kept })
+    fn kept_result(&self, at: Duration) -> Option<StepResult> {
+        self.kept.clone().map(|kept| StepResult { at, ..kept })
     }
 }
 
@@ -466,7 +500,7 @@ fn preview_steps(steps: &[Step], suffix: &str, outer: &Memory, is_kept: bool) ->
             Some(_) => memory
                 .items
                 .iter()
-                .flat_map(|(item, memory)| of_action(step, &format!("[{:.100}]", plain(item)), memory))
+                .flat_map(|(item, memory)| of_action(step, &format!("[{:.100}]", unquoted(item)), memory))
                 .collect(),
         }
     };
@@ -481,6 +515,6 @@ fn numbers(value: &Value) -> Vec<u64> {
     }
 }
 
-fn plain(value: &Value) -> String {
+fn unquoted(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
