@@ -118,7 +118,7 @@ pub fn run(seed: u64, length: usize, image: &str, top: &Path, engine: &mut dyn E
     let mut checkouts = Vec::new();
     for project in PROJECTS {
         let first = Checkout::generate(project, top.join(project), &mut dice);
-        // A second directory has other data in Docker.
+        // Docker gets no second checkout: it mounts local directories, so that one would have other data.
         let second = (!engine.is_docker()).then(|| first.clone_to(top.join("laptop").join(project)));
         for checkout in [first].into_iter().chain(second) {
             fs::create_dir_all(&checkout.dir)?;
@@ -128,7 +128,7 @@ pub fn run(seed: u64, length: usize, image: &str, top: &Path, engine: &mut dyn E
         }
     }
     for step in 0..length {
-        // Most actions go to one checkout, so that its history gets long.
+        // Favours checkout 0, so that its history gets long.
         let chosen = dice.below(checkouts.len() + 3).saturating_sub(3);
         for _ in 0..dice.below(3) {
             log.push(checkouts[chosen].edit(&mut dice, engine.is_docker())?);
@@ -186,7 +186,7 @@ fn next_action(
         18 => return Action::Move(checkout.project, machine),
         19 => return Action::Label(machine),
         20 => return Action::Drain(machine),
-        _ => match oracle.whole_directory(checkout.project) {
+        _ => match oracle.service_with_whole_directory(checkout.project) {
             Some(service) => return Action::Import(checkout.project, service),
             None => up,
         },

@@ -32,18 +32,18 @@ struct Project {
 /// What an action may do to a project.
 #[derive(Default)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent")]
-struct Licence {
-    deploys: bool,
-    hides: bool,
-    replaces: bool,
+struct AllowedEffects {
+    may_deploy: bool,
+    may_hide_data: bool,
+    may_replace_data: bool,
     drains: bool,
     /// It may have changed only some services, or have changed them twice.
     is_partial: bool,
     /// The services that a successful `up` has selected.
-    current: Vec<&'static str>,
+    updated_services: Vec<&'static str>,
 }
 
-fn demand(holds: bool, otherwise: impl FnOnce() -> String) -> io::Result<()> {
+fn ensure(holds: bool, otherwise: impl FnOnce() -> String) -> io::Result<()> {
     if holds { Ok(()) } else { Err(io::Error::other(otherwise())) }
 }
 
@@ -54,7 +54,7 @@ fn locations<'a>(
 ) -> impl Iterator<Item = (&'static str, Location, bool)> + 'a {
     PATHS
         .into_iter()
-        .filter_map(move |path| locate(service, spec, path).map(|(at, writes)| (path, at, writes)))
+        .filter_map(move |path| locate(service, spec, path).map(|(at, is_writable)| (path, at, is_writable)))
 }
 
 impl Oracle {
@@ -67,7 +67,7 @@ impl Oracle {
     }
 
     /// A service that has all of `./dir` at `/a`.
-    pub(crate) fn whole_directory(&self, project: &str) -> Option<String> {
+    pub(crate) fn service_with_whole_directory(&self, project: &str) -> Option<String> {
         let has_all = |spec: &str| spec.split(' ').any(|item| item == "./dir:/a") && !spec.contains("/a/sub");
         self.projects[project]
             .running
@@ -98,16 +98,16 @@ impl Oracle {
             let before = mem::replace(&mut project.running, engine.views(name)?);
             let drains = matches!(action, Action::Drain(_));
             let is_partial = !has_succeeded || calls.len() > 1;
-            let mut licence = Licence { drains, is_partial, ..Licence::default() };
+            let mut allowed = AllowedEffects { drains, is_partial, ..AllowedEffects::default() };
             for call in calls.iter().filter(|call| call.project == *name) {
                 for checkout in checkouts.iter().filter(|it| it.dir == call.dir) {
-                    project.note(call, checkout, self.is_docker, &mut licence);
+                    project.record_command(call, checkout, self.is_docker, &mut allowed);
                 }
             }
             let checked = project
-                .check_services(&before, &licence)
-                .and_then(|()| project.check_sight(&licence))
-                .and_then(|()| project.check_marks(&licence));
+                .check_services(&before, &allowed)
+                .and_then(|()| project.check_data_stays_mounted(&allowed))
+                .and_then(|()| project.check_marks(&allowed));
             self.found += checked.map_err(|error| io::Error::other(format!("in {name}, {error}")))?;
         }
         Ok(())
@@ -122,8 +122,8 @@ impl Oracle {
         for (name, project) in &mut self.projects {
             for (service, view) in &project.running {
                 let mut lines = Vec::new();
-                for (path, location, writes) in locations(service, &view.spec) {
-                    if !writes || dice.below(3) != 0 {
+                for (path, location, is_writable) in locations(service, &view.spec) {
+                    if !is_writable || dice.below(3) != 0 {
                         continue;
                     }
                     let line = format!("{name}-{service}-{step}{path}");
@@ -141,38 +141,44 @@ impl Oracle {
 
 impl Project {
     /// Grants what a command may do, and forgets the marks that it may delete.
-    fn note(&mut self, call: &Call, checkout: &Checkout, is_docker: bool, licence: &mut Licence) {
+    fn record_command(
+        &mut self,
+        call: &Call,
+        checkout: &Checkout,
+        is_docker: bool,
+        allowed: &mut AllowedEffects,
+    ) {
         let selected = Vec::from_iter(
             ["db", "web", "cache"].into_iter().filter(|it| call.has_profile || *it != checkout.optional),
         );
         match &call.verb {
             Verb::Up { yes, replace_data } => {
-                licence.deploys = true;
-                licence.hides = *yes || is_docker;
-                licence.replaces = *replace_data && !is_docker;
+                allowed.may_deploy = true;
+                allowed.may_hide_data = *yes || is_docker;
+                allowed.may_replace_data = *replace_data && !is_docker;
                 self.secrets.insert(checkout.secret.to_string());
-                self.has_open_consent = licence.replaces && call.killed_at.is_some();
-                if !licence.is_partial {
-                    licence.current = selected;
+                self.has_open_consent = allowed.may_replace_data && call.killed_at.is_some();
+                if !allowed.is_partial {
+                    allowed.updated_services = selected;
                 }
             }
             Verb::Run { service, path, line } => {
                 // Docker recreates the dependencies.
-                licence.deploys = is_docker;
-                licence.hides = is_docker;
+                allowed.may_deploy = is_docker;
+                allowed.may_hide_data = is_docker;
                 if is_docker {
                     self.secrets.insert(checkout.secret.to_string());
                 }
                 if let Some((location, _)) = locate(service, &checkout.spec(service), path)
-                    && !licence.is_partial
+                    && !allowed.is_partial
                 {
                     self.marks.entry(location).or_default().push(line.clone());
                 }
             }
-            Verb::Restart => licence.replaces = self.has_open_consent,
-            Verb::Rollback => licence.deploys = true,
+            Verb::Restart => allowed.may_replace_data = self.has_open_consent,
+            Verb::Rollback => allowed.may_deploy = true,
             Verb::Down { volumes } => {
-                licence.deploys = true;
+                allowed.may_deploy = true;
                 let mounted = |service: &&str| {
                     Vec::from_iter(locations(service, &checkout.spec(service)).map(|(_, at, _)| at.source))
                 };
@@ -198,39 +204,40 @@ impl Project {
     }
 
     /// Only `up`, `rollback` and `down` change what runs, and only `up` changes a secret.
-    fn check_services(&self, before: &BTreeMap<String, View>, licence: &Licence) -> io::Result<()> {
+    fn check_services(&self, before: &BTreeMap<String, View>, allowed: &AllowedEffects) -> io::Result<()> {
         for (service, old) in before {
             let new = self.running.get(service);
             let is_unchanged = new.is_some_and(|new| new.spec == old.spec);
-            demand(licence.deploys || is_unchanged, || format!("{service} was replaced or stopped"))?;
+            ensure(allowed.may_deploy || is_unchanged, || format!("{service} was replaced or stopped"))?;
             let has_known_secret =
                 new.is_none_or(|new| new.secret == old.secret || self.secrets.contains(&new.secret));
-            demand(has_known_secret, || format!("{service} has a secret that no up has brought"))?;
+            ensure(has_known_secret, || format!("{service} has a secret that no up has brought"))?;
         }
         Ok(())
     }
 
-    /// A service loses sight of marks only with consent, or if it leaves them to another one.
-    fn check_sight(&mut self, licence: &Licence) -> io::Result<()> {
+    /// A service may stop mounting a file with marks only with consent, or if another service may still mount it.
+    fn check_data_stays_mounted(&mut self, allowed: &AllowedEffects) -> io::Result<()> {
         for (service, view) in &self.running {
-            let writable = locations(service, &view.spec).filter(|(.., writes)| *writes);
+            let writable = locations(service, &view.spec).filter(|(.., is_writable)| *is_writable);
             let writable = writable.map(|(path, location, _)| (path, location)).collect();
             let writable_before = self.writable.insert(service.clone(), writable).unwrap_or_default();
             for (path, location) in writable_before {
-                let sees = |(name, view): (&String, &View)| {
+                let mounts_location = |(name, view): (&String, &View)| {
                     PATHS
                         .iter()
                         .chain(&["/a/sub/g", "/a/sub/sub/f"])
                         .any(|path| locate(name, &view.spec, path).is_some_and(|(at, _)| at == location))
                 };
                 let has_marks = self.marks.get(&location).is_some_and(|marks| !marks.is_empty());
-                if !has_marks || sees((service, view)) {
+                if !has_marks || mounts_location((service, view)) {
                     continue;
                 }
                 let is_shared = matches!(location.source, Source::Named(_) | Source::Directory);
-                let may_have_other_user = licence.is_partial || self.running.iter().any(sees);
-                let is_left = is_shared && locate(service, &view.spec, path).is_none() && may_have_other_user;
-                demand(licence.hides || is_left, || {
+                let may_have_other_user = allowed.is_partial || self.running.iter().any(mounts_location);
+                let is_left_to_other_service =
+                    is_shared && locate(service, &view.spec, path).is_none() && may_have_other_user;
+                ensure(allowed.may_hide_data || is_left_to_other_service, || {
                     format!("{service} no longer sees {location:?}, without consent")
                 })?;
                 if !is_shared {
@@ -242,13 +249,13 @@ impl Project {
     }
 
     /// Each service has all marks of the files that it mounts. Returns their number.
-    fn check_marks(&mut self, licence: &Licence) -> io::Result<usize> {
+    fn check_marks(&mut self, allowed: &AllowedEffects) -> io::Result<usize> {
         let mut found = 0;
         let mut seen = BTreeSet::new();
         for (service, view) in &self.running {
-            for (path, location, writes) in locations(service, &view.spec) {
-                // A reader has a copy of a directory until an `up` finds a writer for it.
-                let is_up_to_date = writes || licence.current.contains(&service.as_str());
+            for (path, location, is_writable) in locations(service, &view.spec) {
+                // A read-only mount may be a stale copy of the directory until an `up` updates its service.
+                let is_up_to_date = is_writable || allowed.updated_services.contains(&service.as_str());
                 if !is_up_to_date {
                     continue;
                 }
@@ -259,19 +266,19 @@ impl Project {
                 };
                 let is_local = location.source == Source::Directory || path == "/conf";
                 let is_own = matches!(location.source, Source::Instance(_));
-                let may_be_replaced = is_local && licence.replaces;
-                let may_be_dropped = is_own && (licence.drains || licence.hides);
+                let may_be_replaced = is_local && allowed.may_replace_data;
+                let may_be_dropped = is_own && (allowed.drains || allowed.may_hide_data);
                 if may_be_replaced || may_be_dropped {
                     marks.retain(has);
                 }
                 for mark in &*marks {
-                    demand(has(mark), || format!("{service} lacks the mark {mark} at {path}: {view:?}"))?;
+                    ensure(has(mark), || format!("{service} lacks the mark {mark} at {path}: {view:?}"))?;
                 }
                 found += marks.len();
                 seen.insert(location);
             }
         }
-        if licence.replaces {
+        if allowed.may_replace_data {
             // Forgets the marks in local files that no service has shown, since they may have been replaced.
             self.marks.retain(|location, _| location.source != Source::Directory || seen.contains(location));
         }

@@ -14,11 +14,11 @@ const TENTH: Duration = Duration::from_millis(100);
 pub(crate) struct Programs {
     is_docker: bool,
     /// 0.4.0 lacks `--replace-data`.
-    knows_replace: bool,
+    supports_replace_data: bool,
 }
 
 /// The script that gives the label `tier=on` to this machine alone.
-fn label(machine: usize) -> String {
+fn label_script(machine: usize) -> String {
     format!(
         "$CAPSTAN node label {} tier=on; $CAPSTAN node label {} tier=off",
         MACHINES[machine],
@@ -28,20 +28,20 @@ fn label(machine: usize) -> String {
 
 impl Programs {
     pub(crate) fn new() -> io::Result<Self> {
-        let knows_replace = output("$COMPOSE up --help")?.contains("--replace-data");
-        Ok(Self { is_docker: env::var_os("DOCKER_HOST").is_some(), knows_replace })
+        let supports_replace_data = output("$COMPOSE up --help")?.contains("--replace-data");
+        Ok(Self { is_docker: env::var_os("DOCKER_HOST").is_some(), supports_replace_data })
     }
 
-    fn line(&self, call: &Call) -> String {
+    fn command_line(&self, call: &Call) -> String {
         let flag = |is_set: bool, flag| if is_set && !self.is_docker { flag } else { "" };
         let words = match &call.verb {
             Verb::Up { yes, replace_data } => format!(
                 "up -d --wait --wait-timeout 90 {} {}",
                 flag(*yes, "--yes"),
-                flag(*replace_data && self.knows_replace, "--replace-data")
+                flag(*replace_data && self.supports_replace_data, "--replace-data")
             ),
             Verb::Run { service, path, line } => {
-                format!("run --rm -T {service} sh -c '{}'", appending(path, line))
+                format!("run --rm -T {service} sh -c '{}'", append_script(path, line))
             }
             Verb::Restart => "restart".to_owned(),
             Verb::Rollback => "rollback".to_owned(),
@@ -56,10 +56,11 @@ impl Programs {
         let mut children = Vec::new();
         let mut has_succeeded = true;
         for call in calls {
-            eprintln!("{}: {}", call.dir.display(), self.line(call));
-            let mut child = shell(&self.line(call)).current_dir(&call.dir).stdout(Stdio::null()).spawn()?;
+            eprintln!("{}: {}", call.dir.display(), self.command_line(call));
+            let mut child =
+                shell(&self.command_line(call)).current_dir(&call.dir).stdout(Stdio::null()).spawn()?;
             if self.is_docker {
-                // It leaves half-renamed containers behind otherwise.
+                // Docker is neither killed nor run concurrently, because it would leave half-renamed containers behind.
                 child.wait()?;
             } else if let Some(tenths) = call.killed_at {
                 thread::sleep(TENTH * tenths as u32);
@@ -74,7 +75,7 @@ impl Programs {
     }
 
     /// Waits until each LRP has completed its update, and has its instances and no others.
-    fn settle() -> io::Result<String> {
+    fn wait_until_stable() -> io::Result<String> {
         retried(
             r#"get() { curl -fsS -H "Authorization: Bearer $(<"$CAPSTAN_TOKEN_FILE")" "127.0.0.1:8641/$1"; }
             get v1/tasks | jq -e 'all(.state == "COMPLETED")'
@@ -93,7 +94,7 @@ impl Programs {
             );
         }
         let down = PROJECTS.map(|project| format!("$COMPOSE -p {project} down")).join("; ");
-        output(&format!("{down}; {}", label(0)))?;
+        output(&format!("{down}; {}", label_script(0)))?;
         output(
             "$CAPSTAN volume ls -o json | jq -r '.[] | select(.state != \"removing\").name' | xargs -rn1 $CAPSTAN volume rm --yes",
         )?;
@@ -101,13 +102,13 @@ impl Programs {
     }
 }
 
-fn appending(path: &str, line: &str) -> String {
+fn append_script(path: &str, line: &str) -> String {
     format!("mkdir -p $(dirname {path}) && echo {line} >>{path}")
 }
 
 impl Engine for Programs {
     fn perform(&mut self, action: &Action) -> io::Result<bool> {
-        let stopped = |project: &str, script: String| {
+        let while_stopped = |project: &str, script: String| {
             format!("names=$($COMPOSE -p {project} ps -o json | jq -r '.[] | select(.state == \"healthy\").service')
                 $COMPOSE -p {project} stop $names; {script}; $COMPOSE -p {project} start $names")
         };
@@ -117,16 +118,16 @@ impl Engine for Programs {
                 return if self.is_docker {
                     Ok(has_succeeded)
                 } else {
-                    Self::settle().map(|_| has_succeeded)
+                    Self::wait_until_stable().map(|_| has_succeeded)
                 };
             }
             _ if self.is_docker => return Ok(false),
             Action::Import(project, service) => format!(
                 "$CAPSTAN volume ls | grep '^{project}-dir-dir ' || exit 0
                 $COMPOSE -p {project} exec -T {service} tar -cC /a . >~/a.tar; {}",
-                stopped(project, format!("$CAPSTAN volume import --yes {project}-dir-dir ~/a.tar"))
+                while_stopped(project, format!("$CAPSTAN volume import --yes {project}-dir-dir ~/a.tar"))
             ),
-            Action::Move(project, machine) => stopped(
+            Action::Move(project, machine) => while_stopped(
                 project,
                 format!(
                     r#"$CAPSTAN volume ls -o json | jq -r '.[] | select(any(.lrps[]; test("^{project}-(db|web)$"))).name' |
@@ -134,14 +135,14 @@ impl Engine for Programs {
                     MACHINES[*machine]
                 ),
             ),
-            Action::Label(machine) => label(*machine),
+            Action::Label(machine) => label_script(*machine),
             Action::Drain(machine) => format!(
                 "{}; $CAPSTAN node drain --wait --wait-max 2m {1}; $CAPSTAN node undrain {1}",
-                label(1 - machine),
+                label_script(1 - machine),
                 MACHINES[*machine]
             ),
         };
-        output(&script).and_then(|_| Self::settle()).map(|_| true)
+        output(&script).and_then(|_| Self::wait_until_stable()).map(|_| true)
     }
 
     fn views(&mut self, project: &str) -> io::Result<BTreeMap<String, View>> {
@@ -167,7 +168,7 @@ impl Engine for Programs {
     }
 
     fn append(&mut self, project: &str, service: &str, lines: &[(&str, String)]) -> io::Result<()> {
-        let script = Vec::from_iter(lines.iter().map(|(path, line)| appending(path, line))).join(" && ");
+        let script = Vec::from_iter(lines.iter().map(|(path, line)| append_script(path, line))).join(" && ");
         output(&format!("$COMPOSE -p {project} exec -T {service} sh -c '{script}'")).map(drop)
     }
 

@@ -64,17 +64,17 @@ impl Sequence {
         match command {
             Command::Up(flags, interruption) => self.up(file, flags, interruption)?,
             Command::Rollback(back, interruption) => self.rollback(back, interruption)?,
-            // These fail if the stack is down.
+            // The results of these are ignored, because they fail if the stack is down.
             Command::Scale(count) => drop(output(&format!("$CAPSTAN lrp scale {}-web {count}", self.stack))),
             Command::Restart => drop(self.compose("restart", None)?),
             Command::Stop => drop(self.compose("stop", None)?),
             Command::Down => drop(self.compose("down", None)?),
         }
-        self.settle()?;
+        self.wait_until_stable()?;
         for file in self.files()? {
             let name = file.file_name().unwrap_or_default().to_string_lossy();
-            self.demand(name != "two-writers", || format!("{} has had two writers", file.display()))?;
-            self.demand(!name.starts_with(UNFINISHED_START), || {
+            self.ensure(name != "two-writers", || format!("{} has had two writers", file.display()))?;
+            self.ensure(!name.starts_with(UNFINISHED_START), || {
                 format!("a start was ended before its deadline: {}", file.display())
             })?;
         }
@@ -88,23 +88,25 @@ impl Sequence {
             [(flags.atomic, "--atomic"), (flags.remove_orphans, "--remove-orphans"), (flags.yes, "--yes")];
         let words = Vec::from_iter(named.iter().filter(|(is_set, _)| *is_set).map(|(_, flag)| *flag));
         let has_succeeded = self.compose(&format!("up {}", words.join(" ")), interruption)?;
-        self.settle()?;
+        self.wait_until_stable()?;
 
         let after = self.manifests()?;
         let is_deployed = |service: &Service| {
             let variable = format!(r#"{{"name":"VERSION","value":"{}"}}"#, service.version);
             after.get(service.name).is_some_and(|manifest| manifest.contains(&variable))
         };
-        let is_new = file.works() && file.services().filter(|it| !it.is_task()).all(is_deployed);
-        let vanishes = matches!(interruption, Some(Interruption::Vanishes(_)));
-        let must_be_whole = flags.atomic || (vanishes && file.works());
+        let is_fully_deployed = file.works() && file.services().filter(|it| !it.is_task()).all(is_deployed);
+        let is_caller_killed = matches!(interruption, Some(Interruption::Vanishes(_)));
+        let must_be_all_or_nothing = flags.atomic || (is_caller_killed && file.works());
         let must_succeed = file.works() && flags.yes && interruption.is_none();
         let runs = self.migrations()? - migrations_before;
-        self.demand(runs <= 1, || format!("one up has run its migration {runs} times"))?;
-        self.demand(has_succeeded || !must_succeed, || "the up of a good file has failed".to_owned())?;
-        self.demand(is_new || !has_succeeded, || format!("up has succeeded, but has left {after:#?}"))?;
-        let is_whole = is_new || after == before;
-        self.demand(is_whole || !must_be_whole, || {
+        self.ensure(runs <= 1, || format!("one up has run its migration {runs} times"))?;
+        self.ensure(has_succeeded || !must_succeed, || "the up of a good file has failed".to_owned())?;
+        self.ensure(is_fully_deployed || !has_succeeded, || {
+            format!("up has succeeded, but has left {after:#?}")
+        })?;
+        let is_all_or_nothing = is_fully_deployed || after == before;
+        self.ensure(is_all_or_nothing || !must_be_all_or_nothing, || {
             format!("the stack is mixed: {}", differences(&before, &after))
         })?;
         if has_succeeded {
@@ -117,11 +119,11 @@ impl Sequence {
     fn rollback(&mut self, back: usize, interruption: Option<Interruption>) -> io::Result<()> {
         let kept = self.releases(r#".result == "succeeded""#)?;
         let targets = Vec::from_iter(self.good.keys().rev().filter(|number| kept.contains(number)).copied());
-        self.demand(!targets.is_empty(), || "no good release is left".to_owned())?;
+        self.ensure(!targets.is_empty(), || "no good release is left".to_owned())?;
         let target = targets[back % targets.len()];
         let before = self.manifests()?;
         let has_succeeded = self.compose(&format!("rollback --yes {target}"), interruption)?;
-        self.settle()?;
+        self.wait_until_stable()?;
 
         let after = self.manifests()?;
         let wanted = self.good[&target].clone();
@@ -130,10 +132,10 @@ impl Sequence {
             Some(Interruption::Signal(_)) => !has_succeeded,
             Some(Interruption::Vanishes(_) | Interruption::GivesUp(_)) => !has_succeeded && after == before,
         };
-        self.demand(has_succeeded || interruption.is_some(), || {
+        self.ensure(has_succeeded || interruption.is_some(), || {
             format!("the rollback to {target} has failed")
         })?;
-        self.demand(after == wanted || may_differ, || {
+        self.ensure(after == wanted || may_differ, || {
             format!("the rollback differs from release {target}: {}", differences(&wanted, &after))
         })
     }
@@ -177,7 +179,7 @@ impl Sequence {
     }
 
     /// Waits until no release, task or update is running. A first start has no end if its program is broken.
-    fn settle(&self) -> io::Result<()> {
+    fn wait_until_stable(&self) -> io::Result<()> {
         let stack = &self.stack;
         retried(&format!(
             r#"{GET}
@@ -226,7 +228,7 @@ impl Sequence {
         Ok(paths.lines().map(PathBuf::from).collect())
     }
 
-    fn demand(&mut self, holds: bool, otherwise: impl FnOnce() -> String) -> io::Result<()> {
+    fn ensure(&mut self, holds: bool, otherwise: impl FnOnce() -> String) -> io::Result<()> {
         self.checks += 1;
         if holds { Ok(()) } else { Err(io::Error::other(otherwise())) }
     }
