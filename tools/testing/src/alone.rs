@@ -52,7 +52,7 @@ pub async fn start(disk: Arc<dyn Disk>, clock: Arc<dyn Clock>, job_types: &[&str
         entropy: Arc::new(FixedEntropy::default()),
         disk,
         transport: Arc::new(NoPeers),
-        fatal: Arc::new(Panics),
+        fatal: Arc::new(PanicOnFatal),
     };
     let StartedCluster { handle, .. } = cluster::start(options, parts).await.expect("the disk is empty");
     handle.begin_reports();
@@ -133,9 +133,9 @@ impl Transport for NoPeers {
 }
 
 /// Panics if the node stops with an error, which no test expects.
-struct Panics;
+struct PanicOnFatal;
 
-impl FatalSink for Panics {
+impl FatalSink for PanicOnFatal {
     fn fatal(&self, reason: &str) {
         panic!("the node stopped: {reason}");
     }

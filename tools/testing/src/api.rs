@@ -47,7 +47,7 @@ use futures::{
 /// The parts of an API for a node that has no specs, creates every job, runs no processes, reaches no other
 /// node, and is always ready. A test can replace some of them: `Parts { workflows, ..parts(…) }`.
 pub fn parts(cluster: &ClusterHandle, clock: Arc<dyn Clock>, entropy: Arc<dyn Entropy>) -> ApiParts {
-    let idle = Arc::new(Idle);
+    let idle = Arc::new(IdleNode);
     ApiParts {
         cluster: cluster.clone(),
         workflows: Arc::new(FixedSpecs::default()),
@@ -128,9 +128,9 @@ impl Workflows for FixedSpecs {
     }
 }
 
-struct Idle;
+struct IdleNode;
 
-impl JobTypes for Idle {
+impl JobTypes for IdleNode {
     fn create(&self, calls: Vec<CreateCall>) -> BoxFuture<'static, Vec<CreateResponse>> {
         let created = calls.into_iter().map(|call| {
             let output = CreateOutput { args: call.args, ..CreateOutput::default() };
@@ -140,13 +140,13 @@ impl JobTypes for Idle {
     }
 }
 
-impl LiveStatus for Idle {
+impl LiveStatus for IdleNode {
     fn statuses(&self, _: Vec<NodeId>, _: Option<RequestId>) -> BoxFuture<'static, Vec<TryStatus>> {
         Box::pin(future::ready(Vec::new()))
     }
 }
 
-impl InstanceOutput for Idle {
+impl InstanceOutput for IdleNode {
     fn read(&self, _: NodeId, _: ReadOutput) -> BoxFuture<'static, Result<OutputPage, OutputError>> {
         let next = OutputPlace::default();
         let page = OutputPage { lines: Vec::new(), next, is_last: true, is_known: false };
@@ -154,7 +154,7 @@ impl InstanceOutput for Idle {
     }
 }
 
-impl JobOutput for Idle {
+impl JobOutput for IdleNode {
     fn read(&self, _: NodeId, _: ReadJobOutput) -> BoxFuture<'static, Result<JobOutputRead, OutputError>> {
         Box::pin(future::ready(Ok(JobOutputRead::Written(Vec::new()))))
     }
@@ -168,14 +168,14 @@ impl JobOutput for Idle {
     }
 }
 
-impl InstanceUsage for Idle {
+impl InstanceUsage for IdleNode {
     fn measure(&self, _: NodeId, _: Vec<u128>) -> BoxFuture<'static, Vec<MeasuredInstance>> {
         Box::pin(future::ready(Vec::new()))
     }
 }
 
 /// Creates sessions that are gone at once.
-impl ExecSessions for Idle {
+impl ExecSessions for IdleNode {
     fn create(&self, _: NodeId, _: Author, _: u128, _: ExecStart) -> ExecResult<u128> {
         Box::pin(future::ready(Ok(1)))
     }
@@ -189,7 +189,7 @@ impl ExecSessions for Idle {
     }
 }
 
-impl VolumeCaptures for Idle {
+impl VolumeCaptures for IdleNode {
     fn survey(
         &self,
         _: NodeId,
@@ -207,19 +207,19 @@ impl VolumeCaptures for Idle {
     }
 }
 
-impl ImageTags for Idle {
+impl ImageTags for IdleNode {
     fn resolve(&self, _: String) -> BoxFuture<'static, Result<String, ResolveError>> {
         Box::pin(future::ready(Err(ResolveError::NoCell)))
     }
 }
 
-impl OtherNodes for Idle {
+impl OtherNodes for IdleNode {
     fn status(&self, node: NodeId) -> BoxFuture<'static, Result<ClusterStatus, RpcError>> {
         Box::pin(future::ready(Err(RpcError::Failed(format!("node {node} cannot be reached")))))
     }
 }
 
-impl NodeHealth for Idle {
+impl NodeHealth for IdleNode {
     fn not_ready(&self) -> Vec<String> {
         Vec::new()
     }
@@ -233,20 +233,20 @@ impl NodeHealth for Idle {
     }
 }
 
-impl MetricsPage for Idle {
+impl MetricsPage for IdleNode {
     fn render(&self) -> String {
         String::new()
     }
 }
 
-impl LogLines for Idle {
+impl LogLines for IdleNode {
     fn newest(&self) -> Bytes {
         Bytes::new()
     }
 }
 
 /// Certificates are one byte long, and each differs from the one before it.
-impl Authorities for Idle {
+impl Authorities for IdleNode {
     fn make(&self, former: Option<&Authority>, now: Timestamp) -> Authority {
         const MONTH: Duration = Duration::from_secs(30 * 24 * 3_600);
         let number =

@@ -79,7 +79,7 @@ impl MemoryRepositories {
         self.0.lock().expect("nothing panics while holding it")
     }
 
-    fn reach(&self) -> Result<MutexGuard<'_, Storage>, RepositoryError> {
+    fn lock_if_reachable(&self) -> Result<MutexGuard<'_, Storage>, RepositoryError> {
         let storage = self.lock();
         if storage.is_unreachable {
             return Err(RepositoryError::Unreachable("connection refused".to_owned()));
@@ -109,8 +109,11 @@ impl Repositories for MemoryRepositories {
 
 impl OpenRepository {
     /// Calls `work` with the repository. Fails if it is unreachable or missing, or if the password is wrong.
-    fn with<T>(&self, work: impl FnOnce(&mut StoredRepository) -> T) -> Result<T, RepositoryError> {
-        let mut storage = self.storage.reach()?;
+    fn with_repository<T>(
+        &self,
+        work: impl FnOnce(&mut StoredRepository) -> T,
+    ) -> Result<T, RepositoryError> {
+        let mut storage = self.storage.lock_if_reachable()?;
         let repository = storage.by_address.get_mut(&self.access.address);
         let repository =
             repository.ok_or_else(|| RepositoryError::Missing("it has no configuration".to_owned()))?;
@@ -127,31 +130,31 @@ fn ready<T: Send + 'static>(result: Result<T, RepositoryError>) -> RepositoryRes
 
 impl Repository for OpenRepository {
     fn id(&self) -> RepositoryResult<String> {
-        ready(self.with(|_| self.access.address.clone()))
+        ready(self.with_repository(|_| self.access.address.clone()))
     }
 
     fn create(&self) -> RepositoryResult<()> {
         let empty = StoredRepository { password: self.access.password.clone(), snapshots: BTreeMap::new() };
-        ready(self.storage.reach().map(|mut storage| {
+        ready(self.storage.lock_if_reachable().map(|mut storage| {
             storage.by_address.entry(self.access.address.clone()).or_insert(empty);
         }))
     }
 
     fn save(&self, description: NewSnapshot) -> RepositoryResult<Box<dyn SnapshotWriter>> {
         let writer = Writer { repository: self.clone(), description, content: Vec::new() };
-        ready(self.with(|_| Box::new(writer) as _))
+        ready(self.with_repository(|_| Box::new(writer) as _))
     }
 
     fn save_whole(&self, description: NewSnapshot, content: Vec<u8>) -> RepositoryResult<SnapshotId> {
         let id = self.storage.next_id();
-        ready(self.with(|repository| {
+        ready(self.with_repository(|repository| {
             repository.snapshots.insert(id, StoredSnapshot { description, content: content.into() });
             id
         }))
     }
 
     fn read(&self, id: SnapshotId, file: &str) -> BoxStream<'static, Result<Bytes, RepositoryError>> {
-        let snapshot = self.with(|repository| repository.snapshots.get(&id).cloned());
+        let snapshot = self.with_repository(|repository| repository.snapshots.get(&id).cloned());
         let content = snapshot.and_then(|snapshot| match snapshot {
             Some(snapshot) if snapshot.description.file == file => Ok(snapshot.content),
             _ => Err(RepositoryError::Damaged(format!("no snapshot {} has {file}", id.short()))),
@@ -160,7 +163,7 @@ impl Repository for OpenRepository {
     }
 
     fn list(&self, tag: &str) -> RepositoryResult<Vec<Snapshot>> {
-        ready(self.with(|repository| {
+        ready(self.with_repository(|repository| {
             let has_tag = |snapshot: &StoredSnapshot| snapshot.description.tags.iter().any(|it| it == tag);
             let tagged = repository.snapshots.iter().filter(|(_, snapshot)| has_tag(snapshot));
             tagged
@@ -170,16 +173,16 @@ impl Repository for OpenRepository {
     }
 
     fn unlock(&self) -> RepositoryResult<()> {
-        ready(self.with(|_| ()))
+        ready(self.with_repository(|_| ()))
     }
 
     fn forget(&self, snapshots: Vec<SnapshotId>) -> RepositoryResult<()> {
-        ready(self.with(|repository| repository.snapshots.retain(|id, _| !snapshots.contains(id))))
+        ready(self.with_repository(|repository| repository.snapshots.retain(|id, _| !snapshots.contains(id))))
     }
 
     /// Only waits for the prune time. Snapshots share no data here, so `forget` has deleted it already.
     fn prune(&self) -> RepositoryResult<()> {
-        let result = self.with(|_| ());
+        let result = self.with_repository(|_| ());
         Box::pin(sleep(self.storage.lock().prune_time).map(|()| result))
     }
 }
@@ -187,7 +190,7 @@ impl Repository for OpenRepository {
 impl SnapshotWriter for Writer {
     fn write(&mut self, bytes: Bytes) -> BoxFuture<'_, Result<(), RepositoryError>> {
         self.content.extend_from_slice(&bytes);
-        ready(self.repository.with(|_| ()))
+        ready(self.repository.with_repository(|_| ()))
     }
 
     fn finish(self: Box<Self>) -> RepositoryResult<SnapshotId> {

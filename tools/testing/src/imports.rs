@@ -40,7 +40,7 @@ impl Imports {
             _ => None,
         };
         let edges: BTreeSet<_> = self.0.iter().filter_map(|(module, used)| edge(module, used)).collect();
-        let leads_back = |(from, to): (String, String)| {
+        let is_in_cycle = |(from, to): (String, String)| {
             // Follows the edges from `to` until they lead to no further module.
             let mut reached = BTreeSet::from([&to]);
             while let Some((_, next)) =
@@ -50,7 +50,7 @@ impl Imports {
             }
             reached.contains(&from)
         };
-        self.matching(|module, used| edge(module, used).is_some_and(leads_back))
+        self.matching(|module, used| edge(module, used).is_some_and(is_in_cycle))
     }
 
     fn matching(&self, is_wrong: impl Fn(&[String], &[String]) -> bool) -> Vec<String> {

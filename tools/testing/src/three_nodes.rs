@@ -45,12 +45,12 @@ const FRAME_BYTES_MAX: usize = 16 << 20;
 /// The highest id of a node.
 const NODES_MAX: u64 = 9;
 /// The longest wait for a condition.
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The links between the nodes.
 #[derive(Default)]
 pub struct Net {
-    stations: Mutex<BTreeMap<NodeId, Station>>,
+    running_nodes: Mutex<BTreeMap<NodeId, RunningNode>>,
     /// The cut links, as sender and receiver.
     cut: Mutex<BTreeSet<(NodeId, NodeId)>>,
     /// The node for which the net answers that its directory is not empty. The next field counts these
@@ -68,7 +68,7 @@ pub struct Net {
 
 /// A running node, as others find it.
 #[derive(Clone)]
-struct Station {
+struct RunningNode {
     service: Arc<dyn PeerService>,
     machine: Machine,
 }
@@ -81,7 +81,7 @@ struct Machine {
     address: String,
 }
 
-impl Station {
+impl RunningNode {
     fn introduction(&self) -> Introduction {
         Introduction {
             identity: self.service.identity(),
@@ -131,12 +131,12 @@ impl Net {
         self.cut.lock().expect("no holder panics").contains(&(from, to))
     }
 
-    fn station(&self, node: NodeId) -> Option<Station> {
-        self.stations.lock().expect("no holder panics").get(&node).cloned()
+    fn running_node(&self, node: NodeId) -> Option<RunningNode> {
+        self.running_nodes.lock().expect("no holder panics").get(&node).cloned()
     }
 
     /// Connects two nodes, unless they are connected.
-    fn connect(&self, from: &Station, to: &Station) -> Result<(), PeerRefusal> {
+    fn connect(&self, from: &RunningNode, to: &RunningNode) -> Result<(), PeerRefusal> {
         let caller = from.introduction();
         let called = to.introduction();
         let pair = [caller.identity.incarnation, called.identity.incarnation];
@@ -150,15 +150,15 @@ impl Net {
     }
 
     /// The node that listens at an address.
-    fn at(&self, address: &str) -> Option<Station> {
-        let stations = self.stations.lock().expect("no holder panics");
-        stations.values().find(|station| station.machine.address == address).cloned()
+    fn node_at(&self, address: &str) -> Option<RunningNode> {
+        let running_nodes = self.running_nodes.lock().expect("no holder panics");
+        running_nodes.values().find(|running_node| running_node.machine.address == address).cloned()
     }
 }
 
 /// The links of one node.
 #[derive(Clone)]
-struct Wire {
+struct NodeTransport {
     net: Arc<Net>,
     from: NodeId,
     machine: Machine,
@@ -166,16 +166,16 @@ struct Wire {
     starting: Option<Arc<dyn PeerService>>,
 }
 
-impl Wire {
+impl NodeTransport {
     /// The station of this node itself. `None` if it is down.
-    fn here(&self) -> Option<Station> {
+    fn local_node(&self) -> Option<RunningNode> {
         let starting = self.starting.clone();
-        let starting = starting.map(|service| Station { service, machine: self.machine.clone() });
-        starting.or_else(|| self.net.station(self.from))
+        let starting = starting.map(|service| RunningNode { service, machine: self.machine.clone() });
+        starting.or_else(|| self.net.running_node(self.from))
     }
 }
 
-impl Transport for Wire {
+impl Transport for NodeTransport {
     fn call(
         &self,
         to: NodeId,
@@ -194,14 +194,14 @@ impl Transport for Wire {
             let is_muted = net.muted.lock().expect("no holder panics").contains(&channel);
             let is_too_large = bytes_max.is_some_and(|max| frame > max);
             if net.is_cut(from, to) || is_muted || is_too_large {
-                // A lost call ends when the link returns. Otherwise its deadline would race with those of a
-                // test.
+                // A dropped call fails as soon as the link is healed. If it waited for its deadline, that would race
+                // with the timeouts of the test.
                 let _ = tokio::time::timeout(deadline, net.healed.notified()).await;
                 return Err(PeerError::NoAnswer { node: to, reason: "the link is cut".to_owned() });
             }
-            let here = wire.here();
+            let here = wire.local_node();
             let address = here.as_ref().and_then(|here| here.service.address_of(to));
-            let (Some(here), Some(there)) = (here, address.and_then(|address| net.at(&address))) else {
+            let (Some(here), Some(there)) = (here, address.and_then(|address| net.node_at(&address))) else {
                 return unreachable("it is down".to_owned());
             };
             let dialled = there.service.identity().check_dialled(to);
@@ -228,7 +228,7 @@ impl Transport for Wire {
         let address = address.to_owned();
         let wire = self.clone();
         Box::pin(async move {
-            let (Some(here), Some(there)) = (wire.here(), net.at(&address)) else {
+            let (Some(here), Some(there)) = (wire.local_node(), net.node_at(&address)) else {
                 return Err(SeedError::Unreachable("nobody listens there".to_owned()));
             };
             if net.is_cut(from, there.service.identity().node) {
@@ -260,17 +260,17 @@ impl Clock for TestClock {
     }
 }
 
-struct Counted(AtomicU64);
+struct CountingEntropy(AtomicU64);
 
-impl Entropy for Counted {
+impl Entropy for CountingEntropy {
     fn u64(&self) -> u64 {
         self.0.fetch_add(0x9E37_79B9_7F4A_7C15, Ordering::Relaxed)
     }
 }
 
-struct Panics(NodeId);
+struct PanicOnFatal(NodeId);
 
-impl FatalSink for Panics {
+impl FatalSink for PanicOnFatal {
     fn fatal(&self, reason: &str) {
         panic!("node {} stops: {reason}", self.0);
     }
@@ -339,7 +339,7 @@ impl Cluster {
         let started = loop {
             match self.open(node, &change).await {
                 // Its former incarnation still holds the directory.
-                Err(StartError::Open(error)) if start.elapsed() < PATIENCE => {
+                Err(StartError::Open(error)) if start.elapsed() < WAIT_TIMEOUT => {
                     eprintln!("node {node}: {error}");
                     tokio::time::sleep(Duration::from_millis(20)).await;
                 }
@@ -347,8 +347,8 @@ impl Cluster {
             }
         };
         started.handle.begin_reports();
-        let station = Station { service: started.peers, machine: self.machines[&node].clone() };
-        self.net.stations.lock().expect("no holder panics").insert(NodeId(node), station);
+        let running_node = RunningNode { service: started.peers, machine: self.machines[&node].clone() };
+        self.net.running_nodes.lock().expect("no holder panics").insert(NodeId(node), running_node);
         let admitting = tokio::spawn(admit(started.handle.clone()));
         self.up.insert(node, (started.handle, admitting));
     }
@@ -381,22 +381,22 @@ impl Cluster {
         change(&mut options);
         let parts = NodeEnvironment {
             clock: Arc::clone(&self.clock) as Arc<dyn Clock>,
-            entropy: Arc::new(Counted(AtomicU64::new(self.starts))),
+            entropy: Arc::new(CountingEntropy(AtomicU64::new(self.starts))),
             disk: (self.open_disk)(self.directories[&node].path()).expect("a folder"),
-            transport: Arc::new(Wire {
+            transport: Arc::new(NodeTransport {
                 net: Arc::clone(&self.net),
                 from: NodeId(node),
                 machine: self.machines[&node].clone(),
                 starting: None,
             }),
-            fatal: Arc::new(Panics(NodeId(node))),
+            fatal: Arc::new(PanicOnFatal(NodeId(node))),
         };
         cluster::start(options, parts).await
     }
 
     /// Stops a node.
     pub async fn stop(&mut self, node: u64) {
-        self.net.stations.lock().expect("no holder panics").remove(&NodeId(node));
+        self.net.running_nodes.lock().expect("no holder panics").remove(&NodeId(node));
         let (handle, admitting) = self.up.remove(&node).expect("it is up");
         admitting.abort();
         handle.shutdown().await;
@@ -472,12 +472,12 @@ impl Cluster {
 
     /// The service that a node offers to its peers.
     pub fn service(&self, node: u64) -> Arc<dyn PeerService> {
-        self.net.station(NodeId(node)).expect("it is up").service
+        self.net.running_node(NodeId(node)).expect("it is up").service
     }
 
     /// The hello of a node.
     pub fn introduction(&self, node: u64) -> Introduction {
-        self.net.station(NodeId(node)).expect("it is up").introduction()
+        self.net.running_node(NodeId(node)).expect("it is up").introduction()
     }
 }
 
@@ -516,7 +516,7 @@ async fn admit(handle: ClusterHandle) {
 pub async fn until(what: &str, mut holds: impl FnMut() -> bool) {
     let start = Instant::now();
     while !holds() {
-        assert!(start.elapsed() < PATIENCE, "not within {PATIENCE:?}: {what}");
+        assert!(start.elapsed() < WAIT_TIMEOUT, "not within {WAIT_TIMEOUT:?}: {what}");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }
