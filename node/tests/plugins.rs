@@ -377,7 +377,7 @@ async fn lrp(name: &str, object: &str, response: &'static str) -> (Arc<Outcome>,
         ..ApiClientConfig::default()
     };
     let (_changes, api_config) = watch::channel(api_config);
-    types.reach_lrps(api_config);
+    types.set_api_config(api_config);
     let created = types.get(name).unwrap().create(args(object)).await.unwrap();
     let outcome = run(&mut World::new().await, &types, name, created.bytes).await;
     (outcome, served.join().unwrap())

@@ -197,7 +197,7 @@ impl ClusterHandle {
             Consistency::Linearizable => self.shared.reads.confirm(CLIENT_DEADLINE).await?,
         };
         capstan_model::mutant!("read-index-not-awaited", return Ok(self.view()));
-        self.shared.publisher.reach(index, CLIENT_DEADLINE.saturating_sub(started.elapsed())).await
+        self.shared.publisher.wait_for_index(index, CLIENT_DEADLINE.saturating_sub(started.elapsed())).await
     }
 
     /// The newest published state of this node.
@@ -306,7 +306,7 @@ impl ClusterHandle {
     }
 
     /// Returns once Raft's task has responded, or has ended.
-    pub async fn raft_answers(&self) {
+    pub async fn ping_raft(&self) {
         if !self.shared.outbox.is_closed() {
             // The node stops if Raft ends unexpectedly: see `self_check`.
             let _ = self.shared.raft.with_raft_state(|_| ()).await;

@@ -128,7 +128,7 @@ pub(crate) fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
 
 /// As [`spawn_blocking`], for long work that must leave the CPU to the cluster: it runs on a thread of
 /// its own with a low priority.
-pub(crate) async fn spawn_patient<F, T>(work: F) -> io::Result<T>
+pub(crate) async fn spawn_low_priority<F, T>(work: F) -> io::Result<T>
 where
     F: FnOnce() -> T + Send + 'static,
     T: Send + 'static,
@@ -290,7 +290,7 @@ mod tests {
                 task_ended.recv().unwrap_err();
                 ends.send(()).unwrap();
             };
-            spawn_patient(work).await
+            spawn_low_priority(work).await
         });
         begun.recv().unwrap();
         runtime.shutdown_timeout(Duration::from_secs(30));

@@ -13,7 +13,7 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 pub(crate) async fn watch_disk(shared: Arc<NodeCore>) {
     loop {
         // Transfers to unreachable nodes hold snapshots, which take disk space.
-        shared.outgoing.end_silent();
+        shared.outgoing.drop_idle_transfers();
         match shared.store.space() {
             Ok(space) => {
                 let nearly_full = space.is_low();

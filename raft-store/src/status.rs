@@ -137,7 +137,7 @@ impl NodeCore {
             voters: membership.voter_ids().map(NodeId).collect(),
             learners: membership.non_write_voter_ids().map(NodeId).collect(),
             quorum_acked_ms: if is_leader { quorum_acked_ms } else { None },
-            clock_skew_ms: self.heartbeats.verdict().skew_ms,
+            clock_skew_ms: self.heartbeats.leader_findings().skew_ms,
             checksum: self.store.checksums().last().copied(),
             bugs: self.publisher.bugs(),
         }
@@ -154,7 +154,7 @@ impl NodeCore {
             clock_sane: self.heartbeats.clock_sane(),
             disk_ok: !self.sequencer.disk_nearly_full(),
             disk_responds: self.heartbeats.disk_hang().is_none(),
-            state_agrees: !self.heartbeats.verdict().diverged,
+            state_agrees: !self.heartbeats.leader_findings().diverged,
             free_of_bugs: status.bugs == 0,
         }
     }

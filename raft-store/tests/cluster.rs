@@ -100,14 +100,14 @@ async fn a_wiped_voter_is_refused_and_founds_nothing() {
 #[tokio::test]
 async fn a_voter_with_data_keeps_the_founder_from_founding() {
     let mut cluster = Cluster::down();
-    cluster.net.claim_data(3);
+    cluster.net.fake_non_empty_directory(3);
     for node in [1, 2, 3] {
         cluster.up(node).await;
     }
-    until("the answer to the founder", || cluster.net.told_not_empty() > 0).await;
+    until("the answer to the founder", || cluster.net.non_empty_replies() > 0).await;
     // Bootstrapping a cluster takes a third of this time.
     tokio::time::sleep(Duration::from_secs(1)).await;
-    assert_eq!(cluster.net.told_not_empty(), 1, "the founder calls only once");
+    assert_eq!(cluster.net.non_empty_replies(), 1, "the founder calls only once");
     for node in [1, 2, 3] {
         let status = cluster.node(node).status();
         assert_eq!((status.term, status.voters, status.cluster_id), (0, vec![], None), "node {node}");

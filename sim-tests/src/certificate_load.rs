@@ -151,7 +151,7 @@ fn kill_ordering_leader(client: &PipelineClient, state: &State) {
         |node: &u64| world.machines.handle(*node).is_some_and(|it| it.leadership().borrow().is_some());
     if is_ordering && let Some(leader) = world.serving().into_iter().find(leads) {
         sometimes!("the leader is killed during an order");
-        world.machines.begin_again(leader, Loss::Process);
+        world.machines.crash_and_restart(leader, Loss::Process);
     }
 }
 

@@ -125,7 +125,8 @@ impl Tailers {
         let deadline = Instant::now() + TOLD_WITHIN;
         let is_any_behind = || {
             let places = self.places.borrow();
-            self.oracle.with_event_log(|log| places.iter().any(|place| log.untold(place, upto).is_some()))
+            self.oracle
+                .with_event_log(|log| places.iter().any(|place| log.first_unreceived(place, upto).is_some()))
         };
         while is_any_behind() && Instant::now() < deadline {
             sleep(POLL_INTERVAL).await;

@@ -292,14 +292,14 @@ const LEFT_BROKEN: u64 = u64::MAX;
 pub fn heal(world: &World) {
     end_all(world);
     world.machines.end_units_of_last_incarnations();
-    world.make_peace();
+    world.note_faults_ended();
     world.boot_all();
 }
 
 /// Heals a majority, and returns the nodes that must serve then. The others stay down, partitioned, deaf or mute
 /// until [`heal`]. Or all nodes are up but two halves cannot reach each other. Then the one node that reaches
 /// both must serve.
-pub fn heal_core(world: &World, rng: &mut SmallRng) -> Vec<Place> {
+pub fn heal_majority(world: &World, rng: &mut SmallRng) -> Vec<Place> {
     end_all(world);
     let mut core = world.serving();
     let nodes = world.machines.net.nodes().count();
@@ -308,7 +308,7 @@ pub fn heal_core(world: &World, rng: &mut SmallRng) -> Vec<Place> {
         capstan_model::sometimes!("one node is the only link between two halves");
         let bridge = core.swap_remove(rng.random_range(0..nodes));
         world.machines.net.begin(LEFT_BROKEN, network::split_in_halves(&core));
-        world.make_peace();
+        world.note_faults_ended();
         world.boot_all();
         return vec![bridge];
     }
@@ -336,7 +336,7 @@ pub fn heal_core(world: &World, rng: &mut SmallRng) -> Vec<Place> {
         }
     }
     world.machines.net.begin(LEFT_BROKEN, rules);
-    world.make_peace();
+    world.note_faults_ended();
     world.boot_all();
     core
 }
@@ -347,12 +347,12 @@ fn end_all(world: &World) {
         world.machines.disk(node).heal();
         world.machines.machine(node).blob_disk.heal();
         world.machines.set_clock(node, 0);
-        world.machines.set_scarcity(node, 0);
+        world.machines.set_spawn_failure_rate(node, 0);
         world.set_still(node, false);
         world.set_slowness(node, Duration::ZERO);
     }
     world.machines.oracle.at_next_acknowledgement(Box::new(|| {}));
-    probes::lift_all();
+    probes::remove_all_ambushes();
     world.release();
 }
 

@@ -299,7 +299,7 @@ impl Net {
         });
         self.oracle.observe(&Observation::NetworkChanged);
         let inner = &mut *self.lock();
-        inner.break_all(&rules);
+        inner.break_misrouted_connections(&rules);
         inner.post.begin(fault, rules);
         self.posted.notify_one();
     }
@@ -320,8 +320,8 @@ impl Net {
     }
 
     /// Whether no fault affects the messages between two nodes.
-    pub(crate) fn is_clear(&self, one: Place, other: Place) -> bool {
-        self.lock().post.rules.is_clear(one, other)
+    pub(crate) fn is_unaffected_between(&self, one: Place, other: Place) -> bool {
+        self.lock().post.rules.is_unaffected_between(one, other)
     }
 
     /// Breaks the connection that one node has dialled to another.
@@ -335,13 +335,13 @@ impl Net {
 
     /// From now on adds these credentials to calls of clients, unless a call has others or is [`Anonymous`].
     /// Panics if they are not legal in a header.
-    pub(crate) fn call_as(&self, authorization: &str) {
+    pub(crate) fn set_default_credentials(&self, authorization: &str) {
         let value = HeaderValue::try_from(authorization).expect("it is visible ASCII");
         self.lock().authorization = Some(value);
     }
 
     /// From now on adds the same credentials to calls of clients as another network does.
-    pub(crate) fn call_like(&self, other: &Self) {
+    pub(crate) fn copy_default_credentials(&self, other: &Self) {
         let authorization = other.lock().authorization.clone();
         self.lock().authorization = authorization;
     }
@@ -359,7 +359,7 @@ impl Net {
             let call = inner.expect(Waiting::Client(answer));
             match inner.incarnation_of(to) {
                 Some(to_incarnation) => inner.send_client_call(call, to, to_incarnation, request),
-                None => inner.nobody_listens(CLIENTS, to, call),
+                None => inner.handle_call_to_down_node(CLIENTS, to, call),
             }
             call
         };
@@ -487,7 +487,7 @@ impl Inner {
 
     /// Handles a call to a node that is down. In half of the cases its machine refuses the connection at once. Otherwise
     /// it does not respond, and a calling node gives up later.
-    fn nobody_listens(&mut self, from: Place, to: Place, call: u64) {
+    fn handle_call_to_down_node(&mut self, from: Place, to: Place, call: u64) {
         if self.post.rng.random_bool(0.5) {
             self.refuse(from, to, call);
         } else if from != CLIENTS {

@@ -143,12 +143,12 @@ pub(crate) fn lay(fault: u64, ambush: Ambush) {
 }
 
 /// Ends the wait of a fault. Returns whether it was still waiting.
-pub(crate) fn lift(fault: u64) -> bool {
+pub(crate) fn remove_ambush(fault: u64) -> bool {
     AMBUSHES.with_borrow_mut(|ambushes| ambushes.remove(&fault).is_some())
 }
 
 /// Ends the waits of all faults.
-pub(crate) fn lift_all() {
+pub(crate) fn remove_all_ambushes() {
     AMBUSHES.take();
 }
 
@@ -183,14 +183,14 @@ impl Counting {
         VISITED.take();
         WATCHERS.take();
         probes::install(Some(Box::new(RunProbe { buggify, places: BTreeMap::new() })));
-        lift_all();
+        remove_all_ambushes();
         Self
     }
 
     /// Returns the counts.
     pub(crate) fn end(self) -> (Counts, VerdictCounts) {
         probes::install(None);
-        lift_all();
+        remove_all_ambushes();
         (COUNTS.take(), VERDICTS.take())
     }
 }

@@ -42,7 +42,7 @@ pub struct Process {
 }
 
 impl Process {
-    pub(crate) fn tried(&self) -> Try {
+    pub(crate) fn try_id(&self) -> Try {
         (self.key.request, self.key.job, self.key.try_no)
     }
 }

@@ -199,7 +199,7 @@ impl World {
         // Its nodes may still know addresses of the old cluster.
         let next = self.machines.next_address.load(Ordering::Relaxed);
         world.machines.next_address.store(next, Ordering::Relaxed);
-        world.machines.net.call_like(&self.machines.net);
+        world.machines.net.copy_default_credentials(&self.machines.net);
         Ok(world)
     }
 
@@ -257,12 +257,12 @@ impl World {
     }
 
     /// Notes that all faults have ended.
-    pub(crate) fn make_peace(&self) {
+    pub(crate) fn note_faults_ended(&self) {
         self.peace.send_replace(true);
     }
 
     /// Waits until all faults have ended.
-    pub(crate) async fn peace(&self) {
+    pub(crate) async fn wait_until_faults_end(&self) {
         let mut peace = self.peace.subscribe();
         // The sender exists as long as this world.
         let _ = peace.wait_for(|is_peace| *is_peace).await;

@@ -44,7 +44,7 @@ impl Reader {
     async fn piece(mut self) -> Result<Option<(Bytes, Self)>, StreamError> {
         let piece = self.pieces.recv().await.transpose().map_err(StreamError::Backup)?;
         // A node that stops ends the pieces early, and that must not look like the end of the backup.
-        self.open.may_finish(Operation::Administer)?;
+        self.open.recheck_role_and_shutdown(Operation::Administer)?;
         Ok(piece.map(|piece| (piece, self)))
     }
 }

@@ -21,7 +21,7 @@ pub(crate) fn bundle(api: &Context) -> Response {
     let bundle = NodeBundle {
         program: env!("CARGO_PKG_VERSION").to_owned(),
         time: utc(parts.clock.wall()),
-        status: status::seen(api),
+        status: status::local_cluster_status(api),
         settings: settings::entries(parts.cluster.view().state()),
         configuration: parts.configuration.clone(),
         metrics: parts.metrics.render(),

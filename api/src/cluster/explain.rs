@@ -11,7 +11,7 @@ use crate::{
         request::{RequestHead, decode_segment},
         response::{self, Response, at_index},
     },
-    ops::lrps::explain::{add_reports, explained},
+    ops::lrps::explain::{add_usage_and_pulls, explained},
 };
 
 pub(crate) async fn explain(api: &Context, head: &RequestHead<'_>, guid: &str) -> Result<Response, ApiError> {
@@ -24,6 +24,6 @@ pub(crate) async fn explain(api: &Context, head: &RequestHead<'_>, guid: &str) -
     let index = view.index();
     drop(view);
     explanation.records.retain(|record| wanted_index.is_none_or(|wanted| record.index == wanted));
-    add_reports(api, &mut explanation, 0..u32::MAX).await;
+    add_usage_and_pulls(api, &mut explanation, 0..u32::MAX).await;
     Ok(at_index(response::json(StatusCode::OK, &explanation), index))
 }

@@ -68,7 +68,7 @@ impl Reader {
             && let Some(page) = part
         {
             let permit = self.memory.wait(self.account.clone(), Work::Response, LOGS_BYTES).await;
-            self.open.may_finish(Operation::ReadRequests)?;
+            self.open.recheck_role_and_shutdown(Operation::ReadRequests)?;
             let view = self.view.clone();
             let filter = self.filter.clone();
             let with_logs = self.with_logs;

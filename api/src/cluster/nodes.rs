@@ -15,7 +15,7 @@ use crate::{
     },
     ops::{
         nodes::{resolve, views},
-        volumes::{left_by_drain, pinned_to},
+        volumes::{pinned_to, volumes_left_by_drain},
     },
 };
 
@@ -32,7 +32,7 @@ pub(crate) async fn drain(
 ) -> Result<Response, ApiError> {
     let node = resolve(api, id).await?;
     let left_volumes =
-        if draining { left_by_drain(api.parts.cluster.view().state(), node) } else { Vec::new() };
+        if draining { volumes_left_by_drain(api.parts.cluster.view().state(), node) } else { Vec::new() };
     let command = match draining {
         true => Command::DrainNode { node, hold_alerts_secs: hold_alerts_secs(head.query)? },
         false => Command::UndrainNode { node },

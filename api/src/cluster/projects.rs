@@ -169,7 +169,7 @@ fn effect(state: &State, change: &ProjectChange) -> Result<ProjectEffect, Reject
     if matches!(change.action, ProjectAction::Create { .. }) {
         effect.warnings = capstan_model::auth::projects::name_warnings(state.auth.policy(), &change.name);
     }
-    for (guid, port) in tcp::lost_with(state, &after) {
+    for (guid, port) in tcp::ports_lost_under(state, &after) {
         effect.warnings.push(format!("LRP {guid} loses its route on the TCP port {port}"));
     }
     if matches!(change.action, ProjectAction::Remove)

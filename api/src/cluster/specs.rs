@@ -38,7 +38,7 @@ use crate::{
     },
     ops::{
         secrets,
-        specs::{find, finding, part_to_wire, versions, versions_of},
+        specs::{find, finding, project_version_to_wire, versions, versions_of},
     },
 };
 
@@ -72,7 +72,7 @@ pub(crate) async fn get(api: &Context, head: &RequestHead<'_>, version: &str) ->
     };
     let text = |(path, text): (&str, &Arc<str>)| SpecText { path: path.to_owned(), text: text.to_string() };
     let files = store.files_of(record, head.project()).map(text).collect();
-    let content = SpecsContent { version: part_to_wire(store, record, head.project()), files };
+    let content = SpecsContent { version: project_version_to_wire(store, record, head.project()), files };
     let mut response = response::json(StatusCode::OK, &content);
     response.headers_mut().insert(ETAG, etag(record.id));
     Ok(at_index(response, view.index()))
@@ -220,7 +220,7 @@ async fn check_runnable(api: &Context, specs: &Specs) -> Result<(), ApiError> {
     for sequence in specs.sequences() {
         sequence.check_rights(api.parts.cluster.view().state()).map_err(InputError::from)?;
     }
-    let Some(new) = specs.sequences().find(|sequence| sequence.is_beyond_spin_cycle()) else { return Ok(()) };
+    let Some(new) = specs.sequences().find(|sequence| sequence.needs_cluster_v4()) else { return Ok(()) };
     if !api.parts.cluster.view().state().allows(V4) {
         return Err(
             RequestRefusal::NeedsVersion { what: format!("the spec of {}", new.name), version: V4 }.into()

@@ -10,11 +10,11 @@ use crate::{
         request::RequestHead,
         response::{self, Response},
     },
-    ops::{backups, problems, status::seen},
+    ops::{backups, problems, status::local_cluster_status},
 };
 
 pub(crate) fn status(api: &Context, head: &RequestHead<'_>) -> Response {
-    let mut status = seen(api);
+    let mut status = local_cluster_status(api);
     // Clients need the servers, the version and the platform. Problems may name the objects of any project.
     let view = api.parts.cluster.view();
     let visible = VisibleObjects::objects(&view, head);

@@ -97,7 +97,7 @@ pub(super) async fn fire(
     user: Arc<str>,
     options: ProposeOptions,
 ) -> Result<CommittedReply, ApiError> {
-    create::check_open(api).map_err(InputError::from)?;
+    create::check_accepts_requests(api).map_err(InputError::from)?;
     let id = create::generate_request_id(&*api.parts.clock, &*api.parts.entropy);
     let started = Instant::now();
     let mut rebuilds = Rebuilds::default();

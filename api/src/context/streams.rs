@@ -224,7 +224,7 @@ impl OpenStream {
     ///
     /// # Errors
     /// [`StreamError::Draining`] and [`StreamError::Denied`].
-    pub(crate) fn may_finish(&self, operation: Operation) -> Result<(), StreamError> {
+    pub(crate) fn recheck_role_and_shutdown(&self, operation: Operation) -> Result<(), StreamError> {
         permission::may_continue(
             self.cluster.view().state(),
             &self.author,

@@ -116,7 +116,7 @@ pub(crate) fn is_asked(headers: &HeaderMap) -> bool {
 }
 
 /// Whether the script of the web UI made an HTTP request.
-pub(crate) fn is_of_page(headers: &HeaderMap) -> bool {
+pub(crate) fn is_from_ui_script(headers: &HeaderMap) -> bool {
     headers.contains_key(&PAGE)
 }
 

@@ -43,7 +43,7 @@ pub(crate) fn wanted_index(headers: &HeaderMap) -> Result<Option<u64>, InputErro
 
 /// Adds the version of the specs that a request was built from. `None` stands for the specs of a node, which
 /// have no version.
-pub(crate) fn name_specs(headers: &mut HeaderMap, specs: Option<SpecsId>) {
+pub(crate) fn add_specs_header(headers: &mut HeaderMap, specs: Option<SpecsId>) {
     if let Some(version) = specs {
         let version = HeaderValue::try_from(version.to_string()).expect("digits are legal in a header");
         headers.insert(SPECS, version);

@@ -31,7 +31,7 @@ pub(crate) fn looks_like_json(text: &[u8]) -> bool {
 ///
 /// # Errors
 /// The reason.
-pub(crate) fn check_rest(rest: &[u8]) -> Result<(), &'static str> {
+pub(crate) fn reject_second_object(rest: &[u8]) -> Result<(), &'static str> {
     match rest.trim_ascii_start().first() {
         Some(b'{') => Err("the body has more than one JSON object: make a call for each"),
         _ => Ok(()),

@@ -6,7 +6,7 @@ use capstan_model::{
     processes::lrp::{
         actual::{ActualKey, ActualRecord, Presence},
         cell::{Cell, UsedResources},
-        convergence::outlasts_drain,
+        convergence::stays_during_drain,
         isolation::Isolation,
         restart::Restart,
     },
@@ -117,6 +117,6 @@ pub(crate) fn to_wire(
         replacement_error: replacement.map(|actual| placement_error(&actual.phase)).unwrap_or_default(),
         stopping: actual.stopping().is_some(),
         usage: None,
-        pinned: outlasts_drain(state, key, actual),
+        pinned: stays_during_drain(state, key, actual),
     }
 }

@@ -131,7 +131,7 @@ pub(crate) fn dead_proxies(state: &State) -> BTreeMap<String, String> {
 }
 
 /// The machines whose running proxies this node has not served lately.
-pub(crate) fn unheard_proxies(api: &Context, state: &State) -> Vec<String> {
+pub(crate) fn machines_with_stale_proxies(api: &Context, state: &State) -> Vec<String> {
     let Some(proxy) = state.lrps.desired(PROXY) else { return Vec::new() };
     let groups = state.lrps.groups_of(&proxy.guid);
     let running = groups.filter(|(_, group)| group.records().any(|(_, actual)| actual.is_running()));

@@ -195,7 +195,7 @@ pub(crate) fn labels(state: &State, node: NodeId) -> BTreeMap<String, String> {
 }
 
 /// The nodes to ask for the live status of the jobs of these requests: their owners, then their hosts.
-pub(crate) fn called_for(requests: &[&LiveRequest]) -> Vec<NodeId> {
+pub(crate) fn nodes_to_query_for(requests: &[&LiveRequest]) -> Vec<NodeId> {
     let owners = requests.iter().filter_map(|live| Some(live.progress.owner?.node));
     called(owners.chain(requests.iter().flat_map(|live| live.runners()))).into_iter().collect()
 }

@@ -33,7 +33,7 @@ pub(crate) async fn views(api: &Context) -> Vec<NodeView> {
     drop(view);
     let ask = |node: NodeId| async move {
         let response = if node == me {
-            Ok(status::seen(api))
+            Ok(status::local_cluster_status(api))
         } else if version >= versions::MEMBERS {
             api.parts.other_nodes.status(node).await.map_err(|error| error.to_string())
         } else {

@@ -28,7 +28,7 @@ const HOSTS_MAX: usize = 1_000;
 const BLOCKED_MAX: usize = 200;
 
 /// How far log time is ahead of this node's clock; `None` if that is less than a minute.
-pub(crate) fn time_ahead(api: &Context) -> Option<Duration> {
+pub(crate) fn log_time_ahead(api: &Context) -> Option<Duration> {
     let view = api.parts.cluster.view();
     // Estimate the present log time: without new entries, it advances at 98% of the real speed.
     let now = view.state().log_time().after(view.age() / 100 * 98);

@@ -30,8 +30,8 @@ pub(crate) fn versions_of(store: &SpecStore, project: &str) -> SpecsList {
     let mut versions = Vec::new();
     let mut before = None;
     for version in store.versions() {
-        if !version.agrees_with(before, Some(project)) {
-            versions.insert(0, part_to_wire(store, version, Some(project)));
+        if !version.has_same_project_files(before, Some(project)) {
+            versions.insert(0, project_version_to_wire(store, version, Some(project)));
         }
         before = Some(&**version);
     }
@@ -40,7 +40,7 @@ pub(crate) fn versions_of(store: &SpecStore, project: &str) -> SpecsList {
 
 /// Describes a version, but counts only the files of `project`, or with `None` those outside all projects. A
 /// project sees who pushed the version only if the push changed its files.
-pub(crate) fn part_to_wire(
+pub(crate) fn project_version_to_wire(
     store: &SpecStore,
     version: &VersionRecord,
     project: Option<&str>,
@@ -48,7 +48,7 @@ pub(crate) fn part_to_wire(
     let sizes = || version.files_of(project).map(|file| file.bytes);
     let changes_project = match version.parent {
         Some(parent) => {
-            store.version(parent).is_some_and(|parent| !parent.agrees_with(Some(version), project))
+            store.version(parent).is_some_and(|parent| !parent.has_same_project_files(Some(version), project))
         }
         None => sizes().next().is_some(),
     };

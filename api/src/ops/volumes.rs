@@ -49,7 +49,7 @@ pub(crate) fn pinned_to(state: &State, node: NodeId) -> Vec<String> {
 }
 
 /// The volumes of the instances that a drain moves.
-pub(crate) fn left_by_drain(state: &State, node: NodeId) -> Vec<String> {
+pub(crate) fn volumes_left_by_drain(state: &State, node: NodeId) -> Vec<String> {
     let pinned = pinned_to(state, node);
     let owner_moves = |name: &&VolumeName| {
         let Some(key) = volumes::instance::owner(name.as_str()) else { return false };
@@ -84,7 +84,7 @@ pub(crate) fn left_volumes(state: &State) -> impl Iterator<Item = (&VolumeName, 
 
 /// The LRPs with an instance that is pinned to a cell that takes no work, each with the reason.
 pub fn stranded_lrps(state: &State) -> BTreeMap<&ProcessGuid, String> {
-    let placed = state.lrps.closed_cells().flat_map(|cell| state.lrps.pinned_to(cell.node));
+    let placed = state.lrps.unschedulable_cells().flat_map(|cell| state.lrps.pinned_to(cell.node));
     let records = placed.chain(state.lrps.unplaced());
     records.filter_map(|record| Some((&record.key.guid, why_stranded(state, record.actual)?))).collect()
 }
@@ -103,5 +103,5 @@ pub(crate) fn why_stranded(state: &State, actual: &ActualRecord) -> Option<Strin
         Some(cell) if cell.evacuating => "is drained",
         Some(_) => return None,
     };
-    Some(format!("{} {why}", state.names().bare(node)))
+    Some(format!("{} {why}", state.names().cell_without_removed_mark(node)))
 }

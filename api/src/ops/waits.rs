@@ -15,7 +15,8 @@ const LISTED_MAX: usize = 20;
 const NAMED_MAX: usize = 3;
 
 pub(crate) fn all(state: &State, now: Timestamp) -> Vec<ClusterWait> {
-    let unavailable = state.lrps.closed_cells().map(|cell| cell.node).filter(|node| state.is_worker(*node));
+    let unavailable =
+        state.lrps.unschedulable_cells().map(|cell| cell.node).filter(|node| state.is_worker(*node));
     let nodes = state.members.present().map(|(node, _)| node).chain(unavailable);
     let mut waits = Vec::from_iter(nodes.filter_map(|node| of_node(state, node)).take(LISTED_MAX));
     waits.extend(alert_hold_waits(state, now).take(LISTED_MAX));
@@ -51,7 +52,7 @@ fn replacement_wait(state: &State, node: NodeId) -> Option<ClusterWait> {
     let name = state.name(node);
     let successor_name = state.name(successor);
     let operation = format!("the replacement of node {name} by {successor_name}");
-    let volumes: Vec<String> = state.volumes.kept_on(node).map(ToString::to_string).collect();
+    let volumes: Vec<String> = state.volumes.would_be_lost_with(node).map(ToString::to_string).collect();
     let Some(first) = volumes.first() else {
         let reason = format!("{successor_name} must have all data before {name} leaves");
         return Some(wait(operation, reason, "capstan node ls".to_owned()));
@@ -99,7 +100,7 @@ fn remaining_work(state: &State, node: NodeId) -> Option<String> {
     let running = running.into_iter().filter(|(amount, _)| *amount > 0);
     parts.extend(running.map(|(amount, noun)| format!("it still has {}", count(amount, noun))));
     let others = state.members.present().map(|(member, _)| member).filter(|member| *member != node).collect();
-    if state.members.is_leaving(node) && state.blobs.need(node, &others) {
+    if state.members.is_leaving(node) && state.blobs.awaits_copy_from(node, &others) {
         parts.push("other servers still copy its images and artifacts".to_owned());
     }
     (!parts.is_empty()).then(|| parts.join("; "))

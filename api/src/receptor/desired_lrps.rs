@@ -54,7 +54,7 @@ pub(crate) async fn create(api: &Context, head: &RequestHead<'_>, body: &[u8]) -
         changeable.dropped_fields = later_fields.dropped();
     }
     drop(view);
-    let created = enforcement::name_unenforced(empty(StatusCode::CREATED), &unenforced);
+    let created = enforcement::add_unenforced_header(empty(StatusCode::CREATED), &unenforced);
     let location = format!("/v1/desired_lrps/{guid}");
     let draw = generate(&*api.parts.entropy);
     let desire = Desire { guid, definition: Arc::new(definition), changeable, draw };

@@ -50,7 +50,7 @@ fn check_shape(text: &str) -> Result<(), InvalidJson> {
             b'[' | b'{' if !in_string => depth += 1,
             // This ends the first value. The rest is not read.
             b']' | b'}' if !in_string && depth <= 1 => {
-                return json_body::check_rest(&text.as_bytes()[at + 1..])
+                return json_body::reject_second_object(&text.as_bytes()[at + 1..])
                     .map_err(|message| InvalidJson(message.to_owned()));
             }
             b']' | b'}' if !in_string => depth -= 1,

@@ -46,7 +46,7 @@ pub(crate) async fn create(api: &Context, head: &RequestHead<'_>, body: &[u8]) -
         enforcement::unenforced(view.state(), guid.as_str(), &definition, &later_fields.dropped());
     drop(view);
     let location = format!("/v1/tasks/{guid}");
-    let created = enforcement::name_unenforced(empty(StatusCode::CREATED), &unenforced);
+    let created = enforcement::add_unenforced_header(empty(StatusCode::CREATED), &unenforced);
     let desire = DesireTask { guid, definition: Arc::new(definition) };
     let command = Command::Task(TaskCommand::Desire(Arc::new(desire)));
     let proposed = propose(api, head, body, command, created).await;

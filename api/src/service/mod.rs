@@ -83,7 +83,7 @@ impl Api {
 
     /// The cluster as this node sees it. Other nodes may ask for it.
     pub fn status(&self) -> ClusterStatus {
-        ops::status::seen(&self.context)
+        ops::status::local_cluster_status(&self.context)
     }
 
     /// The problems of which triggers tell.

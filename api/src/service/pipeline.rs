@@ -100,10 +100,9 @@ impl Pipeline {
                 Err(refusal.into())
             }
         };
-        let denial = outcome
-            .as_ref()
-            .err()
-            .and_then(|error| auth::denials::of_write(self.cluster().view().state(), head, error));
+        let denial = outcome.as_ref().err().and_then(|error| {
+            auth::denials::record_for_denied_write(self.cluster().view().state(), head, error)
+        });
         if let Some(denial) = denial {
             Box::pin(auth::denials::record(&self.handlers.context, denial)).await;
         }
@@ -113,11 +112,11 @@ impl Pipeline {
             self.access.share(head, &mut response);
         }
         if matches!(api_family, ApiFamily::Ui | ApiFamily::Live) {
-            ui::guard(&mut response);
+            ui::add_security_headers(&mut response);
         }
         // A browser would respond to a challenge to Basic with a prompt, keep the password, and send it for pages
         // of other sites too.
-        if browsers::is_of_page(head.headers)
+        if browsers::is_from_ui_script(head.headers)
             && let Entry::Occupied(mut challenge) = response.headers_mut().entry(WWW_AUTHENTICATE)
         {
             challenge.insert(ApiFamily::Ui.challenge());
@@ -151,7 +150,7 @@ impl Pipeline {
         }
         let host_names_if_unprotected = || {
             let needs_token = self.cluster().view().state().auth.policy().required;
-            let needs_password = is_receptor && self.access.is_guarded();
+            let needs_password = is_receptor && self.access.requires_password();
             if needs_token || needs_password { None } else { Some(&self.names) }
         };
         Ok(browsers::check(head.method, head.headers, host_names_if_unprotected)?)
@@ -243,7 +242,7 @@ impl Pipeline {
     ) -> Result<Identity, ApiError> {
         let identity = auth::identify(view.state(), &self.access, api_family, head)?;
         let is_anonymous = identity.credential == Credential::None;
-        if api_family == ApiFamily::Receptor && self.access.is_guarded() && is_anonymous {
+        if api_family == ApiFamily::Receptor && self.access.requires_password() && is_anonymous {
             return Err(LrpRefusal::Unauthorized.into());
         }
         permission::check(view.state(), &identity.caller, permission, scoped)?;

@@ -23,7 +23,7 @@ use crate::{
 };
 
 pub(crate) async fn create(api: &Context, head: &RequestHead<'_>, body: &[u8]) -> Result<Response, ApiError> {
-    ops::requests::create::check_open(api).map_err(InputError::from)?;
+    ops::requests::create::check_accepts_requests(api).map_err(InputError::from)?;
     let (kind, args) = type_and_args(head, body)?;
     let idempotency = headers::idempotency(head, body)?;
     let (generated_id, CommittedReply { reply, index }) =
@@ -40,6 +40,6 @@ pub(crate) async fn create(api: &Context, head: &RequestHead<'_>, body: &[u8]) -
     let mut response = json::response(StatusCode::CREATED, &body, json::JsonLayout::of(head));
     let location = HeaderValue::try_from(location(id)).expect("a path of ids is legal in a header");
     response.headers_mut().insert(LOCATION, location);
-    headers::name_specs(response.headers_mut(), detail.created.specs);
+    headers::add_specs_header(response.headers_mut(), detail.created.specs);
     Ok(at_index(response, view.index()))
 }

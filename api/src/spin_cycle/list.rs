@@ -131,7 +131,7 @@ impl Reader {
     }
 
     async fn read_after(&mut self, place: ArchiveCursor) -> Result<Vec<RequestSummary>, StreamError> {
-        self.open.may_finish(Operation::ReadRequests)?;
+        self.open.recheck_role_and_shutdown(Operation::ReadRequests)?;
         let limit = self.left.map_or(PIECE_REQUESTS, |left| left.min(PIECE_REQUESTS));
         let page = Page { after: Some(place), offset: 0, limit: Some(limit) };
         let found = find(&self.view, &self.filter, page).await?;

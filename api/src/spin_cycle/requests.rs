@@ -21,7 +21,7 @@ pub(crate) async fn get(api: &Context, head: &RequestHead<'_>, id: &str) -> Resu
     Ok(match detail {
         Some(detail) => {
             let mut response = response(head, &view, &shapes::detail(&detail, &view.state().nodes));
-            headers::name_specs(response.headers_mut(), detail.created.specs);
+            headers::add_specs_header(response.headers_mut(), detail.created.specs);
             response
         }
         None => not_found(&view, id),

@@ -80,7 +80,7 @@ pub(crate) async fn running(api: &Context, head: &RequestHead<'_>) -> Result<Res
 /// Asks the nodes of these requests for the status of their jobs. With `only_one`, they report only on the first
 /// request.
 async fn statuses(api: &Context, wanted: &[&LiveRequest], only_one: bool) -> Statuses {
-    let nodes = machines::called_for(wanted);
+    let nodes = machines::nodes_to_query_for(wanted);
     if nodes.is_empty() {
         return Statuses::new();
     }

@@ -16,7 +16,7 @@ const POLICY: HeaderValue = HeaderValue::from_static(
 const NOT_STORED: HeaderValue = HeaderValue::from_static("no-store");
 
 /// Adds the headers to a response under `/ui`. Only files whose names have a hash may be stored.
-pub(crate) fn guard(response: &mut Response) {
+pub(crate) fn add_security_headers(response: &mut Response) {
     let headers = response.headers_mut();
     headers.insert(CONTENT_SECURITY_POLICY, POLICY);
     headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));

@@ -62,7 +62,7 @@ use self::{
     pages::Screen,
     process::{HistoryCache, Tails},
 };
-pub(crate) use self::{csp::guard, live::follow};
+pub(crate) use self::{csp::add_security_headers, live::follow};
 use crate::{
     context::{Context, VisibleObjects, read},
     http::{

@@ -281,13 +281,13 @@ fn hourly_counts(
 ) -> Result<Day, LoadError> {
     let archive = view.state().archive;
     let mut hours = Vec::with_capacity(HOURS);
-    let mut first = archive.first_ended_from(view, from)?;
+    let mut first = archive.first_ended_since(view, from)?;
     let mut start = from;
     while hours.len() < HOURS {
         start = start.after(HOUR);
         // The last hour has all that ended since its start, whatever the clock of this node says.
         let is_last = hours.len() + 1 == HOURS;
-        let next = if is_last { archive.next() } else { archive.first_ended_from(view, start)? };
+        let next = if is_last { archive.next() } else { archive.first_ended_since(view, start)? };
         hours.push(Hour { ended: next.saturating_sub(first), ..Hour::default() });
         first = next;
     }

@@ -63,7 +63,7 @@ pub(super) async fn page(input: &PageInput, guid: &str) -> Result<Page, ApiError
     let key = ActualKey::new(&guid, index);
     let (usage, (), output, crashes) = join4(
         usage_history::of_instance(&input.api, state, &key),
-        explain::add_reports(&input.api, &mut explanation, indices.clone()),
+        explain::add_usage_and_pulls(&input.api, &mut explanation, indices.clone()),
         output::selected(input, &key),
         last_lines(input, &guid, &crashing),
     )

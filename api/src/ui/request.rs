@@ -201,7 +201,7 @@ fn stopped_by(view: &View, request: RequestId) -> Result<Option<String>, LoadErr
 /// The reports of running jobs, by job.
 async fn statuses(input: &PageInput, request: RequestId) -> BTreeMap<String, String> {
     let requests = &input.view.state().requests;
-    let nodes = machines::called_for(&Vec::from_iter(requests.family(request)));
+    let nodes = machines::nodes_to_query_for(&Vec::from_iter(requests.family(request)));
     if nodes.is_empty() {
         return BTreeMap::new();
     }
@@ -229,7 +229,7 @@ struct Outputs<'a> {
 impl Outputs<'_> {
     /// Reads the last lines of the jobs that show them in the outline, by job.
     async fn last_lines_by_job(self, outline: &RequestOutline) -> BTreeMap<String, Vec<JobOutputLine>> {
-        let reads = ui::jobs_with_ends(outline).into_iter().map(|job| async move {
+        let reads = ui::failed_jobs_with_output(outline).into_iter().map(|job| async move {
             let mut lines = self.read(&job, None, usize::MAX).await.ok()?;
             lines.retain(|line| is_in_summary(&line.text));
             Some((job, lines.split_off(lines.len().saturating_sub(END_LINES_MAX))))

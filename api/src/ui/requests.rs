@@ -149,7 +149,7 @@ impl RequestSearch {
             Search::Filter(mut filter) => {
                 filter.args = filters::distinct(filter.args).map_err(|error| error.to_string())?;
                 let is_of_one_type = filter.kind.is_some();
-                Self::Matching { filter: filters::of_model(filter), is_of_one_type }
+                Self::Matching { filter: filters::to_model_filter(filter), is_of_one_type }
             }
         })
     }

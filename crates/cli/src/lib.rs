@@ -286,15 +286,17 @@ async fn dispatch(
         Command::Login(args) => login::run(&args.command, &args.options, store, console).await,
         Command::Context(args) => context::run(args.command, &args.options, store, console),
         Command::Run(args) => run::run(args.command, &args.options, tools, console).await,
-        Command::Status(args) => status::run(&args.options.for_all_nodes().await, console).await,
+        Command::Status(args) => status::run(&args.options.with_local_node_ca().await, console).await,
         Command::Trigger(args) => trigger::run(args.command, &args.options, console).await,
         Command::Secret(args) => secret::run(args.command, &args.options, console).await,
         Command::Variable(args) => variable::run(args.command, &args.options, console).await,
         Command::Cluster(args) => {
-            cluster::run(args.command, &args.options.for_all_nodes().await, console).await
+            cluster::run(args.command, &args.options.with_local_node_ca().await, console).await
         }
         Command::Backup(args) => Box::pin(backup::run(args.command, &args.options, console)).await,
-        Command::Node(args) => node::run(args.command, &args.options.for_all_nodes().await, console).await,
+        Command::Node(args) => {
+            node::run(args.command, &args.options.with_local_node_ca().await, console).await
+        }
         Command::Request(args) => request::run(args.command, &args.options, console).await,
         Command::Approval(args) => approval::run(args.command, &args.options, console).await,
         Command::Event(args) => event::run(args.command, &args.options, console).await,

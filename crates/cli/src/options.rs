@@ -151,14 +151,14 @@ impl CallOptions {
     }
 
     /// A client of all the nodes that gives up quickly.
-    pub(crate) fn impatient_client(&self, time_max: Duration) -> Result<Client, Failure> {
-        let options = ClientOptions { ca: self.trusted_ca()?, ..self.impatient(time_max) };
+    pub(crate) fn fail_fast_client(&self, time_max: Duration) -> Result<Client, Failure> {
+        let options = ClientOptions { ca: self.trusted_ca()?, ..self.fail_fast_options(time_max) };
         self.authenticated(Client::with_options(self.nodes(), options)?)
     }
 
     /// Returns client options that do not wait for nodes to start. An attempt gets half of the time, so a node that
     /// hangs leaves time for the next.
-    pub(crate) fn impatient(&self, time_max: Duration) -> ClientOptions {
+    pub(crate) fn fail_fast_options(&self, time_max: Duration) -> ClientOptions {
         let once = self.one_attempt(time_max);
         ClientOptions { attempt_timeout: once.timeout / 2, ..once }
     }
@@ -176,7 +176,7 @@ impl CallOptions {
 
     /// A client of one node that makes one attempt. The node is one of those given, or one that another node
     /// has named.
-    pub(crate) fn client_of(&self, address: &str) -> Result<Client, Failure> {
+    pub(crate) fn single_node_client(&self, address: &str) -> Result<Client, Failure> {
         let options = ClientOptions {
             ca: self.trusted_ca()?.or_else(|| self.ca_of_this_machine.clone()),
             ..self.one_attempt(Duration::from_secs(2))
@@ -201,7 +201,7 @@ impl CallOptions {
 
     /// Returns these options with the certificate authority that a node on this machine names. A command that also
     /// calls the other nodes needs it, because they may require HTTPS even though local nodes do not.
-    pub(crate) async fn for_all_nodes(&self) -> Self {
+    pub(crate) async fn with_local_node_ca(&self) -> Self {
         let mut options = self.clone();
         if matches!(self.trusted_ca(), Ok(None))
             && !self.uses_https()
@@ -291,7 +291,11 @@ impl CallOptions {
             return if calls_only_context { with_token(client, &token.0) } else { Ok(client) };
         }
         // Jobs, tasks and instances never become admin without asking; `--token-file` still works.
-        let token = if is_work() { None } else { self.admin_token(&client, Path::new(ADMIN_TOKEN_FILE)) };
+        let token = if runs_inside_workload() {
+            None
+        } else {
+            self.admin_token(&client, Path::new(ADMIN_TOKEN_FILE))
+        };
         let authenticated = token.and_then(|token| client.clone().with_token(token.trim()).ok());
         Ok(authenticated.unwrap_or(client))
     }
@@ -305,7 +309,7 @@ impl CallOptions {
 }
 
 /// Whether this process belongs to a job, a task or an instance.
-pub(crate) fn is_work() -> bool {
+pub(crate) fn runs_inside_workload() -> bool {
     std::env::var_os("CAPSTAN_NODE_DIR").is_some()
 }
 

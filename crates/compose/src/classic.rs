@@ -19,7 +19,7 @@ const CHECK_MAX: Duration = Duration::from_secs(10);
 
 /// Adds each service to its classic network, so that old and new members reach each other. Returns whether the
 /// file asks for something else.
-pub(crate) fn keep_network(project: &mut Project, classic: &Project) -> bool {
+pub(crate) fn keep_classic_network(project: &mut Project, classic: &Project) -> bool {
     let mut differs = false;
     for service in &mut project.services {
         for network in classic.service(&service.name).iter().flat_map(|classic| classic.networks()) {

@@ -138,7 +138,7 @@ impl ProjectPlan {
                 None => Vec::new(),
             };
             risks.extend(
-                data::to_hide(service, &planned, &cells, &self.survey)
+                data::parts_to_hide(service, &planned, &cells, &self.survey)
                     .into_iter()
                     .map(|part| Risk { lrp: lrp.clone(), part }),
             );
@@ -195,7 +195,7 @@ impl ProjectPlan {
             if may_lack_files && *action == ServiceAction::Keep {
                 guids_lacking_files.push(service.guid().to_owned());
             }
-            let parts = data::to_copy(service, &self.survey, may_lack_files || options.replace_data);
+            let parts = data::parts_to_copy(service, &self.survey, may_lack_files || options.replace_data);
             copies.extend(parts.into_iter().map(|part| Risk { lrp: service.manifest.lrp.clone(), part }));
         }
         let conflicts = inspector.conflicts(&copies, options.replace_data, observer).await?;
@@ -226,7 +226,7 @@ impl ProjectPlan {
             return true;
         }
         let Some(version) = deployed_version else { return false };
-        let copies_files = !data::to_copy(service, &self.survey, true).is_empty();
+        let copies_files = !data::parts_to_copy(service, &self.survey, true).is_empty();
         copies_files && output::find_skipped_copy_warning(client, service.guid(), version).await.is_some()
     }
 

@@ -146,7 +146,7 @@ pub(crate) fn parts(lrp: &DesiredLrpCreate, extras: &Extras, survey: &Survey) ->
 }
 
 /// The parts of used volumes whose local files differ from those of the deployed service; with `all`, also the others.
-pub(crate) fn to_copy(service: &Service, survey: &Survey, all: bool) -> Vec<VolumePart> {
+pub(crate) fn parts_to_copy(service: &Service, survey: &Survey, all: bool) -> Vec<VolumePart> {
     let before = survey.lrp(service.guid()).map(|it| parts(&it.lrp, &it.extras, survey)).unwrap_or_default();
     let mut after = parts(&service.manifest.lrp, &service.manifest.extras, survey);
     after.retain(|part| {
@@ -161,7 +161,7 @@ pub(crate) fn to_copy(service: &Service, survey: &Survey, all: bool) -> Vec<Volu
 
 /// The parts of used volumes that a service could write to, and would no longer see. `planned` has all services that get
 /// a manifest, and `cells` those that this one will run on, if they are known.
-pub(crate) fn to_hide(
+pub(crate) fn parts_to_hide(
     service: &Service,
     planned: &[&Service],
     cells: &[String],

@@ -111,7 +111,7 @@ pub(crate) async fn edit_lrp_with_routes(
 }
 
 /// The volume of each index of an LRP that has been used. The cluster numbers them upwards.
-pub fn own_volumes<'a>(
+pub fn used_instance_volumes<'a>(
     lrp: &DesiredLrpCreate,
     extras: &Extras,
     all: &'a [VolumeEntry],

@@ -131,7 +131,7 @@ impl DownPlan {
         let mut tasks = deployed::tasks(client, name).await?;
         let existing = ExistingData::read(client).await?;
         let mut record = record::read(client, name).await?.record;
-        record::adopt(&mut record, &lrps, &existing);
+        record::add_deployed_state(&mut record, &lrps, &existing);
         let is_known = |service: &&String| {
             record.services.contains_key(*service)
                 || lrps.iter().any(|it| it.marker.service == **service)
@@ -167,7 +167,7 @@ impl DownPlan {
             if paths.is_empty() {
                 continue;
             }
-            for volume in deployed::own_volumes(lrp, extras, &volumes) {
+            for volume in deployed::used_instance_volumes(lrp, extras, &volumes) {
                 if !deleted_volumes.contains(volume) {
                     notes.push(format!(
                         "{} has no named volume at {paths}, so the next up starts it without the data in the volume {}",
@@ -195,7 +195,7 @@ impl DownPlan {
         // Record the volumes first, because after the removal no LRP names their owner. A full state is only a
         // warning, because `down` must still be able to make room.
         let adopted = record::update(client, name, NO_REQUEST, |it| {
-            record::adopt(&mut it.record, &self.lrps, &self.existing);
+            record::add_deployed_state(&mut it.record, &self.lrps, &self.existing);
         });
         match adopted.await {
             Err(error) if error.code() == Some("state_full") => {
@@ -254,7 +254,7 @@ fn read_file(
     let prefix = selection.project_name.as_ref().map(|name| format!("{name}-"));
     let has_prefix = |volume: &String| prefix.as_ref().is_some_and(|prefix| volume.starts_with(prefix));
     let needs_file = !is_recorded && selection.existing.volumes.iter().any(has_prefix);
-    let file = if files::is_absent(selection)? && !needs_file {
+    let file = if files::has_only_stack_name(selection)? && !needs_file {
         None
     } else {
         let is_classic = false;
@@ -358,7 +358,7 @@ async fn clean_up(
             record.releases.iter().flat_map(|it| it.services.values()).any(|it| !it.manifest.is_empty());
         let releases =
             if has_manifests && !forgets_releases { mem::take(&mut record.releases) } else { Vec::new() };
-        removal::forget(record, |name| running.contains_key(name), &existing);
+        removal::prune_record(record, |name| running.contains_key(name), &existing);
         record.releases.extend(releases);
     };
     Ok(record::update(client, project, NO_REQUEST, forget).await.map(drop)?)

@@ -126,7 +126,7 @@ fn merged_json(node: &Node) -> Value {
 }
 
 /// Whether a command has only the name of a stack.
-pub fn is_absent(selection: &Selection) -> Result<bool, Error> {
+pub fn has_only_stack_name(selection: &Selection) -> Result<bool, Error> {
     Ok(selection.project_name.is_some()
         && !local_loader(selection, &Findings::default())?.has_file(selection))
 }

@@ -75,7 +75,8 @@ impl<'a> OneOffContainer<'a> {
         let suffix = format!("{:08x}", client.random() as u32);
         let wait_max = options.wait_max;
         let mut secrets = BTreeMap::new();
-        let (mut manifest, anonymous, survey) = if options.deployed || files::is_absent(selection)? {
+        let (mut manifest, anonymous, survey) = if options.deployed || files::has_only_stack_name(selection)?
+        {
             let project = files::project_name(selection, observer)?;
             let survey = Survey::read(client, &project, &ExistingData::default()).await?;
             let anonymous = survey.record.volumes.iter().filter(|(_, it)| it.kind == VolumeKind::Anonymous);

@@ -108,7 +108,7 @@ impl ExistingData {
 }
 
 /// Adds what the LRPs of a stack show: their mounts, and the volumes that no command has recorded.
-pub(crate) fn adopt(record: &mut ComposeRecord, lrps: &[DeployedLrp], existing: &ExistingData) {
+pub(crate) fn add_deployed_state(record: &mut ComposeRecord, lrps: &[DeployedLrp], existing: &ExistingData) {
     for DeployedLrp { marker, lrp, extras, .. } in lrps.iter().filter(|lrp| !lrp.marker.one_off) {
         let service = record.services.entry(marker.service.clone()).or_default();
         let known = std::mem::replace(&mut service.mounts, data::mounts(lrp, extras));

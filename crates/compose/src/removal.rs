@@ -151,7 +151,7 @@ impl<'a> Inventory<'a> {
 }
 
 /// Drops what no longer exists from a record. Releases stay while the stack has a service or a volume.
-pub(crate) fn forget(
+pub(crate) fn prune_record(
     record: &mut ComposeRecord,
     is_deployed: impl Fn(&String) -> bool,
     existing: &ExistingData,

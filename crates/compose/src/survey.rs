@@ -62,7 +62,7 @@ impl Survey {
             survey.other_versions.insert(deployed.marker.service.clone(), other_versions);
         }
         survey.record = survey.stack_state.record.clone();
-        record::adopt(&mut survey.record, &survey.lrps, existing);
+        record::add_deployed_state(&mut survey.record, &survey.lrps, existing);
         Ok(survey)
     }
 
@@ -94,7 +94,7 @@ impl Survey {
     /// The volumes of the instances of a deployed service.
     pub(crate) fn instance_volumes(&self, guid: &str) -> Vec<&VolumeEntry> {
         self.lrp(guid)
-            .map(|lrp| deployed::own_volumes(&lrp.lrp, &lrp.extras, &self.volumes))
+            .map(|lrp| deployed::used_instance_volumes(&lrp.lrp, &lrp.extras, &self.volumes))
             .unwrap_or_default()
     }
 

@@ -37,7 +37,7 @@ impl<P> Default for Register<P> {
 
 impl<P> Register<P> {
     /// Whether `key` may be entered. Otherwise returns the response for the node.
-    pub fn vacant(&self, key: &ProcessKey) -> Result<(), StartResponse> {
+    pub fn check_vacant(&self, key: &ProcessKey) -> Result<(), StartResponse> {
         match self.entries.get(key) {
             Some(Entry::Running(_)) => Err(StartResponse::Registered(ProcessStage::Running)),
             Some(Entry::Ended) => Err(StartResponse::Registered(ProcessStage::Ended)),
@@ -134,17 +134,17 @@ mod tests {
     fn a_key_is_vacant_once() {
         let key = ProcessKey::Call(1);
         let mut register = Register::default();
-        assert_eq!(register.vacant(&key), Ok(()));
+        assert_eq!(register.check_vacant(&key), Ok(()));
         register.enter(key, "process");
-        assert_eq!(register.vacant(&key), Err(StartResponse::Registered(ProcessStage::Running)));
+        assert_eq!(register.check_vacant(&key), Err(StartResponse::Registered(ProcessStage::Running)));
         register.forget(&key);
         assert_eq!(register.list(), [(key, ProcessStage::Running)], "a running process is not forgotten");
         assert_eq!(register.end(&key), Some("process"));
-        assert_eq!(register.vacant(&key), Err(StartResponse::Registered(ProcessStage::Ended)));
+        assert_eq!(register.check_vacant(&key), Err(StartResponse::Registered(ProcessStage::Ended)));
         assert_eq!(register.list(), [(key, ProcessStage::Ended)]);
         assert_eq!(register.end(&key), None);
         register.forget(&key);
-        assert_eq!(register.vacant(&key), Err(StartResponse::Settled));
+        assert_eq!(register.check_vacant(&key), Err(StartResponse::Settled));
         assert_eq!(register.list(), []);
     }
 
@@ -158,7 +158,7 @@ mod tests {
             register.forget(&key);
         }
         assert_eq!(register.tombstones.len(), TOMBSTONES_MAX);
-        assert_eq!(register.vacant(&ProcessKey::Call(0)), Ok(()));
-        assert_eq!(register.vacant(&ProcessKey::Call(1)), Err(StartResponse::Settled));
+        assert_eq!(register.check_vacant(&ProcessKey::Call(0)), Ok(()));
+        assert_eq!(register.check_vacant(&ProcessKey::Call(1)), Err(StartResponse::Settled));
     }
 }

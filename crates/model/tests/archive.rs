@@ -139,7 +139,7 @@ proptest! {
 
         let at = Timestamp(hours * HOUR);
         let ended_from = all.iter().filter(|found| found.finished_at.is_some_and(|end| end >= at)).count();
-        let first = state.archive.first_ended_from(&world.rows(), at).unwrap();
+        let first = state.archive.first_ended_since(&world.rows(), at).unwrap();
         prop_assert_eq!(state.archive.next() - first, ended_from as u64);
     }
 

@@ -427,7 +427,7 @@ fn tokens_whose_time_is_over_make_room() {
         assert_eq!(world.apply(None, None, drop()), Ok(CommandOutput::Done));
         assert_eq!(world.replica.state.auth.tokens_len(), left);
     }
-    assert_eq!(world.replica.state.auth.next_end(), None);
+    assert_eq!(world.replica.state.auth.next_expiry(), None);
     assert!(world.apply_batch(batch(10_000..10_001, None)).iter().all(Result::is_ok));
 }
 

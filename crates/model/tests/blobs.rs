@@ -153,9 +153,9 @@ fn a_leaving_server_is_needed_until_a_majority_of_the_others_has_its_blobs() {
     let leave = MembersCommand::SetRole { node, role: Role::Leaving, seen: None, lose_volumes: false };
     world.apply(Command::Members(leave)).unwrap();
     store(&mut world, A, &[2, 4]);
-    assert!(world.state().blobs.need(node, &voters), "no commit counts on a leaving server");
+    assert!(world.state().blobs.awaits_copy_from(node, &voters), "no commit counts on a leaving server");
     report(&mut world, 3, vec![A], vec![]);
-    assert!(!world.state().blobs.need(node, &voters));
+    assert!(!world.state().blobs.awaits_copy_from(node, &voters));
     let remove = MembersCommand::Remove { node, seen: None, by: "".into(), lose_volumes: false };
     world.apply(Command::Members(remove)).unwrap();
     report(&mut world, 2, vec![A], vec![]);

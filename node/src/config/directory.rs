@@ -140,7 +140,7 @@ pub(crate) fn is_removed(data: &Path) -> bool {
 }
 
 /// Notes the host that the node advertises, for its next start.
-pub(crate) fn keep_host(data: &Path, host: &str) -> io::Result<()> {
+pub(crate) fn note_advertised_host(data: &Path, host: &str) -> io::Result<()> {
     write_if_changed(data, HOST, host)
 }
 
@@ -270,7 +270,7 @@ mod tests {
     fn the_host_is_kept() {
         let data = tempfile::tempdir().unwrap();
         for host in ["10.0.0.1", "10.0.0.2", "10.0.0.2"] {
-            keep_host(data.path(), host).unwrap();
+            note_advertised_host(data.path(), host).unwrap();
             assert_eq!(Directory::read(data.path()).unwrap().host.as_deref(), Some(host));
         }
     }

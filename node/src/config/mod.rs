@@ -185,12 +185,12 @@ impl Config {
     pub fn peers(&self) -> BTreeMap<NodeId, String> {
         let others = self.voters.iter().filter(|voter| Some(voter.id) != self.node());
         let mut peers: BTreeMap<_, _> = others.map(|voter| (voter.id, voter.peer.clone())).collect();
-        peers.extend(self.dialled());
+        peers.extend(self.dial_overrides());
         peers
     }
 
     /// The peers that this node dials at another address than theirs.
-    pub fn dialled(&self) -> BTreeMap<NodeId, String> {
+    pub fn dial_overrides(&self) -> BTreeMap<NodeId, String> {
         let dialled = self.settings.peer.dial.iter();
         dialled.filter_map(|(id, address)| Some((NodeId(id.parse().ok()?), address.clone()))).collect()
     }

@@ -12,7 +12,7 @@ use capstan_raft_store::ports::Entropy;
 use super::entropy::SystemEntropy;
 
 /// Makes a directory whose entries other users can reach by their names. Only the node can list them.
-pub(crate) fn make_unlisted(directory: &Path) -> io::Result<()> {
+pub(crate) fn create_unlistable_directory(directory: &Path) -> io::Result<()> {
     fs::DirBuilder::new().recursive(true).mode(0o711).create(directory)?;
     // The umask may have taken that right from them.
     fs::set_permissions(directory, Permissions::from_mode(0o711))
@@ -20,10 +20,10 @@ pub(crate) fn make_unlisted(directory: &Path) -> io::Result<()> {
 
 /// The only directory in `above`. Other users can reach it only if they are told its random name, which outlasts restarts.
 pub(crate) fn secret_directory(above: &Path) -> io::Result<PathBuf> {
-    make_unlisted(above)?;
+    create_unlistable_directory(above)?;
     let directory = match fs::read_dir(above)?.next() {
         Some(entry) => entry?.path(),
         None => above.join(format!("{:032x}", SystemEntropy.u128())),
     };
-    make_unlisted(&directory).map(|()| directory)
+    create_unlistable_directory(&directory).map(|()| directory)
 }

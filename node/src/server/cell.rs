@@ -130,7 +130,7 @@ pub(super) async fn make_cell(
     let Host { executor, images, .. } = host;
     let failed = ServerError::system("make this node a cell");
     if let Some(images) = images {
-        images.try_out().await.map_err(|failed| ServerError::Containers(failed.message))?;
+        images.run_trial_container().await.map_err(|failed| ServerError::Containers(failed.message))?;
     }
     let guardian = executor.instances();
     let kept_count = kept.len();

@@ -159,7 +159,7 @@ impl NodeHealth for Health {
             alarms: self.known_alarms(),
             pulls: self.images.iter().flat_map(|images| images.pulls.all()).collect(),
             workers: self.gateway.summary(),
-            forwarding: self.gateway.forwarding().troubled(self.cluster.view().state()),
+            forwarding: self.gateway.forwarding().unhealthy_nodes(self.cluster.view().state()),
             machines: self.machines.borrow().clone(),
             connected_peers: self.net.connected_peers().into_iter().map(|peer| peer.0).collect(),
             ..self.machine.facts()

@@ -98,7 +98,7 @@ impl WatchdogTargets {
     /// itself notices its end.
     async fn probe(self, warn_after: Duration) {
         let Self { cluster, actors, data } = self;
-        let raft = OptionFuture::from(cluster.as_ref().map(ClusterHandle::raft_answers)).map(drop);
+        let raft = OptionFuture::from(cluster.as_ref().map(ClusterHandle::ping_raft)).map(drop);
         await_all_responses(warn_after, raft, actors.ping(), probe_disk(data)).await;
     }
 }

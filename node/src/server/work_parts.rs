@@ -88,7 +88,7 @@ fn note_start(config: &Config) -> io::Result<()> {
         Start::Join(_) | Start::Restore(_) => {}
     }
     match &config.host {
-        Some(host) if config.me().is_none() => directory::keep_host(data, host),
+        Some(host) if config.me().is_none() => directory::note_advertised_host(data, host),
         _ => Ok(()),
     }
 }
@@ -131,8 +131,8 @@ impl Host {
             plugin::discover(directory, &(Arc::clone(&executor) as Arc<dyn Executor>), &mut job_types)?;
         }
         if let Some(images) = &images {
-            executor.clean_up_with(images);
-            job_types.run_images(Arc::clone(images) as _);
+            executor.remove_container_files_with(images);
+            job_types.enable_containers(Arc::clone(images) as _);
         }
         let sessions = SessionTable::default();
         Ok(Some((Self { job_types, machine, executor, images, sessions }, guardian_end)))

@@ -315,7 +315,7 @@ impl Heartbeats {
         self.lock().disk_hang = hang;
     }
 
-    pub(crate) fn verdict(&self) -> LeaderFindings {
+    pub(crate) fn leader_findings(&self) -> LeaderFindings {
         self.lock().verdict
     }
 
@@ -325,7 +325,7 @@ impl Heartbeats {
 
     /// Whether this node's wall clock is near the median, as far as it knows.
     pub(crate) fn clock_sane(&self) -> bool {
-        self.verdict().skew_ms.is_none_or(log_time::is_sane)
+        self.leader_findings().skew_ms.is_none_or(log_time::is_sane)
     }
 
     /// Whether a leader with a majority behind it has lately acknowledged this node.

@@ -63,7 +63,7 @@ impl OutgoingSnapshots {
     }
 
     /// Ends the transfers to nodes that have been unreachable for too long.
-    pub(crate) fn end_silent(&self) {
+    pub(crate) fn drop_idle_transfers(&self) {
         self.lock().retain(|_, transfer| transfer.last_step.elapsed() <= SILENCE_MAX);
     }
 

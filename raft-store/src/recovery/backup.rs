@@ -129,7 +129,7 @@ async fn send(mut file: BackupFile, store: Store, pieces: mpsc::Sender<io::Resul
             }
             (piece, file)
         };
-        let made = runtime::spawn_patient(make).await;
+        let made = runtime::spawn_low_priority(make).await;
         let piece = match made {
             Ok((Ok(Some(piece)), rest)) => {
                 file = rest;

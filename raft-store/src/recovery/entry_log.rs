@@ -17,7 +17,9 @@ use capstan_model::{ids::ClusterId, machine::command::Entry};
 use openraft::{RaftLogReader, entry::RaftEntry as _};
 use serde::{Deserialize, Serialize};
 
-use crate::{handle::ClusterHandle, recovery::offline_state::logged, storage::rows, type_config::RaftEntry};
+use crate::{
+    handle::ClusterHandle, recovery::offline_state::to_logged_entry, storage::rows, type_config::RaftEntry,
+};
 
 const FIRST_LINE: &[u8] = b"CAPSTAN LOG 1\n";
 const LENGTH_BYTES: usize = 4;
@@ -120,7 +122,7 @@ impl<R: BufRead> EntryReader<R> {
 
     fn read_entry(&mut self) -> io::Result<Option<LoggedEntry>> {
         let sealed = read_sealed(&mut self.input)?;
-        sealed.map(|sealed| logged(&rows::decode_entry(&sealed)?)).transpose()
+        sealed.map(|sealed| to_logged_entry(&rows::decode_entry(&sealed)?)).transpose()
     }
 }
 

@@ -76,7 +76,7 @@ async fn open_or_fetch_snapshot(
     if options.newest <= versions::FIRST {
         return Err(damage.into());
     }
-    let Some(repair) = damage.cure() else { return Err(damage.into()) };
+    let Some(repair) = damage.repair_snapshot() else { return Err(damage.into()) };
     #[cfg(feature = "simulation")]
     crate::witness::report(&crate::witness::StorageChange::DamageFound(&damage.to_string()));
     tracing::error!("{damage}: this node needs the snapshot of another member");

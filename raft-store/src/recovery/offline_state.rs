@@ -54,7 +54,7 @@ pub(crate) fn apply_to_state(state: &mut State, entry: &LoggedEntry) -> io::Resu
 }
 
 /// An entry of a node's log, as [`apply_to_state`] needs it.
-pub(crate) fn logged(entry: &RaftEntry) -> io::Result<LoggedEntry> {
+pub(crate) fn to_logged_entry(entry: &RaftEntry) -> io::Result<LoggedEntry> {
     let index = entry.log_id.index();
     let term = entry.log_id.committed_leader_id().term;
     let entry = match &entry.payload {

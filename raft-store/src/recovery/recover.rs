@@ -27,7 +27,7 @@ use crate::{
     ports::{Entropy, FatalSink},
     recovery::{
         entry_log::LoggedEntry,
-        offline_state::{OfflineState, apply_to_state, logged},
+        offline_state::{OfflineState, apply_to_state, to_logged_entry},
     },
     storage::{
         self, LOG, OpenError, OpenParameters, OpenStorage,
@@ -170,7 +170,9 @@ pub async fn recover(
     let mut cluster = ClusterId(entropy.u128());
     let generation = generation::copy(&live, |engine| {
         let mut state = OfflineState::load(engine)?;
-        for_each_entry_after(&opened.log, opened.machine.applied(), |entry| state.apply(&logged(&entry)?))?;
+        for_each_entry_after(&opened.log, opened.machine.applied(), |entry| {
+            state.apply(&to_logged_entry(&entry)?)
+        })?;
         let address = address_of(state.state(), plan.node);
         let new = NewCluster { cluster, node: plan.node, key, address, is_held: false };
         cluster = state.begin_cluster(new, now)?;
@@ -192,7 +194,7 @@ async fn open(disk: &Arc<dyn Disk>) -> Result<OpenStorage, RecoverError> {
     };
     match storage::open(Arc::clone(disk), opening.clone()).await {
         // No other node is left that could replace the rows.
-        Err(damage) if damage.cure().is_some_and(|cure| cure.is_optional) => {
+        Err(damage) if damage.repair_snapshot().is_some_and(|cure| cure.is_optional) => {
             tracing::warn!("{damage}: continuing with the rows that can be read");
             Ok(storage::open_damaged(Arc::clone(disk), opening).await?)
         }
@@ -284,7 +286,7 @@ async fn replay_log(closed: ClosedStore) -> io::Result<ReplayedState> {
 impl ReplayedState {
     /// Applies the next entry, and counts it if it is not known to be committed.
     fn apply_entry(&mut self, entry: &RaftEntry) -> io::Result<()> {
-        let logged = logged(entry)?;
+        let logged = to_logged_entry(entry)?;
         apply_to_state(&mut self.state, &logged)?;
         if logged.index <= self.committed {
             self.complete_until = self.state.log_time();

@@ -61,7 +61,7 @@ pub(crate) fn read(
     };
     let load_newest = |accepts_damaged_rows| newest_state(disk, &log, newest_version, accepts_damaged_rows);
     let loaded = match load_newest(false) {
-        Err(damage) if damage.cure().is_some_and(|cure| cure.is_optional) => load_newest(true)?,
+        Err(damage) if damage.repair_snapshot().is_some_and(|cure| cure.is_optional) => load_newest(true)?,
         loaded => loaded?,
     };
     let applied = loaded.applied.map(|applied| applied.log_id);

@@ -105,7 +105,7 @@ pub(crate) struct RepairSnapshot {
 
 impl OpenError {
     /// Returns which snapshot of another node would fix this error; `None` if no snapshot helps.
-    pub(crate) fn cure(&self) -> Option<RepairSnapshot> {
+    pub(crate) fn repair_snapshot(&self) -> Option<RepairSnapshot> {
         match *self {
             Self::StateDamaged { purged, is_usable, .. } => {
                 Some(RepairSnapshot { index: purged, is_optional: is_usable })

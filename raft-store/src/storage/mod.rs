@@ -2,7 +2,7 @@
 //! lost acknowledged data.
 //!
 //! [`open`] replaces a damaged state by the newest snapshot and the log after it. If they do not have
-//! everything, [`OpenError::cure`] says which snapshot of another node helps.
+//! everything, [`OpenError::repair_snapshot`] says which snapshot of another node helps.
 //!
 //! ```text
 //! identity                 the node, disk and cluster of the directory

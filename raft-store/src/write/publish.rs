@@ -94,7 +94,7 @@ impl Publisher {
     }
 
     /// Waits until `index` is published.
-    pub(crate) async fn reach(&self, index: u64, timeout: Duration) -> Result<View, ReadError> {
+    pub(crate) async fn wait_for_index(&self, index: u64, timeout: Duration) -> Result<View, ReadError> {
         let view = self.view();
         if view.index() >= index {
             return Ok(view);

@@ -1,7 +1,7 @@
 //! Clients of a cluster that requires tokens. They create and revoke tokens, and read and write with them
 //! meanwhile, also after their end.
 //!
-//! All other clients use one lasting token, which the network adds ([`Net::call_as`]). `history/callers.rs`
+//! All other clients use one lasting token, which the network adds ([`Net::set_default_credentials`]). `history/callers.rs`
 //! checks which commands the log accepted. At the end [`Calls::judge`] compares the responses to clients with
 //! the log, and [`verdict`] compares the audit log.
 

@@ -21,7 +21,7 @@ impl AuthClients {
         let body = json!({ "name": "everybody", "roles": ["admin"] }).to_string();
         let create = Call::new(Method::POST, TOKENS).with_body(body);
         let token: TokenCreated = self.retry_until_success(&mut rng, &create).await;
-        self.net.call_as(&format!("Bearer {}", token.token));
+        self.net.set_default_credentials(&format!("Bearer {}", token.token));
         let require = Call::new(Method::PATCH, POLICY).with_body(json!({ "required": true }).to_string());
         let _: serde_json::Value = self.retry_until_success(&mut rng, &require).await;
     }

@@ -53,7 +53,7 @@ pub(super) fn is_majority(voters: &BTreeSet<Place>, holds: impl Fn(Place) -> boo
 pub(super) fn check_majority(world: &World, damaged: &Damaged, blob: BlobId) {
     let oracle = &world.machines.oracle;
     let holds = |node: Place| {
-        !world.machines.is_sound(node)
+        !world.machines.has_undamaged_data(node)
             || damaged.borrow().contains(&(node, blob))
             || has_intact_copy(&*disk_after_power_cut(world, node), blob)
     };

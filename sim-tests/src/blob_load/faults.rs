@@ -87,7 +87,7 @@ async fn cut_power_after_copy(world: &World) {
                 let uploader = *uploaders.entry(blob).or_insert(node);
                 if node != uploader && machines.handle(node).is_some() {
                     sometimes!("a server loses its power between a copy and its commit");
-                    return machines.begin_again(node, Loss::Power);
+                    return machines.crash_and_restart(node, Loss::Power);
                 }
             }
         }

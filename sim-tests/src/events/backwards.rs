@@ -60,13 +60,13 @@ fn check_page(log: &EventLog, end: usize, page: &EventPage) -> Result<usize, Str
     for event in &page.events {
         let id = event.id.parse::<EventId>().ok().filter(|id| log.behind(*id) == rest);
         let expected = id.and_then(|id| log.find(id));
-        if !expected.is_some_and(|told| told.is_told(&event.event, &event.data)) {
+        if !expected.is_some_and(|told| told.matches_received(&event.event, &event.data)) {
             return Err(format!("{event:?} is not event {rest}"));
         }
         rest -= 1;
     }
     // Deleted events may be missing, also those that the cluster deleted after its response.
-    if page.next.is_none() && rest > log.floor_at(u64::MAX) {
+    if page.next.is_none() && rest > log.deleted_count_at(u64::MAX) {
         return Err(format!("{rest} older events are missing"));
     }
     Ok(rest)

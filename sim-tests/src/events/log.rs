@@ -71,7 +71,7 @@ impl Told {
     }
 
     /// Whether a received event is this one.
-    pub(crate) fn is_told(&self, name: &str, data: &Value) -> bool {
+    pub(crate) fn matches_received(&self, name: &str, data: &Value) -> bool {
         // Under `/v1` events have no time.
         let is_left_out = |key: &str| key == "at" && self.kind == "lrp" && data.get(key).is_none();
         let is_there = |(key, value): (&String, &Value)| data.get(key) == Some(value) || is_left_out(key);
@@ -139,12 +139,12 @@ impl EventLog {
     }
 
     /// The number of the first event of a stream.
-    pub(crate) fn first_of(&self, beginning: &super::Beginning) -> usize {
+    pub(crate) fn first_of_stream(&self, beginning: &super::Beginning) -> usize {
         beginning.behind.map_or_else(|| self.number_after_index(beginning.index), |id| self.behind(id))
     }
 
     /// The number of deleted events at the start, at this index.
-    pub(crate) fn floor_at(&self, index: u64) -> usize {
+    pub(crate) fn deleted_count_at(&self, index: u64) -> usize {
         self.floors.range(..=index).next_back().map_or(0, |(_, floor)| *floor)
     }
 
@@ -163,7 +163,7 @@ impl EventLog {
     }
 
     /// The first of these events that a tailer still has to receive.
-    pub(crate) fn untold(&self, place: &TailPlace, upto: usize) -> Option<EventId> {
+    pub(crate) fn first_unreceived(&self, place: &TailPlace, upto: usize) -> Option<EventId> {
         if !place.follows {
             return self.told.last().map(|last| last.id);
         }
@@ -397,25 +397,32 @@ mod tests {
     #[test]
     fn a_floor_holds_from_its_index_on() {
         let log = EventLog::of(&[(3, "a"), (4, "a"), (7, "b")]).trimmed(5, 1).trimmed(8, 2);
-        assert_eq!([4, 5, 7, 8].map(|index| log.floor_at(index)), [0, 1, 1, 2]);
+        assert_eq!([4, 5, 7, 8].map(|index| log.deleted_count_at(index)), [0, 1, 1, 2]);
     }
 
     #[test]
     fn a_tailer_waits_for_what_it_asks_for_and_was_not_told() {
         let log = EventLog::of(&[(3, "a"), (4, "b"), (7, "a")]);
         let place = |told, follows| TailPlace { tailer: 1, kinds: vec!["a"], told, follows };
-        assert_eq!(log.untold(&place(1, true), 3), Some(id(7, 0)));
-        assert_eq!(log.untold(&place(1, true), 2), None, "what happened later is not waited for");
-        assert_eq!(log.untold(&place(3, true), 3), None);
-        assert_eq!(log.untold(&place(3, false), 3), Some(id(7, 0)), "nor was it told of anything yet");
+        assert_eq!(log.first_unreceived(&place(1, true), 3), Some(id(7, 0)));
+        assert_eq!(log.first_unreceived(&place(1, true), 2), None, "what happened later is not waited for");
+        assert_eq!(log.first_unreceived(&place(3, true), 3), None);
+        assert_eq!(
+            log.first_unreceived(&place(3, false), 3),
+            Some(id(7, 0)),
+            "nor was it told of anything yet"
+        );
     }
 
     #[test]
     fn an_event_is_known_by_name_and_data() {
         let log = EventLog::of(&[(3, "a")]);
         let told = log.find(id(3, 0)).expect("it is there");
-        assert!(told.is_told("a", &json!({ "number": 0, "more": 1 })));
-        assert!(!told.is_told("b", &json!({ "number": 0 })) && !told.is_told("a", &json!({ "number": 1 })));
+        assert!(told.matches_received("a", &json!({ "number": 0, "more": 1 })));
+        assert!(
+            !told.matches_received("b", &json!({ "number": 0 }))
+                && !told.matches_received("a", &json!({ "number": 1 }))
+        );
         assert!(log.find(id(3, 1)).is_none());
     }
 }

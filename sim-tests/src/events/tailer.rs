@@ -101,7 +101,7 @@ impl Tailer {
                 self.follow(node, pieces).await;
             }
             Ok(Opened::GoesOn(head, _)) => {
-                self.report_undocumented(&format!("a stream with {}", head.status()))
+                self.report_undocumented(&format!("a stream with {}", head.status()));
             }
             Ok(Opened::Whole(response)) => self.handle_refusal(node, behind, &response),
             Err(_) => {}
@@ -132,7 +132,7 @@ impl Tailer {
         self.last = beginning.behind;
         let (first, newest, is_mid_entry) = self.tailers.oracle.with_event_log(|log| {
             let is_mid_entry = beginning.behind.is_some_and(|id| log.has_next_in_same_entry(id));
-            (log.first_of(&beginning), log.number_after_index(beginning.index), is_mid_entry)
+            (log.first_of_stream(&beginning), log.number_after_index(beginning.index), is_mid_entry)
         });
         let is_elsewhere = beginning.behind.is_some() && self.node.is_some_and(|before| before != node);
         sometimes!("a stream resumes at another node", is_elsewhere);
@@ -201,7 +201,7 @@ impl Tailer {
             }
             (StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS, _) => {}
             (status, _) => {
-                self.report_undocumented(&format!("{status} {:?} behind {behind:?}", response.body()))
+                self.report_undocumented(&format!("{status} {:?} behind {behind:?}", response.body()));
             }
         }
     }

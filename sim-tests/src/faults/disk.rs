@@ -125,14 +125,14 @@ impl DiskFault {
                 machines.disk(node).set_room(Some(room));
                 tokio::time::sleep(strike.lasts).await;
                 machines.disk(node).set_room(None);
-                strike.check_trust(node);
+                strike.check_stopped_writing(node);
             }
             Self::ReadOnly(target) => {
                 let node = strike.resolve(target);
                 machines.disk(node).set_read_only(true);
                 tokio::time::sleep(strike.lasts).await;
                 machines.disk(node).set_read_only(false);
-                strike.check_trust(node);
+                strike.check_stopped_writing(node);
             }
             Self::Flip(target, flips, choice) => {
                 let node = strike.resolve(target);
@@ -145,9 +145,9 @@ impl DiskFault {
                     let is_damaged = machines.disk(node).flip(flips, choice);
                     // Old programs cannot send a snapshot to a node that does not serve yet.
                     if flips == Flips::Log || strike.world.are_programs_changing() {
-                        machines.retire(node);
+                        machines.mark_damaged_for_good(node);
                     } else if is_damaged {
-                        machines.hurt(node);
+                        machines.mark_needs_repair(node);
                     }
                     strike.world.boot_later(node, strike.lasts);
                 }
@@ -155,7 +155,7 @@ impl DiskFault {
             Self::LostFile(target, choice) => {
                 let node = strike.resolve(target);
                 if strike.may_damage(node) {
-                    machines.retire(node);
+                    machines.mark_damaged_for_good(node);
                     machines.strike(node, Loss::Process);
                     machines.disk(node).lose_one(choice);
                     strike.world.boot_later(node, strike.lasts);
@@ -173,7 +173,7 @@ impl DiskFault {
 /// the healed cluster. `elections` is the time for the election of a leader.
 pub(crate) async fn await_repairs(world: &World, elections: Duration) {
     let machines = &world.machines;
-    let hurt = machines.hurt_nodes();
+    let hurt = machines.nodes_needing_repair();
     for node in &hurt {
         machines.strike(*node, Loss::Process);
         world.boot_later(*node, READS_AGAIN_AFTER);
@@ -193,7 +193,7 @@ pub(crate) async fn await_repairs(world: &World, elections: Duration) {
         // The node has not read the damaged row yet, so it may stop for it at any time.
         if machines.disk(node).is_damaged() {
             sometimes!("a node has not found its damaged data");
-            machines.retire(node);
+            machines.mark_damaged_for_good(node);
         } else {
             sometimes!("a node has replaced its damaged data");
         }
@@ -217,11 +217,11 @@ impl Strike {
         let node = self.resolve(target);
         self.world.machines.disk(node).fail_next(once);
         tokio::time::sleep(self.lasts).await;
-        self.check_trust(node);
+        self.check_stopped_writing(node);
     }
 
     /// Checks that a node has stopped writing after a failed write or sync, because it cannot trust its disk then.
-    pub(super) fn check_trust(&self, node: Place) {
+    pub(super) fn check_stopped_writing(&self, node: Place) {
         let machines = &self.world.machines;
         if machines.disk(node).take_used_after_failure() {
             let found = format!("node {node} went on writing");
@@ -238,8 +238,8 @@ impl Strike {
         let machines = &self.world.machines;
         let nodes = machines.net.nodes();
         let voters = nodes.len().min(VOTERS_MAX);
-        let damaged = nodes.filter(|node| !machines.is_sound(*node)).count();
-        machines.is_sound(node) && damaged < (voters - 1) / 2
+        let damaged = nodes.filter(|node| !machines.has_undamaged_data(*node)).count();
+        machines.has_undamaged_data(node) && damaged < (voters - 1) / 2
     }
 
     async fn stale_state(&self, target: Target) {
@@ -248,7 +248,7 @@ impl Strike {
             return;
         }
         let machines = &self.world.machines;
-        machines.retire(node);
+        machines.mark_damaged_for_good(node);
         let copy = machines.disk(node).copy();
         tokio::time::sleep(self.lasts).await;
         machines.strike(node, Loss::Process);
@@ -265,7 +265,7 @@ impl Strike {
             return;
         }
         let machines = &self.world.machines;
-        machines.retire(node);
+        machines.mark_damaged_for_good(node);
         machines.strike(node, Loss::Process);
         if self.number.is_multiple_of(2) {
             self.world.wipe(node);
@@ -301,7 +301,7 @@ impl Strike {
         if tokio::time::timeout(self.lasts, joined).await.is_err() || !self.may_damage(node) {
             return;
         }
-        machines.retire(node);
+        machines.mark_damaged_for_good(node);
         machines.strike(node, Loss::Process);
         machines.disk(node).restore(copy);
         self.world.boot(node);
@@ -332,7 +332,7 @@ impl Strike {
             return;
         }
         self.record_step(node, "a disk is rolled back");
-        machines.hurt(node);
+        machines.mark_needs_repair(node);
         machines.strike(node, Loss::Process);
         machines.disk(node).restore(copy);
         self.world.boot(node);

@@ -176,7 +176,9 @@ impl GuidedFault {
             Self::IsolateLeadingRunner => {
                 let silence = strike.world.timing().owner_lost_after;
                 let leads = |node| strike.resolve(Target::Leader) == node;
-                let Some(node) = strike.runner_among(silence + LOST_WITHIN, leads).await else { return };
+                let Some(node) = strike.longest_process_node_among(silence + LOST_WITHIN, leads).await else {
+                    return;
+                };
                 strike.during(strike.isolate(node), silence + LOST_WITHIN).await;
             }
             Self::WrongClockMayLead(which, off_ms) => {
@@ -205,7 +207,7 @@ impl GuidedFault {
             Self::StrikeAt { place, whom, spares, blow } => {
                 strike.lay(place, whom.map(|target| strike.resolve(target)), spares, blow);
                 tokio::time::sleep(strike.lasts + WAITS_LONGER).await;
-                probes::lift(strike.number);
+                probes::remove_ambush(strike.number);
             }
         }
     }
@@ -219,10 +221,10 @@ impl Strike {
             let Some(machines) = machines.upgrade() else { return };
             machines.oracle.tell(format!("a fault strikes node {node} at the failpoint `{}`", place.name()));
             match blow {
-                Blow::Kill => machines.begin_again(node, Loss::Process),
-                Blow::PowerLoss => machines.begin_again(node, Loss::Power),
+                Blow::Kill => machines.crash_and_restart(node, Loss::Process),
+                Blow::PowerLoss => machines.crash_and_restart(node, Loss::Power),
                 Blow::Panic => {
-                    machines.let_stop(node);
+                    machines.allow_stop_and_restart(node);
                     drop(machines);
                     std::panic::panic_any(OnPurpose);
                 }
@@ -234,11 +236,11 @@ impl Strike {
     /// The node with the process that will run for longest. Waits a while for one that will run for at least
     /// `least`.
     async fn node_with_longest_process(&self, least: Duration) -> Option<Place> {
-        self.runner_among(least, |_| true).await
+        self.longest_process_node_among(least, |_| true).await
     }
 
     /// The same among the nodes that `is_wanted` accepts.
-    pub(super) async fn runner_among(
+    pub(super) async fn longest_process_node_among(
         &self,
         least: Duration,
         is_wanted: impl Fn(Place) -> bool,

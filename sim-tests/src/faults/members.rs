@@ -157,7 +157,7 @@ impl MembersFault {
             Self::AllMoveBeforeVotes(late_ms) => {
                 let learner = strike.newest_learner(FIRST_LEARNERS).await;
                 strike.relocate(&Vec::from_iter(strike.world.machines.net.nodes()), Some(learner));
-                strike.under(strike.isolate(learner), Duration::from_millis(late_ms)).await;
+                strike.with_rules_for(strike.isolate(learner), Duration::from_millis(late_ms)).await;
             }
             Self::LearnerFallsBehind(ms) => {
                 let Ok(learner) = timeout(WAITS, strike.newest_learner(1)).await else { return };
@@ -273,7 +273,7 @@ impl Strike {
         let work = async {
             // Clients may all wait for this node. Without new entries it would not be behind.
             tokio::time::sleep(WORK_AFTER).await;
-            operator::give_work(&self.world).await;
+            operator::start_work_on_all_nodes(&self.world).await;
         };
         join(self.during(self.without_entries(learner), behind), work).await;
     }

@@ -181,7 +181,14 @@ impl Moment {
                 9_000,
             ),
             Self::Workers => (
-                &[of_workers, of_workers, of_workers, workers::of_machines, workers::of_machines, killed],
+                &[
+                    of_workers,
+                    of_workers,
+                    of_workers,
+                    workers::random_machine_fault,
+                    workers::random_machine_fault,
+                    killed,
+                ],
                 6_000,
             ),
             Self::Pipeline => (

@@ -135,7 +135,7 @@ impl NetworkFault {
                 let is_bit_set = |node: &Place| (side >> (node - 1)) & 1 == 1;
                 let (one, other): (Vec<Place>, Vec<Place>) =
                     strike.world.machines.net.nodes().partition(is_bit_set);
-                apart(&one, &other)
+                cut_between(&one, &other)
             }
             Self::LeaderInMinority(choice) => strike.leader_in_minority(choice),
             Self::Bridge(target) => {
@@ -171,7 +171,7 @@ impl NetworkFault {
                 strike.misroute(dialled, Stranger::Node(responder))
             }
             Self::OtherCluster(target) => strike.misroute(strike.resolve(target), Stranger::OtherCluster),
-            Self::ClientsApart(target) => apart(&[CLIENTS], &[strike.resolve(target)]),
+            Self::ClientsApart(target) => cut_between(&[CLIENTS], &[strike.resolve(target)]),
             Self::PortClosed(target) => vec![Rule::PortClosed(strike.resolve(target))],
             Self::Mtu(target, bytes) => {
                 let node = strike.resolve(target);
@@ -192,7 +192,7 @@ impl NetworkFault {
 }
 
 /// Cuts two groups off from each other.
-pub(super) fn apart(one: &[Place], other: &[Place]) -> Vec<Rule> {
+pub(super) fn cut_between(one: &[Place], other: &[Place]) -> Vec<Rule> {
     let pairs = one.iter().flat_map(|a| other.iter().map(move |b| (*a, *b)));
     pairs.flat_map(|(a, b)| [Rule::Cut(a, b), Rule::Cut(b, a)]).collect()
 }
@@ -200,7 +200,7 @@ pub(super) fn apart(one: &[Place], other: &[Place]) -> Vec<Rule> {
 /// Splits these nodes into two halves that cannot reach each other.
 pub(super) fn split_in_halves(others: &[Place]) -> Vec<Rule> {
     let (one, other) = others.split_at(others.len() / 2);
-    apart(one, other)
+    cut_between(one, other)
 }
 
 impl Strike {
@@ -229,7 +229,7 @@ impl Strike {
         let minority_followers = others.len().div_ceil(2).saturating_sub(1);
         let majority = others.split_off(minority_followers);
         others.push(leader);
-        apart(&others, &majority)
+        cut_between(&others, &majority)
     }
 
     fn misroute(&self, dialled: Place, stranger: Stranger) -> Vec<Rule> {

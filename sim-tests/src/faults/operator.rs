@@ -147,7 +147,7 @@ pub(crate) async fn keep_undrained(world: World) {
 }
 
 /// Starts one request for each node, so that all have a process that runs for a while.
-pub(super) async fn give_work(world: &World) {
+pub(super) async fn start_work_on_all_nodes(world: &World) {
     for _ in world.machines.net.nodes() {
         let body = json!({ "type": "once", "args": { "cmd": "work", "args": "6000 0" } });
         post_to_any_node(world, "/api/v1/requests", &Bytes::from(body.to_string())).await;

@@ -122,9 +122,9 @@ impl ProcessFault {
             }
             Self::Scarcity(target, per_mille) => {
                 let node = strike.resolve(target);
-                strike.world.machines.set_scarcity(node, per_mille);
+                strike.world.machines.set_spawn_failure_rate(node, per_mille);
                 tokio::time::sleep(strike.lasts).await;
-                strike.world.machines.set_scarcity(node, 0);
+                strike.world.machines.set_spawn_failure_rate(node, 0);
             }
         }
     }

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use strum::{EnumMessage, IntoStaticStr};
 use tokio::time::sleep;
 
-use super::{Fault, Kind, Strike, Target, disk, network::apart};
+use super::{Fault, Kind, Strike, Target, disk, network::cut_between};
 use crate::{
     calls::index_of,
     disk::DiskSpeed,
@@ -91,7 +91,7 @@ impl ReadFault {
                     followers.into_iter().partition(is_voter);
                 let Some(writer) = majority.first().copied() else { return };
                 minority.push(leader);
-                net.begin(strike.number, apart(&minority, &majority));
+                net.begin(strike.number, cut_between(&minority, &majority));
                 strike.write_and_read_often(writer, &minority).await;
             }
         }

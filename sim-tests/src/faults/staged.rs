@@ -182,12 +182,12 @@ impl StagedFault {
             Self::InstallOfDamaged(target, odds) => {
                 let node = strike.resolve(target);
                 strike.isolate_until_log_purged(node).await;
-                strike.under(vec![Rule::Damage(odds)], EFFECT_TIMEOUT).await;
+                strike.with_rules_for(vec![Rule::Damage(odds)], EFFECT_TIMEOUT).await;
             }
             Self::LeaderDeafened => {
                 let leader = strike.resolve(Target::Leader);
                 let deaf = strike.others(leader).map(|other| Rule::Cut(other, leader)).collect();
-                strike.under(deaf, BEYOND_CLIENT_TIMEOUT).await;
+                strike.with_rules_for(deaf, BEYOND_CLIENT_TIMEOUT).await;
             }
             Self::RefusedInDoubt(target) => strike.refuse_in_doubt(target).await,
             Self::NewLifeUnacknowledged(target) => {
@@ -201,8 +201,8 @@ impl StagedFault {
                     .begin(strike.number, strike.cut_channel_to(node, Channel::Heartbeat));
                 strike.world.boot(node);
                 tokio::time::sleep(strike.lasts / 2).await;
-                operator::give_work(&strike.world).await;
-                strike.under(strike.isolate(node), strike.lost_after() + LOST_WITHIN).await;
+                operator::start_work_on_all_nodes(&strike.world).await;
+                strike.with_rules_for(strike.isolate(node), strike.lost_after() + LOST_WITHIN).await;
             }
             Self::HeardUnknowing(target, over_ms) => strike.unmute_around_loss(target, over_ms, false).await,
             Self::HeardByNextLeader(target) => strike.unmute_around_loss(target, 1_500, true).await,
@@ -244,7 +244,7 @@ impl StagedFault {
                 let silent_after = liveness::cell_silent_after(strike.world.timing());
                 let over = Duration::from_millis(over_ms.unsigned_abs());
                 let until = if over_ms < 0 { silent_after.saturating_sub(over) } else { silent_after + over };
-                strike.under(strike.mute(node), until).await;
+                strike.with_rules_for(strike.mute(node), until).await;
                 if kills_leader {
                     let leader = strike.resolve(Target::Leader);
                     strike.world.machines.strike(leader, Loss::Process);
@@ -278,7 +278,7 @@ impl Strike {
     }
 
     /// Applies rules for a while.
-    pub(super) async fn under(&self, rules: Vec<Rule>, lasts: Duration) {
+    pub(super) async fn with_rules_for(&self, rules: Vec<Rule>, lasts: Duration) {
         let net = &self.world.machines.net;
         net.begin(self.number, rules);
         tokio::time::sleep(lasts).await;
@@ -296,13 +296,13 @@ impl Strike {
         // All clients may be waiting for other nodes.
         let strike = self.clone();
         drop(tokio::task::spawn_local(async move { strike.write_and_read(leader, &[]).await }));
-        self.under(self.isolate(leader), 3 * timing.election_max + self.lasts / 4).await;
+        self.with_rules_for(self.isolate(leader), 3 * timing.election_max + self.lasts / 4).await;
     }
 
     /// Cuts a node off for so long that the others may have purged the entries that it lacks.
     async fn isolate_until_log_purged(&self, node: Place) {
         let away = self.world.timing().snapshot_every.min(EFFECT_TIMEOUT) + self.lasts;
-        self.under(self.isolate(node), away).await;
+        self.with_rules_for(self.isolate(node), away).await;
     }
 
     /// A leader declares a node lost, although the next leader receives its messages. This must have no
@@ -315,7 +315,7 @@ impl Strike {
         }
         let timing = self.world.timing();
         let net = &self.world.machines.net;
-        self.under(self.mute(node), timing.owner_lost_after.saturating_sub(early)).await;
+        self.with_rules_for(self.mute(node), timing.owner_lost_after.saturating_sub(early)).await;
         let both_ways = |other| {
             let cut = |from, to| Rule::CutChannel(from, to, Channel::Raft);
             [cut(leader, other), cut(other, leader)]
@@ -324,18 +324,18 @@ impl Strike {
         net.begin(self.number, [self.mute(node), deposed.clone()].concat());
         tokio::time::sleep(early + timing.ack_age_max).await;
         net.begin(self.number, deposed);
-        operator::give_work(&self.world).await;
+        operator::start_work_on_all_nodes(&self.world).await;
         tokio::time::sleep(3 * timing.election_max).await;
         net.end(self.number);
     }
 
     /// Makes a busy follower leave, and drops all that it forwards once that is committed.
     async fn leave_unforwarded(&self) {
-        operator::give_work(&self.world).await;
+        operator::start_work_on_all_nodes(&self.world).await;
         let leader = self.resolve(Target::Leader);
         let machines = &self.world.machines;
         let is_follower = |node| node != leader && !machines.is_worker(node);
-        let Some(node) = self.runner_among(LONG_RUN, is_follower).await else { return };
+        let Some(node) = self.longest_process_node_among(LONG_RUN, is_follower).await else { return };
         let is_leaving = || {
             let record = machines.oracle.committed_state().nodes.get(&NodeId(node)).cloned();
             record.is_some_and(|record| record.leaving)
@@ -367,7 +367,7 @@ impl Strike {
     async fn ambush(&self, place: Failpoint, node: Option<Place>, blow: Blow) {
         self.lay(place, node, 0, blow);
         tokio::time::sleep(EFFECT_TIMEOUT).await;
-        probes::lift(self.number);
+        probes::remove_ambush(self.number);
     }
 
     /// Deposes the leader, and slows its disk down when it truncates its log. Crashes it `after` that moment.
@@ -390,7 +390,7 @@ impl Strike {
             self.world.machines.strike(leader, loss);
             self.world.boot_later(leader, DOWN);
         }
-        probes::lift(self.number);
+        probes::remove_ambush(self.number);
         self.world.machines.disk(leader).set_speed(DiskSpeed::default());
     }
 
@@ -403,12 +403,12 @@ impl Strike {
         }
         let machines = &self.world.machines;
         machines.disk(node).set_speed(disk::slow(6_000));
-        self.under(self.cut_channel_to(node, Channel::Forward), Duration::from_millis(1_200)).await;
+        self.with_rules_for(self.cut_channel_to(node, Channel::Forward), Duration::from_millis(1_200)).await;
         machines.disk(leader).set_room(Some(10_000));
         tokio::time::sleep(BEYOND_CLIENT_TIMEOUT).await;
         machines.disk(leader).set_room(None);
         machines.disk(node).set_speed(DiskSpeed::default());
-        self.check_trust(leader);
+        self.check_stopped_writing(leader);
     }
 
     /// Renews the lease of a node that is being declared lost, and keeps it from learning that. It then runs
@@ -417,10 +417,10 @@ impl Strike {
         const CUT_BEFORE_LOSS: Duration = Duration::from_millis(600);
         let node = self.resolve(target);
         let net = &self.world.machines.net;
-        self.under(self.mute(node), self.lost_after().saturating_sub(CUT_BEFORE_LOSS)).await;
+        self.with_rules_for(self.mute(node), self.lost_after().saturating_sub(CUT_BEFORE_LOSS)).await;
         self.set_speeds(&disk::slow(1_000));
         let world = self.world.clone();
-        drop(tokio::task::spawn_local(async move { operator::give_work(&world).await }));
+        drop(tokio::task::spawn_local(async move { operator::start_work_on_all_nodes(&world).await }));
         let raft_cut = self.cut_channel_to(node, Channel::Raft);
         net.begin(self.number, [self.mute(node), raft_cut.clone()].concat());
         let over = Duration::from_millis(over_ms.unsigned_abs());

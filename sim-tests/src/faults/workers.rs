@@ -1,6 +1,6 @@
 //! Faults of workers and of their gateways.
 //!
-//! Workers also get the faults of servers that need no disk: see [`of_machines`].
+//! Workers also get the faults of servers that need no disk: see [`random_machine_fault`].
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use tokio::time::timeout;
 
 use super::{
     Blow, ClockFault, Draw, Fault, GuidedFault, Kind, NetworkFault, OperatorFault, ProcessFault, Strike,
-    Target, failpoint, network::apart, staged,
+    Target, failpoint, network::cut_between, staged,
 };
 use crate::{disk::Loss, net::Place, restart_load::Mishap};
 
@@ -79,7 +79,7 @@ fn random_worker(draw: &mut Draw) -> u64 {
 }
 
 /// A fault that servers have too, at a worker.
-pub(super) fn of_machines(draw: &mut Draw) -> Fault {
+pub(super) fn random_machine_fault(draw: &mut Draw) -> Fault {
     let target = Target::Worker(random_worker(draw));
     let ms = draw.log_uniform(1e3, 2e4) as u64;
     let spares = draw.rng.random_range(0..3);
@@ -128,7 +128,9 @@ impl WorkerFault {
             Self::GatewayLost(which) => {
                 let Some(gateway) = machines.net.gateway_of(chosen(which)) else { return };
                 strike.stop_node(gateway, Loss::Process);
-                strike.under(apart(&[chosen(which)], &servers), timing.silent_after() * 3 / 2).await;
+                strike
+                    .with_rules_for(cut_between(&[chosen(which)], &servers), timing.silent_after() * 3 / 2)
+                    .await;
             }
             Self::GatewayLags(which) => {
                 strike.steer_workers_to_laggard(strike.resolve(Target::Follower(which)), &workers).await;
@@ -149,7 +151,7 @@ impl WorkerFault {
                 tokio::time::sleep(Duration::from_millis(ms)).await;
             }
             Self::AllWorkersApart(ms) => {
-                strike.under(apart(&workers, &servers), Duration::from_millis(ms)).await;
+                strike.with_rules_for(cut_between(&workers, &servers), Duration::from_millis(ms)).await;
             }
         }
     }
@@ -178,26 +180,29 @@ impl Strike {
         let net = &self.world.machines.net;
         // A worker gets the newest index from one server, and may choose the laggard next.
         for _ in 0..RECONNECTIONS {
-            self.under(lagging.clone(), RECONNECTS_EVERY).await;
+            self.with_rules_for(lagging.clone(), RECONNECTS_EVERY).await;
             for worker in workers {
                 net.break_pipes(*worker);
             }
         }
         let others: Vec<Place> = self.others(laggard).collect();
-        self.under([lagging, apart(workers, &others)].concat(), self.lasts).await;
+        self.with_rules_for([lagging, cut_between(workers, &others)].concat(), self.lasts).await;
     }
 
     /// Partitions a busy worker until it is declared lost. With `has_gateway`, its gateway is on its side.
     async fn partition_busy_worker(&self, timing: WorkerTiming, has_gateway: bool) {
         let machines = &self.world.machines;
         let silence = timing.lost_after + LOST_WITHIN;
-        let Some(worker) = self.runner_among(silence, |node| machines.is_worker(node)).await else { return };
+        let Some(worker) = self.longest_process_node_among(silence, |node| machines.is_worker(node)).await
+        else {
+            return;
+        };
         let side: Vec<Place> = match machines.net.gateway_of(worker) {
             Some(gateway) if has_gateway => vec![gateway, worker],
             _ => vec![worker],
         };
         let others: Vec<Place> = machines.all().into_iter().filter(|node| !side.contains(node)).collect();
-        self.during(apart(&side, &others), silence).await;
+        self.during(cut_between(&side, &others), silence).await;
     }
 
     /// Breaks the connections of a worker after each commit that leaves it fewer tries, tasks or instances.

@@ -113,7 +113,7 @@ impl Contents {
 impl SimDrivers {
     pub(super) fn new(node: Place, line: Line, directories: Arc<VolumeDirectories>, has_tls: HasTls) -> Self {
         // No other program listens on a simulated machine.
-        let ports = HostPorts::where_free(Ipv4Addr::UNSPECIFIED.into(), PORTS, |_| true);
+        let ports = HostPorts::with_port_probe(Ipv4Addr::UNSPECIFIED.into(), PORTS, |_| true);
         Self { node, line, ports, directories, kept: Mutex::default(), has_tls }
     }
 

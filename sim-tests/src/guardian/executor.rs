@@ -96,7 +96,7 @@ impl SimExecutor {
     }
 
     /// Sets whether the instances and tasks of earlier incarnations continue.
-    pub(crate) fn keeping(self, keeps: bool) -> Self {
+    pub(crate) fn with_kept_units(self, keeps: bool) -> Self {
         Self { keeps, ..self }
     }
 }

@@ -29,7 +29,7 @@ impl Containers for SimContainers {
         true
     }
 
-    fn of_job(&self, image: &JobImage, name: String) -> Launch {
+    fn launch_for_job(&self, image: &JobImage, name: String) -> Launch {
         Launch {
             guid: String::new(),
             store: Store {

@@ -43,7 +43,7 @@ impl Guardian {
         let ProcessKey::Try(key) = spec.key else {
             unreachable!("calls are not simulated");
         };
-        if let Err(response) = self.register.vacant(&spec.key) {
+        if let Err(response) = self.register.check_vacant(&spec.key) {
             return response;
         }
         let Some(owner) = self.owner else { return StartResponse::NotBegun };

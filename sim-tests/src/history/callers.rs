@@ -425,7 +425,7 @@ impl Callers {
                 request_to_create(command).is_some_and(|create| create.id == wanted.id) && reply.is_ok()
             })
         };
-        for event in committed.workflow() {
+        for event in committed.workflow_events() {
             if let WorkflowEvent::RequestCreated { request, .. } = event
                 && !may_store(request)
             {

@@ -30,7 +30,7 @@ impl Invariant for ChildrenFollowParents {
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         let Observation::Committed(committed) = observation else { return Ok(()) };
         let index = committed.index;
-        for event in committed.workflow() {
+        for event in committed.workflow_events() {
             self.check_event(event).map_err(|found| format!("index {index}: {found}: {event:?}"))?;
         }
         self.check(committed).map_err(|found| format!("index {index}: {found}"))

@@ -24,15 +24,15 @@ impl Invariant for CursorsAreHonoured {
         };
         match &seen.step {
             Step::Begun(beginning) => {
-                let first = log.first_of(beginning);
-                let floor = log.floor_at(beginning.index);
+                let first = log.first_of_stream(beginning);
+                let floor = log.deleted_count_at(beginning.index);
                 judged();
                 if first < floor { Err(found("goes on from", first, floor)) } else { Ok(()) }
             }
             // The node cannot tell the last deleted event from earlier ones.
             Step::Gone { behind, index } => {
                 let next = log.behind(*behind);
-                let floor = log.floor_at(*index);
+                let floor = log.deleted_count_at(*index);
                 let may_be_gone = floor > 0 && next <= floor;
                 judged();
                 if may_be_gone { Ok(()) } else { Err(found("does not go on from", next, floor)) }

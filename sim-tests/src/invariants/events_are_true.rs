@@ -19,7 +19,7 @@ impl Invariant for EventsAreTrue {
         let Step::Told { id, name, data } = &seen.step else { return Ok(()) };
         let happened = log.find(*id);
         judged();
-        if happened.is_some_and(|happened| happened.is_told(name, data)) {
+        if happened.is_some_and(|happened| happened.matches_received(name, data)) {
             return Ok(());
         }
         Err(format!("node {} told {id} {name} {data}, and this happened: {happened:?}", seen.node))

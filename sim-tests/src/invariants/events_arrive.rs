@@ -18,7 +18,7 @@ impl Invariant for EventsArrive {
         let Observation::TailersSettled { places, upto, log } = observation else { return Ok(()) };
         for place in *places {
             judged();
-            if let Some(id) = log.untold(place, *upto) {
+            if let Some(id) = log.first_unreceived(place, *upto) {
                 return Err(format!("{place:?} was not told of {id}"));
             }
         }

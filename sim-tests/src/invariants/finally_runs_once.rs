@@ -45,7 +45,7 @@ impl Invariant for FinallyRunsOnce {
                 self.forced.insert(stop.request);
             }
         }
-        let checked = committed.workflow().try_for_each(|event| self.check_event(event));
+        let checked = committed.workflow_events().try_for_each(|event| self.check_event(event));
         checked.map_err(|found| format!("index {}: {found}", committed.index))
     }
 }

@@ -27,7 +27,7 @@ impl Invariant for ImpairedAreAvoided {
         {
             return Ok(());
         }
-        for event in committed.workflow() {
+        for event in committed.workflow_events() {
             let WorkflowEvent::HostChanged { request, of: HostOf::Job(job), host: Some(host) } = event else {
                 continue;
             };

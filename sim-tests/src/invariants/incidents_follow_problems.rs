@@ -62,12 +62,12 @@ impl Invariant for IncidentsFollowProblems {
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         self.stalls.observe(observation);
         match observation {
-            Observation::Committed(committed) if committed.before.triggers.follow_problems() => {
+            Observation::Committed(committed) if committed.before.triggers.needs_problem_checks() => {
                 self.check_entry(committed)
             }
             Observation::Committed(committed) => {
                 self.problems.retain(|_, problem| problem.evidence == Evidence::Absent);
-                if committed.after.triggers.follow_problems() {
+                if committed.after.triggers.needs_problem_checks() {
                     self.update(&committed.after);
                 }
                 Ok(())

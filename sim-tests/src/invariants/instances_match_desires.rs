@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use capstan_invariants::{is_allowed, used, verdicts::judged};
+use capstan_invariants::{satisfies_constraints, used, verdicts::judged};
 use capstan_model::{
     machine::state::State,
     processes::{
@@ -104,6 +104,6 @@ pub(super) fn has_room(state: &State, key: &ActualKey) -> bool {
         used.take(actual.needs);
         cell.rootfs.provide(&program.definition.rootfs)
             && used.is_within(cell.capacity)
-            && is_allowed(state, key, actual, cell)
+            && satisfies_constraints(state, key, actual, cell)
     })
 }

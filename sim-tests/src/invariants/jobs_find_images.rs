@@ -33,7 +33,7 @@ impl Invariant for JobsFindImages {
         };
         let blobs = &committed.after.blobs;
         stored.extend(blobs.images().map(|(id, _)| id).filter(|id| blobs.whole_image(id).is_ok()).cloned());
-        for event in committed.workflow() {
+        for event in committed.workflow_events() {
             // Another invariant judges the claims.
             drop(claims.record(committed.index, event));
             if let WorkflowEvent::TryEnded(ended) = event

@@ -129,7 +129,7 @@ impl Queue {
         let Some(before) = before else { return Ok(()) };
         // A request with one of these events may have been out of the queue in the middle of the entry.
         let may_have_left_queue = |request: RequestId| {
-            committed.workflow().filter(|event| event.request() == request).any(|event| {
+            committed.workflow_events().filter(|event| event.request() == request).any(|event| {
                 matches!(
                     event,
                     WorkflowEvent::RequestPaused { .. }

@@ -25,7 +25,7 @@ impl Invariant for LocksExclude {
         match observation {
             Observation::Committed(committed) => {
                 // Another invariant judges the claims.
-                for event in committed.workflow() {
+                for event in committed.workflow_events() {
                     _ = self.claims.record(committed.index, event);
                 }
             }

@@ -20,7 +20,7 @@ impl Invariant for NewestRequestWins {
         let Observation::Committed(committed) = observation else { return Ok(()) };
         let before = &committed.before;
         let after = &committed.after;
-        for event in committed.workflow() {
+        for event in committed.workflow_events() {
             if let WorkflowEvent::RequestSuperseded { request, by } = event
                 && let Some((old, new)) = before.requests.get(request).zip(after.requests.get(by))
                 && is_newer(old, new)

@@ -76,7 +76,7 @@ impl StepsGetTheirResources {
             self.with_service.clear();
             return Ok(());
         }
-        for event in committed.workflow() {
+        for event in committed.workflow_events() {
             if let WorkflowEvent::RequestCreated { request, .. } = event {
                 self.with_service.insert(request.id);
             } else if let WorkflowEvent::TryStarted { request, job, .. } = event

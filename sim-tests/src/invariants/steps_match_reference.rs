@@ -68,7 +68,7 @@ impl Invariant for StepsMatchReference {
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         match observation {
             Observation::Committed(committed) => {
-                for event in committed.workflow() {
+                for event in committed.workflow_events() {
                     // Another invariant judges the claims.
                     drop(self.claims.record(committed.index, event));
                     self.record(committed, event)?;
@@ -153,16 +153,16 @@ impl StepsMatchReference {
 
     fn started(&mut self, process: &Process) {
         let Some((mut started, behaviour)) = observe(&process.given) else { return };
-        self.archives.insert(artifact_of(&process.tried()), behaviour.artifact());
+        self.archives.insert(artifact_of(&process.try_id()), behaviour.artifact());
         for (step, archives) in &process.given.inputs {
             let numbers: Vec<_> = archives.iter().filter_map(|archive| self.archives.get(archive)).collect();
             started.environment.insert(format!("input {step}"), format!("{numbers:?}"));
         }
         // A machine that was frozen may start a try that the cluster has given up.
-        if self.claims.of(&process.tried()).is_some_and(|claim| claim.ended.is_none()) {
+        if self.claims.of(&process.try_id()).is_some_and(|claim| claim.ended.is_none()) {
             let root = self.root(process.key.request);
             if let Some(run) = self.runs.get_mut(&root) {
-                run.tries.insert(process.tried(), started);
+                run.tries.insert(process.try_id(), started);
             }
         }
     }

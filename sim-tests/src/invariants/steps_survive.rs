@@ -43,10 +43,10 @@ impl Invariant for StepsSurvive {
         match observation {
             Observation::ProcessStarted { process } if !process.grace.is_zero() => {
                 judged();
-                self.running.insert(process.tried(), (*process).clone());
+                self.running.insert(process.try_id(), (*process).clone());
             }
             Observation::ProcessEnded { process, .. } => {
-                let has_grace = self.running.remove(&process.tried()).is_some();
+                let has_grace = self.running.remove(&process.try_id()).is_some();
                 if has_grace && process.is_stopped && !self.may_stop(process) {
                     return Err(format!("{process} was stopped without a reason"));
                 }
@@ -62,14 +62,14 @@ impl Invariant for StepsSurvive {
 
 impl StepsSurvive {
     fn may_stop(&self, process: &Process) -> bool {
-        let claimed = self.claims.of(&process.tried()).map(|claim| &claim.index);
+        let claimed = self.claims.of(&process.try_id()).map(|claim| &claim.index);
         let node = &process.incarnation.node;
         let was_drained = self.drained_until.get(node) >= claimed;
         let was_stopping = self.stopping_until.get(node) >= claimed;
         was_drained
             || was_stopping
             || self.stopping_requests.contains(&process.key.request)
-            || self.overdue.contains(&process.tried())
+            || self.overdue.contains(&process.try_id())
             || excused(self.lease_faults.may_affect(process))
     }
 

@@ -34,7 +34,7 @@ impl Invariant for StopIsFinal {
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         match observation {
             Observation::Committed(committed) => {
-                for event in committed.workflow() {
+                for event in committed.workflow_events() {
                     let stop = self.stopped.get(&event.request());
                     match (event, stop) {
                         (

@@ -103,7 +103,7 @@ impl Invariant for StopsAreTold {
             }
             Observation::ProcessStarted { process } if !process.grace.is_zero() => {
                 let control = Control::Attached { since_us: process.started_us };
-                self.survivors_on(process.node).insert(process.tried(), control);
+                self.survivors_on(process.node).insert(process.try_id(), control);
             }
             Observation::Crashed { node, .. } => {
                 for control in self.survivors_on(*node).values_mut() {
@@ -115,7 +115,7 @@ impl Invariant for StopsAreTold {
                 self.stop_seen_us.remove(node);
             }
             Observation::ProcessEnded { process, end, at_us } => {
-                let controlled_since_us = match self.survivors_on(process.node).remove(&process.tried()) {
+                let controlled_since_us = match self.survivors_on(process.node).remove(&process.try_id()) {
                     None => process.started_us,
                     Some(Control::Attached { since_us }) => since_us,
                     Some(Control::Detached | Control::Adopted { .. }) => return Ok(()),
@@ -162,9 +162,9 @@ impl StopsAreTold {
     /// node must both have seen a stop of the request or of the try, and control the process.
     fn check_exit(&self, process: &Process, controlled_since_us: u64, exited_us: u64) -> Result<(), String> {
         let Some(seen_us) = self.stop_seen_us.get(&process.node) else { return Ok(()) };
-        let (request, ..) = process.tried();
+        let (request, ..) = process.try_id();
         let request_stop_us = seen_us.get(&StopTarget::Request(request));
-        let try_stop_us = seen_us.get(&StopTarget::Try(process.tried()));
+        let try_stop_us = seen_us.get(&StopTarget::Try(process.try_id()));
         let Some(first_stop_us) = [request_stop_us, try_stop_us].into_iter().flatten().min() else {
             return Ok(());
         };

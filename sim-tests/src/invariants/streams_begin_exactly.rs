@@ -31,7 +31,7 @@ impl Invariant for StreamsBeginExactly {
             }
             Step::Told { id, .. } => {
                 let Some(beginning) = self.begun.remove(&seen.tailer) else { return Ok(()) };
-                let expected = log.next(log.first_of(&beginning), seen.kinds).map(Told::id);
+                let expected = log.next(log.first_of_stream(&beginning), seen.kinds).map(Told::id);
                 judged();
                 if expected == Some(*id) {
                     return Ok(());

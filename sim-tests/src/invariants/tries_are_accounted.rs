@@ -47,7 +47,7 @@ impl Invariant for TriesAreAccounted {
             }
             Observation::Committed(committed) => {
                 let mut first_failure = Ok(());
-                for event in committed.workflow() {
+                for event in committed.workflow_events() {
                     // Another invariant judges the claims.
                     drop(self.claims.record(committed.index, event));
                     if let WorkflowEvent::RequestCreated { policy, .. } = event

@@ -26,7 +26,7 @@ impl Invariant for TriesStartClaimed {
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         match observation {
             Observation::Committed(committed) => {
-                for event in committed.workflow() {
+                for event in committed.workflow_events() {
                     // Another invariant judges the claims.
                     drop(self.claims.record(committed.index, event));
                 }

@@ -56,7 +56,7 @@ impl Invariant for VolumesKeepTheirData {
                 }
             }
             Observation::Settled { state, .. } => {
-                return being_removed(state)
+                return pending_removal_or_transfer(state)
                     .map_or(Ok(()), |name| Err(format!("{name} is still being removed or copied")));
             }
             _ => {}
@@ -127,7 +127,7 @@ fn check_dropped_records(committed: &Committed) -> Result<(), String> {
 }
 
 /// A volume whose cell has yet to delete or transfer it, and could.
-pub(crate) fn being_removed(state: &State) -> Option<&VolumeName> {
+pub(crate) fn pending_removal_or_transfer(state: &State) -> Option<&VolumeName> {
     let has_cell = |node| state.lrps.cell_on(node).is_some_and(|cell| !cell.silent);
     for (name, volume) in state.volumes.iter() {
         let can_be_deleted = volume.is_removing && has_cell(volume.node);

@@ -32,7 +32,7 @@ impl Invariant for WorkspacesStay {
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         match observation {
             Observation::Committed(committed) => {
-                for event in committed.workflow() {
+                for event in committed.workflow_events() {
                     let WorkflowEvent::RequestCreated { request, policy, .. } = event else { continue };
                     if let Some(frame) = &policy.frame {
                         self.of_requests.insert(request.id, frame.workspace);

@@ -43,7 +43,7 @@ pub(crate) async fn operate(world: World, seed: u64) {
     loop {
         sleep(Duration::from_millis(client.rng.random_range(0..1_500))).await;
         let logs = logs_on(&world, world.machines.all());
-        let running: Vec<Try> = world.machines.processes.running().iter().map(Process::tried).collect();
+        let running: Vec<Try> = world.machines.processes.running().iter().map(Process::try_id).collect();
         let growing = logs.iter().find(|(tried, log)| log.has_files() && running.contains(tried));
         let action = client.rng.random_range(0..3);
         let random_log = logs.choose(&mut client.rng);

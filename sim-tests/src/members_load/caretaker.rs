@@ -18,7 +18,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const ENDS_WITHIN: Duration = Duration::from_secs(15);
 
 /// Does this work for as long as the world exists.
-pub(crate) async fn take_care(world: World) {
+pub(crate) async fn finish_removals(world: World) {
     let mut removed_at: BTreeMap<Place, Instant> = BTreeMap::new();
     loop {
         let state = world.machines.oracle.committed_state();
@@ -28,7 +28,7 @@ pub(crate) async fn take_care(world: World) {
                     let since = *removed_at.entry(node).or_insert_with(Instant::now);
                     if since.elapsed() > ENDS_WITHIN {
                         sometimes!("a removed node does not learn that, and is switched off");
-                        world.machines.dismiss(node);
+                        world.machines.remove_from_world(node);
                     }
                 }
                 Some(Member::Present(member)) if member.role == Role::Leaving => {

@@ -27,7 +27,7 @@ use futures::future::join;
 use rand::{RngExt, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::{caretaker::take_care, settling::settle};
+pub(crate) use self::{caretaker::finish_removals, settling::settle};
 use crate::{console, disk::Loss, net::Place, world::World};
 
 /// At least this many members stay. Of three voters, one may be down.
@@ -240,10 +240,10 @@ impl Operator {
         }
         self.is_one_lost.set(true);
         let machines = &self.world.machines;
-        machines.retire(node);
+        machines.mark_damaged_for_good(node);
         machines.strike(node, Loss::Power);
         machines.disk(node).wipe();
-        machines.dismiss(node);
+        machines.remove_from_world(node);
         self.add_machine(Some(node)).await;
         let votes = || self.world.machines.oracle.voters().iter().any(|voters| voters.contains(&node));
         let moved = async {

@@ -24,7 +24,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// time for the election of a leader.
 pub(crate) async fn settle(world: &World, elections: Duration) {
     let mut caring = JoinSet::new();
-    caring.spawn_local(caretaker::take_care(world.clone()));
+    caring.spawn_local(caretaker::finish_removals(world.clone()));
     let start = Instant::now();
     // The joint configuration of the running change of voters, and when it was first seen.
     let mut change: Option<(Vec<BTreeSet<NodeId>>, Instant)> = None;

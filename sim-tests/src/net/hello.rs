@@ -151,7 +151,7 @@ impl Net {
 
     /// Exchanges the hello of a node that does not serve yet, which `this` introduces. The error is the
     /// reason why there is no connection.
-    pub(super) fn greet_early(
+    pub(super) fn hello_before_serving(
         &self,
         from: Place,
         incarnation_no: u64,

@@ -133,7 +133,7 @@ impl Rules {
     }
 
     /// Whether no rule affects the messages between two places, in either direction.
-    pub(super) fn is_clear(&self, one: Place, other: Place) -> bool {
+    pub(super) fn is_unaffected_between(&self, one: Place, other: Place) -> bool {
         !self.all().any(|rule| rule.affects(one, other))
     }
 

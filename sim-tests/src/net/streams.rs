@@ -133,7 +133,7 @@ impl Net {
             inner.lines.insert(call, Line { node: to, writer: None, reader: Some(reader) });
             match inner.incarnation_of(to) {
                 Some(to_incarnation) => inner.send_client_call(call, to, to_incarnation, request),
-                None => inner.nobody_listens(CLIENTS, to, call),
+                None => inner.handle_call_to_down_node(CLIENTS, to, call),
             }
             Pieces { net: self.arc(), call, items, taken: 0 }
         };

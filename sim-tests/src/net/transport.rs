@@ -115,7 +115,7 @@ impl Transport for BeforeServing {
         deadline: Duration,
     ) -> BoxFuture<'static, Result<PeerReply, PeerError>> {
         let NodeTransport { net, node, incarnation_no } = &self.transport;
-        let greeted = net.greet_early(*node, *incarnation_no, to.0, &*self.this);
+        let greeted = net.hello_before_serving(*node, *incarnation_no, to.0, &*self.this);
         let asked = self.transport.exchange(to, AddressSource::ByAddress, channel, request, deadline);
         Box::pin(async move {
             match greeted {
@@ -185,7 +185,7 @@ impl NodeTransport {
                             bytes,
                         });
                     }
-                    Some(Dialled::Nobody) => inner.nobody_listens(from, to.0, call),
+                    Some(Dialled::Nobody) => inner.handle_call_to_down_node(from, to.0, call),
                     Some(Dialled::Strange(stranger)) => {
                         if let Err(found) = inner.check_stranger_is_refused(from, to.0, stranger) {
                             net.oracle.violated("a hello refuses who was not dialled", found);
@@ -250,7 +250,7 @@ impl Inner {
     }
 
     /// Breaks the connections that these rules redirect, so that the next calls dial again.
-    pub(super) fn break_all(&mut self, rules: &[Rule]) {
+    pub(super) fn break_misrouted_connections(&mut self, rules: &[Rule]) {
         for rule in rules {
             let Rule::Misroute(from, to, _) = *rule else { continue };
             for channel in Channel::ALL {

@@ -42,7 +42,7 @@ impl Lifetimes {
     /// Takes the next entry.
     pub(crate) fn heed(&mut self, committed: &Committed) {
         let index = committed.index;
-        for event in committed.workflow() {
+        for event in committed.workflow_events() {
             match event {
                 // Lists leave out children.
                 WorkflowEvent::RequestCreated { request, policy, .. } if policy.parent.is_none() => {

@@ -183,7 +183,7 @@ async fn stop(world: &World, node: Place, started: Started, keeps_instances: boo
     tokio::select! {
         // The node may crash before.
         _ = left => {}
-        () = world.peace() => {}
+        () = world.wait_until_faults_end() => {}
     }
 }
 
@@ -197,7 +197,7 @@ async fn await_admitted_without_cell(world: &World, before: Incarnation) -> bool
     };
     tokio::select! {
         biased;
-        () = world.peace() => false,
+        () = world.wait_until_faults_end() => false,
         () = until(is_admitted_without_cell) => true,
         () = tokio::time::sleep(MISHAP_WAIT_MAX) => false,
     }
@@ -207,7 +207,7 @@ async fn await_admitted_without_cell(world: &World, before: Incarnation) -> bool
 async fn start_after(world: &World, node: Place, down: Duration) {
     tokio::select! {
         () = tokio::time::sleep(down.max(STARTED_AGAIN_AFTER)) => {}
-        () = world.peace() => {}
+        () = world.wait_until_faults_end() => {}
     }
     world.boot(node);
 }

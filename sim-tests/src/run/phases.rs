@@ -168,7 +168,7 @@ impl Participants<'_> {
 
         let mut undraining = None;
         if plan.heal == Heal::CoreFirst {
-            let core = faults::heal_core(world, &mut rng);
+            let core = faults::heal_majority(world, &mut rng);
             trace.event(0, "core healed", &core, &[]);
             world.machines.oracle.tell(format!("the faults end for the nodes {core:?}"));
             undraining = Some(tokio::task::spawn_local(faults::keep_undrained(world.clone())));
@@ -300,7 +300,7 @@ impl Participants<'_> {
             operators.spawn_local(operator.run());
         }
         if plan.members.is_on() {
-            operators.spawn_local(members_load::take_care(world.clone()));
+            operators.spawn_local(members_load::finish_removals(world.clone()));
         }
         if plan.versions.is_on() {
             operators.spawn_local(versions_load::operate(world.clone(), plan.versions.clone(), seed));
@@ -433,7 +433,7 @@ pub(crate) async fn settle(world: &World) {
             && are_back
             && convergence_leaves_nothing::away(&state).is_none()
             && instances_match_desires::difference(&state, &units).is_none()
-            && volumes_keep_their_data::being_removed(&state).is_none()
+            && volumes_keep_their_data::pending_removal_or_transfer(&state).is_none()
             && updates_end::unfinished(&state).is_none();
         if is_settled || start.elapsed() > SETTLED_WITHIN {
             return oracle.observe(&Observation::Settled {

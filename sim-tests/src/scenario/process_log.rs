@@ -73,7 +73,7 @@ impl Invariant for Observer {
         match observation {
             Observation::Committed(committed) => {
                 // Errors are ignored here, because another invariant checks the claims.
-                for event in committed.workflow() {
+                for event in committed.workflow_events() {
                     _ = self.claims.record(committed.index, event);
                 }
             }
@@ -99,7 +99,7 @@ impl Observer {
         let name = &self.claims.spec(key.request, job).name;
         let try_no = key.try_no.0;
         let name = given.env.get("item").map_or_else(|| name.to_string(), |item| format!("{name}[{item}]"));
-        self.archives.insert(artifact_of(&process.tried()), format!("{name}.{try_no}"));
+        self.archives.insert(artifact_of(&process.try_id()), format!("{name}.{try_no}"));
         let mut words = vec![format!(
             "{name} @{} try={try_no} epoch={} {}",
             machine(process.node),

@@ -89,7 +89,7 @@ pub(crate) async fn lose_keys(world: World, seed: u64) {
             && machines.handle(node).is_some()
         {
             sometimes!("a node loses the keys of its secrets");
-            machines.begin_again(node, Loss::Process);
+            machines.crash_and_restart(node, Loss::Process);
             machines.machine(node).keys().clear();
         }
     }

@@ -85,10 +85,11 @@ impl StandIns {
 
     /// Lets a node run every job of the user.
     pub(crate) fn add_job_types(&self, job_types: &mut JobTypes) {
-        job_types.run_images(Arc::new(SimContainers));
+        job_types.enable_containers(Arc::new(SimContainers));
         // A job that deploys needs an address to start, although its stand-in calls none.
         let addresses = vec!["stand-in.invalid:8641".to_owned()];
-        job_types.reach_lrps(watch::channel(ApiClientConfig { addresses, ..ApiClientConfig::default() }).1);
+        job_types
+            .set_api_config(watch::channel(ApiClientConfig { addresses, ..ApiClientConfig::default() }).1);
         for (name, sets) in &self.programs.plugins {
             job_types.add(Arc::new(PluginStandIn { name: Arc::clone(name), sets: sets.clone() }));
         }

@@ -87,7 +87,7 @@ fn refresh_known_servers(world: &World, worker: Place) {
     };
     if !servers.iter().any(is_known) {
         sometimes!("a worker needs a token to find its servers");
-        machines.begin_again(worker, Loss::Process);
+        machines.crash_and_restart(worker, Loss::Process);
         machine.change_identity(|identity| identity.servers = servers);
     }
 }

@@ -59,7 +59,7 @@ impl Conditions {
     }
 
     /// Whether so many workers may be unreachable that the leader moves no work.
-    pub(crate) fn may_brake(&self) -> bool {
+    pub(crate) fn may_suspend_moves(&self) -> bool {
         let workers = self.state.workers.iter().filter(|(_, worker)| !worker.is_revoked);
         let records = workers.filter_map(|(_, worker)| worker.record.as_ref());
         let running: Vec<_> = records.filter(|record| !record.lost && !record.leaving).collect();
@@ -117,7 +117,8 @@ impl World {
     fn healthy_incarnations(&self, leader: Place) -> BTreeSet<Incarnation> {
         let machines = &self.machines;
         let net = &self.machines.net;
-        let is_unhindered = |node: Place| self.is_machine_healthy(node) && net.is_clear(node, leader);
+        let is_unhindered =
+            |node: Place| self.is_machine_healthy(node) && net.is_unaffected_between(node, leader);
         let has_lease = |node: Place, until: Option<Duration>| {
             until.is_some_and(|until| machines.machine(node).clock.monotonic() < until)
         };
@@ -131,7 +132,7 @@ impl World {
         let gateways: Vec<Place> = healthy.iter().map(|server| server.node.0).collect();
         for worker in machines.workers().into_iter().filter(|worker| is_unhindered(*worker)) {
             let gateway = net.gateway_of(worker).filter(|gateway| gateways.contains(gateway));
-            let is_connected = gateway.is_some_and(|gateway| net.is_clear(worker, gateway));
+            let is_connected = gateway.is_some_and(|gateway| net.is_unaffected_between(worker, gateway));
             let Some(link) = machines.link(worker) else { continue };
             if is_connected && has_lease(worker, *link.lease().borrow()) {
                 healthy.insert(link.incarnation());
@@ -145,7 +146,7 @@ impl World {
         let is_responsive = self.hosts.borrow().get(&node).is_some_and(|host| host.is_responsive());
         let has_healthy_disks = machine.disk.is_healthy() && machine.blob_disk.is_healthy();
         let starts_processes = machine.scarcity.load(Ordering::Relaxed) == 0;
-        let has_own_data = self.machines.is_sound(node) && !machine.was_copied();
+        let has_own_data = self.machines.has_undamaged_data(node) && !machine.was_copied();
         is_responsive
             && has_healthy_disks
             && starts_processes

@@ -5,7 +5,7 @@ use crate::{net::Place, oracle::Observation};
 
 impl Machines {
     /// Notes that the data of a node is damaged for good. It may stop, and refuse to start.
-    pub fn retire(&self, node: Place) {
+    pub fn mark_damaged_for_good(&self, node: Place) {
         self.retired.lock().expect("nothing panics while holding it").insert(node);
         self.net.distrust(node);
         self.oracle.observe(&Observation::Damaged { node });
@@ -17,7 +17,7 @@ impl Machines {
     }
 
     /// Notes that a part of a node's data is damaged. The node has to replace it by itself.
-    pub(crate) fn hurt(&self, node: Place) {
+    pub(crate) fn mark_needs_repair(&self, node: Place) {
         self.hurt.lock().expect("nothing panics while holding it").insert(node);
         self.oracle.observe(&Observation::Damaged { node });
     }
@@ -32,12 +32,12 @@ impl Machines {
     }
 
     /// The nodes that still have to replace damaged data.
-    pub(crate) fn hurt_nodes(&self) -> Vec<Place> {
+    pub(crate) fn nodes_needing_repair(&self) -> Vec<Place> {
         self.hurt.lock().expect("nothing panics while holding it").iter().copied().collect()
     }
 
     /// Whether no data of a node is damaged.
-    pub(crate) fn is_sound(&self, node: Place) -> bool {
+    pub(crate) fn has_undamaged_data(&self, node: Place) -> bool {
         !self.is_damaged_for_good(node) && !self.needs_repair(node)
     }
 
@@ -59,6 +59,6 @@ impl Machines {
 impl World {
     /// The servers without damaged data.
     pub fn serving(&self) -> Vec<Place> {
-        self.machines.net.nodes().filter(|node| self.machines.is_sound(*node)).collect()
+        self.machines.net.nodes().filter(|node| self.machines.has_undamaged_data(*node)).collect()
     }
 }

@@ -26,7 +26,7 @@ impl Machines {
     }
 
     /// Makes this many of a thousand processes fail to start on a machine, guardians included.
-    pub(crate) fn set_scarcity(&self, node: Place, per_mille: u32) {
+    pub(crate) fn set_spawn_failure_rate(&self, node: Place, per_mille: u32) {
         self.machine(node).scarcity.store(per_mille, Ordering::Relaxed);
     }
 }

@@ -142,7 +142,7 @@ impl Machines {
     }
 
     /// Takes a node out of the world: the cluster has removed it, or its machine is lost. Its process ends.
-    pub(crate) fn dismiss(&self, node: Place) {
+    pub(crate) fn remove_from_world(&self, node: Place) {
         if self.gone.lock().expect("nothing panics while holding it").insert(node) {
             self.trace.event(node, "gone", &[], &[]);
             self.net.forget(node);
@@ -163,13 +163,13 @@ impl Machines {
     }
 
     /// Ends a node, and starts it again.
-    pub(crate) fn begin_again(&self, node: Place, loss: Loss) {
-        self.let_stop(node);
+    pub(crate) fn crash_and_restart(&self, node: Place, loss: Loss) {
+        self.allow_stop_and_restart(node);
         self.strike(node, loss);
     }
 
     /// Allows a node to stop by itself. It then starts again.
-    pub(crate) fn let_stop(&self, node: Place) {
+    pub(crate) fn allow_stop_and_restart(&self, node: Place) {
         self.to_start_again.lock().expect("nothing panics while holding it").insert(node);
     }
 

@@ -153,7 +153,7 @@ impl NodeParts {
         let watcher = self.watcher();
         // From here on, the parts start in the same order as in a real node.
         let keeps_instances = self.has_service && handle.view().state().allows(versions::UPDATES);
-        let executor: Arc<dyn Executor> = Arc::new(self.executor.keeping(keeps_instances));
+        let executor: Arc<dyn Executor> = Arc::new(self.executor.with_kept_units(keeps_instances));
         if executor.begin(handle.incarnation()).await.is_err() || self.drivers.take_over().await.is_err() {
             return; // The machine has lost its power.
         }
@@ -350,7 +350,7 @@ impl Ground {
         let mut job_types = JobTypes::built_in();
         job_types.add(Arc::new(Repeatable));
         if self.volumes.runs_jobs_in_images(node) {
-            job_types.run_images(Arc::new(SimContainers));
+            job_types.enable_containers(Arc::new(SimContainers));
         }
         if let Some(stand_ins) = &self.stand_ins {
             stand_ins.add_job_types(&mut job_types);
@@ -391,7 +391,7 @@ impl Machines {
         }
         self.trace.event(node, "stopped", &[], &[]);
         if self.disk(node).has_failed() || self.needs_repair(node) {
-            self.let_stop(node);
+            self.allow_stop_and_restart(node);
         }
         self.replace_old_program(node);
         if !self.is_to_start_again(node) && !self.is_damaged_for_good(node) && !self.is_gone(node) {
@@ -407,7 +407,7 @@ impl Machines {
         if machine.setup().endpoint.newest < self.oracle.committed_state().version() {
             sometimes!("an old program stops, because the cluster has a version that it does not know");
             machine.set_up(|setup| setup.endpoint.newest = versions::NEWEST);
-            self.let_stop(node);
+            self.allow_stop_and_restart(node);
         }
     }
 }
@@ -446,10 +446,10 @@ async fn end_when_rejected(watcher: Watcher, handle: ClusterHandle) {
     }
     if is_removed {
         sometimes!("a node learns that it was removed, and ends");
-        machines.dismiss(node);
+        machines.remove_from_world(node);
     } else {
         machines.trace.event(node, "declared lost", &[incarnation_no], &[]);
-        machines.begin_again(node, Loss::Process);
+        machines.crash_and_restart(node, Loss::Process);
     }
 }
 

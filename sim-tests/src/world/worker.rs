@@ -52,7 +52,7 @@ impl NodeParts {
         let identity = machine.change_identity(|identity| identity.boot += 1);
         let entropy = SimEntropy::new(self.entropy_seed);
         let (link, connection) = self.machines.new_link(&self.ground, &identity, entropy.u64(), entropy);
-        let executor: Arc<dyn Executor> = Arc::new(self.executor.keeping(self.has_service));
+        let executor: Arc<dyn Executor> = Arc::new(self.executor.with_kept_units(self.has_service));
         if executor.begin(link.incarnation()).await.is_err() || self.drivers.take_over().await.is_err() {
             return; // The machine has lost its power.
         }
@@ -151,12 +151,12 @@ fn end_when_rejected(Watcher { node, incarnation_no, machines }: &Watcher, ended
     match ended {
         DisconnectReason::Revoked if is_removed => {
             sometimes!("a worker learns that it was removed, and ends");
-            machines.dismiss(*node);
+            machines.remove_from_world(*node);
         }
-        DisconnectReason::Lost => machines.begin_again(*node, Loss::Process),
+        DisconnectReason::Lost => machines.crash_and_restart(*node, Loss::Process),
         // The copy has taken its place. Its supervisor starts it again.
         DisconnectReason::Refused { .. } if machines.machine(*node).was_copied() => {
-            machines.begin_again(*node, Loss::Process);
+            machines.crash_and_restart(*node, Loss::Process);
         }
         _ => machines.stopped(
             *node,

@@ -14,7 +14,7 @@ use crate::{
     load::{self, Plan},
     relay::{LinkArgs, Network},
     relayed::RelayedCluster,
-    report::{finish, median, table, write_json},
+    report::{median, render_table, table, write_json},
     throughput::LoadArgs,
     workload,
 };
@@ -162,7 +162,7 @@ async fn measure_ours(args: &AgainstEtcdArgs, recorder: &mut Recorder) -> anyhow
     if args.link.delay.is_none() {
         return Ok(());
     }
-    let leader_id = cluster.wait_until_settled().await?;
+    let leader_id = cluster.wait_for_agreed_leader().await?;
     for (at, address) in leader_and_follower(&cluster.addresses, usize::try_from(leader_id)? - 1) {
         for &clients in &args.load.clients {
             let callers = NodeCaller::spread(Kind::Write, clients, &[address]).await?;
@@ -170,7 +170,7 @@ async fn measure_ours(args: &AgainstEtcdArgs, recorder: &mut Recorder) -> anyhow
         }
     }
     ensure!(
-        cluster.wait_until_settled().await? == leader_id,
+        cluster.wait_for_agreed_leader().await? == leader_id,
         "Capstan's leader changed during the measurement"
     );
     Ok(())
@@ -314,7 +314,7 @@ impl Comparisons {
                 rates.add_row(row);
             }
         }
-        println!("{}", finish(rates));
+        println!("{}", render_table(rates));
         if !self.round_trips.is_empty() {
             let mut round_trips = table(&["round trips for a write at", "clients", "Capstan", "etcd"]);
             for run in &self.round_trips {
@@ -325,7 +325,7 @@ impl Comparisons {
                     cell(run.etcd),
                 ]);
             }
-            println!("\n{}", finish(round_trips));
+            println!("\n{}", render_table(round_trips));
         }
         if let Some(round_trip_ms) = self.round_trip_ms {
             println!("measured round trip through an idle relay: {round_trip_ms:.1} ms");

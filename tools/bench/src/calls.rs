@@ -55,9 +55,9 @@ impl Caller for NodeCaller {
     async fn call(&mut self) -> anyhow::Result<()> {
         let path = path(&self.workload.key());
         let response = match self.kind {
-            Kind::Write => self.http.succeed(Method::PUT, &path, self.workload.value()).await,
+            Kind::Write => self.http.call_expecting_success(Method::PUT, &path, self.workload.value()).await,
             Kind::Read => {
-                let value = self.http.succeed(Method::GET, &path, Bytes::new()).await;
+                let value = self.http.call_expecting_success(Method::GET, &path, Bytes::new()).await;
                 value.inspect(|value| capstan_model::dev_assert!(value.len() == workload::VALUE_BYTES))
             }
         };
@@ -80,7 +80,8 @@ pub(crate) async fn fill(nodes: &[SocketAddr], keys: Range<usize>) -> anyhow::Re
         let keys = keys.clone().skip(writer).step_by(WRITERS);
         writers.spawn(async move {
             for key in keys {
-                http.succeed(Method::PUT, &path(&workload::name(key)), workload.value()).await?;
+                http.call_expecting_success(Method::PUT, &path(&workload::name(key)), workload.value())
+                    .await?;
             }
             anyhow::Ok(())
         });

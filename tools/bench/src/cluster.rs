@@ -133,14 +133,14 @@ impl Cluster {
             supervisor: Some(supervisor),
             _scratch: Some(scratch),
         };
-        cluster.wait_until_settled().await?;
+        cluster.wait_for_agreed_leader().await?;
         Ok(cluster)
     }
 
     /// Uses a cluster that is already running.
     pub(crate) async fn running(addresses: Vec<SocketAddr>) -> anyhow::Result<Self> {
         let cluster = Self { addresses, ready_file: None, supervisor: None, _scratch: None };
-        cluster.wait_until_settled().await?;
+        cluster.wait_for_agreed_leader().await?;
         Ok(cluster)
     }
 
@@ -155,7 +155,7 @@ impl Cluster {
     }
 
     /// Waits until every node is ready and all report the same leader. Returns its id.
-    pub(crate) async fn wait_until_settled(&self) -> anyhow::Result<u64> {
+    pub(crate) async fn wait_for_agreed_leader(&self) -> anyhow::Result<u64> {
         let begun = Instant::now();
         loop {
             match self.common_leader().await {
@@ -176,7 +176,7 @@ impl Cluster {
             if ready != StatusCode::OK {
                 bail!("{address} is not ready: {}", String::from_utf8_lossy(&reason));
             }
-            let body = http.succeed(Method::GET, "/cluster/v1/status", Bytes::new()).await?;
+            let body = http.call_expecting_success(Method::GET, "/cluster/v1/status", Bytes::new()).await?;
             let status: ClusterStatus = serde_json::from_slice(&body)?;
             let leader = status.leader_id.with_context(|| format!("{address} reports no leader"))?;
             let first_leader = *common.get_or_insert(leader);

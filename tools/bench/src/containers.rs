@@ -20,7 +20,7 @@ use serde::Serialize;
 use crate::{
     cluster::default_capstan_binary,
     process::{Memory, descendants},
-    report::{finish, median, ms, table, write_json},
+    report::{median, ms, render_table, table, write_json},
     scratch::Scratch,
 };
 
@@ -70,7 +70,7 @@ pub(crate) fn run(args: &ContainersArgs) -> anyhow::Result<()> {
     for Started { kind, start_ms, anonymous_mib } in &figures {
         rows.add_row([(*kind).to_owned(), format!("{start_ms:.1}"), format!("{anonymous_mib:.1}")]);
     }
-    println!("{}", finish(rows));
+    println!("{}", render_table(rows));
     write_json(args.json.as_deref(), &figures)
 }
 

@@ -37,7 +37,8 @@ impl Counters {
     pub(crate) async fn sum(nodes: &[SocketAddr]) -> Self {
         let mut sum = Self::default();
         for node in nodes {
-            let page = HttpClient::new(*node).succeed(Method::GET, "/metrics", Bytes::new()).await;
+            let page =
+                HttpClient::new(*node).call_expecting_success(Method::GET, "/metrics", Bytes::new()).await;
             let one = Self::parse(&String::from_utf8_lossy(&page.unwrap_or_default()));
             sum.log_fsyncs += one.log_fsyncs;
             sum.state_fsyncs += one.state_fsyncs;

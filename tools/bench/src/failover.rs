@@ -27,7 +27,7 @@ use crate::{
     calls,
     cluster::{Cluster, ClusterArgs},
     http_client::HttpClient,
-    report::{check_budgets, finish, table, write_json},
+    report::{check_budgets, render_table, table, write_json},
     workload::Workload,
 };
 
@@ -96,7 +96,7 @@ pub(crate) async fn run(args: &FailoverArgs) -> anyhow::Result<()> {
     let mut each_writer = histogram();
     for number in 1..=args.kills {
         sleep(QUIET).await;
-        let leader = cluster.wait_until_settled().await?;
+        let leader = cluster.wait_for_agreed_leader().await?;
         let processes = cluster.processes()?;
         let process = processes.iter().find(|node| node.id == leader).context("the leader has a process")?;
         let killed = Instant::now();
@@ -139,7 +139,7 @@ async fn write_until_aborted(
     loop {
         let last_kill = kills.load(Ordering::SeqCst);
         let path = calls::path(&workload.key());
-        match nodes[node].succeed(Method::PUT, &path, workload.value()).await {
+        match nodes[node].call_expecting_success(Method::PUT, &path, workload.value()).await {
             Ok(_) if last_kill > reported_kill => {
                 reported_kill = last_kill;
                 if sender.send(Resumed { kill: reported_kill, at: Instant::now() }).is_err() {
@@ -207,7 +207,7 @@ impl FailoverReport {
                 pauses.count.to_string(),
             ]);
         }
-        println!("{}", finish(table));
+        println!("{}", render_table(table));
         println!("{} kills of the leader under {} writers", self.kills, self.writers);
     }
 }

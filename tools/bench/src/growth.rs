@@ -16,7 +16,7 @@ use crate::{
     instances,
     load::{self, Plan},
     process::Memory,
-    report::{Run, finish, median, table, write_json},
+    report::{Run, median, render_table, table, write_json},
     requests, workload,
 };
 
@@ -146,7 +146,8 @@ async fn create_lrps(nodes: &[SocketAddr], lrps: Range<usize>) -> anyhow::Result
         let lrps = lrps.clone().skip(creator).step_by(CREATORS);
         async move {
             for lrp in lrps {
-                http.succeed(Method::POST, "/v1/desired_lrps", instances::definition(lrp, 0)).await?;
+                http.call_expecting_success(Method::POST, "/v1/desired_lrps", instances::definition(lrp, 0))
+                    .await?;
             }
             anyhow::Ok(())
         }
@@ -176,7 +177,7 @@ impl Report {
                 format!("{:.0}", grown.memory.pss_mib),
             ]);
         }
-        println!("{}", finish(rows));
+        println!("{}", render_table(rows));
         let Memory { anonymous_mib, pss_mib } = self.idle;
         println!("memory of an idle node: {anonymous_mib:.0} MiB anonymous, {pss_mib:.0} MiB PSS");
     }

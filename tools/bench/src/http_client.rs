@@ -59,7 +59,12 @@ impl HttpClient {
     }
 
     /// Like [`Self::call`], but any status except a success is an error.
-    pub(crate) async fn succeed(&mut self, method: Method, path: &str, body: Bytes) -> anyhow::Result<Bytes> {
+    pub(crate) async fn call_expecting_success(
+        &mut self,
+        method: Method,
+        path: &str,
+        body: Bytes,
+    ) -> anyhow::Result<Bytes> {
         let (status, response) = self.call(method, path, body).await?;
         ensure!(status.is_success(), "{status}: {}", String::from_utf8_lossy(&response));
         Ok(response)
@@ -191,7 +196,8 @@ mod tests {
             calls
         });
         for _ in 0..2 {
-            let response = client.succeed(Method::PUT, "/a", Bytes::from_static(b"body!")).await.unwrap();
+            let response =
+                client.call_expecting_success(Method::PUT, "/a", Bytes::from_static(b"body!")).await.unwrap();
             assert_eq!(response, "hello");
         }
         let calls = server.await.unwrap();

@@ -33,7 +33,7 @@ use serde::Serialize;
 
 use crate::{
     local_api, process,
-    report::{finish, ms, table, write_json},
+    report::{ms, render_table, table, write_json},
     scratch::Scratch,
     stores,
 };
@@ -276,7 +276,7 @@ fn print(all: &[Grown]) {
             format!("{:.1}", grown.lost_cell_ms),
         ]);
     }
-    println!("{}", finish(rows));
+    println!("{}", render_table(rows));
 }
 
 /// Returns the time that a GET request of `path` takes.

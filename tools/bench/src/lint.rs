@@ -5,7 +5,7 @@ use std::{fmt::Write as _, path::PathBuf, time::Instant};
 use capstan_formats::spec::{JobTypes, lint};
 use serde::Serialize;
 
-use crate::report::{finish, table, write_json};
+use crate::report::{render_table, table, write_json};
 
 /// Checks of the same specs; the report has the median.
 const ROUNDS: usize = 5;
@@ -45,7 +45,7 @@ pub(crate) fn run(args: &LintArgs) -> anyhow::Result<()> {
             checked.findings.to_string(),
         ]);
     }
-    println!("{}", finish(rows));
+    println!("{}", render_table(rows));
     write_json(args.json.as_deref(), &all)
 }
 

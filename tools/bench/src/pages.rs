@@ -137,7 +137,7 @@ async fn start_requests(nodes: &[SocketAddr]) -> anyhow::Result<Vec<String>> {
     let mut http = HttpClient::json(nodes[0]);
     let mut start = async |kind: &str, args: Value| {
         let body = Bytes::from(json!({ "type": kind, "args": args }).to_string());
-        let response = http.succeed(Method::POST, "/api/v1/requests", body).await?;
+        let response = http.call_expecting_success(Method::POST, "/api/v1/requests", body).await?;
         anyhow::Ok(serde_json::from_slice::<Request>(&response)?.id)
     };
     for _ in 0..ENDED {

@@ -14,7 +14,7 @@ use capstan_model::{
 };
 use serde::Serialize;
 
-use crate::report::{finish, table, write_json};
+use crate::report::{render_table, table, write_json};
 
 const ZONES: [&str; 3] = ["z1", "z2", "z3"];
 /// Runs of the same auction; the report has the median.
@@ -62,7 +62,7 @@ pub(crate) fn run(args: &PlannerArgs) -> anyhow::Result<()> {
             planned.unplaced.to_string(),
         ]);
     }
-    println!("{}", finish(rows));
+    println!("{}", render_table(rows));
     write_json(args.json.as_deref(), &all)
 }
 

@@ -106,7 +106,7 @@ impl Report {
                 run.switches_each.map_or_else(|| "-".to_owned(), |switches| format!("{switches:.1}")),
             ]);
         }
-        println!("{}", finish(table));
+        println!("{}", render_table(table));
         for run in self.clients.values() {
             if let Some(error) = &run.example_of_an_error {
                 println!("one of the errors: {error}");
@@ -124,7 +124,7 @@ pub(crate) fn table(headings: &[&str]) -> Table {
 }
 
 /// Aligns all columns to the right, and renders the table.
-pub(crate) fn finish(mut table: Table) -> String {
+pub(crate) fn render_table(mut table: Table) -> String {
     for column in table.column_iter_mut() {
         column.set_cell_alignment(CellAlignment::Right);
     }
@@ -148,7 +148,7 @@ pub(crate) fn print_rounds<R>(rounds: &[R], columns: &[Column<R>]) {
         });
         rows.add_row([name].into_iter().chain(figures).collect::<Vec<_>>());
     }
-    println!("{}", finish(rows));
+    println!("{}", render_table(rows));
 }
 
 /// Writes `report` as JSON to the file of `--json`, if there is one.
@@ -176,7 +176,7 @@ pub(crate) fn check_budgets(times: &[(&str, Duration, Duration)]) -> anyhow::Res
     for (what, time, budget) in times {
         rows.add_row([what.to_string(), time.as_millis().to_string(), budget.as_millis().to_string()]);
     }
-    println!("{}", finish(rows));
+    println!("{}", render_table(rows));
     let over: Vec<_> =
         times.iter().filter(|(_, time, budget)| time > budget).map(|(what, ..)| *what).collect();
     ensure!(over.is_empty(), "over budget: {}", over.join("; "));

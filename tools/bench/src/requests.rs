@@ -24,7 +24,7 @@ use crate::{
     cluster::{Cluster, ClusterArgs, ReadyNode, memory_mib},
     counters::Counters,
     http_client::HttpClient,
-    report::{finish, table, write_json},
+    report::{render_table, table, write_json},
 };
 
 /// Requests of one `sleep` of 0 ms that Spin Cycle finishes per second, with MariaDB, on the two cores of
@@ -179,7 +179,7 @@ impl Case {
                 let mut slowest = Duration::ZERO;
                 for _ in 0..share {
                     let sent = Instant::now();
-                    http.succeed(Method::POST, "/api/v1/requests", body.clone()).await?;
+                    http.call_expecting_success(Method::POST, "/api/v1/requests", body.clone()).await?;
                     slowest = slowest.max(sent.elapsed());
                 }
                 anyhow::Ok(slowest)
@@ -196,7 +196,7 @@ impl Case {
             self.kind
         );
         let begun = Instant::now();
-        while http.succeed(Method::GET, &path, Bytes::new()).await? != "[]\n" {
+        while http.call_expecting_success(Method::GET, &path, Bytes::new()).await? != "[]\n" {
             ensure!(begun.elapsed() < TIMEOUT, "not all requests ended within {TIMEOUT:?}");
             sleep(POLL_EVERY).await;
         }
@@ -273,7 +273,7 @@ impl RequestsReport {
                 format!("{:.0}", ran.memory_after_mib),
             ]);
         }
-        println!("{}", finish(table));
+        println!("{}", render_table(table));
         let ratio = self.ratio_to_spin_cycle;
         println!("one sleep: {ratio:.1} times the {SPIN_CYCLE_PER_SECOND} requests/s of Spin Cycle");
     }

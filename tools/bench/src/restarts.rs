@@ -18,7 +18,7 @@ use crate::{
     cluster::ClusterArgs,
     guarded::{CellCapacity, GuardedCluster},
     load,
-    report::{ensure_none, finish, ms, table, write_json},
+    report::{ensure_none, ms, render_table, table, write_json},
     scratch::Scratch,
     web::{
         self,
@@ -215,5 +215,5 @@ fn print(rounds: &[Round]) {
     let budgets = ["-", "0", "0", "0", "0"].map(str::to_owned).into_iter();
     let budgets = budgets.chain([ADOPTION_BUDGET_MS, SILENCE_BUDGET_MS].map(|budget| budget.to_string()));
     table.add_row(["budget".to_owned()].into_iter().chain(budgets).collect::<Vec<_>>());
-    println!("{}", finish(table));
+    println!("{}", render_table(table));
 }

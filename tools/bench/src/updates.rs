@@ -15,7 +15,7 @@ use crate::{
     cluster::ClusterArgs,
     guarded::{CellCapacity, GuardedCluster},
     load,
-    report::{ensure_none, finish, table, write_json},
+    report::{ensure_none, render_table, table, write_json},
     scratch::Scratch,
     web::{
         self,
@@ -178,5 +178,5 @@ fn print(rounds: &[Round], at_once: u32) {
     }
     let budget = ["budget of bad ones", "-", "0"].map(str::to_owned).into_iter();
     table.add_row(budget.chain([at_once.to_string(), BACK_BUDGET_SECS.to_string()]).collect::<Vec<_>>());
-    println!("{}", finish(table));
+    println!("{}", render_table(table));
 }

@@ -32,7 +32,7 @@ impl Invariant for CompleteIsKept {
     }
 
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
-        for event in committed.workflow() {
+        for event in committed.workflow_events() {
             // Only tracks the tries. `EndsAreRecordedOnce` reports the errors of `record`.
             drop(self.claims.record(committed.index, event));
             self.record(event)

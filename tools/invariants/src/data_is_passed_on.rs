@@ -30,7 +30,7 @@ impl Invariant for DataIsPassedOn {
 
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
         let mut started = Vec::new();
-        for event in committed.workflow() {
+        for event in committed.workflow_events() {
             // Only tracks the tries. `EndsAreRecordedOnce` reports the errors of `record`.
             drop(self.claims.record(committed.index, event));
             let data = self.data.entry(event.request()).or_default();

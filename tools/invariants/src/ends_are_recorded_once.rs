@@ -16,7 +16,7 @@ impl Invariant for EndsAreRecordedOnce {
 
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
         let mut recorded = Ok(());
-        for event in committed.workflow() {
+        for event in committed.workflow_events() {
             recorded = recorded.and(self.claims.record(committed.index, event));
         }
         recorded?;

@@ -17,7 +17,8 @@ impl Invariant for EpochsFence {
 
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
         let index = committed.index;
-        for request in committed.workflow().map(capstan_model::requests::event::WorkflowEvent::request) {
+        for request in committed.workflow_events().map(capstan_model::requests::event::WorkflowEvent::request)
+        {
             let progress = |state: &State| state.requests.get(&request).map(|live| live.progress.clone());
             let (Some(before), Some(after)) = (progress(&committed.before), progress(&committed.after))
             else {

@@ -14,7 +14,7 @@ use capstan_model::{
     },
 };
 
-use crate::{Committed, Invariant, is_allowed, used, verdicts::judged};
+use crate::{Committed, Invariant, satisfies_constraints, used, verdicts::judged};
 
 /// Checks only placements that were planned from the same state in which they are applied: no event of an
 /// LRP, cell, label, setting or task lies between the last change of the index and its placement, and the same entry places
@@ -133,7 +133,7 @@ fn feasible_cells<'a>(state: &'a State, key: &ActualKey, actual: &ActualRecord) 
         used.take(actual.needs);
         cell.rootfs.provide(&program.definition.rootfs)
             && used.is_within(cell.capacity)
-            && is_allowed(state, key, actual, cell)
+            && satisfies_constraints(state, key, actual, cell)
     };
     cells.filter(can_take).collect()
 }

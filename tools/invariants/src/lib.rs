@@ -166,7 +166,7 @@ impl Committed {
     }
 
     /// The events of requests, in order.
-    pub fn workflow(&self) -> impl Iterator<Item = &WorkflowEvent> {
+    pub fn workflow_events(&self) -> impl Iterator<Item = &WorkflowEvent> {
         self.events.iter().filter_map(|event| match event {
             Event::Workflow(event) => Some(event),
             _ => None,
@@ -193,7 +193,7 @@ pub fn used(state: &State, cell: &Cell) -> UsedResources {
 }
 
 /// Whether the labels, pins, egress rules and fixed ports of a waiting record allow a cell. Reads every record.
-pub fn is_allowed(state: &State, key: &ActualKey, actual: &ActualRecord, cell: &Cell) -> bool {
+pub fn satisfies_constraints(state: &State, key: &ActualKey, actual: &ActualRecord, cell: &Cell) -> bool {
     let node = cell.incarnation.node;
     let home = match state.lrps.program(&key.guid, actual.version) {
         Some(program) if !actual.is_pinned() => instance::home(state, key, &program.definition),

@@ -38,7 +38,7 @@ impl Invariant for PartsStayOnHosts {
 
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
         let mut result = Ok(());
-        for event in committed.workflow() {
+        for event in committed.workflow_events() {
             // Only tracks the tries. `EndsAreRecordedOnce` reports the errors of `record`.
             drop(self.claims.record(committed.index, event));
             let recorded = self.record(committed, event);

@@ -41,7 +41,7 @@ impl Invariant for PausedStartNothing {
 
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
         let index = committed.index;
-        for event in committed.workflow() {
+        for event in committed.workflow_events() {
             // Only tracks the tries. `EndsAreRecordedOnce` reports the errors of `record`.
             drop(self.claims.record(index, event));
             let request = event.request();
@@ -56,7 +56,7 @@ impl Invariant for PausedStartNothing {
                 self.requests.remove(&request);
             }
         }
-        let mut resumed = committed.workflow().filter_map(|event| match event {
+        let mut resumed = committed.workflow_events().filter_map(|event| match event {
             WorkflowEvent::RequestResumed { request, .. } => Some(*request),
             _ => None,
         });

@@ -42,7 +42,7 @@ impl Invariant for SequencesRetry {
 
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
         let mut result = Ok(());
-        for event in committed.workflow() {
+        for event in committed.workflow_events() {
             // Only tracks the tries. `EndsAreRecordedOnce` reports the errors of `record`.
             drop(self.claims.record(committed.index, event));
             let request = event.request();

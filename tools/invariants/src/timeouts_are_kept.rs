@@ -72,7 +72,7 @@ impl Invariant for TimeoutsAreKept {
 
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
         let now = committed.after.log_time();
-        for event in committed.workflow() {
+        for event in committed.workflow_events() {
             // Only tracks the tries. `EndsAreRecordedOnce` reports the errors of `record`.
             drop(self.claims.record(committed.index, event));
             let request = event.request();

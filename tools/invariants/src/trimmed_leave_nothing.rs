@@ -61,7 +61,7 @@ impl Invariant for TrimmedLeaveNothing {
         for row in &committed.rows {
             self.apply_row_change(row);
         }
-        for event in committed.workflow() {
+        for event in committed.workflow_events() {
             if let WorkflowEvent::RequestCreated { request, policy, .. } = event
                 && let Some(parent) = policy.parent
             {

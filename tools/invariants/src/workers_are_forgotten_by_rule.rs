@@ -58,8 +58,10 @@ fn check_may_forget(
     if [before, after].into_iter().filter_map(wait).all(|wait| absent_for < wait) {
         return Err(format!("although it has been away for only {absent_for:.0?}"));
     }
-    let volume =
-        before.volumes.kept_on(node).find(|name| after.volumes.kept_on(node).any(|kept| kept == *name));
+    let volume = before
+        .volumes
+        .would_be_lost_with(node)
+        .find(|name| after.volumes.would_be_lost_with(node).any(|kept| kept == *name));
     match volume {
         Some(name) if has_started => Err(format!("although it has the volume {name}")),
         _ => Ok(()),

@@ -111,12 +111,12 @@ impl Net {
     }
 
     /// Makes a node answer that its directory is not empty.
-    pub fn claim_data(&self, node: u64) {
+    pub fn fake_non_empty_directory(&self, node: u64) {
         *self.not_empty.lock().expect("no holder panics") = Some(NodeId(node));
     }
 
     /// The number of responses that a directory is not empty.
-    pub fn told_not_empty(&self) -> u64 {
+    pub fn non_empty_replies(&self) -> u64 {
         self.told_not_empty.load(Ordering::Relaxed)
     }
 

@@ -77,11 +77,11 @@ async fn volume_coverage(
     let allows_pauses = state.backups.repository().is_none_or(|repository| repository.allows_pauses);
     // The outer error means that the survey has failed, the inner one that no method is safe.
     let method: Result<Result<Method, Unsafe>, String> =
-        match (method::chosen(state, name), state.volumes.get(name.as_str())) {
+        match (method::configured_method(state, name), state.volumes.get(name.as_str())) {
             (Some(method), _) => Ok(method),
             (None, volume) => survey_volume(api, state, name, volume)
                 .await
-                .map(|facts| method::by_facts(state, name, facts, allows_pauses)),
+                .map(|facts| method::method_from_facts(state, name, facts, allows_pauses)),
         };
     let mut shown = VolumeCoverage::default();
     shown.volume = name.to_string();

@@ -114,7 +114,7 @@ async fn long_poll(
         () = open.ended() => {}
     }
     // The caller may have lost its role during the wait.
-    if let Err(StreamError::Denied(denied)) = open.may_finish(Operation::Endpoints) {
+    if let Err(StreamError::Denied(denied)) = open.recheck_role_and_shutdown(Operation::Endpoints) {
         return Err(InputError::from(denied).into());
     }
     Ok((current_table(&tables), staleness_secs(api, wanted)?))

@@ -32,7 +32,7 @@ use crate::{
     ops::{
         lrps::{
             apply,
-            enforcement::{self, name_unenforced},
+            enforcement::{self, add_unenforced_header},
             generate, hosts, images,
         },
         nodes,
@@ -79,7 +79,7 @@ pub(crate) async fn apply(
     if !response.status().is_success() {
         return Ok(response);
     }
-    Ok(name_unenforced(response, &unenforced))
+    Ok(add_unenforced_header(response, &unenforced))
 }
 
 /// Continues an update after its canaries.

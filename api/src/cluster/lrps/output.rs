@@ -96,7 +96,7 @@ impl MergedReader {
             } else if self.merge.is_caught_up() {
                 return Ok(None);
             } else {
-                self.open.may_finish(Operation::Read)?;
+                self.open.recheck_role_and_shutdown(Operation::Read)?;
             }
             let mut records = self.merge.next().await;
             self.memory.resize(self.merge.held_bytes())?;

@@ -55,7 +55,7 @@ struct Download {
 impl Download {
     async fn piece(mut self) -> Result<Option<(Bytes, Self)>, StreamError> {
         let piece = self.chunks.try_next().await?;
-        self.open.may_finish(Operation::ReadRequests)?;
+        self.open.recheck_role_and_shutdown(Operation::ReadRequests)?;
         Ok(piece.map(|piece| (piece, self)))
     }
 }

@@ -40,7 +40,7 @@ pub(crate) async fn retry(
     let request = request_id(id)?;
     let RetryRequest { args, preview } = json_body::read_or_default(sent)?;
     if !preview {
-        create::check_open(api).map_err(InputError::from)?;
+        create::check_accepts_requests(api).map_err(InputError::from)?;
     }
     auth::requests::may_change(api, head, Operation::Start, request).await?;
     let idempotency = headers::idempotency(head, sent)?;

@@ -40,7 +40,7 @@ use crate::{
 const PREFIX: &str = "run:";
 
 pub(crate) async fn run(api: &Context, head: &RequestHead<'_>, body: Bytes) -> Result<Response, ApiError> {
-    create::check_open(api).map_err(InputError::from)?;
+    create::check_accepts_requests(api).map_err(InputError::from)?;
     let RunFile { spec, files, args } = json_body::read(&body)?;
     let files = sorted_files(files);
     spec_store::check_files(&files)?;

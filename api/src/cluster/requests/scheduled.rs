@@ -22,7 +22,7 @@ const AHEAD_MAX: Duration = Duration::from_secs(10 * 366 * 24 * 3_600);
 const AGO_MAX: Duration = Duration::from_secs(60);
 
 pub(crate) async fn create(api: &Context, head: &RequestHead<'_>, body: &[u8]) -> Result<Response, ApiError> {
-    create::check_open(api).map_err(InputError::from)?;
+    create::check_accepts_requests(api).map_err(InputError::from)?;
     let ScheduleRequest { kind, args, at } = json_body::read(body)?;
     let start = timestamp(at);
     let now = api.parts.clock.wall();
@@ -32,7 +32,7 @@ pub(crate) async fn create(api: &Context, head: &RequestHead<'_>, body: &[u8]) -
         }
         .into());
     }
-    if let Some(ahead) = problems::time_ahead(api)
+    if let Some(ahead) = problems::log_time_ahead(api)
         && start > api.parts.clock.wall()
     {
         let reason = format!(

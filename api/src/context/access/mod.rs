@@ -34,7 +34,7 @@ impl Access {
     }
 
     /// Whether every call needs credentials.
-    pub(crate) fn is_guarded(&self) -> bool {
+    pub(crate) fn requires_password(&self) -> bool {
         self.credentials.is_some()
     }
 

@@ -18,7 +18,11 @@ use crate::{
 };
 
 /// The record, if the error denies a write to a token with scoped or narrowed roles.
-pub(crate) fn of_write(state: &State, head: &RequestHead<'_>, error: &ApiError) -> Option<RecordDenial> {
+pub(crate) fn record_for_denied_write(
+    state: &State,
+    head: &RequestHead<'_>,
+    error: &ApiError,
+) -> Option<RecordDenial> {
     let (ApiError::Input(InputError::Denied(denied) | InputError::DeniedByAcl { denied, .. })
     | ApiError::Refused(Rejection::Denied(denied))) = error
     else {

@@ -271,7 +271,10 @@ impl OutputError {
                 format!("the output is on node {}, which does not respond: {reason}", names.node(*node))
             }
             Self::Removed { node } => {
-                format!("the output is gone, because its node {} was removed", names.bare(*node))
+                format!(
+                    "the output is gone, because its node {} was removed",
+                    names.cell_without_removed_mark(*node)
+                )
             }
             Self::Unreadable { node, reason } => {
                 format!("the output on node {} cannot be read: {reason}", names.node(*node))

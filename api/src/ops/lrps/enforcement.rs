@@ -43,7 +43,7 @@ fn to_wire((field, reason): (&str, Reason)) -> UnenforcedField {
 }
 
 /// Adds the header, unless there are no such fields.
-pub(crate) fn name_unenforced(mut response: Response, fields: &[UnenforcedField]) -> Response {
+pub(crate) fn add_unenforced_header(mut response: Response, fields: &[UnenforcedField]) -> Response {
     let names = Vec::from_iter(fields.iter().map(|it| &*it.field));
     if !names.is_empty() {
         let value = HeaderValue::try_from(names.join(", ")).expect("names of fields are legal in a header");

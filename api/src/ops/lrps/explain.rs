@@ -44,7 +44,11 @@ const VERDICTS_MAX: usize = 100;
 
 /// Adds what only the cells know: the resources that the instances use now, and the pulls that they wait for.
 /// Asks only the first cells that run these indices.
-pub(crate) async fn add_reports(api: &Context, explanation: &mut LrpExplanation, indices: Range<u32>) {
+pub(crate) async fn add_usage_and_pulls(
+    api: &Context,
+    explanation: &mut LrpExplanation,
+    indices: Range<u32>,
+) {
     // Applying the same manifest resets the count of a crashed instance, and keeps the reason.
     let has_crashed = explanation.records.iter().any(|it| it.crash_count > 0 || !it.crash_reason.is_empty());
     explanation.now = has_crashed.then(|| utc(api.parts.clock.wall()));

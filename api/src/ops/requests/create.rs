@@ -46,7 +46,7 @@ pub(crate) fn location(id: RequestId) -> String {
 ///
 /// # Errors
 /// [`ClosedReason`].
-pub(crate) fn check_open(api: &Context) -> Result<(), ClosedReason> {
+pub(crate) fn check_accepts_requests(api: &Context) -> Result<(), ClosedReason> {
     let cluster = &api.parts.cluster;
     if api.parts.health.draining() {
         return Err(ClosedReason::Stopping);

@@ -92,7 +92,7 @@ fn first_value(body: &[u8]) -> Result<&RawValue, InputError> {
     let mut values = serde_json::Deserializer::from_slice(body).into_iter::<&RawValue>();
     match values.next() {
         Some(Ok(value)) => {
-            json_body::check_rest(&body[values.byte_offset()..])
+            json_body::reject_second_object(&body[values.byte_offset()..])
                 .map_err(|reason| refused(reason.to_owned()))?;
             Ok(value)
         }

@@ -49,12 +49,12 @@ pub(crate) fn read(query: &str) -> Result<RequestQuery, InputError> {
     let kind = given("type").map(Into::into);
     let user = given("user").map(Into::into);
     let wanted = RequestFilter { kind, user, states, args, since, until, ..RequestFilter::default() };
-    Ok(RequestQuery { filter: of_model(wanted), page: page(after, limit, offset) })
+    Ok(RequestQuery { filter: to_model_filter(wanted), page: page(after, limit, offset) })
 }
 
 /// The same filter for the model; `None` when no request can ever match. The result does not say which part
 /// of the list to show.
-pub(crate) fn of_model(wanted: RequestFilter) -> Option<Filter> {
+pub(crate) fn to_model_filter(wanted: RequestFilter) -> Option<Filter> {
     let known = wanted.states.iter().filter_map(|state| RequestState::from_name(state.name()));
     let mut states: Vec<_> = known.collect();
     states.sort_by_key(|state| state.number());

@@ -46,7 +46,8 @@ pub(super) fn of_chain(
     let state = view.state();
     let chain = &detail.created.chain;
     let live = state.requests.get(&request);
-    let ran_on = if policy.parts.is_empty() { BTreeMap::new() } else { archive::ran_on(view, request)? };
+    let ran_on =
+        if policy.parts.is_empty() { BTreeMap::new() } else { archive::last_node_by_job(view, request)? };
     let machine = |job: JobPlace| {
         let part = policy.part(job)?;
         let host = live.and_then(|live| live.runs_on(job));

@@ -85,7 +85,7 @@ pub(crate) fn of(api: &Context, state: &State) -> Diagnosis {
         network: network::health(state),
         proxy_problem: ingress::proxy_problem(state),
         dead_proxies: ingress::dead_proxies(state),
-        unheard_proxies: ingress::unheard_proxies(api, state),
+        unheard_proxies: ingress::machines_with_stale_proxies(api, state),
         proxies_are_relayed: ingress::are_proxies_relayed(state),
         outages: problems::sites_down(state, |_| true, api.parts.clock.wall()),
         blocked: problems::blocked(state),
@@ -95,7 +95,7 @@ pub(crate) fn of(api: &Context, state: &State) -> Diagnosis {
             let uses_memory = state.lrps.used(cell.incarnation).memory_mb > 0;
             uses_memory.then(|| (state.name(node), &lacking.reason))
         })),
-        time_ahead_seconds: problems::time_ahead(api).map(|ahead| ahead.as_secs()),
+        time_ahead_seconds: problems::log_time_ahead(api).map(|ahead| ahead.as_secs()),
         servers_max: Some(SERVERS_MAX as u64),
         blobs: (state.blobs.count() > 0).then(|| blob_store(state, &cluster.status().voters)),
         fsync_ms,

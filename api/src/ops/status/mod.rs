@@ -44,7 +44,7 @@ fn store_not_ready(readiness: &Readiness) -> Vec<String> {
 }
 
 /// The cluster as this node sees it.
-pub(crate) fn seen(api: &Context) -> ClusterStatus {
+pub(crate) fn local_cluster_status(api: &Context) -> ClusterStatus {
     let cluster = &api.parts.cluster;
     let raft = cluster.status();
     let view = cluster.view();

@@ -103,8 +103,12 @@ async fn open_backup_stream(save: &Save, options: &CallOptions) -> Result<Backup
     if !stale {
         let status = given.cluster_status().await?;
         if let Some(address) = follower(&status)
-            && let Ok(backup) =
-                options.for_all_nodes().await.client_of(address)?.backup(false, without_keys).await
+            && let Ok(backup) = options
+                .with_local_node_ca()
+                .await
+                .single_node_client(address)?
+                .backup(false, without_keys)
+                .await
         {
             return Ok(backup);
         }

@@ -6,7 +6,7 @@ use capstan_client::{Client, StopSubject, StopWait};
 use serde_json::json;
 
 use super::{
-    evacuation::{Evacuation, note_pinned},
+    evacuation::{Evacuation, print_what_stays},
     suggest_cell_ls,
 };
 use crate::{
@@ -42,7 +42,7 @@ pub(super) async fn run(
     let node = &NamedNode { id: cell.node, name: cell.name };
     let name = node.cell();
     let drain = client.drain_node(node.id, true).await?;
-    note_pinned(&drain, console)?;
+    print_what_stays(&drain, console)?;
     let pinned = drain.pinned;
     let stop =
         if evacuate.wait { Some(wait_until_empty(&client, node, evacuate, console).await?) } else { None };

@@ -87,7 +87,7 @@ impl<'a> Evacuation<'a> {
 }
 
 /// Names the LRPs that a drain does not move.
-pub(crate) fn note_pinned(drain: &NodeDrain, console: &mut Console) -> Result<(), Failure> {
+pub(crate) fn print_what_stays(drain: &NodeDrain, console: &mut Console) -> Result<(), Failure> {
     for volume in &drain.left_volumes {
         let line =
             format!("warning: the volume {volume} stays here, so its instance starts empty on another node");

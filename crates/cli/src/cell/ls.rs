@@ -56,7 +56,7 @@ fn table(cells: &[CellStatus], now: UtcTime) -> Table {
         }
         row.push(Cell::text(restart(cell, now)));
         let added = machines::columns(cell.name.as_deref(), cell.kind, &cell.labels, cell.reserved);
-        table.row_with(row, has_names.then_some(added));
+        table.row_with_extra_columns(row, has_names.then_some(added));
     }
     table
 }

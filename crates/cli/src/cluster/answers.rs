@@ -52,7 +52,7 @@ pub(super) async fn statuses(options: &CallOptions) -> Result<Vec<NodeResponse>,
         responses.iter().find(|response| response.result.is_ok() && response.node_id == Some(best.node_id));
     let Some(relay) = relay else { return Ok(responses) };
     // The first release lacks this call. After any error the nodes keep the errors of their own calls.
-    let views = options.client_of(&relay.address)?.nodes().await.unwrap_or_default();
+    let views = options.single_node_client(&relay.address)?.nodes().await.unwrap_or_default();
     for NodeView { id, status, .. } in views {
         if let (Some(address), Some(status)) = (missing.get(&id), status) {
             responses.retain(|response| response.node_id != Some(id));
@@ -98,7 +98,7 @@ where
 {
     let mut calls = JoinSet::new();
     for address in addresses {
-        let response = call(options.client_of(&address)?);
+        let response = call(options.single_node_client(&address)?);
         calls.spawn(async move {
             let result = response.await;
             let node_id = result.as_ref().ok().map(|response| response.status().node_id);

@@ -55,7 +55,7 @@ impl DoctorReport {
     }
 
     /// Fails if no server responded: with a refusal if there is one, because it says the most.
-    pub(crate) fn or_error(self) -> Result<Self, CallError> {
+    pub(crate) fn require_a_response(self) -> Result<Self, CallError> {
         if self.responding() > 0 {
             return Ok(self);
         }

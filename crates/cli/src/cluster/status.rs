@@ -195,7 +195,7 @@ fn node_table(responses: &[NodeResponse], leader: Option<&ClusterStatus>) -> Tab
         // Pad the short row of an error, so that NAME stays in its column.
         let cells = cells.into_iter().chain(iter::repeat_with(|| Cell::text(""))).take(header.len());
         let name = response.node_id.and_then(|id| names.get(&id));
-        table.row_with(cells, name.map(|name| [Cell::text(name)]));
+        table.row_with_extra_columns(cells, name.map(|name| [Cell::text(name)]));
     }
     table
 }

@@ -18,7 +18,7 @@ pub(crate) async fn of_leader(options: &CallOptions) -> Result<ClusterStatus, Fa
         return Ok(status);
     }
     let leader = status.nodes.iter().find(|node| Some(node.id) == status.leader_id);
-    let client = leader.and_then(|leader| options.client_of(&leader.http).ok());
+    let client = leader.and_then(|leader| options.single_node_client(&leader.http).ok());
     let by_leader = match client {
         Some(client) => client.cluster_status().await.ok(),
         None => None,
@@ -67,7 +67,7 @@ async fn poll(
         Err(failure) => return Err(failure),
     }
     for address in others {
-        let Ok(client) = options.client_of(address) else { continue };
+        let Ok(client) = options.single_node_client(address) else { continue };
         if let Ok(status) = client.cluster_status().await {
             return Ok(Some(status));
         }

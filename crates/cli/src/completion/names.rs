@@ -52,7 +52,7 @@ pub(super) async fn list(kind: Kind, prefix: &str, options: &CallOptions, store:
         let stored = store.read().unwrap_or_default().contexts.into_iter();
         let stored = stored.map(|(name, context)| (name, context.addresses.into_iter().next()));
         stored.chain([(LOCAL.to_owned(), Some("this machine".to_owned()))]).collect()
-    } else if let Ok(client) = options.impatient_client(WAIT_MAX) {
+    } else if let Ok(client) = options.fail_fast_client(WAIT_MAX) {
         let read = tokio::time::timeout(WAIT_MAX, read(kind, &client)).await;
         read.ok().and_then(Result::ok).unwrap_or_default()
     } else {

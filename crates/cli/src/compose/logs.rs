@@ -20,7 +20,7 @@ use crate::{
     lrp::logs::window::LineWindow,
     lrp::logs::{
         all::{show_labelled, show_notice},
-        shown_text,
+        escape_for_terminal,
     },
     options::{CallOptions, Output},
     period,
@@ -126,7 +126,7 @@ pub(super) async fn run(
                             width = width.max(source.label(index).len());
                             let at = fields["at"].as_str().and_then(UtcTime::parse);
                             if let Some((source, fields, index)) =
-                                window.offer(index.unwrap_or(0), at, (source, fields, index))
+                                window.push_line(index.unwrap_or(0), at, (source, fields, index))
                             {
                                 show(source, fields, index, width, logs, options.output, console)?;
                             }
@@ -329,7 +329,7 @@ fn show(
     let mark = mark.unwrap_or_default();
     let text = format!("{time}{mark}{}", fields["text"].as_str().unwrap_or_default());
     if logs.no_log_prefix {
-        return Ok(console.line(shown_text(&text, console))?);
+        return Ok(console.line(escape_for_terminal(&text, console))?);
     }
     show_labelled(&source.label(index), width, &text, console)
 }

@@ -11,7 +11,7 @@ pub(crate) use self::store::Store;
 use crate::{
     console::Console,
     failure::{Exit, Failure},
-    options::{CallOptions, DEFAULT_ADDRESSES, Output, Password, is_work},
+    options::{CallOptions, DEFAULT_ADDRESSES, Output, Password, runs_inside_workload},
     text::{
         escape,
         table::{Cell, Table},
@@ -144,7 +144,7 @@ fn remove(name: &str, store: &Store, output: Output, console: &mut Console) -> R
 
 /// Says so if the next commands will not call the current context.
 pub(crate) fn note_overrides(options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
-    if is_work() {
+    if runs_inside_workload() {
         console.note("! jobs, tasks and instances ignore the current context: add --context to commands")?;
     } else if let variables @ [_, ..] = &options.sources.overriding_variables()[..] {
         for variable in variables {

@@ -82,7 +82,10 @@ async fn a_node_that_the_cluster_names_gets_the_token_only_if_the_context_has_it
     let mut options = Line::parse_from(["capstan"]).options;
     options.select_context(&store);
     for (address, status) in [(own, 409), (named, 404)] {
-        assert_eq!(options.client_of(&address).unwrap().auth().await.unwrap_err().status(), Some(status));
+        assert_eq!(
+            options.single_node_client(&address).unwrap().auth().await.unwrap_err().status(),
+            Some(status)
+        );
     }
 }
 

@@ -18,7 +18,10 @@ use crate::{
     console::Console,
     context::{self, Context, LOCAL, Store},
     failure::{Exit, Failure},
-    options::{CallOptions, Output, Password, TOKEN_FILE_BYTES_MAX, bare_token, ca_of, is_work, with_token},
+    options::{
+        CallOptions, Output, Password, TOKEN_FILE_BYTES_MAX, bare_token, ca_of, runs_inside_workload,
+        with_token,
+    },
     text::{escape, facts, quoted},
 };
 
@@ -84,7 +87,7 @@ pub(crate) async fn run(
     let has_context_flag = options.sources.context == Some(ValueSource::CommandLine);
     let context_flag = if has_context_flag { options.context.as_ref() } else { None };
     let name = match login.name.as_ref().or(context_flag).or(earlier.map(|(name, _)| name)) {
-        Some(name) => checked(name)?,
+        Some(name) => validate_context_name(name)?,
         None if stored.contexts.contains_key(&name_of(&urls[0])) => {
             let message = format!("the context {} has other addresses", quoted(&name_of(&urls[0])));
             return Err(Failure::new(Exit::Usage, message, "choose a name with --name"));
@@ -135,7 +138,7 @@ pub(crate) async fn run(
     store.update(|stored| {
         stored.contexts.insert(name.clone(), context.clone());
         // A job, task or instance shares the file with its user, and must not switch that user's cluster.
-        if !is_work() {
+        if !runs_inside_workload() {
             stored.current = Some(name.clone());
         }
         Ok(())
@@ -181,7 +184,7 @@ fn name_of(url: &str) -> String {
 }
 
 /// Returns the name if it is valid for a context.
-fn checked(name: &str) -> Result<String, Failure> {
+fn validate_context_name(name: &str) -> Result<String, Failure> {
     let is_word = name.starts_with(|c: char| c.is_ascii_alphanumeric())
         && name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-'));
     let problem = match name {
@@ -195,7 +198,7 @@ fn checked(name: &str) -> Result<String, Failure> {
 
 /// A client without a token.
 fn client(urls: &[String], ca: Option<Ca>, options: &CallOptions) -> Result<Client, Failure> {
-    let options = ClientOptions { ca, ..options.impatient(options.timeout) };
+    let options = ClientOptions { ca, ..options.fail_fast_options(options.timeout) };
     Ok(Client::with_options(urls.to_vec(), options)?)
 }
 

@@ -91,7 +91,7 @@ fn other_machines_are_called_with_https_and_name_the_context() {
     ];
     for (given, url, name) in cases {
         assert_eq!(urls(given, false).unwrap(), [url]);
-        assert_eq!(checked(&name_of(url)).unwrap(), name);
+        assert_eq!(validate_context_name(&name_of(url)).unwrap(), name);
     }
     assert_eq!(urls("localhost, db7", true).unwrap(), ["https://localhost:8641", "https://db7:8641"]);
     for wrong in ["", "http://10.0.0.11:8641", "https://db7/ui/", "db7:port"] {

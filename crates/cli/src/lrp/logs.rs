@@ -117,7 +117,7 @@ pub(super) async fn run(logs: &Logs, options: &CallOptions, console: &mut Consol
         // Only `--until` needs the time of a line.
         let parsed = if until.is_some() { serde_json::from_str::<OutputLine>(&line).ok() } else { None };
         let at = parsed.map(|line| line.at);
-        if let Some(line) = window.offer(index, at, line) {
+        if let Some(line) = window.push_line(index, at, line) {
             last_shown_at = show_line(line, options.output, console)?.or(last_shown_at);
         }
         if logs.follow {
@@ -165,7 +165,7 @@ pub(crate) fn show_line(
         (Output::Json, Some(_)) => console.line(line)?,
         (Output::Json, None) => console.line(json!({ "text": line }))?,
         (Output::Table, written) => {
-            let text = shown_text(&written.map_or(line, |written| written.text), console);
+            let text = escape_for_terminal(&written.map_or(line, |written| written.text), console);
             console.line(text)?;
         }
     }
@@ -173,7 +173,7 @@ pub(crate) fn show_line(
 }
 
 /// Escapes control characters if the output is a terminal.
-pub(crate) fn shown_text(text: &str, console: &Console) -> String {
+pub(crate) fn escape_for_terminal(text: &str, console: &Console) -> String {
     if console.terminal.out { escape::line(text) } else { text.to_owned() }
 }
 

@@ -8,7 +8,7 @@ use tokio::time::{Instant, timeout};
 
 use super::{machine, node_failure};
 use crate::{
-    cell::evacuation::{Evacuation, note_pinned},
+    cell::evacuation::{Evacuation, print_what_stays},
     console::Console,
     failure::{Exit, Failure, Message},
     machines::NamedNode,
@@ -70,7 +70,7 @@ pub(super) async fn drain(
             response
         }
     };
-    note_pinned(&response, console)?;
+    print_what_stays(&response, console)?;
     if drain.wait {
         let processes = StopWait::begin(&client, StopSubject::Node(node.id), drain.wait_max).await;
         wait_until_empty(&client, &node, drain.wait_max, console).await?;

@@ -158,7 +158,7 @@ fn table(nodes: &[NodeRow]) -> Table {
             ),
         ];
         let added = machines::columns(node.name.as_deref(), node.kind, &node.labels, node.reserved);
-        table.row_with(cells, has_names.then_some(added));
+        table.row_with_extra_columns(cells, has_names.then_some(added));
     }
     table
 }

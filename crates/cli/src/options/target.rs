@@ -2,7 +2,7 @@
 
 use clap::{ArgMatches, parser::ValueSource};
 
-use super::{ADMIN_TOKEN_FILE, CallOptions, Password, is_work};
+use super::{ADMIN_TOKEN_FILE, CallOptions, Password, runs_inside_workload};
 use crate::{
     context::{Context, LOCAL, Store},
     failure::{self, Exit, Failure, Message},
@@ -123,7 +123,7 @@ impl CallOptions {
             match named {
                 Some(name) if name == LOCAL => return Ok(Some((name.clone(), Context::local()))),
                 // A job, task or instance may run as a user who has logged in, but never gets that login by default.
-                None if is_work() => return Ok(None),
+                None if runs_inside_workload() => return Ok(None),
                 _ => {}
             }
             let stored = store.read()?;
@@ -195,12 +195,14 @@ impl CallOptions {
                     *text = format!("{text}\nthe command called the context {}", quoted(name));
                 }
             }
-            _ if is_unreachable && self.given_addresses().is_empty() => next.push_str(if is_work() {
-                "; a worker has no API, so set CAPSTAN_ADDR and CAPSTAN_CA in env"
-            } else {
-                "; for a cluster on other machines: capstan login URL"
-            }),
-            _ if is_unauthenticated && is_work() => {
+            _ if is_unreachable && self.given_addresses().is_empty() => {
+                next.push_str(if runs_inside_workload() {
+                    "; a worker has no API, so set CAPSTAN_ADDR and CAPSTAN_CA in env"
+                } else {
+                    "; for a cluster on other machines: capstan login URL"
+                });
+            }
+            _ if is_unauthenticated && runs_inside_workload() => {
                 "store a token as a secret, and add secrets: {CAPSTAN_TOKEN: SECRET} to the step or manifest"
                     .clone_into(next);
             }

@@ -60,9 +60,9 @@ async fn a_node_on_this_machine_names_the_authority_of_the_others() {
     let newer = node(vec![ok("GET /cluster/v1/ca.pem ", AUTHORITY)]).await;
     let older = node(vec![]).await;
     for (given, expected) in [(&newer, "https://10.0.0.12:8641"), (&older, "http://10.0.0.12:8641")] {
-        let options = options(&["--addr", given]).for_all_nodes().await;
-        assert_eq!(options.client_of("10.0.0.12:8641").unwrap().addresses(), [expected]);
-        assert_eq!(options.client_of(given).unwrap().addresses(), [format!("http://{given}")]);
+        let options = options(&["--addr", given]).with_local_node_ca().await;
+        assert_eq!(options.single_node_client("10.0.0.12:8641").unwrap().addresses(), [expected]);
+        assert_eq!(options.single_node_client(given).unwrap().addresses(), [format!("http://{given}")]);
     }
 }
 
@@ -82,7 +82,7 @@ fn only_the_cluster_of_this_machine_gets_its_admin_token() {
     ];
     for (given, called, expected) in cases {
         let options = options(&["--addr", given, "--ca", &ca]);
-        let client = options.client_of(called).unwrap();
+        let client = options.single_node_client(called).unwrap();
         let found = options.admin_token(&client, file.path());
         assert_eq!(found.is_some(), expected, "{called}, named by {given}");
         assert_eq!(options.admin_token(&client, Path::new("/nowhere/admin-token")), None);

@@ -79,7 +79,7 @@ fn table(requests: &[Request], now: UtcTime) -> Table {
             Cell::text(ago(request.created_at, now)),
             Cell::maybe(took.map(duration)),
         ];
-        table.row_with(cells, has_titles.then(|| [Cell::maybe(request.title.as_ref())]));
+        table.row_with_extra_columns(cells, has_titles.then(|| [Cell::maybe(request.title.as_ref())]));
     }
     table
 }

@@ -59,7 +59,7 @@ pub(super) async fn all(options: &CallOptions, now: UtcTime) -> Result<Responses
         client.triggers(ReadOptions::default()),
         stacks(&client),
     );
-    let cluster = cluster?.or_error();
+    let cluster = cluster?.require_a_response();
     Ok(Responses { cluster, processes, updates, requests, approvals, failures, triggers, stacks })
 }
 

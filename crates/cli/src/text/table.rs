@@ -39,7 +39,7 @@ impl Table {
 
     /// A row with `added` columns at its end, if there are any. Empty cells before them are drawn as `-`, so
     /// that scripts can count the columns.
-    pub(crate) fn row_with(
+    pub(crate) fn row_with_extra_columns(
         &mut self,
         cells: impl IntoIterator<Item = Cell>,
         added: Option<impl IntoIterator<Item = Cell>>,

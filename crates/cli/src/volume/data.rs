@@ -12,7 +12,7 @@ use capstan_client::{
     Client,
     cluster::{VolumeEntry, VolumeState, VolumeTransferKind, VolumeTransferStart},
 };
-use capstan_compose::deployed::own_volumes;
+use capstan_compose::deployed::used_instance_volumes;
 use capstan_model::processes::volumes::instance;
 use capstan_os::{DraftFile, volume_archive};
 
@@ -194,7 +194,9 @@ async fn per_instance_volumes(client: &Client, names: &[String]) -> Result<Vec<S
     for guid in named.flat_map(|volume| &volume.lrps) {
         let lrp = client.desired_lrp(guid).await?;
         companions.extend(
-            own_volumes(&lrp.manifest, &lrp.extras, &volumes).into_iter().map(|volume| volume.name.clone()),
+            used_instance_volumes(&lrp.manifest, &lrp.extras, &volumes)
+                .into_iter()
+                .map(|volume| volume.name.clone()),
         );
     }
     Ok(companions.into_iter().filter(|name| !names.contains(name)).collect())

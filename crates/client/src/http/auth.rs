@@ -47,13 +47,13 @@ impl Client {
     /// Creates a token. The status is 409 if the first response was lost, because a repeated call cannot show
     /// the secret again.
     pub async fn create_token(&self, create: &TokenCreate) -> Result<TokenCreated, CallError> {
-        let call = self.keyed(Method::POST, TOKENS.to_owned()).with_json(create);
+        let call = self.idempotent_write(Method::POST, TOKENS.to_owned()).with_json(create);
         self.call(&call).await?.json()
     }
 
     /// As [`Client::create_token`], also with a role that looks like a misspelt one of a project.
     pub async fn force_token(&self, create: &TokenCreate) -> Result<TokenCreated, CallError> {
-        let mut call = self.keyed(Method::POST, TOKENS.to_owned()).with_json(create);
+        let mut call = self.idempotent_write(Method::POST, TOKENS.to_owned()).with_json(create);
         call.query.push(("force", "true".to_owned()));
         self.call(&call).await?.json()
     }
@@ -76,7 +76,7 @@ impl Client {
     /// Revokes a token. The status is 404 if there is none.
     pub async fn revoke_token(&self, id: &str) -> Result<(), CallError> {
         let call = HttpRequest::new(Method::DELETE, format!("{TOKENS}/{}", segment(id)?), Repeat::Harmless);
-        let outcome = self.call_noting_repeats(&call).await;
+        let outcome = self.call_reporting_retries(&call).await;
         match outcome.result {
             // An earlier attempt revoked the token, and its response was lost.
             Err(error) if outcome.repeated && error.is_not_found() => Ok(()),
@@ -100,7 +100,7 @@ impl Client {
 
     /// Replaces all issuers, and revokes the tokens of those that change. Returns warnings about roles.
     pub async fn set_issuers(&self, issuers: &Issuers) -> Result<Vec<String>, CallError> {
-        self.call(&self.keyed(Method::PUT, ISSUERS.to_owned()).with_json(issuers)).await?.json()
+        self.call(&self.idempotent_write(Method::PUT, ISSUERS.to_owned()).with_json(issuers)).await?.json()
     }
 
     /// Exchanges the ID token of an issuer for a token. The status is 403 if a check fails.

@@ -33,7 +33,7 @@ impl Client {
 
     /// Lets a restored cluster run work. The status is 409 before version 2.
     pub async fn release(&self) -> Result<ClusterRelease, CallError> {
-        let call = self.keyed(Method::POST, "/cluster/v1/release".to_owned());
+        let call = self.idempotent_write(Method::POST, "/cluster/v1/release".to_owned());
         self.call(&call).await?.json()
     }
 }

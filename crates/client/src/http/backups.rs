@@ -35,7 +35,9 @@ impl Client {
 
     /// Lets a backup expire. The next prune deletes its data.
     pub async fn delete_backup(&self, id: &str) -> Result<(), CallError> {
-        self.call(&self.keyed(Method::DELETE, format!("{BACKUPS}/catalog/{}", segment(id)?))).await.map(drop)
+        self.call(&self.idempotent_write(Method::DELETE, format!("{BACKUPS}/catalog/{}", segment(id)?)))
+            .await
+            .map(drop)
     }
 
     /// Sets the repository or its options, and enables backups. The code `wrong_password` means that the repository exists.
@@ -46,7 +48,7 @@ impl Client {
 
     /// Stops new backups. Restores keep working.
     pub async fn disable_backups(&self) -> Result<(), CallError> {
-        self.call(&self.keyed(Method::DELETE, format!("{BACKUPS}/repository"))).await.map(drop)
+        self.call(&self.idempotent_write(Method::DELETE, format!("{BACKUPS}/repository"))).await.map(drop)
     }
 
     /// Lists how the next backup takes each volume of a subject, or of all.
@@ -66,12 +68,14 @@ impl Client {
 
     /// Chooses how backups take a volume. It also allows pauses again after one was too short.
     pub async fn set_backup_policy(&self, volume: &str, policy: &BackupPolicy) -> Result<(), CallError> {
-        self.call(&self.keyed(Method::PUT, policy_path(volume)?).with_json(policy)).await.map(drop)
+        self.call(&self.idempotent_write(Method::PUT, policy_path(volume)?).with_json(policy)).await.map(drop)
     }
 
     /// Starts a backup, a check, a scan or a prune.
     pub async fn start_backup_job(&self, start: &BackupJobStart) -> Result<BackupJob, CallError> {
-        self.call(&self.keyed(Method::POST, format!("{BACKUPS}/jobs")).with_json(start)).await?.json()
+        self.call(&self.idempotent_write(Method::POST, format!("{BACKUPS}/jobs")).with_json(start))
+            .await?
+            .json()
     }
 
     /// Shows what a restore would do, and changes nothing.
@@ -82,7 +86,9 @@ impl Client {
 
     /// Starts a restore. That of a stack ends when it has submitted its release.
     pub async fn start_restore(&self, request: &RestoreRequest) -> Result<BackupJob, CallError> {
-        self.call(&self.keyed(Method::POST, format!("{BACKUPS}/restores")).with_json(request)).await?.json()
+        self.call(&self.idempotent_write(Method::POST, format!("{BACKUPS}/restores")).with_json(request))
+            .await?
+            .json()
     }
 
     /// Reads a job, with the end of its log.
@@ -92,7 +98,7 @@ impl Client {
 
     /// Ends a job. A restore starts its services again, and cannot be cancelled once it has replaced data.
     pub async fn cancel_backup_job(&self, number: u64) -> Result<(), CallError> {
-        self.call(&self.keyed(Method::DELETE, format!("{BACKUPS}/jobs/{number}"))).await.map(drop)
+        self.call(&self.idempotent_write(Method::DELETE, format!("{BACKUPS}/jobs/{number}"))).await.map(drop)
     }
 
     async fn call_with_long_timeout<T: serde::de::DeserializeOwned>(

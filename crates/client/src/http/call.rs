@@ -122,7 +122,7 @@ impl HttpRequest {
     }
 
     /// Adds `If-Match`, if a revision or version is given. The status is then 412 if the object has another one.
-    pub(super) fn only_if(mut self, revision: Option<impl Into<u64>>) -> Self {
+    pub(super) fn if_match(mut self, revision: Option<impl Into<u64>>) -> Self {
         if let Some(revision) = revision {
             let revision: u64 = revision.into();
             let tag = HeaderValue::try_from(format!("\"{revision}\"")).expect("digits in quotes are legal");
@@ -149,11 +149,11 @@ impl HttpRequest {
 impl Client {
     /// Makes the call and returns its response, which has a status of success unless the call is about a node.
     pub(super) async fn call(&self, call: &HttpRequest) -> Result<HttpResponse, CallError> {
-        self.call_noting_repeats(call).await.result
+        self.call_reporting_retries(call).await.result
     }
 
     /// As [`Client::call`], and also returns whether an earlier attempt may have taken effect.
-    pub(super) async fn call_noting_repeats(&self, call: &HttpRequest) -> Outcome {
+    pub(super) async fn call_reporting_retries(&self, call: &HttpRequest) -> Outcome {
         let started = Instant::now();
         let mut attempts = Attempts::default();
         match self.try_nodes(call, started, &mut attempts).await {
@@ -283,7 +283,7 @@ impl Client {
     }
 
     /// The HTTP request for one node, without a timeout.
-    pub(super) fn prepared(&self, call: &HttpRequest, node: Node<'_>) -> reqwest::RequestBuilder {
+    pub(super) fn build_request(&self, call: &HttpRequest, node: Node<'_>) -> reqwest::RequestBuilder {
         let mut url = node.url.clone();
         url.set_path(&call.path);
         let mut headers = call.headers.clone();
@@ -300,7 +300,7 @@ impl Client {
 
     /// A write with an `Idempotency-Key`, which makes it safe to repeat. [`super::ClientOptions`] can turn
     /// keys off.
-    pub(super) fn keyed(&self, method: Method, path: String) -> HttpRequest {
+    pub(super) fn idempotent_write(&self, method: Method, path: String) -> HttpRequest {
         let mut call = HttpRequest::new(method, path, Repeat::Harmful);
         if self.options.idempotency_keys {
             let key = format!("{:032x}", self.random());

@@ -16,12 +16,12 @@ impl Client {
 
     /// Enables the ingress, or replaces its configuration. It starts no proxy.
     pub async fn set_ingress_config(&self, config: &IngressConfig) -> Result<(), CallError> {
-        self.call(&self.keyed(Method::PUT, CONFIG.to_owned()).with_json(config)).await.map(drop)
+        self.call(&self.idempotent_write(Method::PUT, CONFIG.to_owned()).with_json(config)).await.map(drop)
     }
 
     /// Disables the ingress. The internal CA stays, and so do certificates until they expire.
     pub async fn delete_ingress_config(&self) -> Result<(), CallError> {
-        self.call(&self.keyed(Method::DELETE, CONFIG.to_owned())).await.map(drop)
+        self.call(&self.idempotent_write(Method::DELETE, CONFIG.to_owned())).await.map(drop)
     }
 
     /// Lists the certificate of each host.
@@ -32,7 +32,7 @@ impl Client {
     /// Ends the back-off of a host. The status is 404 if the ingress does not serve it.
     pub async fn retry_certificate(&self, host: &str) -> Result<(), CallError> {
         let path = format!("{CERTIFICATES}/{}/retry", segment(host)?);
-        self.call(&self.keyed(Method::POST, path)).await.map(drop)
+        self.call(&self.idempotent_write(Method::POST, path)).await.map(drop)
     }
 
     /// Reads the certificate of the internal CA, in PEM. The status is 404 if the ingress was never enabled.

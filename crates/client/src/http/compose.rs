@@ -10,20 +10,20 @@ const COMPOSE: &str = "/cluster/v1/compose";
 impl Client {
     /// Lists the compose stacks that the caller may read.
     pub async fn compose_projects(&self) -> Result<Vec<ComposeProject>, CallError> {
-        let list: ComposeList = self.read_json(COMPOSE.to_owned(), Vec::new(), newest()).await?;
+        let list: ComposeList = self.read_json(COMPOSE.to_owned(), Vec::new(), linearizable()).await?;
         Ok(list.projects)
     }
 
     /// The same with the stacks of which `down` has left only the releases.
     pub async fn all_compose_projects(&self) -> Result<Vec<ComposeProject>, CallError> {
         let list: ComposeList =
-            self.read_json(COMPOSE.to_owned(), vec![("all", "true".to_owned())], newest()).await?;
+            self.read_json(COMPOSE.to_owned(), vec![("all", "true".to_owned())], linearizable()).await?;
         Ok(list.projects)
     }
 
     /// Reads a compose stack. The status is 404 if it has neither a record nor a service.
     pub async fn compose_project(&self, name: &str) -> Result<ComposeProject, CallError> {
-        self.read_json(stack_path(name)?, Vec::new(), newest()).await
+        self.read_json(stack_path(name)?, Vec::new(), linearizable()).await
     }
 
     /// Replaces a record. The status is 412 if the stored one has another revision. New releases name `request`.
@@ -33,7 +33,7 @@ impl Client {
         record: &ComposeRecord,
         request: Option<&str>,
     ) -> Result<(), CallError> {
-        let mut call = self.keyed(Method::PUT, stack_path(name)?).with_json(record);
+        let mut call = self.idempotent_write(Method::PUT, stack_path(name)?).with_json(record);
         call.query.extend(request.map(|id| ("request", id.to_owned())));
         self.call(&call).await.map(drop)
     }
@@ -45,7 +45,8 @@ impl Client {
         rollback: &ComposeRollback,
         request: Option<&str>,
     ) -> Result<(), CallError> {
-        let mut call = self.keyed(Method::POST, stack_path(name)? + "/rollback").with_json(rollback);
+        let mut call =
+            self.idempotent_write(Method::POST, stack_path(name)? + "/rollback").with_json(rollback);
         call.query.extend(request.map(|id| ("request", id.to_owned())));
         self.call(&call).await.map(drop)
     }
@@ -57,6 +58,6 @@ pub(super) fn stack_path(name: &str) -> Result<String, CallError> {
 
 /// Returns the options of a linearizable read. Callers decide about data, so the setting `read_consistency` must
 /// not apply.
-pub(super) fn newest() -> ReadOptions {
+pub(super) fn linearizable() -> ReadOptions {
     ReadOptions { consistency: Consistency::Linearizable, ..ReadOptions::default() }
 }

@@ -48,7 +48,9 @@ impl Client {
 
     /// Removes `images.capstan/NAME@sha256:…`. The status is 404 if there is none, and 409 while it is in use.
     pub async fn remove_image(&self, image: &str) -> Result<(), CallError> {
-        self.call(&self.keyed(Method::DELETE, format!("{IMAGES}/{}", segment(image)?))).await.map(drop)
+        self.call(&self.idempotent_write(Method::DELETE, format!("{IMAGES}/{}", segment(image)?)))
+            .await
+            .map(drop)
     }
 
     /// Stores the image in `dir`, which has skopeo's format `dir:`. Sends only the blobs that the cluster lacks.

@@ -19,7 +19,7 @@ impl Client {
     /// Creates a token with which new machines join. The status is 409 if the first response was lost, because
     /// a repeated call cannot show the token again.
     pub async fn invite(&self, create: &InvitationCreate) -> Result<InvitationCreated, CallError> {
-        let call = self.keyed(Method::POST, INVITATIONS.to_owned()).with_json(create);
+        let call = self.idempotent_write(Method::POST, INVITATIONS.to_owned()).with_json(create);
         self.call(&call).await?.json()
     }
 
@@ -27,7 +27,7 @@ impl Client {
     pub async fn withdraw_invitation(&self, id: &str) -> Result<(), CallError> {
         let call =
             HttpRequest::new(Method::DELETE, format!("{INVITATIONS}/{}", segment(id)?), Repeat::Harmless);
-        let outcome = self.call_noting_repeats(&call).await;
+        let outcome = self.call_reporting_retries(&call).await;
         match outcome.result {
             // An earlier attempt withdrew the invitation, and its response was lost.
             Err(error) if outcome.repeated && error.is_not_found() => Ok(()),
@@ -70,16 +70,16 @@ impl Client {
 
     /// Changes the name and the labels of a server or a worker. The status is 409 if the name is taken.
     pub async fn label_node(&self, node: u64, change: &LabelsChange) -> Result<Machine, CallError> {
-        let call = self.keyed(Method::PATCH, format!("/cluster/v1/nodes/{node}/labels"));
+        let call = self.idempotent_write(Method::PATCH, format!("/cluster/v1/nodes/{node}/labels"));
         self.call(&call.with_json(change)).await?.json()
     }
 
     fn removal_request(&self, node: u64, lost: bool, seen: Option<u64>) -> HttpRequest {
-        let mut call = self.keyed(Method::DELETE, format!("/cluster/v1/nodes/{node}"));
+        let mut call = self.idempotent_write(Method::DELETE, format!("/cluster/v1/nodes/{node}"));
         if lost {
             call.query.push(("lost", "true".to_owned()));
         }
-        call.only_if(seen)
+        call.if_match(seen)
     }
 
     /// Makes a node the leader. Returns before it leads. The status is 409 if the node cannot lead now.
@@ -96,7 +96,7 @@ impl Client {
 
     /// Replaces the certificate authority, and returns the certificates that clients trust from now on.
     pub async fn rotate_ca(&self) -> Result<String, CallError> {
-        let call = self.keyed(Method::POST, "/cluster/v1/ca/rotate".to_owned());
+        let call = self.idempotent_write(Method::POST, "/cluster/v1/ca/rotate".to_owned());
         Ok(text(&self.call(&call).await?))
     }
 

@@ -18,21 +18,29 @@ use crate::cluster::{
 impl Client {
     /// Runs a file in the steps format without a push.
     pub async fn run_file(&self, file: &RunFile) -> Result<RequestDetail, CallError> {
-        self.call(&self.keyed(Method::POST, "/cluster/v1/runs".to_owned()).with_json(file)).await?.json()
+        self.call(&self.idempotent_write(Method::POST, "/cluster/v1/runs".to_owned()).with_json(file))
+            .await?
+            .json()
     }
 
     /// Creates a request that is pending until a time.
     pub async fn schedule_request(&self, request: &ScheduleRequest) -> Result<RequestDetail, CallError> {
-        self.call(&self.keyed(Method::POST, "/cluster/v1/requests/scheduled".to_owned()).with_json(request))
-            .await?
-            .json()
+        self.call(
+            &self
+                .idempotent_write(Method::POST, "/cluster/v1/requests/scheduled".to_owned())
+                .with_json(request),
+        )
+        .await?
+        .json()
     }
 
     /// Stops a request, and skips or stops the steps of its `finally`. The status is 409 if it has ended.
     pub async fn force_stop_request(&self, id: &str) -> Result<RequestDetail, CallError> {
-        self.call(&self.keyed(Method::PUT, format!("/cluster/v1/requests/{}/force-stop", segment(id)?)))
-            .await?
-            .json()
+        self.call(
+            &self.idempotent_write(Method::PUT, format!("/cluster/v1/requests/{}/force-stop", segment(id)?)),
+        )
+        .await?
+        .json()
     }
 
     /// Lists all triggers, each with its next time.
@@ -58,12 +66,14 @@ impl Client {
         paused: bool,
     ) -> Result<TriggerEntry, CallError> {
         let path = format!("{}/{}", trigger_path(request, name)?, if paused { "pause" } else { "resume" });
-        self.call(&self.keyed(Method::POST, path)).await?.json()
+        self.call(&self.idempotent_write(Method::POST, path)).await?.json()
     }
 
     /// Starts the request of a trigger now.
     pub async fn run_trigger(&self, request: &str, name: &str) -> Result<RequestDetail, CallError> {
-        self.call(&self.keyed(Method::POST, format!("{}/run", trigger_path(request, name)?))).await?.json()
+        self.call(&self.idempotent_write(Method::POST, format!("{}/run", trigger_path(request, name)?)))
+            .await?
+            .json()
     }
 
     /// Lists all secrets without their values.
@@ -86,7 +96,7 @@ impl Client {
     }
 
     async fn send_secret(&self, name: &str, value: Bytes, if_changed: bool) -> Result<SecretPut, CallError> {
-        let mut call = self.keyed(Method::PUT, secret_path(name)?);
+        let mut call = self.idempotent_write(Method::PUT, secret_path(name)?);
         if if_changed {
             call.query.push(("if_changed", "true".to_owned()));
         }
@@ -97,7 +107,7 @@ impl Client {
 
     /// Deletes a secret. The status is 404 if there is none, and 409 while something uses it.
     pub async fn delete_secret(&self, name: &str) -> Result<(), CallError> {
-        self.call(&self.keyed(Method::DELETE, secret_path(name)?)).await.map(drop)
+        self.call(&self.idempotent_write(Method::DELETE, secret_path(name)?)).await.map(drop)
     }
 
     /// Begins or continues a rotation of the key. Call it again while secrets are left.

@@ -21,7 +21,7 @@ impl Client {
         create: &ProjectCreate,
         is_plan: bool,
     ) -> Result<ProjectEffect, CallError> {
-        let mut call = self.keyed(Method::POST, PROJECTS.to_owned()).with_json(create);
+        let mut call = self.idempotent_write(Method::POST, PROJECTS.to_owned()).with_json(create);
         call.query.push(("plan", is_plan.to_string()));
         self.call(&call).await?.json()
     }
@@ -33,12 +33,12 @@ impl Client {
         update: &ProjectUpdate,
     ) -> Result<ProjectEffect, CallError> {
         let path = format!("{PROJECTS}/{}", segment(name)?);
-        self.call(&self.keyed(Method::PATCH, path).with_json(update)).await?.json()
+        self.call(&self.idempotent_write(Method::PATCH, path).with_json(update)).await?.json()
     }
 
     /// Removes a project, but none of its objects; with `is_plan`, only returns the effect.
     pub async fn remove_project(&self, name: &str, is_plan: bool) -> Result<ProjectEffect, CallError> {
-        let mut call = self.keyed(Method::DELETE, format!("{PROJECTS}/{}", segment(name)?));
+        let mut call = self.idempotent_write(Method::DELETE, format!("{PROJECTS}/{}", segment(name)?));
         call.query.push(("plan", is_plan.to_string()));
         self.call(&call).await?.json()
     }

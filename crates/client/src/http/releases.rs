@@ -12,7 +12,7 @@ use http::Method;
 use super::{
     CallError, Client,
     call::{HttpRequest, Repeat},
-    compose::{newest, stack_path},
+    compose::{linearizable, stack_path},
     segment,
 };
 
@@ -52,8 +52,12 @@ impl Client {
 
     /// Reads a manifest that a release names.
     pub async fn stack_manifest(&self, stack: &str, id: &str) -> Result<Extended<LrpManifest>, CallError> {
-        self.read_json(format!("{}/manifests/{}", stack_path(stack)?, segment(id)?), Vec::new(), newest())
-            .await
+        self.read_json(
+            format!("{}/manifests/{}", stack_path(stack)?, segment(id)?),
+            Vec::new(),
+            linearizable(),
+        )
+        .await
     }
 
     /// Passes the lock on to a release, which the cluster then executes to its end.
@@ -86,8 +90,12 @@ impl Client {
         number: u32,
         from_line: u64,
     ) -> Result<ReleaseProgress, CallError> {
-        self.read_json(release_path(stack, number)?, vec![("from_line", from_line.to_string())], newest())
-            .await
+        self.read_json(
+            release_path(stack, number)?,
+            vec![("from_line", from_line.to_string())],
+            linearizable(),
+        )
+        .await
     }
 
     /// Lets a release start nothing further, and undoes an atomic one. It does nothing to one that has ended.

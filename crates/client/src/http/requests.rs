@@ -31,7 +31,7 @@ impl Client {
 
     /// Starts a request. The `Idempotency-Key` keeps a repeated call from starting a second one.
     pub async fn create_request(&self, create: &CreateRequest) -> Result<Request, CallError> {
-        let call = self.keyed(Method::POST, "/api/v1/requests".to_owned()).with_json(create);
+        let call = self.idempotent_write(Method::POST, "/api/v1/requests".to_owned()).with_json(create);
         self.call(&call).await?.json()
     }
 
@@ -92,13 +92,13 @@ impl Client {
     /// Pauses a request: running jobs continue to their end, and no others start. The `Idempotency-Key` keeps
     /// a repeated call from pausing the request again after another user has resumed it.
     pub async fn pause_request(&self, id: &str) -> Result<RequestDetail, CallError> {
-        let call = self.keyed(Method::PUT, format!("{}/pause", cluster_path(id)?));
+        let call = self.idempotent_write(Method::PUT, format!("{}/pause", cluster_path(id)?));
         self.call(&call).await?.json()
     }
 
     /// Resumes a paused request. The `Idempotency-Key` works as in [`Client::pause_request`].
     pub async fn resume_request(&self, id: &str) -> Result<RequestDetail, CallError> {
-        let call = self.keyed(Method::PUT, format!("{}/resume", cluster_path(id)?));
+        let call = self.idempotent_write(Method::PUT, format!("{}/resume", cluster_path(id)?));
         self.call(&call).await?.json()
     }
 
@@ -113,7 +113,7 @@ impl Client {
     ) -> Result<RequestDetail, CallError> {
         let verb = if approved { "approve" } else { "reject" };
         let path = format!("{}/jobs/{}/{verb}", cluster_path(id)?, segment(job)?);
-        self.call(&self.keyed(Method::POST, path).with_json(decide)).await?.json()
+        self.call(&self.idempotent_write(Method::POST, path).with_json(decide)).await?.json()
     }
 
     /// Plans a request without storing it. The `create` of the job types runs.
@@ -131,7 +131,7 @@ impl Client {
     ) -> Result<RequestDetail, CallError> {
         let path = format!("{}/retry", cluster_path(id)?);
         let retry = RetryRequest { args, preview: false };
-        self.call(&self.keyed(Method::POST, path).with_json(&retry)).await?.json()
+        self.call(&self.idempotent_write(Method::POST, path).with_json(&retry)).await?.json()
     }
 
     /// Plans a retry without storing it.

@@ -55,7 +55,7 @@ impl Client {
         path: String,
         expected: Option<&str>,
     ) -> Result<HttpRequest, CallError> {
-        let mut call = self.keyed(method, path);
+        let mut call = self.idempotent_write(method, path);
         match expected {
             None => call.headers.insert(header::IF_NONE_MATCH, HeaderValue::from_static("*")),
             Some(version) => {

@@ -59,7 +59,7 @@ impl Client {
 
     /// Sends a call to one node, and waits for the beginning of its response.
     pub(super) async fn begin(&self, call: &HttpRequest, node: Node<'_>) -> Result<Incoming, NoResponse> {
-        let prepared = self.prepared(call, node);
+        let prepared = self.build_request(call, node);
         let Some(transport) = &self.transport else {
             return prepared.send().await.map(Incoming::Network).map_err(|error| no_response(&error));
         };

@@ -43,7 +43,7 @@ impl Client {
             call.query.push(("request", request.to_owned()));
             call.query.extend(job.map(|job| ("job", job.to_owned())));
         }
-        let response = self.call(&call.only_if(if_version)).await?;
+        let response = self.call(&call.if_match(if_version)).await?;
         Ok((response.json()?, not_enforced(&response)))
     }
 
@@ -64,13 +64,13 @@ impl Client {
     ) -> Result<LrpPlan, CallError> {
         let mut call = self.put_manifest(manifest)?;
         call.query.push(("plan", "true".to_owned()));
-        self.call(&call.only_if(if_version)).await?.json()
+        self.call(&call.if_match(if_version)).await?.json()
     }
 
     /// Continues an update after its canaries. The status is 409 if no update waits for a promotion.
     pub async fn promote_lrp(&self, guid: &str, if_version: Option<u32>) -> Result<LrpApplied, CallError> {
-        let call = self.keyed(Method::POST, path(guid, "/promote")?);
-        self.call(&call.only_if(if_version)).await?.json()
+        let call = self.idempotent_write(Method::POST, path(guid, "/promote")?);
+        self.call(&call.if_match(if_version)).await?.json()
     }
 
     /// Returns to the version `to`, or to the last good one if `to` is `None`.
@@ -80,20 +80,20 @@ impl Client {
         to: Option<u32>,
         if_version: Option<u32>,
     ) -> Result<LrpApplied, CallError> {
-        let call = self.keyed(Method::POST, path(guid, "/revert")?).with_json(&LrpRevert { to });
-        self.call(&call.only_if(if_version)).await?.json()
+        let call = self.idempotent_write(Method::POST, path(guid, "/revert")?).with_json(&LrpRevert { to });
+        self.call(&call.if_match(if_version)).await?.json()
     }
 
     /// Replaces all instances by a new version that is equal to the present one.
     pub async fn restart_lrp(&self, guid: &str, if_version: Option<u32>) -> Result<LrpApplied, CallError> {
-        let call = self.keyed(Method::POST, path(guid, "/restart")?);
-        self.call(&call.only_if(if_version)).await?.json()
+        let call = self.idempotent_write(Method::POST, path(guid, "/restart")?);
+        self.call(&call.if_match(if_version)).await?.json()
     }
 
     /// Begins to move instances of one LRP, or of all, to the cells that an auction would choose now.
     pub async fn rebalance(&self, guid: Option<&str>) -> Result<Rebalanced, CallError> {
         let body = Rebalance { process_guid: guid.map(str::to_owned) };
-        self.call(&self.keyed(Method::POST, "/cluster/v1/rebalance".to_owned()).with_json(&body))
+        self.call(&self.idempotent_write(Method::POST, "/cluster/v1/rebalance".to_owned()).with_json(&body))
             .await?
             .json()
     }
@@ -107,7 +107,8 @@ impl Client {
 
     /// Builds the request that applies a manifest, with a longer timeout if the node may have to look up the image.
     fn put_manifest(&self, manifest: &Extended<LrpManifest>) -> Result<HttpRequest, CallError> {
-        let mut call = self.keyed(Method::PUT, path(&manifest.lrp.process_guid, "")?).with_json(manifest);
+        let mut call =
+            self.idempotent_write(Method::PUT, path(&manifest.lrp.process_guid, "")?).with_json(manifest);
         if matches!(Image::from_rootfs(&manifest.lrp.rootfs), Some(Ok(Image { digest: None, .. }))) {
             call.extra_time = RESOLVE_TIME_MAX;
         }

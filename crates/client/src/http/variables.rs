@@ -96,7 +96,7 @@ impl Client {
         precondition: Precondition,
     ) -> Result<Option<u64>, CallError> {
         let call = conditional(Method::DELETE, path(name)?, precondition);
-        let outcome = self.call_noting_repeats(&call).await;
+        let outcome = self.call_reporting_retries(&call).await;
         match outcome.result {
             // An earlier attempt deleted the variable, and its response was lost.
             Err(error) if outcome.repeated && error.is_not_found() => Ok(None),
@@ -125,7 +125,7 @@ fn conditional(method: Method, path: String, precondition: Precondition) -> Http
     let mut call = HttpRequest::new(method, path, repeat);
     match precondition {
         Precondition::None => {}
-        Precondition::Revision(revision) => call = call.only_if(Some(revision)),
+        Precondition::Revision(revision) => call = call.if_match(Some(revision)),
         Precondition::Absent => {
             call.headers.insert(header::IF_NONE_MATCH, HeaderValue::from_static("*"));
         }

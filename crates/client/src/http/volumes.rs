@@ -21,14 +21,14 @@ impl Client {
 
     /// Creates a volume on a cell, unless it is there already. The status is 409 if it is on another cell.
     pub async fn create_volume(&self, name: &str, cell: &str) -> Result<VolumeEntry, CallError> {
-        let call = self.keyed(Method::PUT, path(name, "")?);
+        let call = self.idempotent_write(Method::PUT, path(name, "")?);
         self.call(&call.with_json(&VolumeLocation { cell: cell.to_owned() })).await?.json()
     }
 
     /// Records that the directory of a volume is now on another cell. It copies no data. The status is 409
     /// while an instance or a task may use the volume.
     pub async fn move_volume(&self, name: &str, cell: &str) -> Result<VolumeEntry, CallError> {
-        let call = self.keyed(Method::POST, path(name, "/move")?);
+        let call = self.idempotent_write(Method::POST, path(name, "/move")?);
         self.call(&call.with_json(&VolumeLocation { cell: cell.to_owned() })).await?.json()
     }
 
@@ -38,13 +38,15 @@ impl Client {
         name: &str,
         start: &VolumeTransferStart,
     ) -> Result<VolumeTransferStarted, CallError> {
-        self.call(&self.keyed(Method::POST, path(name, "/transfer")?).with_json(start)).await?.json()
+        self.call(&self.idempotent_write(Method::POST, path(name, "/transfer")?).with_json(start))
+            .await?
+            .json()
     }
 
     /// Removes a volume with its data. It stays in the list until its cell has deleted the directory. The
     /// status is 404 if there is none, and 409 while an LRP or a task mounts it.
     pub async fn remove_volume(&self, name: &str) -> Result<(), CallError> {
-        self.call(&self.keyed(Method::DELETE, path(name, "")?)).await.map(drop)
+        self.call(&self.idempotent_write(Method::DELETE, path(name, "")?)).await.map(drop)
     }
 }
 

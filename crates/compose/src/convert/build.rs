@@ -8,7 +8,7 @@ use super::{Converter, Service, needs_version_5, no_effect_before_version_5, uns
 use crate::{
     finding::{Finding, KeyLocation, KeyResult},
     image::{Recipe, stored_name, with_tag},
-    load::{Node, is_remote, joined},
+    load::{Node, is_remote, join_normalized},
 };
 
 /// An image to build for a service.
@@ -104,7 +104,7 @@ impl Converter<'_> {
             }
             "dockerfile" if is_remote(context) => add("file", field.text()?),
             "dockerfile" => {
-                add("file", &joined(Path::new(context), Path::new(field.text()?)).to_string_lossy());
+                add("file", &join_normalized(Path::new(context), Path::new(field.text()?)).to_string_lossy());
             }
             "dockerfile_inline" => *inline = Some(field.string()?),
             "platforms" => build.platforms = field.strings()?,

@@ -17,7 +17,7 @@ use self::local::{LocalMount, LocalVolumes};
 use super::{Converter, Project, Service, Volume, VolumeKind, no_effect, unsupported, values};
 use crate::{
     finding::KeyResult,
-    load::{Node, Value, joined},
+    load::{Node, Value, join_normalized},
 };
 
 /// Docker would show later mounts of the host in the container.
@@ -60,7 +60,7 @@ impl<'a> Converter<'a> {
                     .at
                     .error("the path in the container must be absolute", "write SOURCE:/PATH"));
             }
-            item.target = joined(Path::new("/"), Path::new(&item.target)).display().to_string();
+            item.target = join_normalized(Path::new("/"), Path::new(&item.target)).display().to_string();
             items.insert(item.target.clone(), item);
             Ok(())
         });

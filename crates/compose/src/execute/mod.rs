@@ -67,7 +67,7 @@ impl Execution<'_> {
         let existing = ExistingData::read(self.client).await?;
         // Record the volumes before the removals below, because afterwards no LRP names their owner.
         let adopted = self.edit_record(observer, |stack_state| {
-            record::adopt(&mut stack_state.record, &lrps, &existing);
+            record::add_deployed_state(&mut stack_state.record, &lrps, &existing);
             stack_state.record.tasks.retain(|name, _| {
                 !stack_state.running.contains_key(name) || self.plan.removals.contains(name)
             });

@@ -9,8 +9,8 @@ use std::{
 
 use serde_json::Value;
 
-use super::packed::{PackedImage, hashed};
-use crate::load::joined;
+use super::packed::{PackedImage, write_and_hash};
+use crate::load::join_normalized;
 
 /// The largest manifest or configuration, as in registries.
 const JSON_BYTES_MAX: u64 = 4 << 20;
@@ -31,7 +31,7 @@ pub(super) fn read(input: impl Read + Seek) -> io::Result<PackedImage> {
         true => Ok(()),
         false => Err(io::Error::other(format!("{name} in it is damaged"))),
     };
-    let config_hash = hashed(&mut io::sink(), |to| to.write_all(&config))?;
+    let config_hash = write_and_hash(&mut io::sink(), |to| to.write_all(&config))?;
     check(&config_name, &config_name, config_hash)?;
     let parsed: Value = serde_json::from_slice(&config)?;
     let diff_ids = list(&parsed["rootfs"]["diff_ids"]);
@@ -64,10 +64,10 @@ impl<R: Read + Seek> ImageArchive<R> {
         for entry in tar.entries_with_seek()? {
             // Replace the error of `tar`, which would quote binary data.
             let entry = entry.map_err(|_| io::Error::other("it is damaged, or no tar archive"))?;
-            let path = joined(Path::new("/"), &entry.path()?);
+            let path = join_normalized(Path::new("/"), &entry.path()?);
             match entry.link_name()? {
                 // Docker writes a repeated layer as a symlink.
-                Some(target) => links.push((joined(&path.join(".."), &target), path)),
+                Some(target) => links.push((join_normalized(&path.join(".."), &target), path)),
                 None => _ = files.insert(path, (entry.raw_file_position(), entry.size())),
             }
         }
@@ -98,7 +98,7 @@ impl<R: Read + Seek> ImageArchive<R> {
     }
 
     fn open(&mut self, name: &str) -> io::Result<io::Take<&mut R>> {
-        let place = self.files.get(&joined(Path::new("/"), Path::new(name)));
+        let place = self.files.get(&join_normalized(Path::new("/"), Path::new(name)));
         let (offset, size) = *place.ok_or_else(|| io::Error::other(format!("it has no file {name}")))?;
         self.input.seek(SeekFrom::Start(offset))?;
         Ok(self.input.by_ref().take(size))

@@ -54,7 +54,7 @@ impl Write for HashingWriter<'_> {
 }
 
 /// Returns the SHA-256 of what `write` writes, in hex.
-pub(super) fn hashed(
+pub(super) fn write_and_hash(
     to: &mut dyn Write,
     write: impl FnOnce(&mut dyn Write) -> io::Result<()>,
 ) -> io::Result<String> {
@@ -90,7 +90,7 @@ impl PackedImage {
         let mut hex = String::new();
         self.add_layer("gzip", |file| {
             let mut gzip = GzEncoder::new(file, Compression::fast());
-            hex = hashed(&mut gzip, write)?;
+            hex = write_and_hash(&mut gzip, write)?;
             gzip.try_finish()
         })?;
         Ok(hex)
@@ -114,7 +114,7 @@ impl PackedImage {
         write: impl FnOnce(&mut dyn Write) -> io::Result<()>,
     ) -> io::Result<(String, Value)> {
         let path = self.dir.path().join("partial");
-        let hex = hashed(&mut File::create(&path)?, write)?;
+        let hex = write_and_hash(&mut File::create(&path)?, write)?;
         let digest = format!("sha256:{hex}");
         let size = path.metadata()?.len();
         fs::rename(path, self.dir.path().join(&hex))?;
@@ -127,7 +127,7 @@ impl PackedImage {
         let manifest =
             json!({ "config": descriptor, "layers": self.layers, "mediaType": kind, "schemaVersion": 2 });
         let mut file = File::create(self.dir.path().join(ImagePush::MANIFEST_FILE))?;
-        let hex = hashed(&mut file, |file| file.write_all(manifest.to_string().as_bytes()))?;
+        let hex = write_and_hash(&mut file, |file| file.write_all(manifest.to_string().as_bytes()))?;
         Ok(Self { digest: format!("sha256:{hex}"), config: serde_json::from_slice(config)?, ..self })
     }
 

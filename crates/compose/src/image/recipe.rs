@@ -9,7 +9,7 @@ use std::{
 use capstan_model::{ids::hex, machine::sha256};
 use capstan_os::dockerfile::Dockerfile;
 
-use super::packed::hashed;
+use super::packed::write_and_hash;
 
 /// The input of a build.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -65,7 +65,7 @@ impl Recipe {
 
     /// A hash of its options and of the files in its context, except those of git.
     pub(crate) fn sources(&self) -> io::Result<String> {
-        hashed(&mut io::sink(), |to| {
+        write_and_hash(&mut io::sink(), |to| {
             write!(to, "{}{}", self.dockerfile(), self.flags.concat().replace(&self.context, ""))?;
             let mut pending = BTreeSet::from([PathBuf::from(&self.context)]);
             while let Some(path) = pending.pop_first() {

@@ -3,12 +3,12 @@ use std::io::{self, Write};
 use flate2::{Compression, write::GzEncoder};
 use serde_json::json;
 
-use super::{packed::hashed, *};
+use super::{packed::write_and_hash, *};
 
 const LAYER: &[u8] = b"the files of a layer";
 
 fn hex(bytes: &[u8]) -> String {
-    hashed(&mut io::sink(), |to| to.write_all(bytes)).unwrap()
+    write_and_hash(&mut io::sink(), |to| to.write_all(bytes)).unwrap()
 }
 
 fn gzip(bytes: &[u8]) -> Vec<u8> {

@@ -6,7 +6,7 @@ use std::{
     path::{Component, Path, PathBuf},
 };
 
-use super::{Loader, Node, Value, is_remote, joined};
+use super::{Loader, Node, Value, is_remote, join_normalized};
 use crate::finding::{KeyLocation, KeyResult};
 
 /// The longest chain of `include` or `extends`. It also ends cycles.
@@ -38,7 +38,7 @@ impl Loader<'_> {
         check_keys_and_depth(item, &["path", "project_directory", "env_file"], depth)?;
         let paths_in = |node: Option<&Node>| -> KeyResult<Vec<PathBuf>> {
             let written = node.map(Node::strings).transpose()?.unwrap_or_default();
-            Ok(written.iter().map(|path| joined(dir, Path::new(path))).collect())
+            Ok(written.iter().map(|path| join_normalized(dir, Path::new(path))).collect())
         };
         let listed = if item.text().is_ok() { item } else { item.required("path")? };
         let paths = paths_in(Some(listed))?;
@@ -77,7 +77,7 @@ impl Loader<'_> {
         let (file, dir) = match extends.get("file") {
             None => (file, dir),
             Some(written) => {
-                path = joined(dir, Path::new(written.text()?));
+                path = join_normalized(dir, Path::new(written.text()?));
                 other = self.import(&path, &written.at)?;
                 let dir = path.parent().unwrap_or(dir);
                 self.interpolate_and_rebase(&mut other, dir);

@@ -134,7 +134,10 @@ impl<'a> Loader<'a> {
 
     /// Whether the selection names a file, or there is a default one. It reads no file that may be a pipe.
     pub(crate) fn has_file(mut self, selection: &Selection) -> bool {
-        let dir = joined(&self.working_dir, selection.project_directory.as_deref().unwrap_or(Path::new("")));
+        let dir = join_normalized(
+            &self.working_dir,
+            selection.project_directory.as_deref().unwrap_or(Path::new("")),
+        );
         !selection.files.is_empty()
             || !selection.env_files.is_empty()
             || !self.default_files(&dir).is_empty()
@@ -149,9 +152,9 @@ impl<'a> Loader<'a> {
         let top = self.dir.ancestors().find(|dir| self.disk.entry(&dir.join(".git")).is_ok())?;
         let linked =
             read(top.join(".git")).and_then(|text| Some(PathBuf::from(text.strip_prefix("gitdir: ")?)));
-        let git = joined(top, linked.as_deref().unwrap_or(Path::new(".git")));
+        let git = join_normalized(top, linked.as_deref().unwrap_or(Path::new(".git")));
         let head = read(git.join("HEAD"))?;
-        let common = joined(&git, read(git.join("commondir")).unwrap_or_default().as_ref());
+        let common = join_normalized(&git, read(git.join("commondir")).unwrap_or_default().as_ref());
         let packed = |name: &str| {
             read(common.join("packed-refs"))?
                 .lines()
@@ -168,7 +171,7 @@ impl<'a> Loader<'a> {
     /// Returns the paths of the compose files. Also sets the directory of the stack, and reads its variables.
     fn choose_files(&mut self, selection: &Selection) -> KeyResult<Vec<PathBuf>> {
         let working_dir = self.working_dir.clone();
-        let absolute = |path: &Path| joined(&working_dir, path);
+        let absolute = |path: &Path| join_normalized(&working_dir, path);
         let given_dir = selection.project_directory.as_deref().map(absolute);
         let mut files: Vec<PathBuf> = selection.files.iter().map(|file| absolute(file)).collect();
         if files.is_empty() {
@@ -276,9 +279,9 @@ impl<'a> Loader<'a> {
         if let Some(home) = home
             && let Ok(below) = Path::new(written).strip_prefix("~")
         {
-            return joined(Path::new(home), below);
+            return join_normalized(Path::new(home), below);
         }
-        joined(&self.dir, Path::new(written))
+        join_normalized(&self.dir, Path::new(written))
     }
 
     /// A path for messages.
@@ -317,7 +320,7 @@ pub(crate) fn is_remote(context: &str) -> bool {
 }
 
 /// Joins two paths, and resolves `.` and `..` without the file system.
-pub(crate) fn joined(base: &Path, path: &Path) -> PathBuf {
+pub(crate) fn join_normalized(base: &Path, path: &Path) -> PathBuf {
     let mut joined = PathBuf::new();
     for component in base.join(path).components() {
         if component == Component::ParentDir {

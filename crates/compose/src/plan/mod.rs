@@ -108,12 +108,12 @@ impl<'a> LoadedStack<'a> {
                 service.remove_open_marks();
             }
         }
-        let untouched = options.untouched(&self.project, &self.selected, &survey);
+        let untouched = options.services_left_untouched(&self.project, &self.selected, &survey);
         let selected = &self.selected - &untouched;
         let mut placement = place(&mut self.project, &survey, &findings);
         let classic = self.classic_form(&survey)?;
         let mut project = self.project;
-        let one_network = classic::keep_network(&mut project, &classic);
+        let one_network = classic::keep_classic_network(&mut project, &classic);
         drop_unused_volumes_and_secrets(&mut project, &mut placement, &selected);
         let orphans = orphans(&project, &survey);
         let kept = if options.remove_orphans { &[][..] } else { &orphans[..] };

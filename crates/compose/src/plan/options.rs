@@ -52,7 +52,7 @@ impl UpOptions {
     }
 
     /// The selected services that `no_recreate` leaves alone: deployed ones, and tasks that have already run.
-    pub(crate) fn untouched(
+    pub(crate) fn services_left_untouched(
         &self,
         project: &Project,
         selected: &BTreeSet<String>,

@@ -104,7 +104,7 @@ impl ApprovedPlan {
 impl ProjectPlan {
     /// Adds the volumes and services of the plan to the record, and drops the kept builds that it replaces.
     fn add_to_record(&self, record: &mut ComposeRecord, existing: &ExistingData) {
-        record::adopt(record, &self.survey.lrps, existing);
+        record::add_deployed_state(record, &self.survey.lrps, existing);
         for service in self.project.services.iter().filter(|service| self.effects.contains_key(&service.name))
         {
             record::declare_volumes(record, &self.project, service, existing);

@@ -29,7 +29,7 @@ use crate::{
     deployed::{self, DeployedLrp},
     files,
     finding::{Findings, KeyLocation},
-    load::{Disk, Selection, StepFiles, Variables, joined},
+    load::{Disk, Selection, StepFiles, Variables, join_normalized},
     plan::UpOptions,
     up,
 };
@@ -226,7 +226,7 @@ impl ComposeStep {
 
     fn files(&self, top: &Path) -> Result<Arc<StepFiles>, ComposeStepError> {
         let top = top.canonicalize()?;
-        let dir = joined(&top, &self.dir);
+        let dir = join_normalized(&top, &self.dir);
         let mut variables = self.variables.clone();
         variables.insert("PWD".to_owned(), dir.display().to_string());
         let files = StepFiles { top, dir, variables, images: self.images()?, ..StepFiles::default() };

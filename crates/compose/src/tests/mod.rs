@@ -50,7 +50,7 @@ fn converted(
     is_classic: bool,
 ) -> Sample {
     let dir = Path::new("/home/ann/shop");
-    let path = |name: &str| super::load::joined(dir, Path::new(name));
+    let path = |name: &str| super::load::join_normalized(dir, Path::new(name));
     let files: BTreeMap<_, _> =
         files.iter().map(|(name, text)| (path(name), text.as_bytes().to_vec())).collect();
     let env = env.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();

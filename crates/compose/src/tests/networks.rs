@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{Project, classic_sample, sample};
-use crate::classic::keep_network;
+use crate::classic::keep_classic_network;
 
 const FILE: &str = "services:
   db: {image: i, networks: {back: {aliases: [sql]}}, restart: 'no', cpus: 1}
@@ -52,7 +52,7 @@ fn a_classic_stack_has_no_new_fields_and_keeps_its_network() {
             .iter()
             .all(|service| service.manifest.extras.is_empty() && service.manifest.own.update.is_none())
     );
-    assert!(keep_network(&mut project, &classic.project));
+    assert!(keep_classic_network(&mut project, &classic.project));
     assert_eq!(networks(&project, "db"), json!({ "shop": ["db", "sql"], "shop_back": ["db", "sql"] }));
 
     let newer = classic_sample("services: {a: {image: i, dns: 192.0.2.1}, b: {image: i}}");

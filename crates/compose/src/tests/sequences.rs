@@ -64,7 +64,7 @@ impl Cluster {
     fn survey(&self, project: &str) -> Survey {
         let lrps = Vec::from_iter(self.lrps.values().filter(|it| it.lrp.domain == project).cloned());
         let mut record = self.records.get(project).cloned().unwrap_or_default();
-        record::adopt(&mut record, &lrps, &self.existing());
+        record::add_deployed_state(&mut record, &lrps, &self.existing());
         Survey { version: 6, lrps, record, volumes: self.volumes.clone(), ..Survey::default() }
     }
 
@@ -146,17 +146,17 @@ impl Cluster {
         let Some(mut project) = load(call, &options.services, self.existing()) else { return Ok(None) };
         let survey = self.survey(call.project);
         let selected = options.select(&mut project).unwrap();
-        let selected = &selected - &options.untouched(&project, &selected, &survey);
+        let selected = &selected - &options.services_left_untouched(&project, &selected, &survey);
         let chosen = || project.services.iter().filter(|it| selected.contains(&it.name));
         let planned = Vec::from_iter(chosen().filter(|it| !options.services.contains(&it.name)));
         let mut conflicts = Vec::new();
         for service in &planned {
-            for part in data::to_hide(service, &planned, &[], &survey) {
+            for part in data::parts_to_hide(service, &planned, &[], &survey) {
                 if !may_hide && self.offer(&part, None).open()?.compare(None)?.is_written {
                     return Ok(None);
                 }
             }
-            for offer in data::to_copy(service, &survey, options.replace_data)
+            for offer in data::parts_to_copy(service, &survey, options.replace_data)
                 .iter()
                 .map(|part| self.offer(part, None))
             {
@@ -254,7 +254,7 @@ impl Cluster {
                 service.mounts.retain(|mount| mount.volume != *name);
             }
         }
-        removal::forget(
+        removal::prune_record(
             &mut record,
             |service| self.lrps.contains_key(&format!("{name}-{service}")),
             &self.existing(),

@@ -174,7 +174,7 @@ fn cron(reader: &mut SpecReader, tree: &Tree, fields: &Fields<'_>) -> Option<Tri
     }
     let schedule =
         Schedule::new(&cron, &zone).inspect_err(|reason| reader.fail(Rule::P6, tree.at, reason)).ok()?;
-    if let Some(warning) = schedule.doubt() {
+    if let Some(warning) = schedule.interval_warning() {
         reader.note_rule(Level::Warning, Rule::P6, tree.at, warning);
     }
     Some(TriggerSource::Cron { cron, zone, overlap: overlap?, late: late? })

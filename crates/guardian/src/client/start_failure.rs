@@ -72,7 +72,7 @@ fn cause(program: &Path, errno: i32) -> Option<String> {
             let interpreter = interpreter(program)?;
             let name = interpreter.split([' ', '\t']).next().unwrap_or_default();
             let cause = format!("its interpreter \"{}\" is missing", name.escape_debug());
-            match windows_line_ends(program) {
+            match crlf_script_error(program) {
                 Some(why) => Some(format!("{cause}: {why}")),
                 None => Some(cause),
             }
@@ -98,7 +98,7 @@ pub fn not_executable(program: &Path) -> String {
 
 /// The text for a script with Windows line endings. The system takes the carriage return for a part of the
 /// interpreter's name.
-pub fn windows_line_ends(program: &Path) -> Option<&'static str> {
+pub fn crlf_script_error(program: &Path) -> Option<&'static str> {
     let has_them = interpreter(program)?.ends_with('\r');
     has_them.then_some("the script has Windows line ends (CR LF); save it with LF")
 }

@@ -164,7 +164,7 @@ impl EventLoop {
     /// Starts a process of a job. If it cannot be made, reports its end before the response.
     fn start(&mut self, spec: StartSpec) -> StartResponse {
         let key = spec.key;
-        if let Err(response) = self.register.vacant(&key) {
+        if let Err(response) = self.register.check_vacant(&key) {
             return response;
         }
         let Some(incarnation) = self.incarnation else {

@@ -134,7 +134,7 @@ impl Auth {
     }
 
     /// When the next token expires, in log time.
-    pub fn next_end(&self) -> Option<Timestamp> {
+    pub fn next_expiry(&self) -> Option<Timestamp> {
         self.by_expiry.get_min().map(|(end, _)| *end)
     }
 

@@ -25,7 +25,7 @@ pub fn caller_of(node: NodeId) -> Arc<str> {
 }
 
 /// The inverse of [`caller_of`].
-pub fn node_named(caller: &str) -> Option<NodeId> {
+pub fn node_of_caller_name(caller: &str) -> Option<NodeId> {
     caller.strip_prefix("node ")?.parse().map(NodeId).ok()
 }
 

@@ -16,7 +16,11 @@ const INTERVALS_MAX: u32 = 2;
 const OVERDUE_MIN: Duration = Duration::from_secs(5 * 60);
 
 /// Why a subject must get no backup now. That would become the newest one, and hide those that can bring the data back.
-pub fn hindrance(state: &State, subject: &BackupSubject, volumes: &[VolumeName]) -> Option<BackupFailure> {
+pub fn reason_to_skip_backup(
+    state: &State,
+    subject: &BackupSubject,
+    volumes: &[VolumeName],
+) -> Option<BackupFailure> {
     if let Some(lost) = subjects::lost(state, volumes).next() {
         let next = match state.backups.newest(subject) {
             Some(_) => subject.restore_command(),
@@ -47,7 +51,7 @@ pub(super) fn problem(
         Some(newest) => format!("the newest is {} old", age(newest.at)),
         None => "it has none".to_owned(),
     };
-    if let Some(BackupFailure { message, next, .. }) = hindrance(state, subject, volumes) {
+    if let Some(BackupFailure { message, next, .. }) = reason_to_skip_backup(state, subject, volumes) {
         return Some(BackupFailure::new(
             format!("{name} gets no backups, because {message}; {newest}"),
             next,

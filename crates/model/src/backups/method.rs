@@ -87,7 +87,7 @@ pub enum Unsafe {
 }
 
 /// The method of a volume; `None` if that depends on its [`VolumeFacts`].
-pub fn chosen(state: &State, name: &VolumeName) -> Option<Result<Method, Unsafe>> {
+pub fn configured_method(state: &State, name: &VolumeName) -> Option<Result<Method, Unsafe>> {
     let policy = state.backups.policy(name.as_str()).cloned().unwrap_or_default();
     Some(match (policy.method, policy.command.clone()) {
         (_, Some(command)) => Ok(Method::Command(command)),
@@ -98,8 +98,8 @@ pub fn chosen(state: &State, name: &VolumeName) -> Option<Result<Method, Unsafe>
     })
 }
 
-/// The method of a volume for which none is [`chosen`].
-pub fn by_facts(
+/// The method of a volume for which none is [`configured_method`].
+pub fn method_from_facts(
     state: &State,
     name: &VolumeName,
     facts: VolumeFacts,
@@ -157,11 +157,12 @@ pub fn pg_basebackup(guid: &ProcessGuid, data_directory: &str) -> BackupCommand 
 pub fn writers<'a>(state: &'a State, name: &'a VolumeName) -> impl Iterator<Item = &'a DesiredRecord> {
     let guids = BTreeSet::from_iter(state.lrps.mounting(name));
     let lrps = guids.into_iter().filter_map(|guid| state.lrps.desired(guid.as_str()));
-    lrps.map(|lrp| &**lrp).filter(move |lrp| written(&lrp.definition.sandbox).any(|volume| volume == name))
+    lrps.map(|lrp| &**lrp)
+        .filter(move |lrp| writable_volumes(&lrp.definition.sandbox).any(|volume| volume == name))
 }
 
 /// The volumes that work mounts for writing.
-pub fn written(sandbox: &Sandbox) -> impl Iterator<Item = &VolumeName> {
+pub fn writable_volumes(sandbox: &Sandbox) -> impl Iterator<Item = &VolumeName> {
     sandbox.volumes.iter().filter(|mount| !mount.read_only).filter_map(|mount| match &mount.source {
         MountOrigin::Volume(name) => Some(name),
         MountOrigin::Host(_) => None,

@@ -15,7 +15,7 @@ use super::{
     BackupRefusal,
     catalog::BackupRecord,
     job::{RepositoryJob, RestoreStage},
-    retention::ends_lineage,
+    retention::is_last_of_lineage,
     subjects, view,
 };
 use crate::{
@@ -189,7 +189,7 @@ impl PlannedRestore<'_> {
         };
         let mut earlier = backups.iter().filter(|other| other.at < self.backup.at);
         let last_before_reset =
-            earlier.rfind(|other| is_of_other_lineage(other) && ends_lineage(other, &backups));
+            earlier.rfind(|other| is_of_other_lineage(other) && is_last_of_lineage(other, &backups));
         // A new lineage begins when a volume is emptied, but also after a move or a restore, which lose no data. So
         // warn only if the earlier backup is over 10 % larger.
         let is_larger = |other: &BackupRecord| other.bytes > self.backup.bytes + self.backup.bytes / 10;

@@ -38,13 +38,13 @@ pub(super) fn expired(backups: &[&BackupRecord], cluster: ClusterId, until: Time
     let is_recent =
         |backup: &BackupRecord| age(backup) < if backup.is_manual { HOUR * HOURS_KEPT } else { HOUR };
     let is_retained = |backup: &BackupRecord| {
-        kept.contains(&backup.id) || is_recent(backup) || ends_lineage(backup, &own_backups)
+        kept.contains(&backup.id) || is_recent(backup) || is_last_of_lineage(backup, &own_backups)
     };
     own_backups.iter().filter(|backup| !is_retained(backup)).map(|backup| backup.id).collect()
 }
 
 /// Whether no undamaged backup of the same lineage follows this one. That is also true for the newest backup.
-pub(super) fn ends_lineage(backup: &BackupRecord, backups: &[&BackupRecord]) -> bool {
+pub(super) fn is_last_of_lineage(backup: &BackupRecord, backups: &[&BackupRecord]) -> bool {
     mutant!(
         "last-backup-before-a-loss-expires",
         return backups.last().is_some_and(|last| last.id == backup.id)

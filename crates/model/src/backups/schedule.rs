@@ -82,7 +82,7 @@ fn is_retry_wait_over(failure: &Option<(Timestamp, BackupFailure)>, wait: Durati
 
 /// When the next backup of a subject is due; `None` while something prevents it.
 fn next_backup_at(state: &State, subject: &BackupSubject, volumes: &[VolumeName]) -> Option<Timestamp> {
-    if health::hindrance(state, subject, volumes).is_some() {
+    if health::reason_to_skip_backup(state, subject, volumes).is_some() {
         return None;
     }
     let interval = subjects::shortest_interval(state, volumes);

@@ -11,7 +11,7 @@ use capstan_types::{
 };
 
 use super::{
-    Repository, catalog::BackupRecord, health, job::RepositoryJob, retention::ends_lineage, subjects,
+    Repository, catalog::BackupRecord, health, job::RepositoryJob, retention::is_last_of_lineage, subjects,
 };
 use crate::{
     auth::projects::{Object, ObjectKind},
@@ -98,7 +98,7 @@ pub fn entry(state: &State, record: &BackupRecord) -> BackupEntry {
     entry.manual = record.is_manual;
     entry.kept_because = if is_from_other_cluster {
         Some(format!("the cluster {} has made it", record.cluster.short()))
-    } else if ends_lineage(record, &backups) && !is_newest {
+    } else if is_last_of_lineage(record, &backups) && !is_newest {
         Some("it is the last before a volume was emptied, moved or replaced".to_owned())
     } else {
         None

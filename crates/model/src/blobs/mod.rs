@@ -116,7 +116,7 @@ impl Blobs {
     }
 
     /// Whether the voters have yet to copy a blob of this server.
-    pub fn need(&self, node: NodeId, voters: &BTreeSet<NodeId>) -> bool {
+    pub fn awaits_copy_from(&self, node: NodeId, voters: &BTreeSet<NodeId>) -> bool {
         mutant!("server-leaves-with-blobs", return false);
         self.underreplicated(voters).any(|blob| blob.holders.contains(&node))
     }

@@ -59,7 +59,7 @@ static PARTS: [ResetStage; 9] = [
 /// The parts of the change in their order. None if the id or the key of the only member belongs to another or
 /// a removed node, or if there was no cluster.
 pub(crate) fn parts(state: &State, new: &NewCluster) -> &'static [ResetStage] {
-    let is_legal = state.cluster.is_some() && members::may_belong_to(state, new.node, new.key);
+    let is_legal = state.cluster.is_some() && members::can_be_sole_member(state, new.node, new.key);
     if is_legal { &PARTS } else { &[] }
 }
 
@@ -97,7 +97,7 @@ fn forget_guardians(state: &State, _: Timestamp, _: &NewCluster) -> Vec<Event> {
 
 /// Whether a worker, whose assignment has this index, still runs the incarnation that a recovery has marked as
 /// leaving. It is not silent, so it would never be lost, and it takes work only in its next incarnation.
-pub fn has_left_behind(state: &State, worker: Incarnation, index: u64) -> bool {
+pub fn is_stale_after_recovery(state: &State, worker: Incarnation, index: u64) -> bool {
     state.index().saturating_sub(index) > RAISED_BY / 2
         && state.record(worker.node).is_some_and(|record| record.incarnation == worker && record.leaving)
 }

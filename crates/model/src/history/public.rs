@@ -232,7 +232,7 @@ impl PublicEvent {
             }
             Event::Secrets(SecretsEvent::Deleted { name }) => Self::Secret(SecretNews { name: name.clone(), revision: None }),
             Event::Volume(event) => {
-                let guid = instance::left_by(state, event)?.guid;
+                let guid = instance::index_that_left(state, event)?.guid;
                 Self::VolumeLeft(VolumeLeft { guid, volume: event.name.clone(), node: event.now?.node })
             }
             Event::Lrp(_)

@@ -73,7 +73,7 @@ pub(super) fn claimants<'a>(
 
 /// Puts the options in the routes of an LRP into effect. Those that it had before cluster version 6 stay wrong until its
 /// hosts change, because nobody has checked the right to these hosts.
-pub(crate) fn admit_options(lrps: &Lrps, desired: &mut Arc<DesiredRecord>) {
+pub(crate) fn update_has_route_options(lrps: &Lrps, desired: &mut Arc<DesiredRecord>) {
     let routes = &desired.changeable.routes;
     let before = lrps.desired(desired.guid.as_str()).map(|before| &before.changeable);
     let has_options = match before.filter(|before| before.routes.get(HOSTS) == routes.get(HOSTS)) {

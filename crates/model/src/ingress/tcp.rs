@@ -101,7 +101,7 @@ pub fn of(state: &State, desired: &DesiredRecord) -> impl Iterator<Item = Result
 }
 
 /// The LRPs that would lose a port of the ingress with these projects, and those ports.
-pub fn lost_with<'a>(
+pub fn ports_lost_under<'a>(
     state: &'a State,
     projects: &'a Projects,
 ) -> impl Iterator<Item = (&'a ProcessGuid, u16)> {

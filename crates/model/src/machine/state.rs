@@ -143,11 +143,11 @@ impl State {
     /// Whether a wait for a node that began at `since` is over. In a restored cluster, the time before its
     /// release does not count.
     pub(crate) fn has_waited(&self, since: Timestamp, wait: Duration, now: Timestamp) -> bool {
-        self.waits_from().is_some_and(|from| since.max(from).after(wait) <= now)
+        self.earliest_wait_start().is_some_and(|from| since.max(from).after(wait) <= now)
     }
 
     /// The earliest time at which a wait can begin; `None` while the cluster is held.
-    pub(crate) fn waits_from(&self) -> Option<Timestamp> {
+    pub(crate) fn earliest_wait_start(&self) -> Option<Timestamp> {
         if self.is_held() {
             return None;
         }

@@ -29,7 +29,7 @@ fn check_requests(state: &State) -> Result<(), String> {
         let checked = check_request(live, state).and_then(|()| check_family(requests, live));
         checked.map_err(|reason| format!("request {}: {reason}", live.id()))?;
     }
-    let lock_takers = requests.lock_takers(state).map(|(claim, _)| claim);
+    let lock_takers = requests.startable_lock_waiters(state).map(|(claim, _)| claim);
     if let Some(claim) = requests.indexes.limits.next().chain(lock_takers).next() {
         return Err(format!("request {} waits for a lock or a limit that is free", claim.request));
     }
@@ -84,7 +84,7 @@ fn check_request(live: &LiveRequest, state: &State) -> Result<(), String> {
         return Err("the failing sequences do not follow from the jobs".into());
     }
     let should_be_reset = |sequence: &&SequencePlace| {
-        live.outermost_running(live.chain().sequence(**sequence).begin) == 0
+        live.running_in_failing_sequence(live.chain().sequence(**sequence).begin) == 0
             && live.progress.stopped_at.is_none()
     };
     if let Some(sequence) = live.failing.keys().find(should_be_reset) {

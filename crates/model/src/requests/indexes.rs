@@ -392,7 +392,7 @@ impl<'a> JobKey<'a> {
             job: spec.id,
             job_type: &spec.job_type,
             paused: live.control.paused.is_some(),
-            countdown: live.countdown(place),
+            countdown: live.active_try_timeout(place),
             claim: live.claim(Some(spec.id)),
             lock: live.policy.lock(place).cloned(),
         };

@@ -164,7 +164,7 @@ pub(crate) fn pick<'a>(json: &'a str, names: &[&str]) -> BTreeMap<String, &'a st
 }
 
 /// An object with only these fields of another.
-pub(crate) fn picked(whole: &JsonText, names: &[&str]) -> JsonText {
+pub(crate) fn with_only_fields(whole: &JsonText, names: &[&str]) -> JsonText {
     let fields =
         pick(whole.as_str(), names).into_iter().map(|(name, field)| (name.into(), JsonText(field.into())));
     JsonText(object(&fields.collect()).into())

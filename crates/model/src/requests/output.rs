@@ -113,7 +113,7 @@ impl Output {
     }
 
     /// Whether a host may have cut it to [`STREAM_BYTES_LEFT`] already. Each byte becomes at most one character.
-    pub(crate) fn is_shortest(&self) -> bool {
+    pub(crate) fn is_cut_to_minimum(&self) -> bool {
         self.kept().text.chars().count() <= STREAM_BYTES_LEFT
     }
 
@@ -189,7 +189,9 @@ mod tests {
     #[test]
     fn the_shortest_cut_is_recognised_although_it_has_grown() {
         let cut = |bytes_max| Output::new(Tail { bytes: &[0xff; 5_000], dropped: 0 }, bytes_max);
-        assert!(cut(STREAM_BYTES_LEFT).is_shortest() && !cut(STREAM_BYTES_LEFT + 1).is_shortest());
+        assert!(
+            cut(STREAM_BYTES_LEFT).is_cut_to_minimum() && !cut(STREAM_BYTES_LEFT + 1).is_cut_to_minimum()
+        );
     }
 
     #[test]

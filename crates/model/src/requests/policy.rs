@@ -168,7 +168,7 @@ impl RequestPolicy {
     }
 
     /// The stored size of a request with this chain.
-    pub fn bytes_with(&self, chain: &ValidChain) -> u64 {
+    pub fn stored_bytes_with_chain(&self, chain: &ValidChain) -> u64 {
         (encoding::encode(self).len() + encoding::encode(chain).len()) as u64
     }
 
@@ -285,11 +285,11 @@ impl LiveRequest {
 
     /// When the try of a job times out; `None` if it has no timeout, does not run, or is being stopped.
     pub fn try_deadline(&self, job: JobPlace) -> Option<Timestamp> {
-        try_deadline(self.job_at(job).phase, self.countdown(job))
+        try_deadline(self.job_at(job).phase, self.active_try_timeout(job))
     }
 
     /// The time limit of each try of a job; `None` while the try is only offered, or the request is being stopped.
-    pub(super) fn countdown(&self, job: JobPlace) -> Option<Duration> {
+    pub(super) fn active_try_timeout(&self, job: JobPlace) -> Option<Duration> {
         let timeout = self.policy.try_timeout(job)?;
         let is_counting = self.progress.stopped_at.is_none() && !self.is_offered(job);
         is_counting.then(|| timeout.duration())

@@ -229,7 +229,8 @@ impl LiveRequest {
 
     pub(super) fn set_policy(&mut self, policy: Arc<RequestPolicy>) {
         self.owner_types = policy.owner_types(self.chain());
-        self.child_bytes = if policy.parent.is_some() { policy.bytes_with(self.chain()) } else { 0 };
+        self.child_bytes =
+            if policy.parent.is_some() { policy.stored_bytes_with_chain(self.chain()) } else { 0 };
         self.policy = policy;
     }
 

@@ -62,7 +62,7 @@ fn day_and_weekday_must_both_match_if_one_begins_with_a_star() {
 
 #[test]
 fn a_step_beyond_its_range_gets_a_warning() {
-    let warns = |cron| Schedule::new(cron, "UTC").unwrap().doubt().is_some();
+    let warns = |cron| Schedule::new(cron, "UTC").unwrap().interval_warning().is_some();
     assert_eq!(["*/90 * * * *", "0 1,*/36 * * *", "0 0 * * */14"].map(warns), [true; 3]);
     assert_eq!(["*/60 * * * *", "0 */24 * * */7"].map(warns), [false; 2]);
 }

@@ -299,7 +299,7 @@ impl World {
             StepWork::Child(built) => *built,
             StepWork::Request { request_type, args } => {
                 let mut built = self.build(&request_type, &args)?;
-                built.limit_time(live.step(place).unwrap().timeout.clone());
+                built.cap_timeout(live.step(place).unwrap().timeout.clone());
                 built
             }
             StepWork::Run(..) | StepWork::Job(..) => unreachable!("it has no child"),

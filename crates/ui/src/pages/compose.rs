@@ -44,7 +44,7 @@ pub struct StackService {
 }
 
 /// Where a process belongs: to a stack, or else to a domain.
-pub(super) fn belonging(domain: &str, service: Option<&StackService>) -> Markup {
+pub(super) fn stack_or_domain_link(domain: &str, service: Option<&StackService>) -> Markup {
     let Some(StackService { service, release }) = service else {
         return html! { "domain " a href={ "/ui/processes?domain=" (encoded(domain)) } { (domain) } };
     };

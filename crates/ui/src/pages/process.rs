@@ -37,7 +37,7 @@ pub use self::{
 };
 use super::{
     amounts::size,
-    compose::{StackService, belonging},
+    compose::{StackService, stack_or_domain_link},
     text::{address, shortened},
     updates,
 };
@@ -278,7 +278,7 @@ fn facts(shown: &Process, desired: &DesiredLrp) -> Vec<Markup> {
     };
     let facts = [
         version_link,
-        Some(belonging(&lrp.domain, shown.service.as_ref())),
+        Some(stack_or_domain_link(&lrp.domain, shown.service.as_ref())),
         shown.explanation.desired.as_ref().and_then(placement),
         each(lrp.memory_mb, "memory"),
         each(lrp.disk_mb, "disk"),

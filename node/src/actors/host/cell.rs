@@ -217,7 +217,7 @@ impl Cell {
         let Some(needs) = self.bindings(unit).filter(|needs| needs.is_exclusive()) else { return false };
         let mut bound =
             self.held.iter().filter_map(|(other, held_unit)| Some((other, held_unit.bindings.as_deref()?)));
-        !knows_all_units || bound.any(|other| volumes::collides((unit, &needs), other))
+        !knows_all_units || bound.any(|other| volumes::must_wait_for_end_of((unit, &needs), other))
     }
 
     /// Starts the due deletions and transfers of volumes, and a sweep of the data that transfers have left.
@@ -444,7 +444,7 @@ impl Cell {
             }
             stop.run_until_cancelled(pauses.await_thaw(&names)).await.ok_or_else(cancelled)?;
             for name in &names {
-                let provide = volumes::provide(name, &*drivers, &reporter);
+                let provide = volumes::ensure_directory(name, &*drivers, &reporter);
                 let provided = stop.run_until_cancelled(provide).await.ok_or_else(cancelled)?;
                 provided?;
             }
@@ -507,8 +507,8 @@ impl Cell {
             }
         };
         // An instance that has to stop comes without its program.
-        let written =
-            sandbox.map_or_else(|| mounted.clone(), |sandbox| method::written(sandbox).cloned().collect());
+        let written = sandbox
+            .map_or_else(|| mounted.clone(), |sandbox| method::writable_volumes(sandbox).cloned().collect());
         self.cell.pauses.register(guid, written)
     }
 

@@ -108,7 +108,8 @@ fn pause_after(replaced: u32, open_cells: usize) -> Duration {
 
 /// The time until the next change that needs no other cause than time.
 fn next_due(state: &State, at: Timestamp) -> Duration {
-    let due = [convergence::next_due(state, at), task::convergence::next_due(state), state.auth.next_end()];
+    let due =
+        [convergence::next_due(state, at), task::convergence::next_due(state), state.auth.next_expiry()];
     let first = due.into_iter().flatten().min();
     first.map_or(POLL_INTERVAL, |first| first.since(at).min(POLL_INTERVAL))
 }
@@ -165,7 +166,7 @@ impl Converger {
                 self.next_replace_at = now + SIMULATED_DELAY;
             } else {
                 self.metrics.lrp_steps.increment(next.steps.into());
-                self.next_replace_at = now + pause_after(next.replaced, state.lrps.open_cells());
+                self.next_replace_at = now + pause_after(next.replaced, state.lrps.schedulable_cell_count());
                 commands.push(Command::Lrp(LrpCommand::Converge { draw: tools.entropy.u128() }));
             }
         }
@@ -174,7 +175,7 @@ impl Converger {
             self.metrics.task_steps.increment(task_steps as u64);
             commands.push(Command::Task(TaskCommand::Converge));
         }
-        if state.auth.next_end().is_some_and(|end| end <= at) {
+        if state.auth.next_expiry().is_some_and(|end| end <= at) {
             commands.push(Command::Auth(AuthCommand::DropExpired));
         }
         // Measure before the search for old rows, which waits for the disk and has a timer of its own.

@@ -25,7 +25,7 @@ pub(super) async fn run(term: u64, tools: Tools) {
         let must_poll = {
             let view = cluster.view();
             let state = view.state();
-            state.allows(versions::V6) && !state.is_held() && state.triggers.follow_problems()
+            state.allows(versions::V6) && !state.is_held() && state.triggers.needs_problem_checks()
         };
         if !must_poll {
             continue;

@@ -82,7 +82,7 @@ fn plan_now(tools: &Tools) -> (Vec<PartPlacement>, bool) {
     let has_late = Cell::new(false);
     let is_late = |host: Incarnation| {
         let is_punctual = match view.state().is_worker(host.node) {
-            true => tools.workers.is_punctual(host, now),
+            true => tools.workers.has_timely_heartbeats(host, now),
             false => servers
                 .iter()
                 .any(|seen| seen.incarnation == host && seen.silence <= tools.cell_silent_after / 2),

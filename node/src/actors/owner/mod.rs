@@ -71,7 +71,7 @@ impl Owner {
     fn reconcile(&mut self, touched: &ChangedRequests) {
         failpoint!("actor: the owner looks");
         let view = self.cluster.view();
-        self.link.follow_requests(view.state());
+        self.link.announce_request_changes(view.state());
         self.tools.remove_unused_inputs();
         let requests = &view.state().requests;
         let me = self.cluster.incarnation();

@@ -62,7 +62,7 @@ pub(super) async fn prepare(source: &WorkSource, id: TryId) -> Option<Result<Pre
                 break;
             }
             match (Delegation { tools, view: &view, running }).run().await {
-                Ok(Some(child)) if child.policy.bytes_with(&child.create.chain) > bytes_max => {}
+                Ok(Some(child)) if child.policy.stored_bytes_with_chain(&child.create.chain) > bytes_max => {}
                 Ok(Some(child)) => {
                     return Some(Ok(PreparedTry::Child(Box::new(StartChild { id, child }), permits)));
                 }
@@ -101,8 +101,11 @@ impl Delegation<'_> {
             StepWork::Request { request_type, args } => {
                 let mut built = self.build(&request_type, &args).await?;
                 // The child would wait for ever for a limit that one of its ancestors holds.
-                built.policy.limit.take_if(|limit| self.view.state().requests.is_held_around(live, limit));
-                built.limit_time(live.step(place).and_then(|step| step.timeout.clone()));
+                built
+                    .policy
+                    .limit
+                    .take_if(|limit| self.view.state().requests.is_held_by_self_or_ancestor(live, limit));
+                built.cap_timeout(live.step(place).and_then(|step| step.timeout.clone()));
                 self.child(built).await.map(Some)
             }
             StepWork::Run(..) | StepWork::Job(..) => unreachable!("the job type of the step starts a child"),

@@ -185,7 +185,7 @@ impl Preparation<'_> {
         run: &StepRun,
         part: impl Fn(&mut StepRun) -> Result<T, StepError> + Send + 'static,
     ) -> Result<Result<T, StepError>, Obstacle> {
-        if let Some(result) = run.if_quick(&part) {
+        if let Some(result) = run.evaluate_if_cheap(&part) {
             return Ok(result);
         }
         let _turn = self.tools.evaluating.lock().await;
@@ -334,7 +334,7 @@ impl Preparation<'_> {
     fn container(&self, image: &JobImage, name: String) -> Result<Launch, Obstacle> {
         let containers =
             self.tools.host.jobs.containers().ok_or_else(|| "this node runs no images".to_owned())?;
-        let mut launch = containers.of_job(image, name);
+        let mut launch = containers.launch_for_job(image, name);
         launch.extras.egress = self.job.egress().cloned();
         launch.egress.project = Some(self.job.project.as_deref().unwrap_or(NO_PROJECT).to_owned());
         Ok(launch)

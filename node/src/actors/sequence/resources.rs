@@ -29,7 +29,7 @@ pub(super) async fn mounts(host: &HostTools, resources: &StepResources) -> Resul
             if !mount.read_only {
                 cell.pauses.admit_step(slice::from_ref(name)).await;
             }
-            volumes::provide(name, drivers, &reporter).await.map_err(|error| error.to_string())?;
+            volumes::ensure_directory(name, drivers, &reporter).await.map_err(|error| error.to_string())?;
         }
         binds.push(drivers.bind(mount.clone()).await.map_err(|error| error.to_string())?);
     }

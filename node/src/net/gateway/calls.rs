@@ -129,7 +129,7 @@ impl GatewayState {
 
     /// On the leader: the gateway that relayed the last heartbeat of a worker.
     fn gateway_of(&self, worker: NodeId) -> Result<NodeId, RelayError> {
-        let table = self.roster.of_leader(&self.parts.cluster).ok_or(RelayError::LeaderChanging)?;
+        let table = self.roster.table_if_leader(&self.parts.cluster).ok_or(RelayError::LeaderChanging)?;
         table.heard(worker).map(|heard| heard.gateway).ok_or(RelayError::NotConnected)
     }
 

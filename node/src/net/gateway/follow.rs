@@ -60,7 +60,8 @@ async fn follow(shared: &GatewayState) {
             }
         }
         if !networks.is_empty() && networks_due <= Instant::now() {
-            let members = shared.sessions.all().into_iter().filter(|session| session.is_in_any(&networks));
+            let members =
+                shared.sessions.all().into_iter().filter(|session| session.is_in_any_network(&networks));
             for session in members {
                 session.mark_stale();
             }

@@ -77,7 +77,7 @@ impl ForwardingBoard {
     }
 
     /// The health of the nodes that have reported trouble lately, by their names. Forgets older reports.
-    pub(crate) fn troubled(&self, state: &State) -> BTreeMap<String, ForwardingHealth> {
+    pub(crate) fn unhealthy_nodes(&self, state: &State) -> BTreeMap<String, ForwardingHealth> {
         let mut troubled = lock(&self.0);
         troubled
             .retain(|_, (at, _)| at.elapsed() < REPORT_AGE_MAX && state.settings.log_collector().is_some());
@@ -88,7 +88,7 @@ impl ForwardingBoard {
     /// Updates the metrics. Prometheus sees the first loss only if the counter was there before.
     pub(crate) fn sample(&self, state: &State) {
         count(LineCounts::default());
-        let failing = self.troubled(state).values().filter(|health| health.failure.is_some()).count();
+        let failing = self.unhealthy_nodes(state).values().filter(|health| health.failure.is_some()).count();
         FAILING.as_gauge(&[]).set(failing as f64);
     }
 }

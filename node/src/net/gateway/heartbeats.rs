@@ -188,7 +188,7 @@ impl GatewayState {
     pub(super) fn acknowledge(&self, from: NodeId, batch: Batch) -> Result<Verdicts, RelayError> {
         let cluster = &self.parts.cluster;
         let timing = self.roster.timing();
-        let mut table = self.roster.of_leader(cluster).ok_or(RelayError::NoQuorum)?;
+        let mut table = self.roster.table_if_leader(cluster).ok_or(RelayError::NoQuorum)?;
         if !cluster.has_quorum() {
             return Err(RelayError::NoQuorum);
         }

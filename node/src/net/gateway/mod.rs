@@ -140,7 +140,7 @@ impl Gateway {
     }
 
     /// Serves the requests of workers for endpoints from these tables. Only the first call counts.
-    pub fn list_endpoints(&self, tables: Tables) {
+    pub fn set_endpoint_tables(&self, tables: Tables) {
         self.0.tables.get_or_init(|| tables);
     }
 
@@ -151,7 +151,7 @@ impl Gateway {
 
     /// The problems of workers, at most a second old; `None` unless this server leads.
     pub fn summary(&self) -> Option<WorkerHealth> {
-        Some(self.0.roster.of_leader(&self.0.parts.cluster)?.summary.clone())
+        Some(self.0.roster.table_if_leader(&self.0.parts.cluster)?.summary.clone())
     }
 
     /// How this server and its workers fare with the log collector.

@@ -82,12 +82,12 @@ impl Roster {
     }
 
     /// On the leader: whether this incarnation has sent a heartbeat in this term.
-    pub(crate) fn has_heard(&self, incarnation: Incarnation) -> bool {
+    pub(crate) fn has_received_heartbeat(&self, incarnation: Incarnation) -> bool {
         lock(&self.table).heard(incarnation.node).is_some_and(|heard| heard.incarnation == incarnation)
     }
 
     /// On the leader: whether this incarnation is connected, and has missed no heartbeat. During the brake none counts.
-    pub(crate) fn is_punctual(&self, incarnation: Incarnation, now: Duration) -> bool {
+    pub(crate) fn has_timely_heartbeats(&self, incarnation: Incarnation, now: Duration) -> bool {
         let table = lock(&self.table);
         let Some(heard) = table.heard(incarnation.node) else { return false };
         let is_connected = heard.incarnation == incarnation && !heard.is_gone;
@@ -96,7 +96,7 @@ impl Roster {
     }
 
     /// The table of a term; `None` if a later term has begun.
-    pub(crate) fn of_term(&self, term: u64) -> Option<MutexGuard<'_, RosterTable>> {
+    pub(crate) fn table_of_term(&self, term: u64) -> Option<MutexGuard<'_, RosterTable>> {
         let mut table = lock(&self.table);
         if table.term < term {
             *table = RosterTable::new(term, self.timing);
@@ -105,9 +105,9 @@ impl Roster {
     }
 
     /// The table of the present term; `None` unless this node leads.
-    pub(super) fn of_leader(&self, cluster: &ClusterHandle) -> Option<MutexGuard<'_, RosterTable>> {
+    pub(super) fn table_if_leader(&self, cluster: &ClusterHandle) -> Option<MutexGuard<'_, RosterTable>> {
         let term = *cluster.leadership().borrow();
-        self.of_term(term?)
+        self.table_of_term(term?)
     }
 }
 

@@ -285,7 +285,7 @@ impl<'a> Session<'a> {
         if state.is_gone(me.node) || state.workers.get(me.node).is_some_and(|worker| worker.is_revoked) {
             return Err(End::Closed(Closure::Revoked));
         }
-        if new_cluster::has_left_behind(&state, me, self.hello.index) {
+        if new_cluster::is_stale_after_recovery(&state, me, self.hello.index) {
             return Err(End::Closed(Closure::Lost));
         }
         if servers != self.servers {

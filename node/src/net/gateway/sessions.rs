@@ -88,7 +88,7 @@ impl Mailbox {
         has_changed
     }
 
-    pub(super) fn is_in_any(&self, networks: &BTreeSet<Arc<str>>) -> bool {
+    pub(super) fn is_in_any_network(&self, networks: &BTreeSet<Arc<str>>) -> bool {
         lock(&self.networks).iter().any(|network| networks.contains(network))
     }
 }

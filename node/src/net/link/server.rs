@@ -78,7 +78,7 @@ impl ServerLink {
 
     /// Announces the changes of placed tries. The owner of requests calls it after each change, which saves a task
     /// that would wake for every job.
-    pub(crate) fn follow_requests(&self, state: &State) {
+    pub(crate) fn announce_request_changes(&self, state: &State) {
         let me = self.cluster.incarnation();
         let is_host = state.placed_under(me).next().is_some() || state.workspaces_of(me).next().is_some();
         let was_host = |known: &Assignment| !known.tries.is_empty() || !known.workspaces.is_empty();
@@ -178,7 +178,7 @@ pub async fn propose(
 ) -> Result<(ReportOutcome, u64), LinkError> {
     let command = {
         let view = cluster.view();
-        if let Some(rejection) = report.refuse_output(view.state()) {
+        if let Some(rejection) = report.oversized_output_rejection(view.state()) {
             return Ok((ReportOutcome::Rejected(rejection), view.index()));
         }
         match report.into_command(view.state(), from, random) {

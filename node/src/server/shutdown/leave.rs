@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use capstan_model::{
     failpoint, ids::Incarnation, ingress::PROXY, machine::state::State, placement::assignment::HostReport,
-    processes::lrp::convergence::outlasts_drain, sometimes,
+    processes::lrp::convergence::stays_during_drain, sometimes,
 };
 use capstan_raft_store::handle::ClusterHandle;
 use futures::TryFutureExt;
@@ -130,7 +130,7 @@ fn has_movable_units(state: &State, me: Incarnation) -> bool {
         return true;
     }
     let has_movable_instances =
-        state.lrps.on_cell(me).any(|record| !outlasts_drain(state, record.key, record.actual));
+        state.lrps.on_cell(me).any(|record| !stays_during_drain(state, record.key, record.actual));
     let has_other_cell = || state.lrps.cells().any(|(_, cell)| cell.incarnation != me && cell.is_available());
     has_movable_instances && has_other_cell()
 }

@@ -129,7 +129,7 @@ impl<R: Role> RunningNode<R> {
         match reason {
             Ok(ExitReason::Stopped) => self.hand_over(stop).await,
             // Other nodes run its work by now.
-            Ok(ExitReason::Lost) if self.role.keeps_instances() => self.executor.let_go(),
+            Ok(ExitReason::Lost) if self.role.keeps_instances() => self.executor.disconnect_guardian(),
             // After a drain, the last instances may still serve for their `stop.after`, so they stop gracefully. But
             // running jobs have to end at once, and then the next arm ends everything.
             Ok(ExitReason::Removed) if !self.runs_jobs().await => {
@@ -178,7 +178,7 @@ impl<R: Role> RunningNode<R> {
                 // A task whose end is not reported by then counts as failed.
                 let _ = timeout(LAST_REPORTS_TIMEOUT, cell.drivers.leave()).await;
             }
-            executor.let_go();
+            executor.disconnect_guardian();
         }
         api_drained.await;
         actors.stop().await;

@@ -162,7 +162,7 @@ pub(crate) async fn until_admitted<T>(ask: impl AsyncFn() -> Result<T, JoinError
 
 fn write(config: &Config, joined: &JoinResult, host: &str, disk: &dyn Disk) -> io::Result<()> {
     // This comes before the identity, because a node that has an identity does not join again.
-    directory::keep_host(&config.data, host)?;
+    directory::note_advertised_host(&config.data, host)?;
     adopt(disk, joined, DiskId(SystemEntropy.u128()))?;
     directory::remove(&config.data, JOIN_WANTED)
 }

@@ -111,7 +111,7 @@ impl Preparation {
         let on_loopback = api_listeners.loopback.as_ref().and_then(|listener| listener.local_addr().ok());
         let api_config = watch::Sender::new(lrp::ApiClientConfig::of(&config, on_loopback));
         let mut job_types = JobTypes::built_in();
-        job_types.reach_lrps(api_config.subscribe());
+        job_types.set_api_config(api_config.subscribe());
         let opened =
             Host::open(&config, guardian, resolver, job_types, api_listeners.dns.as_ref(), stop).await?;
         let Some((host, guardian_end)) = opened else { return Ok(None) };
@@ -122,7 +122,7 @@ impl Preparation {
         };
         let net = PeerNet::new(PeerNetOptions {
             key: Arc::clone(&key),
-            dial: config.dialled(),
+            dial: config.dial_overrides(),
             secret: config.settings.peer.secret.clone().map(Secret::reveal),
             address: config.peer_address(&member.host).into(),
             newest: versions::NEWEST,

@@ -155,7 +155,7 @@ impl PreparedNode {
         ));
         tokio::spawn(Arc::clone(&health).follow_machines(cluster.clone(), node.host.machine.clone()));
         let api = api(&node, dispatcher, handlers, &shown, &health);
-        gateway.list_endpoints(api.endpoints());
+        gateway.set_endpoint_tables(api.endpoints());
         let tls = Some(certificates(&node, certificate));
         let options = HttpOptions { connections_max: shares.callers, drain_max: HTTP_DRAIN, tls };
         let (stop_http, stopped) = watch::channel(false);
@@ -383,7 +383,7 @@ fn start_helpers(
 /// Keeps the addresses of the other servers current, for the time when DNS is down.
 fn follow_names(node: &OpenNode) {
     let cluster = node.cluster.clone();
-    let dialled = node.config.dialled();
+    let dialled = node.config.dial_overrides();
     let servers = move || {
         let others = cluster.list_members().into_iter().filter(|peer| peer.node != cluster.node_id());
         let addresses = others.map(|peer| {

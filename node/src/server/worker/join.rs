@@ -43,7 +43,7 @@ pub(super) async fn identify(
         (None, Start::Join(token)) => {
             let (identity, host) = join(config, dialer, token).await?;
             // This comes before the identity, because a worker that has an identity does not join again.
-            directory::keep_host(&config.data, &host).map_err(in_data)?;
+            directory::note_advertised_host(&config.data, &host).map_err(in_data)?;
             (identity, Some(host))
         }
         (None, _) => return Err(in_data(io::Error::other("it was emptied while this worker started"))),

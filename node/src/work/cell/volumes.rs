@@ -25,7 +25,7 @@ use crate::work::instance::driver::DriverError;
 pub(super) const TRY_AGAIN: Duration = Duration::from_secs(10);
 
 /// Whether a unit has to wait for the end of another one on its cell.
-pub(crate) fn collides(new: (&Unit, &Bindings), old: (&Unit, &Bindings)) -> bool {
+pub(crate) fn must_wait_for_end_of(new: (&Unit, &Bindings), old: (&Unit, &Bindings)) -> bool {
     let ((Unit::Instance { key: new_key, .. }, new), (Unit::Instance { key: old_key, .. }, old)) = (new, old)
     else {
         return false;
@@ -40,7 +40,7 @@ pub(crate) fn collides(new: (&Unit, &Bindings), old: (&Unit, &Bindings)) -> bool
 }
 
 /// Makes sure that a volume has its directory.
-pub(crate) async fn provide(
+pub(crate) async fn ensure_directory(
     name: &VolumeName,
     drivers: &dyn Drivers,
     reporter: &Reporter,
@@ -157,7 +157,7 @@ mod tests {
             (unit("db", "other", "80:1/udp"), false),
         ];
         for ((new, needs), expected) in cases {
-            assert_eq!(collides((&new, &needs), (&old, &had)), expected, "{new:?} {needs:?}");
+            assert_eq!(must_wait_for_end_of((&new, &needs), (&old, &had)), expected, "{new:?} {needs:?}");
         }
     }
 }

@@ -76,7 +76,7 @@ pub(super) async fn stage(
     Ok(blocking(move || draft.rename(&path).map(|()| path)).await?)
 }
 
-pub(super) async fn open_packed(scratch: PathBuf) -> Result<File, ArtifactError> {
+pub(super) async fn open_artifacts_archive(scratch: PathBuf) -> Result<File, ArtifactError> {
     blocking(move || result_file::open(&scratch.join(PACKED))).await?.ok_or(ArtifactError::NotPacked)
 }
 

@@ -161,7 +161,7 @@ impl Images {
     }
 
     /// Checks that this machine can run containers, and creates the store. The error has the remedy.
-    pub(crate) async fn try_out(&self) -> Result<(), ProgramFailed> {
+    pub(crate) async fn run_trial_container(&self) -> Result<(), ProgramFailed> {
         self.run(capstan_container::trial(self.store.dir.join("trial"), self.uses_slirp), TRIAL_MAX).await?;
         self.discard_permit.add_permits(1);
         Ok(())

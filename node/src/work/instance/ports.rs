@@ -57,11 +57,15 @@ pub struct NoPorts {
 impl HostPorts {
     /// Leases the ports of `range` that are free on `address`; the unspecified address stands for all.
     pub fn new(address: IpAddr, range: RangeInclusive<u16>) -> Self {
-        Self::where_free(address, range, is_free)
+        Self::with_port_probe(address, range, is_free)
     }
 
     /// The same with another test for a free port, such as that of a simulated machine.
-    pub fn where_free(address: IpAddr, range: RangeInclusive<u16>, is_free: fn(SocketAddr) -> bool) -> Self {
+    pub fn with_port_probe(
+        address: IpAddr,
+        range: RangeInclusive<u16>,
+        is_free: fn(SocketAddr) -> bool,
+    ) -> Self {
         let next = *range.start();
         Self(Arc::new(Mutex::new(Pool { address, is_free, range, taken: BTreeSet::new(), next, file: None })))
     }
@@ -188,7 +192,7 @@ mod tests {
 
     #[test]
     fn ports_of_a_kept_instance_stay_its_own() {
-        let ports = HostPorts::where_free(ADDRESS, 20_110..=20_111, |_| true);
+        let ports = HostPorts::with_port_probe(ADDRESS, 20_110..=20_111, |_| true);
         let kept = vec![PortMapping { container: 8080, host: 20_110 }];
         let lease = ports.retake(kept.clone());
         assert_eq!(lease.ports(), kept);
@@ -212,7 +216,7 @@ mod tests {
     fn a_returned_port_comes_last_after_a_restart_too() {
         let directory = tempfile::tempdir().unwrap();
         let first_of = |range| {
-            let ports = HostPorts::where_free(ADDRESS, range, |_| true);
+            let ports = HostPorts::with_port_probe(ADDRESS, range, |_| true);
             ports.resume(&directory.path().join("next-port")).unwrap();
             hosts(&ports.lease(&[1]).unwrap())[0]
         };

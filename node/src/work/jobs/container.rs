@@ -28,7 +28,7 @@ pub struct Container;
 /// The settings with which a node runs the containers of jobs.
 pub trait Containers: Send + Sync {
     /// A container without a directory, a command, variables and mounts. The launcher adds those.
-    fn of_job(&self, image: &JobImage, name: String) -> Launch;
+    fn launch_for_job(&self, image: &JobImage, name: String) -> Launch;
 
     /// Whether the machine had buildah when the node started.
     fn can_build(&self) -> bool;
@@ -45,7 +45,7 @@ pub trait Containers: Send + Sync {
 }
 
 impl Containers for Images {
-    fn of_job(&self, JobImage { image, network }: &JobImage, name: String) -> Launch {
+    fn launch_for_job(&self, JobImage { image, network }: &JobImage, name: String) -> Launch {
         let network = network.as_deref().map(|network| self.membership(network));
         Launch { network, is_of_job: true, ..self.launch(image.to_string(), Default::default(), name) }
     }

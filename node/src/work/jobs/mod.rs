@@ -140,13 +140,13 @@ impl JobTypes {
         for name in [steps::RUN, steps::CONTAINER, steps::BUILD, steps::GROUP, steps::EACH, steps::REQUEST] {
             types.add(Arc::new(step::StepType(name)));
         }
-        types.reach_lrps(watch::channel(lrp::ApiClientConfig::default()).1);
+        types.set_api_config(watch::channel(lrp::ApiClientConfig::default()).1);
         types
     }
 
     /// Sets the addresses and credentials of `lrp/…` jobs, which read them at the start of each try. Before,
     /// such jobs can be created, but not run.
-    pub fn reach_lrps(&mut self, api_config: watch::Receiver<lrp::ApiClientConfig>) {
+    pub fn set_api_config(&mut self, api_config: watch::Receiver<lrp::ApiClientConfig>) {
         for job_type in lrp::LrpJobKind::ALL.map(|kind| lrp::LrpJob::new(kind, api_config.clone())) {
             self.add(Arc::new(job_type));
         }
@@ -154,7 +154,7 @@ impl JobTypes {
     }
 
     /// Offers the types that need images. Before, such jobs can be created, but only other nodes run them.
-    pub fn run_images(&mut self, containers: Arc<dyn Containers>) {
+    pub fn enable_containers(&mut self, containers: Arc<dyn Containers>) {
         self.containers = Some(containers);
     }
 

@@ -25,7 +25,7 @@ use crate::{
     ports::Entropy,
     recovery::{
         entry_log::LoggedEntry,
-        offline_state::logged,
+        offline_state::to_logged_entry,
         restore::{LaterEntries, Restore, RestoreError, RestoredCluster, restore},
     },
     storage::{
@@ -197,7 +197,7 @@ async fn the_data_of_a_node_is_never_replaced() {
 async fn entries_after_the_backup_reach_a_later_moment() {
     let backup = backup().await;
     let entries: Vec<LoggedEntry> =
-        (4..=9).map(|index| logged(&put(if index > 5 { 3 } else { 1 }, index)).unwrap()).collect();
+        (4..=9).map(|index| to_logged_entry(&put(if index > 5 { 3 } else { 1 }, index)).unwrap()).collect();
     let try_until = |until: u64, left_out: u64| {
         let disk: Arc<dyn Disk> = Arc::new(VolatileDisk::default());
         let kept = entries.iter().filter(|entry| entry.index != left_out).cloned();

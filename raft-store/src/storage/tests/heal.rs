@@ -161,7 +161,7 @@ async fn without_an_intact_snapshot_the_damaged_files_stay() {
     for _ in 0..2 {
         let refused = directory.try_open().await.err().unwrap();
         assert!(matches!(refused, OpenError::StateDamaged { .. }), "{refused:?}");
-        assert_eq!(refused.cure(), Some(RepairSnapshot { index: 5, is_optional: false }));
+        assert_eq!(refused.repair_snapshot(), Some(RepairSnapshot { index: 5, is_optional: false }));
         assert_eq!((names(&directory, "snapshots").len(), directory.path().join(STATE).exists()), (1, true));
     }
 }
@@ -173,7 +173,7 @@ async fn a_state_with_unreadable_rows_can_be_used_if_nothing_replaces_it() {
     fs::write(directory.path().join(STATE).join("DAMAGED"), "a block").unwrap();
     let refused = directory.try_open().await.err().unwrap();
     assert_eq!(refused.to_string(), "the state is damaged: a block");
-    assert_eq!(refused.cure(), Some(RepairSnapshot { index: 5, is_optional: true }));
+    assert_eq!(refused.repair_snapshot(), Some(RepairSnapshot { index: 5, is_optional: true }));
     let opening = OpenParameters {
         node: NODE,
         new_disk: DiskId(0xd15c),

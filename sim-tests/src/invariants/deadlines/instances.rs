@@ -53,7 +53,7 @@ fn record_duty(now: &Conditions, key: &ActualKey, actual: &ActualRecord) -> Opti
             Some(Duty::new(FIRST_AUCTION_WITHIN, format!("{key} waits for an auction")))
         }
         InstancePhase::Unclaimed { .. } => {
-            if now.may_brake() || !has_room(&now.state, key) {
+            if now.may_suspend_moves() || !has_room(&now.state, key) {
                 return None;
             }
             Some(Duty::new(NEXT_AUCTION_WITHIN, format!("{key} has no node, although one has room for it")))

@@ -39,7 +39,7 @@ fn silent_node_duties(now: &Conditions, record: &NodeRecord) -> Vec<Duty> {
     let is_worker = now.state.is_worker(node);
     let workers = now.timing.workers();
     let Some(since) = now.silent.get(&node.0) else { return Vec::new() };
-    let may_be_braked = is_worker && now.may_brake();
+    let may_be_braked = is_worker && now.may_suspend_moves();
     if record.lost || may_be_braked {
         return Vec::new();
     }
@@ -88,7 +88,7 @@ fn worker_duty(now: &Conditions, node: NodeId, worker: &Worker) -> Option<Duty> 
         ));
     }
     let due = worker.absent_since?.after(state.settings.forget_after()?);
-    let has_volumes = state.volumes.kept_on(node).next().is_some();
+    let has_volumes = state.volumes.would_be_lost_with(node).next().is_some();
     if worker.record.is_none() || has_volumes {
         return None;
     }

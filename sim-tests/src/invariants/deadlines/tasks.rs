@@ -42,7 +42,7 @@ pub(super) fn duties(now: &Conditions) -> Vec<Duty> {
 fn task_deadline(now: &Conditions, task: &Task) -> Option<(Duration, &'static str)> {
     let is_old = |end: &TaskCompletion| end.at.after(KEPT_FOR) <= now.log_time;
     match &task.phase {
-        TaskPhase::Pending if now.may_brake() => None,
+        TaskPhase::Pending if now.may_suspend_moves() => None,
         TaskPhase::Pending => Some((FIRST_AUCTION_WITHIN, "waits for a node")),
         TaskPhase::Running { cell } if now.state.lrps.host_of(*cell).is_none() => {
             Some((AT_ONCE, "has lost its node, but counts as running"))

@@ -89,7 +89,7 @@ impl Invariant for SharedHistory {
         let mut history = self.lock();
         match observation {
             Observation::Committed(committed) => {
-                for event in committed.workflow() {
+                for event in committed.workflow_events() {
                     // Errors are ignored here, because another invariant checks the claims.
                     drop(history.claims.record(committed.index, event));
                     history.record_event(event);
@@ -182,14 +182,14 @@ impl RequestHistory {
         if overlaps || follows_no_failure {
             self.repeats.push(Repeat { job, overlaps });
         }
-        earlier.push(process.tried());
-        self.running.insert(process.tried());
+        earlier.push(process.try_id());
+        self.running.insert(process.try_id());
     }
 
     fn record_exit(&mut self, process: &Process, end: Option<End>) {
-        self.running.remove(&process.tried());
+        self.running.remove(&process.try_id());
         if end == Some(End::Exited(EXIT_FAILED)) {
-            self.causes.entry(process.tried()).or_insert(FailureCause::Program);
+            self.causes.entry(process.try_id()).or_insert(FailureCause::Program);
         }
     }
 }

@@ -47,14 +47,15 @@ impl Restored {
         cluster
             .wait_for_status(&mut first, "restored", |status| status.leader_id == Some(status.node_id))
             .await?;
-        first.succeed(Method::POST, "/cluster/v1/release", Bytes::new()).await?;
+        first.call_expecting_success(Method::POST, "/cluster/v1/release", Bytes::new()).await?;
         cluster.wait_for_status(&mut first, "released", |status| status.ready).await?;
 
         let others = u32::try_from(args.nodes - 1)?;
         if others > 0 {
             let invitation = InvitationCreate { uses: Some(others), ..InvitationCreate::default() };
             let invitation = serde_json::to_vec(&invitation)?.into();
-            let created = first.succeed(Method::POST, "/cluster/v1/invitations", invitation).await?;
+            let created =
+                first.call_expecting_success(Method::POST, "/cluster/v1/invitations", invitation).await?;
             let InvitationCreated { token, .. } = serde_json::from_slice(&created)?;
             for _ in 0..others {
                 cluster.add(args, |server| server.args(["--join", &token]))?;
@@ -99,7 +100,8 @@ impl Restored {
         loop {
             self.check()?;
             // The node serves no calls before it has read the backup.
-            if let Ok(status) = node.succeed(Method::GET, "/cluster/v1/status", Bytes::new()).await
+            if let Ok(status) =
+                node.call_expecting_success(Method::GET, "/cluster/v1/status", Bytes::new()).await
                 && holds(&serde_json::from_slice(&status)?)
             {
                 return Ok(());

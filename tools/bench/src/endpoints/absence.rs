@@ -121,7 +121,7 @@ impl Node {
     async fn list(&mut self, after: Option<u64>) -> anyhow::Result<Vec<Endpoint>> {
         let query = after.map(|after| format!("?after={after}&wait={WAIT}")).unwrap_or_default();
         let path = format!("/cluster/v1/endpoints/{GUID}{query}");
-        let response = self.http.succeed(Method::GET, &path, Bytes::new()).await?;
+        let response = self.http.call_expecting_success(Method::GET, &path, Bytes::new()).await?;
         let list: EndpointList = serde_json::from_slice(&response)?;
         self.list_version = list.index;
         Ok(list.endpoints)

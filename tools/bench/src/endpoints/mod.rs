@@ -17,7 +17,7 @@ use self::absence::Removal;
 use crate::{
     cluster::ClusterArgs,
     guarded::{CellCapacity, GuardedCluster},
-    report::{ensure_none, finish, table, write_json},
+    report::{ensure_none, render_table, table, write_json},
     scratch::Scratch,
     web,
 };
@@ -121,5 +121,5 @@ fn print(rows: &[Row]) {
             row.budget.to_owned(),
         ]);
     }
-    println!("{}", finish(table));
+    println!("{}", render_table(table));
 }

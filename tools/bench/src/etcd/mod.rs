@@ -132,7 +132,8 @@ impl Etcd {
     pub(crate) async fn leader(&self) -> anyhow::Result<usize> {
         for (node, address) in self.addresses.iter().enumerate() {
             let mut http = HttpClient::new(*address);
-            let body = http.succeed(Method::POST, "/v3/maintenance/status", "{}".into()).await?;
+            let body =
+                http.call_expecting_success(Method::POST, "/v3/maintenance/status", "{}".into()).await?;
             let status: serde_json::Value = serde_json::from_slice(&body)?;
             if status["leader"] == status["header"]["member_id"] {
                 return Ok(node);
@@ -227,14 +228,16 @@ impl JsonClient {
 
     async fn put(&mut self, key: &str, value: &[u8]) -> anyhow::Result<()> {
         let body = json!({ "key": BASE64_STANDARD.encode(key), "value": BASE64_STANDARD.encode(value) });
-        let response = self.0.succeed(Method::POST, "/v3/kv/put", body.to_string().into()).await;
+        let response =
+            self.0.call_expecting_success(Method::POST, "/v3/kv/put", body.to_string().into()).await;
         response.map(drop).context("etcd put")
     }
 
     /// A linearizable read, which is etcd's default.
     async fn get(&mut self, key: &str) -> anyhow::Result<()> {
         let body = Bytes::from(json!({ "key": BASE64_STANDARD.encode(key) }).to_string());
-        let response = self.0.succeed(Method::POST, "/v3/kv/range", body).await.context("etcd range")?;
+        let response =
+            self.0.call_expecting_success(Method::POST, "/v3/kv/range", body).await.context("etcd range")?;
         ensure!(
             response.len() > workload::VALUE_BYTES,
             "the key is missing: {}",

@@ -130,7 +130,7 @@ impl GuardedCluster {
     pub(crate) async fn restart(&mut self, id: u64) -> anyhow::Result<Duration> {
         let node = self.nodes.iter_mut().find(|node| node.id == id).context("there is no such node")?;
         let response_time = node.restart().await?;
-        self.cluster.wait_until_settled().await?;
+        self.cluster.wait_for_agreed_leader().await?;
         Ok(response_time)
     }
 }
@@ -194,7 +194,7 @@ async fn wait_for_version(address: SocketAddr) -> anyhow::Result<()> {
     let mut http = HttpClient::new(address);
     let begun = Instant::now();
     loop {
-        let response = http.succeed(Method::GET, "/cluster/v1/status", Bytes::new()).await?;
+        let response = http.call_expecting_success(Method::GET, "/cluster/v1/status", Bytes::new()).await?;
         let status: ClusterStatus = serde_json::from_slice(&response)?;
         if status.version >= Some(versions::UPDATES) {
             return Ok(());

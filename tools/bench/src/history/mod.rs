@@ -32,7 +32,7 @@ use self::{
 use crate::{
     local_api,
     process::resident_mib,
-    report::{finish, ms, table, write_json},
+    report::{ms, render_table, table, write_json},
     scratch::Scratch,
     stores::{self, Store},
 };
@@ -242,7 +242,7 @@ impl Report {
                 format!("{:.0}", grown.started.ms),
             ]);
         }
-        println!("{}", finish(rows));
+        println!("{}", render_table(rows));
         let percentile_heads = self
             .grown
             .iter()
@@ -256,7 +256,7 @@ impl Report {
             });
             rows.add_row(std::iter::once(query.name.to_owned()).chain(figures).collect::<Vec<_>>());
         }
-        println!("{}", finish(rows));
+        println!("{}", render_table(rows));
         let Trimmed { requests, per_second, longest_ms } = &self.trimmed;
         println!("{requests} requests deleted, {per_second:.0}/s; longest commit {longest_ms:.1} ms");
     }

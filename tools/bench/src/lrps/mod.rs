@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 
 use crate::{
     cluster::ClusterArgs,
-    report::{finish, table, write_json},
+    report::{render_table, table, write_json},
 };
 
 /// The limit for each single step of the benchmark.
@@ -128,5 +128,5 @@ fn print(rows: &[Row]) {
             row.budget_ms.map_or_else(|| "-".to_owned(), |budget| budget.to_string()),
         ]);
     }
-    println!("{}", finish(table));
+    println!("{}", render_table(table));
 }

@@ -45,18 +45,19 @@ async fn round(args: &LrpsArgs, victim: Victim, measured: &mut Histogram<u64>) -
     let wanted = args.instances * cluster.addresses.len();
     let mut http = HttpClient::json(cluster.addresses[0]);
     let mut follower = Follower::start(&cluster.addresses).await?;
-    http.succeed(Method::POST, "/v1/desired_lrps", desired(GUID, wanted, directory)).await?;
+    http.call_expecting_success(Method::POST, "/v1/desired_lrps", desired(GUID, wanted, directory)).await?;
     for _ in 0..wanted {
         follower.next_running().await?;
     }
 
-    let leader = cluster.wait_until_settled().await?;
+    let leader = cluster.wait_for_agreed_leader().await?;
     let processes = cluster.processes()?;
     let is_victim = |id: u64| (id == leader) == (victim == Victim::Leader);
     let process =
         processes.iter().find(|node| is_victim(node.id)).context("no node to kill: use --nodes 2 or more")?;
     let cell = format!("cell-{}", process.id);
-    let list = http.succeed(Method::GET, &format!("/v1/actual_lrps/{GUID}"), Bytes::new()).await?;
+    let list =
+        http.call_expecting_success(Method::GET, &format!("/v1/actual_lrps/{GUID}"), Bytes::new()).await?;
     let instances: Vec<ActualLrp> = serde_json::from_slice(&list)?;
     let of_cell = instances.iter().filter(|instance| instance.cell_id == cell);
     let mut lost: BTreeSet<_> = of_cell.map(|instance| instance.index).collect();

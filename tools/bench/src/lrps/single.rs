@@ -35,7 +35,9 @@ pub(crate) async fn measure(args: &LrpsArgs) -> anyhow::Result<(Histogram<u64>, 
     for number in 0..args.starts {
         let guid = format!("lrp-{number}");
         let begun = Instant::now();
-        nodes[number % count].succeed(Method::POST, "/v1/desired_lrps", desired(&guid, 1, directory)).await?;
+        nodes[number % count]
+            .call_expecting_success(Method::POST, "/v1/desired_lrps", desired(&guid, 1, directory))
+            .await?;
         running.push(wait_until_running(&mut follower, &guid).await?);
         record(&mut starts, begun.elapsed());
     }

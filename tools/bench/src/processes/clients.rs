@@ -60,7 +60,7 @@ pub(super) async fn create(http: &mut HttpClient, body: Bytes) -> anyhow::Result
     struct Created {
         id: String,
     }
-    let response = http.succeed(Method::POST, "/api/v1/requests", body).await?;
+    let response = http.call_expecting_success(Method::POST, "/api/v1/requests", body).await?;
     Ok(serde_json::from_slice::<Created>(&response)?.id)
 }
 

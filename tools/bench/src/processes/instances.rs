@@ -21,7 +21,7 @@ pub(super) async fn time(cluster: &Cluster, count: usize) -> anyhow::Result<f64>
     let mut follower = Follower::start(&cluster.addresses).await?;
     let begun = Instant::now();
     HttpClient::json(cluster.addresses[0])
-        .succeed(Method::POST, "/v1/desired_lrps", lrp.to_string().into())
+        .call_expecting_success(Method::POST, "/v1/desired_lrps", lrp.to_string().into())
         .await?;
     for _ in 0..count {
         follower.next_running().await?;

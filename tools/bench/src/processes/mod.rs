@@ -21,7 +21,7 @@ use serde::Serialize;
 use self::cases::{Case, Competitors, Round};
 use crate::{
     cluster::ClusterArgs,
-    report::{finish, median, table, write_json},
+    report::{median, render_table, table, write_json},
 };
 
 /// The limit for one measurement.
@@ -122,7 +122,7 @@ fn print(rows: &[Row]) {
             ratios.join(" "),
         ]);
     }
-    println!("{}", finish(table));
+    println!("{}", render_table(table));
 }
 
 #[cfg(test)]

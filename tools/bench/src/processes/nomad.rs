@@ -88,7 +88,7 @@ impl Nomad {
             json!({ "Name": "all", "Count": count, "EphemeralDisk": { "SizeMB": 10 }, "Tasks": [task] });
         let job = json!({ "Job": { "ID": id, "Type": kind, "TaskGroups": [group] } });
         let begun = Instant::now();
-        self.http.succeed(Method::POST, "/v1/jobs", job.to_string().into()).await?;
+        self.http.call_expecting_success(Method::POST, "/v1/jobs", job.to_string().into()).await?;
         self.wait_for(&format!("/v1/job/{id}/summary"), &format!("/Summary/all/{state}"), json!(count))
             .await?;
         Ok(begun.elapsed().as_secs_f64())
@@ -98,7 +98,7 @@ impl Nomad {
     async fn wait_for(&mut self, path: &str, pointer: &str, wanted: Value) -> anyhow::Result<()> {
         let begun = Instant::now();
         loop {
-            let body = self.http.succeed(Method::GET, path, Bytes::new()).await;
+            let body = self.http.call_expecting_success(Method::GET, path, Bytes::new()).await;
             let last = match body.and_then(|body| Ok(serde_json::from_slice::<Value>(&body)?)) {
                 Ok(response) if response.pointer(pointer) == Some(&wanted) => return Ok(()),
                 Ok(response) => response.to_string(),

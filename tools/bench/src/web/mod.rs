@@ -106,6 +106,7 @@ pub(crate) async fn query_instances(client: &Client) -> anyhow::Result<BTreeMap<
 
 /// Calls the instance at `host:port`.
 pub(crate) async fn query_instance(address: &str) -> anyhow::Result<InstanceStatus> {
-    let text = HttpClient::new(address.parse()?).succeed(Method::GET, "/", Bytes::new()).await?;
+    let text =
+        HttpClient::new(address.parse()?).call_expecting_success(Method::GET, "/", Bytes::new()).await?;
     Ok(serde_json::from_slice(&text)?)
 }

@@ -107,7 +107,7 @@ impl Proxy {
 async fn wait_until_ready(haproxy: &mut Process, address: SocketAddr) -> anyhow::Result<()> {
     let mut client = HttpClient::new(address);
     let begun = Instant::now();
-    while let Err(error) = client.succeed(Method::GET, "/", Bytes::new()).await {
+    while let Err(error) = client.call_expecting_success(Method::GET, "/", Bytes::new()).await {
         haproxy.check()?;
         if begun.elapsed() > READY_WITHIN {
             return Err(error.context(format!("HAProxy was not ready within {READY_WITHIN:?}")));
@@ -122,7 +122,7 @@ pub(crate) struct ProxyClient(HttpClient);
 impl Caller for ProxyClient {
     async fn call(&mut self) -> anyhow::Result<()> {
         sleep(PAUSE).await;
-        self.0.succeed(Method::GET, "/", Bytes::new()).await.map(drop)
+        self.0.call_expecting_success(Method::GET, "/", Bytes::new()).await.map(drop)
     }
 }
 

@@ -18,7 +18,7 @@ use tokio::task::LocalSet;
 use self::scenario::Scenario;
 use crate::{
     cluster::ClusterArgs,
-    report::{ensure_none, finish, table, write_json},
+    report::{ensure_none, render_table, table, write_json},
 };
 
 #[derive(Debug, Clone, clap::Args)]
@@ -103,5 +103,5 @@ fn print(all: &[Figures]) {
             rows.add_row([(*what).to_owned()].into_iter().chain(figures));
         }
     }
-    println!("{}", finish(rows));
+    println!("{}", render_table(rows));
 }

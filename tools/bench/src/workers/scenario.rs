@@ -137,7 +137,7 @@ impl<'a> Scenario<'a> {
 
     /// Kills the leader, which then restarts. Returns the number of instances that moved.
     pub(super) async fn kill_leader(&mut self) -> anyhow::Result<usize> {
-        let leader = self.cluster.wait_until_settled().await?;
+        let leader = self.cluster.wait_for_agreed_leader().await?;
         let before = self.instance_starts();
         let process = self.cluster.processes()?.into_iter().find(|node| node.id == leader);
         kill(Pid::from_raw(process.context("the leader has no process")?.pid), Signal::SIGKILL)?;
@@ -167,7 +167,7 @@ impl<'a> Scenario<'a> {
     /// Waits until the leader has had the time to declare any worker lost, and everything runs again.
     async fn moved_since(&mut self, starts_before: usize) -> anyhow::Result<usize> {
         sleep(Timing::default().workers().lost_after).await;
-        self.cluster.wait_until_settled().await?;
+        self.cluster.wait_for_agreed_leader().await?;
         poll_until("all workers are connected", async || self.fleet.is_up()).await?;
         self.wait_until_all_run().await?;
         Ok(self.instance_starts() - starts_before)

@@ -60,7 +60,7 @@ impl Follower {
         if self.wanted.follow {
             self.open.may_continue(&view)?;
         } else {
-            self.open.may_finish(Operation::ReadRequests)?;
+            self.open.recheck_role_and_shutdown(Operation::ReadRequests)?;
         }
         let mut lines = Vec::new();
         let begun = Instant::now();

@@ -4,7 +4,7 @@ use capstan_client::{
     Client, LrpOutputQuery, cluster::InstanceLine, cluster::LrpOutputRecord, input::search::quoted,
 };
 
-use super::shown_text;
+use super::escape_for_terminal;
 use super::window::LineWindow;
 use crate::{
     console::{Console, Shade},
@@ -41,7 +41,7 @@ pub(super) async fn run(
     while let Some(record) = records.next().await? {
         match record {
             LrpOutputRecord::Line(line) => {
-                if let Some(line) = window.offer(line.index, Some(line.line.at), line) {
+                if let Some(line) = window.push_line(line.index, Some(line.line.at), line) {
                     show(line, console)?;
                 }
             }
@@ -71,7 +71,7 @@ pub(crate) fn show_labelled(
     console: &mut Console,
 ) -> Result<(), Failure> {
     let label = console.painted(Shade::Dim, &escape::line(&format!("{label:<width$} |")));
-    let text = shown_text(text, console);
+    let text = escape_for_terminal(text, console);
     Ok(console.line(format!("{label} {text}"))?)
 }
 

@@ -21,7 +21,7 @@ impl<T> LineWindow<T> {
     }
 
     /// Returns the line if it is to be shown at once.
-    pub(crate) fn offer(&mut self, index: u32, at: Option<UtcTime>, line: T) -> Option<T> {
+    pub(crate) fn push_line(&mut self, index: u32, at: Option<UtcTime>, line: T) -> Option<T> {
         if let (Some(until), Some(at)) = (self.until, at)
             && at >= until
         {
@@ -53,7 +53,7 @@ mod tests {
     fn the_tail_counts_back_from_the_end_of_the_window() {
         let shown = |until: Option<u64>, tail| {
             let mut window = LineWindow::new(until.map(UtcTime::from_unix_nanos), tail);
-            let offer = |at: u64| window.offer(u32::from(at > 2), Some(UtcTime::from_unix_nanos(at)), at);
+            let offer = |at: u64| window.push_line(u32::from(at > 2), Some(UtcTime::from_unix_nanos(at)), at);
             let at_once: Vec<u64> = (1..=8).filter_map(offer).collect();
             [at_once, window.finish()].concat()
         };

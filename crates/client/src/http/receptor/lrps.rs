@@ -17,7 +17,7 @@ impl Client {
     /// Creates an LRP. Returns the names of fields that are stored, but not enforced. If the guid is taken,
     /// the status is 409.
     pub async fn desire_lrp(&self, create: &DesiredLrpCreate) -> Result<Vec<String>, CallError> {
-        let call = self.keyed(Method::POST, "/v1/desired_lrps".to_owned()).with_json(create);
+        let call = self.idempotent_write(Method::POST, "/v1/desired_lrps".to_owned()).with_json(create);
         Ok(not_enforced(&self.call(&call).await?))
     }
 
@@ -33,7 +33,7 @@ impl Client {
 
     /// Changes the fields that the update has.
     pub async fn update_lrp(&self, guid: &str, update: &DesiredLrpUpdate) -> Result<(), CallError> {
-        let call = self.keyed(Method::PUT, desired_path(guid)?).with_json(update);
+        let call = self.idempotent_write(Method::PUT, desired_path(guid)?).with_json(update);
         self.call(&call).await.map(drop)
     }
 
@@ -43,7 +43,8 @@ impl Client {
         read: &DesiredLrp,
         update: &DesiredLrpUpdate,
     ) -> Result<(), CallError> {
-        let mut call = self.keyed(Method::PUT, desired_path(&read.manifest.process_guid)?).with_json(update);
+        let mut call =
+            self.idempotent_write(Method::PUT, desired_path(&read.manifest.process_guid)?).with_json(update);
         let tag = format!("\"{}/{}\"", read.modification_tag.epoch, read.modification_tag.index);
         call.headers.insert(
             header::IF_MATCH,
@@ -54,7 +55,7 @@ impl Client {
 
     /// Removes an LRP. Its instances stop in the background.
     pub async fn remove_lrp(&self, guid: &str) -> Result<(), CallError> {
-        self.call(&self.keyed(Method::DELETE, desired_path(guid)?)).await.map(drop)
+        self.call(&self.idempotent_write(Method::DELETE, desired_path(guid)?)).await.map(drop)
     }
 
     /// Lists the instances of one domain, or all: one for each index.
@@ -70,7 +71,7 @@ impl Client {
     /// Stops one instance; another takes its place. The status is 404 if there is none.
     pub async fn kill_instance(&self, guid: &str, index: u32) -> Result<(), CallError> {
         let path = format!("{}/index/{index}", actual_path(guid)?);
-        self.call(&self.keyed(Method::DELETE, path)).await.map(drop)
+        self.call(&self.idempotent_write(Method::DELETE, path)).await.map(drop)
     }
 
     /// Lists the fresh domains.

@@ -16,7 +16,7 @@ impl Client {
 
     /// The same with further fields. A server of 0.3.0 ignores them.
     pub async fn create_extended_task(&self, create: &Extended<TaskCreate>) -> Result<(), CallError> {
-        let call = self.keyed(Method::POST, "/v1/tasks".to_owned()).with_json(create);
+        let call = self.idempotent_write(Method::POST, "/v1/tasks".to_owned()).with_json(create);
         self.call(&call).await.map(drop)
     }
 
@@ -33,12 +33,12 @@ impl Client {
     /// Cancels a task. The status is 409 if it has ended.
     pub async fn cancel_task(&self, guid: &str) -> Result<(), CallError> {
         let path = format!("{}/cancel", path(guid)?);
-        self.call(&self.keyed(Method::POST, path)).await.map(drop)
+        self.call(&self.idempotent_write(Method::POST, path)).await.map(drop)
     }
 
     /// Deletes a task. The status is 409 if it has not ended.
     pub async fn delete_task(&self, guid: &str) -> Result<(), CallError> {
-        self.call(&self.keyed(Method::DELETE, path(guid)?)).await.map(drop)
+        self.call(&self.idempotent_write(Method::DELETE, path(guid)?)).await.map(drop)
     }
 }
 

@@ -14,7 +14,7 @@ use super::{Converter, MountItem, Project, Service, Volume, VolumeKind, add_tmpf
 use crate::{
     convert::Pin,
     finding::{Finding, KeyResult},
-    load::{Entry, Loader, joined},
+    load::{Entry, Loader, join_normalized},
 };
 
 /// The most files and directories of one local path.
@@ -83,7 +83,7 @@ impl Converter<'_> {
         let is_mounted = |dir: &PathBuf| mounted.iter().any(|path| path.starts_with(dir));
         let mut volumes = DirVolumes::new();
         for (name, source) in existing.directories.get(self.name).into_iter().flatten() {
-            let mut dir = joined(top, source.as_ref());
+            let mut dir = join_normalized(top, source.as_ref());
             let path_tail = source.trim_start_matches("../");
             // `source` may be relative to a compose file in another directory, so try it with other numbers of `..`.
             if !is_mounted(&dir) && !path_tail.is_empty() {

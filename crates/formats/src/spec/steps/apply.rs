@@ -80,7 +80,7 @@ impl StepsReader<'_> {
 
     fn manifest(&mut self, file: &Tree) -> Option<Tree> {
         let name = self.reader.literal(file, "file")?;
-        let text = files::beside(self.path, &name).and_then(|path| self.texts.get(&*path).copied());
+        let text = files::resolve_relative(self.path, &name).and_then(|path| self.texts.get(&*path).copied());
         let reason = match text.map(yaml::read_leniently) {
             None => "there is no such file beside the spec".to_owned(),
             Some(Err(malformed)) => malformed.to_string(),

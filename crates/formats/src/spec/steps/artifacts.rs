@@ -6,7 +6,7 @@ use capstan_model::requests::steps::{ARTIFACT, ArtifactPath, PATTERNS_MAX, Templ
 
 use super::{
     StepsReader,
-    visible::{NamesInScope, why_not_ended},
+    visible::{NamesInScope, unavailable_step_error},
 };
 use crate::{
     spec::{Rule, strict::Fields},
@@ -40,7 +40,7 @@ impl StepsReader<'_> {
                     continue;
                 }
                 Some(_) => format!("step '{}' has no 'artifacts'; list its files there", name.value),
-                None => why_not_ended(&name.value, &self.names),
+                None => unavailable_step_error(&name.value, &self.names),
             };
             self.reader.fail(Rule::P4, name.at, problem);
         }

@@ -34,11 +34,11 @@ fn listed_in(file: &Tree, path: &str) -> Vec<String> {
             listed.extend(step.get("apply").map(|apply| apply.get("file").unwrap_or(apply)));
         }
     }
-    listed.into_iter().filter_map(|tree| beside(path, tree.literal()?)).collect()
+    listed.into_iter().filter_map(|tree| resolve_relative(path, tree.literal()?)).collect()
 }
 
 /// The path of a file that a spec names; `None` unless it is below the spec's directory.
-pub(super) fn beside(spec: &str, named: &str) -> Option<String> {
+pub(super) fn resolve_relative(spec: &str, named: &str) -> Option<String> {
     let parts: Vec<&str> = named.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
     let is_below = !named.starts_with('/') && !parts.is_empty() && !parts.contains(&"..");
     is_below.then(|| format!("{}{}", directory_of(spec), parts.join("/")))
@@ -59,7 +59,7 @@ pub(super) fn read(
     let mut files = BTreeMap::new();
     for named in reader.texts(tree, "files") {
         let name = quote(&named.value);
-        let Some(path) = beside(spec, &named.value) else {
+        let Some(path) = resolve_relative(spec, &named.value) else {
             let message = format!("'{name}' is not below the directory of the spec; move it there");
             reader.fail(Rule::P7, named.at, message);
             continue;

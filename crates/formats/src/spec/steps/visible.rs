@@ -169,7 +169,7 @@ impl NamesInScope {
         output: &str,
         names: &BTreeSet<Arc<str>>,
     ) -> Option<String> {
-        let Some(ended) = self.steps.get(step) else { return Some(why_not_ended(step, names)) };
+        let Some(ended) = self.steps.get(step) else { return Some(unavailable_step_error(step, names)) };
         let guards_output = |condition: &Expression| {
             ended.condition.as_ref() == Some(condition)
                 || condition.references().iter().any(|path| path[..] == ["steps", step, STATE])
@@ -192,7 +192,7 @@ impl NamesInScope {
 }
 
 /// The problem with the name of a step that is not among those that have ended.
-pub(super) fn why_not_ended(step: &str, names: &BTreeSet<Arc<str>>) -> String {
+pub(super) fn unavailable_step_error(step: &str, names: &BTreeSet<Arc<str>>) -> String {
     if names.contains(step) {
         return format!("step '{step}' may not have ended here; add it to 'needs'");
     }

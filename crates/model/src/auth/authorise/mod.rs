@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Acl, AuthPolicy, Caller, Operation, projects::OutOfScope, roles_that_grant, token::node_named};
+use super::{
+    Acl, AuthPolicy, Caller, Operation, projects::OutOfScope, roles_that_grant, token::node_of_caller_name,
+};
 
 /// A caller lacks a permission.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
@@ -52,7 +54,7 @@ pub enum DeniedBecause {
 }
 
 fn quote(caller: &str) -> String {
-    match node_named(caller) {
+    match node_of_caller_name(caller) {
         Some(_) => "a job".to_owned(),
         None if caller.is_empty() => "a caller without a token".to_owned(),
         None => format!("caller {caller:?}"),

@@ -35,7 +35,7 @@ pub fn authorise_command(
         return Err(denied);
     }
     // A command for a request that has ended changes nothing, and only the archive knows its project.
-    if requests::project::is_too_late(state, command) {
+    if requests::project::targets_ended_request(state, command) {
         return Ok(());
     }
     let Footprint { subject, project, references } = Footprint::of(state, command).ok_or(denied)?;

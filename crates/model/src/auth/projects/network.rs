@@ -73,7 +73,7 @@ impl NetworkChange {
 
 /// Refuses to take a TCP port from the LRP that serves it, because its callers might reach another LRP next.
 pub(super) fn check_routes(state: &State, after: &Projects) -> Result<(), Rejection> {
-    let Some((guid, port)) = tcp::lost_with(state, after).next() else { return Ok(()) };
+    let Some((guid, port)) = tcp::ports_lost_under(state, after).next() else { return Ok(()) };
     let reason =
         format!("the LRP {guid} would lose its route on the TCP port {port}; remove that route first");
     Err(invalid("the list of TCP ports", &reason))

@@ -39,7 +39,7 @@ pub(crate) fn set(state: &State, set: &SetLabels) -> Result<Vec<Event>, Rejectio
     }
     labels.is_reserved = set.is_reserved.unwrap_or(labels.is_reserved);
     if labels.is_reserved && !state.is_worker(node) {
-        let node = state.names_to_store().node(node);
+        let node = state.names_for_stored_messages().node(node);
         return Err(invalid(format!("node {node} is a server: only workers can be reserved")));
     }
     for (key, value) in &set.values {

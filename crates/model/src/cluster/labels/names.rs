@@ -53,7 +53,7 @@ impl MachineNames {
     }
 
     /// As [`Self::cell`], for a sentence that itself says whether the machine was removed.
-    pub fn bare(&self, node: NodeId) -> String {
+    pub fn cell_without_removed_mark(&self, node: NodeId) -> String {
         words::machine(cell_id(node), self.get(node).or(self.former(node)))
     }
 }
@@ -68,7 +68,7 @@ impl State {
 
     /// The names for a message that apply may store. There are none before [`versions::V5`], because older
     /// replicas store ids.
-    pub(crate) fn names_to_store(&self) -> MachineNames {
+    pub(crate) fn names_for_stored_messages(&self) -> MachineNames {
         if self.allows(versions::V5) { self.names() } else { MachineNames::default() }
     }
 }

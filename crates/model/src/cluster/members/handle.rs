@@ -81,7 +81,7 @@ pub(crate) fn begin(state: &State, at: Timestamp, raise: &Raise) -> Vec<Event> {
 }
 
 /// Whether a node can be the member of a new cluster with this content: it is new, or stays the same node.
-pub(crate) fn may_belong_to(state: &State, node: NodeId, key: KeyHash) -> bool {
+pub(crate) fn can_be_sole_member(state: &State, node: NodeId, key: KeyHash) -> bool {
     match state.members.get(node) {
         Some(Member::Present(present)) => present.key == key,
         Some(Member::Removed(_)) => false,
@@ -286,7 +286,7 @@ fn check_revision(members: &Members, seen: Option<u64>) -> Result<(), Rejection>
 /// Refuses to remove a node with volumes, unless an operator gives them up now or has done so before.
 fn check_volumes(state: &State, node: NodeId, lose_volumes: bool) -> Result<(), Rejection> {
     let is_loss_accepted = lose_volumes || state.members.is_leaving(node) || state.is_gone(node);
-    if is_loss_accepted { Ok(()) } else { volumes::check_none_on(state, node) }
+    if is_loss_accepted { Ok(()) } else { volumes::check_no_volumes_on(state, node) }
 }
 
 fn find(members: &Members, node: NodeId) -> Result<&PresentMember, Rejection> {

@@ -23,7 +23,7 @@ pub use self::{
 };
 pub(crate) use self::{
     check::check,
-    handle::{begin, handle, invite, may_belong_to, replace_all},
+    handle::{begin, can_be_sole_member, handle, invite, replace_all},
 };
 
 use std::str::FromStr;

@@ -108,7 +108,7 @@ fn remove(state: &State, node: NodeId, revoke: bool, lose_volumes: bool) -> Resu
     }
     let worker = find(state, node)?;
     if !lose_volumes && !worker.is_leaving {
-        volumes::check_none_on(state, node)?;
+        volumes::check_no_volumes_on(state, node)?;
     }
     let now = Worker { is_leaving: true, is_revoked: worker.is_revoked || revoke, ..worker.clone() };
     let mut events = if now == *worker { vec![] } else { vec![changed(node, now)] };
@@ -130,7 +130,7 @@ pub fn to_forget(state: &State, at: Timestamp) -> impl Iterator<Item = NodeId> {
     };
     // Never forget a lost worker with volumes automatically: an operator has to accept their loss.
     let lost = overdue(ForgetReason::Lost, state.settings.forget_after())
-        .filter(|(_, node)| state.volumes.kept_on(*node).next().is_none());
+        .filter(|(_, node)| state.volumes.would_be_lost_with(*node).next().is_none());
     let leaving = state.workers.forgettable(ForgetReason::Leaving);
     let not_started = overdue(ForgetReason::NotStarted, Some(STARTS_WITHIN));
     let is_idle =

@@ -114,12 +114,12 @@ where
         if let Some(attempt) = attempt {
             compose::run::admit(self.state, attempt, command)?;
         }
-        let is_rolling_back = attempt.is_some_and(|attempt| self.state.compose.is_going_back(attempt));
+        let is_rolling_back = attempt.is_some_and(|attempt| self.state.compose.is_rolling_back(attempt));
         if !is_rolling_back {
             budget::admit(self.state, self.state.usage + self.sink.usage(), command, &events)?;
         }
         // Read the names for the audit log first, because the events may remove a machine and its name.
-        let names = self.state.names_to_store();
+        let names = self.state.names_for_stored_messages();
         self.apply_with_consequences(events);
         if let Some(progress_event) =
             attempt.and_then(|attempt| compose::run::note(self.state, attempt, command))

@@ -25,7 +25,8 @@ pub fn changed(before: &State, after: &State) -> BTreeSet<NodeId> {
     nodes.extend(after.volumes.nodes_changed_since(&before.volumes));
     nodes.extend(after.requests.hosts_changed_since(&before.requests).into_iter().map(|host| host.node));
     nodes.extend(network_policy::rerouted_nodes(before, after));
-    let has_other_policy = !mutant!("policy-not-sent") && network_policy::differs_everywhere(before, after);
+    let has_other_policy =
+        !mutant!("policy-not-sent") && network_policy::may_differ_on_all_nodes(before, after);
     let has_other_collector = before.settings.log_collector() != after.settings.log_collector();
     if before.version() != after.version() || has_other_policy || has_other_collector {
         nodes.extend(after.records().map(|record| record.incarnation.node));

@@ -102,7 +102,7 @@ impl AssignedInstance {
             address,
             tags_output: knows_v5,
             crash_count: state.allows_on(instance.cell.node, versions::V6).then_some(actual.crash_count),
-            upcoming: rollout::upcoming(state, key, actual).filter(|_| is_ordinary()),
+            upcoming: rollout::version_to_prepare(state, key, actual).filter(|_| is_ordinary()),
         };
         Some((instance.instance_guid, assigned))
     }

@@ -156,16 +156,17 @@ pub enum ForeignReport {
 impl HostReport {
     /// Refuses the end of a try whose request has no room left for its output. Hosts do not know that room. After
     /// this refusal they keep the output in a log, and report only its end.
-    pub fn refuse_output(&self, state: &State) -> Option<Rejection> {
+    pub fn oversized_output_rejection(&self, state: &State) -> Option<Rejection> {
         let Self::TryEnded { request, report, .. } = self else { return None };
         let bytes_max = output::stored_bytes_max(output::STREAM_BYTES_LEFT);
         let is_full = || {
             let live = state.requests.get(request);
             live.is_some_and(|live| live.tally().output_bytes >= output::REQUEST_OUTPUT_BYTES_MAX)
         };
-        let (what, stream) = [("stdout", &report.stdout), ("stderr", &report.stderr)]
-            .into_iter()
-            .find(|(_, stream)| stream.stored_bytes() > bytes_max && is_full() && !stream.is_shortest())?;
+        let (what, stream) =
+            [("stdout", &report.stdout), ("stderr", &report.stderr)].into_iter().find(|(_, stream)| {
+                stream.stored_bytes() > bytes_max && is_full() && !stream.is_cut_to_minimum()
+            })?;
         Some(Rejection::too_large(what, stream.stored_bytes(), bytes_max))
     }
 

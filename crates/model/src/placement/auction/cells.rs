@@ -102,7 +102,7 @@ impl Auction {
             if new.availability == CellAvailability::Open {
                 self.pools.add(state, &new);
                 match old.filter(|old| old.incarnation == new.incarnation && !relabelled.contains(&node)) {
-                    Some(old) => changes.has_freed_room |= new.used.leaves_more_than(old.used),
+                    Some(old) => changes.has_freed_room |= new.used.uses_less_of_any_than(old.used),
                     None => changes.has_new_cell = true,
                 }
             }

@@ -68,7 +68,7 @@ impl Constraints {
         };
         let pin = match pin {
             Ok(node) => node.map_or(Pin::Anywhere, Pin::To),
-            Err(rejection) => Pin::Nowhere(rejection.message(&state.names_to_store()).into()),
+            Err(rejection) => Pin::Nowhere(rejection.message(&state.names_for_stored_messages()).into()),
         };
         Self { pin, ports: bindings.ports.clone(), ..Self::default() }
     }
@@ -133,7 +133,7 @@ impl Constraints {
             && !definition.sandbox.kept_paths().is_empty()
             && let Some((_, volume)) = volumes::instance::attached(&state.volumes, key)
             && state.lrps.cell_on(volume.node).is_some_and(|cell| !cell.evacuating)
-            && constraints.still_allow(state, volume.node)
+            && constraints.allows_node(state, volume.node)
         {
             constraints.pin = Pin::To(volume.node);
         }
@@ -152,7 +152,7 @@ impl Constraints {
     }
 
     /// Whether the pin and the selector allow a node that an auction has chosen.
-    pub(crate) fn still_allow(&self, state: &State, node: NodeId) -> bool {
+    pub(crate) fn allows_node(&self, state: &State, node: NodeId) -> bool {
         mutant!("labels-not-rechecked", return self.pin_allows(node) && !self.is_too_new_for(state, node));
         self.pin_allows(node) && !self.is_too_new_for(state, node) && self.has_labels(state, node)
     }

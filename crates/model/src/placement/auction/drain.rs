@@ -12,7 +12,7 @@ use crate::{ids::Incarnation, machine::state::State, processes::lrp::convergence
 /// The place that each instance of a cell would get if its node were drained now. An instance without a place
 /// would stay until another cell has room.
 pub fn after_drain(state: &State, cell: Incarnation) -> Vec<AuctionResult> {
-    let to_move = convergence::to_move(&state.lrps, cell);
+    let to_move = convergence::movable_instances(&state.lrps, cell);
     let mut work: Vec<AuctionWork> =
         to_move.filter_map(|record| AuctionWork::of_index(state, record.key)).collect();
     // An instance is pinned to its own volume only until its cell is drained, so drop these pins.

@@ -97,7 +97,7 @@ impl Auction {
             Pin::Nowhere(reason) => return Err(self.no_cell(Other, &[], reason)),
             Pin::To(node) => {
                 let Some(obstacle) = self.why_not_on(*node, work) else { return Ok(*node) };
-                let cell = self.state.names_to_store().bare(*node);
+                let cell = self.state.names_for_stored_messages().cell_without_removed_mark(*node);
                 return Err(self.no_cell(Other, &[], &format!("pinned to {cell}, which {obstacle}")));
             }
             Pin::Anywhere => {}

@@ -70,7 +70,7 @@ pub fn work_that_fits(state: &State, work_max: usize) -> Vec<AuctionWork> {
 }
 
 /// When work that found no cell is tried again, if nothing else happens.
-pub fn next_again(state: &State) -> Option<Timestamp> {
+pub fn next_retry_at(state: &State) -> Option<Timestamp> {
     if state.is_held() {
         return None;
     }

@@ -90,7 +90,7 @@ impl Stacks {
     }
 
     /// Whether an attempt executes a rollback or an undo, which must work in a full State.
-    pub(crate) fn is_going_back(&self, attempt: u128) -> bool {
+    pub(crate) fn is_rolling_back(&self, attempt: u128) -> bool {
         self.run_of(attempt).is_some_and(|(name, run)| {
             let release = self.get(name).and_then(|stack| stack.release(run.number));
             run.stage == ReleaseStage::Undoing || release.is_some_and(|it| it.entry.rollback_to.is_some())

@@ -43,7 +43,7 @@ pub struct Attachment {
 }
 
 /// Whether the instances on a machine get addresses, and learn those of others.
-pub(crate) fn are_known_to(state: &State, node: NodeId) -> bool {
+pub(crate) fn are_supported_on(state: &State, node: NodeId) -> bool {
     state.allows_on(node, versions::V5)
 }
 

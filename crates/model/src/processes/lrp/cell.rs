@@ -98,7 +98,7 @@ impl std::ops::Add for UsedResources {
 
 impl UsedResources {
     /// Whether any resource is used less than before.
-    pub fn leaves_more_than(self, before: Self) -> bool {
+    pub fn uses_less_of_any_than(self, before: Self) -> bool {
         self.memory_mb < before.memory_mb
             || self.disk_mb < before.disk_mb
             || self.containers < before.containers

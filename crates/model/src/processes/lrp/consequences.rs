@@ -107,7 +107,7 @@ impl AffectedPlaces {
 pub(super) fn evacuate_unmatched(state: &State, draft: &mut LrpDraft, node: NodeId) {
     let lrps = draft.lrps.clone();
     let Some(cell) = lrps.cell_on(node) else { return };
-    for record in convergence::to_move(&lrps, cell.incarnation) {
+    for record in convergence::movable_instances(&lrps, cell.incarnation) {
         let ActualRecord { version, tag, .. } = **record.actual;
         let Some(program) = lrps.program(&record.key.guid, version) else { continue };
         let matches_selector = state.matches(node, program.definition.selector());

@@ -89,7 +89,7 @@ fn evacuation_steps(state: &State) -> impl Iterator<Item = ConvergenceStep> {
     drained.flat_map(move |cell| {
         // System instances stop last, because they may collect the logs and metrics of the others.
         let must_leave_first = |record: KeyedRecord<'_>| {
-            !outlasts_drain(state, record.key, record.actual) && !lrps.is_system(&record.key.guid)
+            !stays_during_drain(state, record.key, record.actual) && !lrps.is_system(&record.key.guid)
         };
         let has_other_work = state.tasks.count_on(cell) > 0 || lrps.on_cell(cell).any(must_leave_first);
         let records =
@@ -109,7 +109,7 @@ fn drain_step(state: &State, record: &KeyedRecord<'_>) -> Option<ConvergenceStep
     }
     let is_leaving = |instance: InstanceKey| state.is_leaving(instance.cell.node);
     let stays =
-        outlasts_drain(state, key, record.actual) && !record.actual.instance().is_some_and(is_leaving);
+        stays_during_drain(state, key, record.actual) && !record.actual.instance().is_some_and(is_leaving);
     if is_ordinary_and_not_stopping(record) && !stays {
         return Some(ConvergenceStep::Evacuate { key: key.clone() });
     }
@@ -120,7 +120,7 @@ fn drain_step(state: &State, record: &KeyedRecord<'_>) -> Option<ConvergenceStep
 }
 
 /// Whether an instance stays on a cell that is drained or shuts down, unless its node leaves the cluster.
-pub fn outlasts_drain(state: &State, key: &ActualKey, actual: &ActualRecord) -> bool {
+pub fn stays_during_drain(state: &State, key: &ActualKey, actual: &ActualRecord) -> bool {
     let node = actual.instance().and_then(|instance| state.record(instance.cell.node));
     let is_shutting_down = node.is_some_and(|node| node.leaving);
     let mut is_proxy = ingress::is_proxy(state, &key.guid);
@@ -130,7 +130,7 @@ pub fn outlasts_drain(state: &State, key: &ActualKey, actual: &ActualRecord) -> 
 }
 
 /// The instances of a cell that get another place when the cell is drained.
-pub(crate) fn to_move(lrps: &Lrps, cell: Incarnation) -> impl Iterator<Item = KeyedRecord<'_>> {
+pub(crate) fn movable_instances(lrps: &Lrps, cell: Incarnation) -> impl Iterator<Item = KeyedRecord<'_>> {
     lrps.on_cell(cell).filter(|record| is_movable(lrps, record))
 }
 

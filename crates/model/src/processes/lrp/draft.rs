@@ -49,7 +49,7 @@ impl LrpDraft {
             && self.allows(versions::V5)
         {
             if self.allows(versions::V6) {
-                routes::admit_options(&self.lrps, after);
+                routes::update_has_route_options(&self.lrps, after);
             }
             routes::rank(&self.lrps, after, self.allows(versions::V7));
         }

@@ -301,12 +301,12 @@ impl Lrps {
     }
 
     /// The incarnations that have records and take no work: drained, unreachable, restarting or ended ones.
-    pub fn closed_cells(&self) -> impl Iterator<Item = Incarnation> {
+    pub fn unschedulable_cells(&self) -> impl Iterator<Item = Incarnation> {
         self.indexes.closed.iter().copied()
     }
 
     /// The number of cells that take work.
-    pub fn open_cells(&self) -> usize {
+    pub fn schedulable_cell_count(&self) -> usize {
         self.cells.len() - self.indexes.unavailable.len()
     }
 

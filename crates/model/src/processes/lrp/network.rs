@@ -117,7 +117,7 @@ pub fn all(lrps: &Lrps) -> impl Iterator<Item = (Arc<str>, Members)> {
 /// that calls reach all.
 pub(crate) fn members_for(state: &State, network: &str, worker: NodeId) -> Members {
     let lrps = &state.lrps;
-    let has_addresses = addresses::are_known_to(state, worker);
+    let has_addresses = addresses::are_supported_on(state, worker);
     let has_tls = state.allows_on(worker, versions::V7);
     // Leaves out what a worker of an older version does not know.
     let for_worker_version = |mut peer: Peer| {

@@ -105,7 +105,7 @@ pub fn plain_nodes(state: &State) -> impl Iterator<Item = NodeId> {
 }
 
 /// Whether the policies of all nodes may differ between two states.
-pub(crate) fn differs_everywhere(before: &State, after: &State) -> bool {
+pub(crate) fn may_differ_on_all_nodes(before: &State, after: &State) -> bool {
     let projects = &after.auth.policy().projects;
     let closes_plain_ports =
         |state: &State| state.certificates.config().is_some_and(|config| config.closes_plain_ports);

@@ -133,7 +133,7 @@ fn is_allowed(
     let Some(desired) = draft.lrps.desired(key.guid.as_str()) else { return false };
     let definition = draft.lrps.definition_of(desired, actual.version);
     let constraints = Constraints::of_instance(state, key, &definition);
-    constraints.still_allow(state, cell.node)
+    constraints.allows_node(state, cell.node)
         && constraints.taken_port(draft.lrps.fixed_ports(cell.node)).is_none()
         && constraints
             .per_cell

@@ -132,7 +132,7 @@ fn take_stranded(
     still_runs: impl Fn(&ActualRecord) -> bool,
 ) -> Vec<(ActualKey, Arc<ActualRecord>)> {
     let lrps = draft.lrps.clone();
-    let earlier = lrps.closed_cells().filter(|cell| cell.node == returned.node && *cell != returned);
+    let earlier = lrps.unschedulable_cells().filter(|cell| cell.node == returned.node && *cell != returned);
     let lost = earlier.flat_map(|cell| lrps.on_cell(cell));
     let survivors = lost.filter(|record| record.actual.is_serving() && still_runs(record.actual));
     let mut taken = Vec::new();

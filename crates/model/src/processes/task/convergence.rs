@@ -57,7 +57,7 @@ pub fn steps(state: &State, at: Timestamp) -> impl Iterator<Item = TaskConvergen
 
 pub fn next_due(state: &State) -> Option<Timestamp> {
     let indexes = &state.tasks.indexes;
-    let from = state.waits_from()?;
+    let from = state.earliest_wait_start()?;
     let ages =
         [(&indexes.pending, STARTED_WITHIN), (&indexes.done, KEPT_FOR), (&indexes.resolving, CALLED_WITHIN)];
     let due = |since: Timestamp, age| since.max(from).after(age);

@@ -79,7 +79,7 @@ fn place(state: &State, at: Timestamp, place: &PlaceTasks) -> Decision {
         });
         if fits
             && Constraints::of_task(state, task.guid.as_str(), &task.definition)
-                .still_allow(state, placement.cell.node)
+                .allows_node(state, placement.cell.node)
         {
             draft.change(&task, TaskPhase::Running { cell: placement.cell });
         }

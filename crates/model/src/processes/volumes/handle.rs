@@ -214,10 +214,15 @@ pub(crate) fn require(state: &State, bindings: Option<&Bindings>) -> Result<(), 
 }
 
 /// Refuses the removal of a node with volumes.
-pub(crate) fn check_none_on(state: &State, node: NodeId) -> Result<(), Rejection> {
-    let volumes: Vec<VolumeName> = state.volumes.kept_on(node).take(VOLUMES_IN_ERROR_MAX).cloned().collect();
+pub(crate) fn check_no_volumes_on(state: &State, node: NodeId) -> Result<(), Rejection> {
+    let volumes: Vec<VolumeName> =
+        state.volumes.would_be_lost_with(node).take(VOLUMES_IN_ERROR_MAX).cloned().collect();
     if volumes.is_empty() {
         return Ok(());
     }
-    Err(Rejection::NodeHasVolumes { node, volumes, count: state.volumes.kept_on(node).count() as u64 })
+    Err(Rejection::NodeHasVolumes {
+        node,
+        volumes,
+        count: state.volumes.would_be_lost_with(node).count() as u64,
+    })
 }

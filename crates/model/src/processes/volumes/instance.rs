@@ -91,7 +91,7 @@ pub(crate) fn is_at_home(state: &State, key: &ActualKey, actual: &ActualRecord) 
 }
 
 /// The index that has just moved away from this volume. It gets its next one with the following event.
-pub(crate) fn left_by(state: &State, VolumeEvent { name, now }: &VolumeEvent) -> Option<ActualKey> {
+pub(crate) fn index_that_left(state: &State, VolumeEvent { name, now }: &VolumeEvent) -> Option<ActualKey> {
     let key = owner(name.as_str())?;
     if !now.is_some_and(|volume| volume.was_left) {
         return None;

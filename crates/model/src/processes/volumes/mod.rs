@@ -14,7 +14,7 @@ use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
 pub use self::handle::{VolumeCommand, VolumeEvent};
-pub(crate) use self::handle::{check_none_on, handle, require};
+pub(crate) use self::handle::{check_no_volumes_on, handle, require};
 use crate::{
     ids::{NodeId, RequestId},
     machine::{
@@ -131,7 +131,7 @@ impl Volumes {
     }
 
     /// The volumes that would be lost with a node.
-    pub fn kept_on(&self, node: NodeId) -> impl Iterator<Item = &VolumeName> {
+    pub fn would_be_lost_with(&self, node: NodeId) -> impl Iterator<Item = &VolumeName> {
         self.on_node(node).filter(|(_, volume)| !volume.is_removing).map(|(name, _)| name)
     }
 

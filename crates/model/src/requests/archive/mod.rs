@@ -39,7 +39,7 @@ pub use self::{
     place::{ArchiveCursor, InvalidPlace},
     range::Archive,
     superseded::superseded_by,
-    tries::{Try, has_tries, origin_of_try, ran_on, tries},
+    tries::{Try, has_tries, last_node_by_job, origin_of_try, tries},
     trim::{
         CompanionRows, TRIMMED_ROWS_MAX, TrimRequests, TrimmedLog, TrimmedLogs, TrimmedRequest,
         trim_requests, trim_requests_to,

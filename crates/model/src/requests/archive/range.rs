@@ -36,7 +36,7 @@ impl Archive {
 
     /// The number of the first request that ended at or after a moment. Reads few rows, however many requests
     /// there are.
-    pub fn first_ended_from(&self, rows: &dyn RowReader, at: Timestamp) -> Result<u64, LoadError> {
+    pub fn first_ended_since(&self, rows: &dyn RowReader, at: Timestamp) -> Result<u64, LoadError> {
         first_number(self.first..self.next, |number| {
             let key = end_key(number);
             // A request without rows was removed after the view was taken, and so were all older ones.

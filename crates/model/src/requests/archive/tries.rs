@@ -59,7 +59,10 @@ pub fn tries(state: &State, rows: &dyn RowReader, id: RequestId) -> Result<Optio
 }
 
 /// The node of the newest ended try of each job of one request, without its children.
-pub fn ran_on(rows: &dyn RowReader, id: RequestId) -> Result<BTreeMap<JobId, Option<NodeId>>, LoadError> {
+pub fn last_node_by_job(
+    rows: &dyn RowReader,
+    id: RequestId,
+) -> Result<BTreeMap<JobId, Option<NodeId>>, LoadError> {
     Ok(results(rows, id)?.into_iter().map(|(job, _, row)| (job, row.node)).collect())
 }
 

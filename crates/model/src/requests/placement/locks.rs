@@ -227,13 +227,13 @@ impl LiveRequests {
     }
 
     /// Whether a request or one of its ancestors has this limit. Its child would wait for it for ever.
-    pub fn is_held_around(&self, live: &LiveRequest, limit: &Lock) -> bool {
+    pub fn is_held_by_self_or_ancestor(&self, live: &LiveRequest, limit: &Lock) -> bool {
         let mut lineage = iter::successors(Some(live), |live| self.get(&live.policy.parent?.request));
         lineage.any(|live| live.policy.limit.as_ref().is_some_and(|held| held.name == limit.name))
     }
 
     /// The jobs whose locks are free, and whose owners or hosts can start them now.
-    pub(crate) fn lock_takers<'a>(
+    pub(crate) fn startable_lock_waiters<'a>(
         &'a self,
         machines: &'a State,
     ) -> impl Iterator<Item = (Claim, Incarnation)> {
@@ -265,7 +265,7 @@ impl RequestDraft<'_> {
         self.supersede();
         while self.live.indexes.limits.has_next() || self.live.indexes.locks.has_next() {
             let admitted = self.live.indexes.limits.next().next();
-            let taker = self.live.lock_takers(self.machines).min();
+            let taker = self.live.startable_lock_waiters(self.machines).min();
             if let Some(Claim { request, .. }) = admitted {
                 self.record(WorkflowEvent::RequestAdmitted { request });
                 self.begin(request);

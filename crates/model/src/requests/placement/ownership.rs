@@ -258,7 +258,7 @@ impl RequestDraft<'_> {
         } else {
             (TryEnd::Failed, cause, "while the job ran")
         };
-        let lost = self.machines.names_to_store().node(lost);
+        let lost = self.machines.names_for_stored_messages().node(lost);
         let report =
             TryReport::without_output(end, format!("node {lost} was lost {when}").into(), since, self.at);
         self.end_try(request, job, try_no, EndOfTry { report, cause });

@@ -265,7 +265,7 @@ impl State {
                 let obstacle = obstacle.as_deref().unwrap_or("does not match its 'where', or is reserved");
                 return Some(format!("its volumes are on {}, which {obstacle}", self.name(node)));
             }
-            Err(rejection) => return Some(rejection.message(&self.names_to_store())),
+            Err(rejection) => return Some(rejection.message(&self.names_for_stored_messages())),
         }
         let Some(obstacles) = self.obstacles(&needs.selector, Some(needs)) else {
             return Some(self.why_unmatched(&needs.selector));

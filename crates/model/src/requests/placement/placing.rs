@@ -234,7 +234,7 @@ impl RequestDraft<'_> {
                     return self.fail_without_running(
                         request,
                         job,
-                        &rejection.message(&self.machines.names_to_store()),
+                        &rejection.message(&self.machines.names_for_stored_messages()),
                     );
                 }
                 self.assign(request, job, None);

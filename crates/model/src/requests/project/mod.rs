@@ -43,7 +43,7 @@ pub(crate) fn footprint<'a>(state: &'a State, command: &'a Command) -> Option<Fo
 }
 
 /// Whether a command is for a request that has ended, so that it changes nothing. Only the archive has its project.
-pub(crate) fn is_too_late(state: &State, command: &Command) -> bool {
+pub(crate) fn targets_ended_request(state: &State, command: &Command) -> bool {
     changed_request(command).is_some_and(|request| state.requests.get(&request).is_none())
 }
 

@@ -323,7 +323,8 @@ impl<'a> RequestDraft<'a> {
         if !self.live.indexes.locks.has_next() {
             return first;
         }
-        let takers = self.live.lock_takers(self.machines).filter(|(_, incarnation)| *incarnation == runner);
+        let takers =
+            self.live.startable_lock_waiters(self.machines).filter(|(_, incarnation)| *incarnation == runner);
         takers.filter_map(|(claim, _)| claim.turn()).chain(first).min()
     }
 }

@@ -97,7 +97,7 @@ pub(crate) fn finish_try(state: &State, at: Timestamp, finish: &FinishTry) -> Re
     let mut draft = RequestDraft::of_report(state, at, id.incarnation);
     let stopped = live.progress.stopped_at.is_some();
     let mut report = report.clone();
-    let names = state.names_to_store();
+    let names = state.names_for_stored_messages();
     let node = id.incarnation.node;
     // Put the name of the machine into the error. The executor that wrote it knows only the id.
     if report.end == TryEnd::CutOff && names.get(node).is_some() {

@@ -57,7 +57,7 @@ impl LiveRequest {
     }
 
     /// The number of jobs that run in the largest failing sequence around a job; zero if none is failing.
-    pub(crate) fn outermost_running(&self, job: JobPlace) -> u32 {
+    pub(crate) fn running_in_failing_sequence(&self, job: JobPlace) -> u32 {
         self.outermost_failing(job).map_or(0, |(_, running)| running)
     }
 

@@ -100,7 +100,7 @@ impl Sequence {
     }
 
     /// Whether it uses anything that clusters before [`crate::machine::versions::V4`] would ignore.
-    pub fn is_beyond_spin_cycle(&self) -> bool {
+    pub fn needs_cluster_v4(&self) -> bool {
         let has_options =
             |node: &Node| node.lock.is_some() || node.secrets.is_some() || node.placement.is_some();
         self.frame.is_some()

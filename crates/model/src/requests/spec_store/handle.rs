@@ -50,7 +50,7 @@ pub(crate) fn push(state: &State, at: Timestamp, push: &PushSpecs) -> Decision {
 fn has_only_foreign_changes(store: &SpecStore, expected: Option<SpecsId>, project: Option<&str>) -> bool {
     let seen = expected.and_then(|id| store.version(id)).map(|seen| &**seen);
     let is_dropped = expected.is_some() && seen.is_none();
-    !is_dropped && store.current().is_some_and(|now| now.agrees_with(seen, project))
+    !is_dropped && store.current().is_some_and(|now| now.has_same_project_files(seen, project))
 }
 
 /// All files after a push, sorted by path.
@@ -169,7 +169,7 @@ fn rollback_targets(store: &SpecStore) -> Vec<VersionNumber> {
     let projects: BTreeSet<Option<&str>> =
         current.files.iter().map(|file| split_path(&file.path).0).collect();
     let earlier = projects.into_iter().filter_map(|project| {
-        store.versions().rfind(|version| !version.agrees_with(Some(&**current), project))
+        store.versions().rfind(|version| !version.has_same_project_files(Some(&**current), project))
     });
     let numbers: BTreeSet<VersionNumber> = earlier.map(|version| version.number).collect();
     numbers.into_iter().rev().take(VERSIONS_KEPT / 2).collect()

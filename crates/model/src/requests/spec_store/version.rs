@@ -74,7 +74,7 @@ impl VersionRecord {
     }
 
     /// Whether a project has the same files in both. `None` stands for no files.
-    pub fn agrees_with(&self, other: Option<&Self>, project: Option<&str>) -> bool {
+    pub fn has_same_project_files(&self, other: Option<&Self>, project: Option<&str>) -> bool {
         self.files_of(project).eq(other.into_iter().flat_map(|other| other.files_of(project)))
     }
 }

@@ -97,7 +97,7 @@ impl StepRun {
     }
 
     /// Evaluates a copy; `None` if that takes more than a moment.
-    pub fn if_quick<T>(&self, evaluate: impl FnOnce(&mut Self) -> T) -> Option<T> {
+    pub fn evaluate_if_cheap<T>(&self, evaluate: impl FnOnce(&mut Self) -> T) -> Option<T> {
         let mut run = self.clone();
         run.scope.budget = Budget::quick();
         let result = evaluate(&mut run);

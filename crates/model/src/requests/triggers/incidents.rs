@@ -113,7 +113,7 @@ impl Triggers {
     }
 
     /// Whether the leader has to look for problems.
-    pub fn follow_problems(&self) -> bool {
+    pub fn needs_problem_checks(&self) -> bool {
         let has_kind = |kind: &str| {
             let next = self.by_subject.get_next(&(Arc::from(kind), Arc::default()));
             next.is_some_and(|(subject, _)| subject.starts_with(kind))
@@ -223,7 +223,7 @@ pub(super) fn why_gone(state: &State, name: &str, reason: &IncidentReason) -> Op
         return Some(format!("{guid} was {what}, and has not recovered"));
     }
     reason.nodes.iter().find_map(|node| {
-        let machine = state.names().bare(*node);
+        let machine = state.names().cell_without_removed_mark(*node);
         if !state.is_known(*node) {
             return Some(format!("node {machine} was removed, and has not recovered"));
         }

@@ -178,7 +178,7 @@ impl Schedule {
     }
 
     /// A warning if the schedule does not have the intervals that its steps suggest.
-    pub fn doubt(&self) -> Option<String> {
+    pub fn interval_warning(&self) -> Option<String> {
         if let Some(field) = self.overstepped {
             return Some(format!(
                 "the step exceeds the range of the {field}, so only its first value matches; list the times, in several schedules if needed"

@@ -79,7 +79,7 @@ impl TriggerSpec {
         // `None` if an expression reads the whole body.
         let names: Option<Vec<&str>> = paths.map(|path| path.get(1).copied()).collect();
         let is_object = body.as_str().starts_with('{');
-        let fields = if is_object { names.map(|names| json::picked(&body, &names)) } else { None };
+        let fields = if is_object { names.map(|names| json::with_only_fields(&body, &names)) } else { None };
         let event = JsonText::from(&serde_json::json!({ "name": event }));
         Scope {
             others: [("body".into(), fields.unwrap_or(body)), ("event".into(), event)].into(),

@@ -204,7 +204,7 @@ fn footer(filters: &Filters, found: &EventResults) -> Markup {
             @if let Some(older) = &found.page.next {
                 a.go href=(filters.address(&[("before", older)])) { "Older" }
             }
-            (command(&same(filters, &found.place)))
+            (command(&equivalent_command(filters, &found.place)))
             // The audit also has changes without an event, such as those of specs.
             a href="/ui/access?view=audit" { "Changes by users" }
         }
@@ -212,7 +212,7 @@ fn footer(filters: &Filters, found: &EventResults) -> Markup {
 }
 
 /// Returns the command that lists the same events.
-fn same(filters: &Filters, place: &PagePosition) -> String {
+fn equivalent_command(filters: &Filters, place: &PagePosition) -> String {
     let Filters { kinds, request, process, node, at: _ } = filters;
     let (around, before) = match place {
         PagePosition::Around(moment) => (moment.to_string(), ""),

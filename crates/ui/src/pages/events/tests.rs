@@ -132,10 +132,13 @@ fn all_kinds_can_be_chosen() {
 fn the_command_has_the_same_filters() {
     let filters = Filters { kinds: "node,job".to_owned(), process: "a b".to_owned(), ..Filters::default() };
     let options = "capstan event ls --kind=node,job --process='a b'";
-    assert_eq!(same(&filters, &PagePosition::Newest { newer: 0 }), options);
+    assert_eq!(equivalent_command(&filters, &PagePosition::Newest { newer: 0 }), options);
     assert_eq!(
-        same(&filters, &PagePosition::Around(at(7))),
+        equivalent_command(&filters, &PagePosition::Around(at(7))),
         format!("{options} --around=2026-11-21T02:00:07Z")
     );
-    assert_eq!(same(&filters, &PagePosition::Before("7-0".to_owned())), format!("{options} --before=7-0"));
+    assert_eq!(
+        equivalent_command(&filters, &PagePosition::Before("7-0".to_owned())),
+        format!("{options} --before=7-0")
+    );
 }

@@ -14,7 +14,7 @@ use maud::{Markup, html};
 use super::{
     nodes::Node,
     places::{NAME_WIDTH_MAX, PADDING, Rectangle, TEXT_LEFT},
-    tally::{StateCounts, job_of, style_of, word},
+    tally::{StateCounts, linked_job_id, style_of, word},
     text::{self, NAME, SMALL},
 };
 use crate::{
@@ -72,7 +72,7 @@ impl Boxes<'_> {
         let class = style.class();
         let markup = html! {
             svg id=(id) x=(frame.x) y=(frame.y) width=(frame.width) height=(frame.height) {
-                a class=(class) href=((self.link)(job_of(&node.steps, style))) {
+                a class=(class) href=((self.link)(linked_job_id(&node.steps, style))) {
                     title {
                         (node.name) @if has_subtitle(node) { " (" (node.called) ")" } ": "
                         @if node.tally.total() > 1 { (node.tally.words()) } @else { (word(style)) }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use capstan_types::cluster::OutlineItem;
 use maud::{Markup, html};
 
-use super::tally::{job_of, style_of, word};
+use super::tally::{linked_job_id, style_of, word};
 use crate::{page::Row, pages::request::steps::title, parts::StatusStyle};
 
 /// The usual width of a field, in pixels.
@@ -125,13 +125,13 @@ impl Elements<'_> {
         // `tabindex="-1"` makes the Tab key skip all squares except those that failed or need approval.
         html! {
             @if !shared.is_empty() {
-                a href=((self.link)(job_of(steps, squares[0].style))) tabindex="-1" {
+                a href=((self.link)(linked_job_id(steps, squares[0].style))) tabindex="-1" {
                     title { (self.names(steps, squares[0].from)) }
                     @for (style, path) in &shared { path class=(style.class()) d=(path) {} }
                 }
             }
             @for (square, path) in linked {
-                a class=(square.style.class()) href=((self.link)(job_of(square.steps, square.style)))
+                a class=(square.style.class()) href=((self.link)(linked_job_id(square.steps, square.style)))
                     tabindex=[(square.style > StatusStyle::Asks).then_some("-1")] {
                     title { (self.names(square.steps, square.from)) ": " (word(square.style)) }
                     path d=(path) {}

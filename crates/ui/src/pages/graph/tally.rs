@@ -105,7 +105,7 @@ pub(super) fn word(style: StatusStyle) -> &'static str {
 
 /// The job that a link to some steps opens: the first one with this status style, or else the first one that is not
 /// complete.
-pub(super) fn job_of<'a>(steps: &[&'a OutlineItem], wanted: StatusStyle) -> &'a str {
+pub(super) fn linked_job_id<'a>(steps: &[&'a OutlineItem], wanted: StatusStyle) -> &'a str {
     let first = |fits: &dyn Fn(StatusStyle) -> bool| steps.iter().find_map(|step| first_job(step, fits));
     let job = first(&|style| style == wanted)
         .or_else(|| first(&|style| style != StatusStyle::Good))
@@ -162,7 +162,7 @@ mod tests {
         for (items, style, opened) in cases {
             let group = group(&items);
             assert_eq!(style_of(&[&group]), style, "{items:?}");
-            assert_eq!(job_of(&[&group], style), opened, "{items:?}");
+            assert_eq!(linked_job_id(&[&group], style), opened, "{items:?}");
         }
     }
 

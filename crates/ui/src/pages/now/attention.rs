@@ -13,7 +13,7 @@ use super::{
     cards::{LrpCard, UpdateCard, failed_deploy},
     dismiss::{self, FailureKey, card},
 };
-use crate::pages::compose::belonging;
+use crate::pages::compose::stack_or_domain_link;
 use crate::{
     pages::{
         amounts::count,
@@ -76,7 +76,7 @@ pub(super) fn update(UpdateCard { listed, requests }: &UpdateCard<'_>, now: UtcT
     let headline = html! {
         a href=(address) { b { (guid) } } ": " (updates::sentence(update, now))
         small {
-            (belonging(domain, service.as_ref()))
+            (stack_or_domain_link(domain, service.as_ref()))
             @if let Some(lrp) = lrp { " · " (runs(&lrp.summary)) }
             (deployed_by(requests))
         }
@@ -134,7 +134,7 @@ pub(super) fn lrp(LrpCard { listed, requests }: &LrpCard<'_>) -> Markup {
     let headline = html! {
         a href=(address) { b { (guid) } } " " (runs(&listed.summary))
         small {
-            (belonging(domain, listed.service.as_ref()))
+            (stack_or_domain_link(domain, listed.service.as_ref()))
             @if *unplaced > 0 { " · " (unplaced) " without a node" }
             @if *crashed > 0 { " · " (crashed) " crashed" }
             (deployed_by(requests))

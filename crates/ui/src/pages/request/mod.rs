@@ -62,7 +62,7 @@ const OUTPUT_BYTES_MIN: usize = 6_000;
 /// The usual size of a row of the timeline, in bytes of markup.
 const ROW_BYTES: usize = 760;
 
-/// The data of the page of one request. [`jobs_with_ends`] and [`tries_with_output`] say which outputs it shows.
+/// The data of the page of one request. [`failed_jobs_with_output`] and [`tries_with_output`] say which outputs it shows.
 #[derive(Debug, Clone)]
 pub struct RequestView {
     pub request: RequestDetail,
@@ -117,7 +117,7 @@ pub fn first_failed(outline: &RequestOutline) -> Option<FailedJob> {
 }
 
 /// The failed jobs whose last lines of output the page shows.
-pub fn jobs_with_ends(outline: &RequestOutline) -> Vec<String> {
+pub fn failed_jobs_with_output(outline: &RequestOutline) -> Vec<String> {
     let failed = steps::failed(&outline.items, problems::NOTICES_MAX);
     failed.iter().map(|found| found.job.id.clone()).collect()
 }

@@ -226,7 +226,7 @@ fn a_failure_that_ended_the_request_comes_before_tolerated_ones() {
     let tolerated =
         named(group("checks", "sequence", vec![job("lint", "FAIL")]), &json!({ "continued": true }));
     let outline = outline(vec![tolerated, job("deploy", "FAIL")]);
-    assert_eq!(jobs_with_ends(&outline), ["deploy", "lint"]);
+    assert_eq!(failed_jobs_with_output(&outline), ["deploy", "lint"]);
 }
 
 #[test]
@@ -463,7 +463,8 @@ fn a_page_of_ten_thousand_jobs_stays_small() {
     let mut large = shown("RUNNING", &json!({}), items, tries);
     let text = "a line of output that is about as long as others are, with a time and a word for its level";
     let lines = vec![line("stdout", text); 2_000];
-    large.ends = jobs_with_ends(&large.outline).into_iter().map(|job| (job, lines[..4].to_vec())).collect();
+    large.ends =
+        failed_jobs_with_output(&large.outline).into_iter().map(|job| (job, lines[..4].to_vec())).collect();
     large.job_output = Ok(lines.clone());
     large.outputs = vec![Ok(lines); 20];
     let queries =

@@ -13,7 +13,7 @@ use capstan_model::{
     machine::state::State,
     placement::auction::{
         self, Auction, AuctionResult, Item,
-        work::{AGAIN_AFTER, AuctionWork, next_again, work},
+        work::{AGAIN_AFTER, AuctionWork, next_retry_at, work},
     },
     processes::lrp::tag::as_uuid_v4,
     sometimes,
@@ -166,7 +166,7 @@ impl Planner for Auctioneer {
         let begun = tools.clock.monotonic();
         let outcomes = self.round.plan(work, is_braked);
         if outcomes.is_empty() {
-            let due = [next_again(state), self.round.retry_due(), self.round.search_due()]
+            let due = [next_retry_at(state), self.round.retry_due(), self.round.search_due()]
                 .into_iter()
                 .flatten()
                 .min();
@@ -277,7 +277,7 @@ mod tests {
         assert_eq!(hold(&mut round, &mut state, 300), 1, "new work");
         assert_eq!(hold(&mut round, &mut state, 300), 0);
         assert_eq!(hold(&mut round, &mut state, 330), 0, "not again within half a minute");
-        assert_eq!(next_again(&state).map(|at| at.since(secs(330))), Some(Duration::from_nanos(1)));
+        assert_eq!(next_retry_at(&state).map(|at| at.since(secs(330))), Some(Duration::from_nanos(1)));
         assert_eq!(hold(&mut round, &mut state, 331), 1);
 
         add_cell(&mut state, secs(335), incarnation(2));

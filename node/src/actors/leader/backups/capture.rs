@@ -55,13 +55,18 @@ pub(super) async fn methods(
             );
             return Err(JobError::failed(message, "upgrade that worker"));
         }
-        let method = match method::chosen(state, name) {
+        let method = match method::configured_method(state, name) {
             Some(method) => method,
             None => {
                 let facts = attempt.ports.captures.survey(node, vec![name.clone()]).await;
                 let facts =
                     facts.map_err(|error| to_job_error(&error).during(&format!("read the volume {name}")))?;
-                method::by_facts(state, name, facts.first().copied().unwrap_or_default(), allows_pauses)
+                method::method_from_facts(
+                    state,
+                    name,
+                    facts.first().copied().unwrap_or_default(),
+                    allows_pauses,
+                )
             }
         };
         if let Err(reason) = &method

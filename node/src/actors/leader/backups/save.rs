@@ -144,7 +144,7 @@ impl Backup<'_> {
 
     async fn save_volumes(&self) -> Result<Vec<Part>, JobError> {
         let Self { attempt, state, subject, .. } = self;
-        if let Some(reason) = health::hindrance(state, subject, self.volumes()) {
+        if let Some(reason) = health::reason_to_skip_backup(state, subject, self.volumes()) {
             return Err(JobError::Failed(reason));
         }
         let has_content = |name: &&VolumeName| {

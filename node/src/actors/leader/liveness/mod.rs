@@ -90,7 +90,7 @@ impl Liveness {
         let workers = self.tools.workers.clone();
         let silence = HeartbeatView {
             seen: &seen,
-            has_heard_worker: &|incarnation| workers.has_heard(incarnation),
+            has_heard_worker: &|incarnation| workers.has_received_heartbeat(incarnation),
             leading_for: now.saturating_sub(self.began),
             receiving_for,
             lost_after,
@@ -111,7 +111,7 @@ impl Liveness {
     }
 
     fn reconcile_workers(&mut self, state: &State, now: Duration, ctx: &mut Context<Self>) {
-        let Some(mut table) = self.tools.workers.of_term(self.term) else { return };
+        let Some(mut table) = self.tools.workers.table_of_term(self.term) else { return };
         let room = PROPOSED_MAX.saturating_sub(self.proposed.len());
         let steps = self.workers.plan(&mut table, state, now, room, &self.proposed);
         drop(table);

@@ -144,7 +144,7 @@ fn a_lost_incarnation_and_a_revoked_key_end_the_link() {
         let given_up = world.start_cell(two).await;
         let term = world.cluster.view().state().term();
         world.commit(Command::NodeLost { incarnation: one.incarnation, term }).await;
-        world.gateway.roster().of_term(term).unwrap().give_up(two.incarnation);
+        world.gateway.roster().table_of_term(term).unwrap().give_up(two.incarnation);
         assert_eq!(
             (lost.task.await.unwrap(), given_up.task.await.unwrap()),
             (DisconnectReason::Lost, DisconnectReason::Lost)

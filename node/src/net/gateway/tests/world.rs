@@ -262,7 +262,7 @@ impl World {
 async fn admit_incarnations(cluster: ClusterHandle, gateway: Gateway) {
     loop {
         sleep(Duration::from_millis(100)).await;
-        let joining = std::mem::take(&mut gateway.roster().of_leader(&cluster).unwrap().joining);
+        let joining = std::mem::take(&mut gateway.roster().table_if_leader(&cluster).unwrap().joining);
         for (joined, newest) in joining.into_values() {
             let command = Command::Workers(WorkersCommand::Joined { joined: Box::new(joined), newest });
             cluster.propose(command, ProposeOptions::progress()).await.unwrap().reply.unwrap();

@@ -123,7 +123,7 @@ impl Executor for HostExecutor {
     fn remove_inputs(&self, key: TryKey) {
         let shared = Arc::clone(&self.shared);
         spawn_blocking(move || {
-            shared.remove_directory(&artifacts::inputs_directory(shared.scratch_parent(), key))
+            shared.remove_directory(&artifacts::inputs_directory(shared.scratch_parent(), key));
         });
     }
 
@@ -132,7 +132,8 @@ impl Executor for HostExecutor {
         key: TryKey,
     ) -> BoxFuture<'static, Result<Arc<dyn BlobSource>, ArtifactError>> {
         let scratch = scratch::directory(self.shared.scratch_parent(), &ProcessKey::Try(key));
-        async { Ok(Arc::new(artifacts::open_packed(scratch).await?) as Arc<dyn BlobSource>) }.boxed()
+        async { Ok(Arc::new(artifacts::open_artifacts_archive(scratch).await?) as Arc<dyn BlobSource>) }
+            .boxed()
     }
 
     fn built_image(&self, key: TryKey) -> ImageFiles {

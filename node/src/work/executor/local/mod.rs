@@ -116,7 +116,7 @@ impl HostExecutor {
 
     /// Lets `images` remove the files that killed containers leave. Only a guardian that isolates work has the
     /// rights to do that itself.
-    pub(crate) fn clean_up_with(&self, images: &Arc<Images>) {
+    pub(crate) fn remove_container_files_with(&self, images: &Arc<Images>) {
         if self.work_directory().is_none() {
             self.shared.images.get_or_init(|| Arc::clone(images));
         }
@@ -180,15 +180,15 @@ impl HostExecutor {
 
     /// Closes the socket. A guardian service then keeps the steps and instances for the next
     /// incarnation of this node. Any other guardian ends everything.
-    pub fn let_go(&self) {
+    pub fn disconnect_guardian(&self) {
         self.shared.hang_up();
     }
 }
 
-/// As [`HostExecutor::let_go`].
+/// As [`HostExecutor::disconnect_guardian`].
 impl Drop for HostExecutor {
     fn drop(&mut self) {
-        self.let_go();
+        self.disconnect_guardian();
     }
 }
 

@@ -11,7 +11,7 @@ use std::{
 use capstan_guardian::{forwarding::ForwardingDirectory, output, protocol::instance::InstanceId};
 
 use super::{downloads, output_name, resumable::ResumableInstance};
-use crate::os::files::make_unlisted;
+use crate::os::files::create_unlistable_directory;
 
 /// The directory of a container, in the directory of its instance.
 pub(super) const CONTAINER: &str = "container";
@@ -101,7 +101,7 @@ impl CellDirectories {
     /// Makes the directories that are missing.
     pub(crate) fn make(&self) -> io::Result<()> {
         for directory in [&self.instances, &self.outputs, &self.downloads] {
-            make_unlisted(directory)?;
+            create_unlistable_directory(directory)?;
         }
         Ok(())
     }

@@ -11,7 +11,7 @@ use std::{
 
 use capstan_client::{AddressError, Ca, Client, ClientOptions, InvalidToken};
 use capstan_model::{
-    auth::token::{Token, node_named},
+    auth::token::{Token, node_of_caller_name},
     cluster::members::KeyHash,
     ids::NodeId,
     machine::{state::State, versions},
@@ -143,7 +143,7 @@ impl fmt::Debug for ApiClientConfig {
 /// The node that made this token for its own jobs; `None` if a caller made it.
 pub(crate) fn node_of(token: &Token) -> Option<NodeId> {
     let is_self_made = token.caller == token.created_by;
-    if is_self_made { node_named(&token.caller) } else { None }
+    if is_self_made { node_of_caller_name(&token.caller) } else { None }
 }
 
 /// The address for calls to this node: loopback if it listens on all addresses.

@@ -127,7 +127,7 @@ impl Plugin {
             _ => {}
         }
         // If `env` finds no interpreter because of a Windows line ending, its last line is about the option -S.
-        let quote = match start_failure::windows_line_ends(&self.program) {
+        let quote = match start_failure::crlf_script_error(&self.program) {
             Some(cause) if outcome.exit == NOT_FOUND => Some(cause.to_owned()),
             _ => last_line(&outcome.stderr.bytes),
         };

@@ -156,7 +156,7 @@ impl PlanInput<'_> {
         members.find_map(|(node, member)| {
             let stays = member.role != Role::Leaving;
             // Never remove a node with volumes automatically: an operator has to accept their loss.
-            if stays && self.state.volumes.kept_on(node).next().is_some() {
+            if stays && self.state.volumes.would_be_lost_with(node).next().is_some() {
                 None
             } else if stays && self.has_successor(node) {
                 Some(MembershipChange::Dismiss(node))
@@ -182,7 +182,7 @@ impl PlanInput<'_> {
             seen.zip(forget_after).is_some_and(|(seen, forget_after)| seen.silence >= forget_after);
         (is_leaving || is_silent_too_long)
             && !self.state.has_work(record.incarnation)
-            && !self.state.blobs.need(node, self.voters)
+            && !self.state.blobs.awaits_copy_from(node, self.voters)
     }
 
     fn member(&self, node: NodeId) -> Option<&PresentMember> {

@@ -63,7 +63,7 @@ impl Run {
 
     /// Whether it comes from a backup of the cluster. Then the release may have gone further than its progress says.
     pub fn is_restored(&self, state: &State) -> bool {
-        state.waits_from().is_none_or(|from| self.began_at < from)
+        state.earliest_wait_start().is_none_or(|from| self.began_at < from)
     }
 }
 

@@ -8,7 +8,7 @@ use super::{
     progress::{Availability, ReplacementState, RolloutCounts},
     records,
     steps::{RolloutStep, RolloutTransition},
-    upcoming,
+    version_to_prepare,
 };
 use crate::{
     machine::{state::State, versions},
@@ -93,7 +93,7 @@ impl<'a> ActiveRollout<'a> {
 
     fn is_preparing(&self, key: &ActualKey) -> bool {
         let actual = self.lrps().group(key).and_then(|group| group.instance.as_ref());
-        actual.is_some_and(|actual| upcoming(self.state, key, actual).is_some())
+        actual.is_some_and(|actual| version_to_prepare(self.state, key, actual).is_some())
     }
 
     /// Why the update waits, if it waits only for a cell that prepares it.
@@ -175,7 +175,7 @@ impl<'a> ActiveRollout<'a> {
             _ => None,
         };
         // As in `State::has_waited`.
-        let deadline = match (timer, self.state.waits_from()) {
+        let deadline = match (timer, self.state.earliest_wait_start()) {
             (Some((since, wait)), Some(from)) => Some(since.max(from).after(wait)),
             _ => None,
         };

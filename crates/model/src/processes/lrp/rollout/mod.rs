@@ -35,7 +35,7 @@ use crate::{machine::encoding::added, time::Timestamp};
 pub(crate) use self::{
     handle::{answer, earlier},
     manifest::manifest_of_new,
-    preparation::upcoming,
+    preparation::version_to_prepare,
 };
 pub(super) use self::{
     handle::{apply, promote, restart_all, revert},

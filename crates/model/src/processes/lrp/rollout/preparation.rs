@@ -24,7 +24,7 @@ use crate::{
 ///
 /// A return to the good version never waits. Neither does an instance that will run on another cell, or whose
 /// successor starts beside it.
-pub(crate) fn upcoming(state: &State, key: &ActualKey, actual: &ActualRecord) -> Option<u32> {
+pub(crate) fn version_to_prepare(state: &State, key: &ActualKey, actual: &ActualRecord) -> Option<u32> {
     let rollout = state.lrps.rollout(key.guid.as_str()).filter(|rollout| rollout.is_active())?;
     let wanted = rollout.wanted;
     let is_due = actual.is_serving() && wanted != rollout.good? && wanted != actual.version;
@@ -54,7 +54,8 @@ pub(in crate::processes::lrp) fn prepared(
     error: Option<&Arc<str>>,
 ) -> LrpDecision {
     let (presence, actual) = report::find(state, key, instance)?;
-    let is_awaited = presence == Presence::Ordinary && upcoming(state, key, actual) == Some(version);
+    let is_awaited =
+        presence == Presence::Ordinary && version_to_prepare(state, key, actual) == Some(version);
     if !is_awaited {
         return Ok(vec![]);
     }

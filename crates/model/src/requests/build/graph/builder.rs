@@ -132,7 +132,7 @@ impl<D: FnMut() -> JobId> Builder<D> {
                 built.policy.limit = self.limit.take();
                 built.policy.priority = self.priority;
                 built.policy.project = self.project.take();
-                built.limit_time(self.timeout.take());
+                built.cap_timeout(self.timeout.take());
                 BuildProgress::Done(built)
             }
             Ok(progress) => progress,

@@ -121,7 +121,7 @@ pub struct BuiltRequest {
 
 impl BuiltRequest {
     /// Adds a timeout, unless the request has a shorter one. `finally` ignores it.
-    pub fn limit_time(&mut self, timeout: Option<Wait>) {
+    pub fn cap_timeout(&mut self, timeout: Option<Wait>) {
         let limit = match &mut self.policy.frame {
             Some(frame) if frame.shape == FrameShape::Guarded => &mut Arc::make_mut(frame).steps[0].timeout,
             _ => &mut self.policy.timeout,
