@@ -86,8 +86,8 @@ pub(super) async fn page(input: &PageInput, id: &str) -> Result<Page, ApiError> 
         events: rows.events,
         retry_refused: rows.retry_refused,
         stopped_by: rows.stopped_by,
-        may_start: input.missing_role(Operation::Start, acl.as_ref(), rows.project.as_deref()),
-        may_stop: input.missing_role(Operation::Stop, acl.as_ref(), rows.project.as_deref()),
+        start_refusal: input.missing_role(Operation::Start, acl.as_ref(), rows.project.as_deref()),
+        stop_refusal: input.missing_role(Operation::Stop, acl.as_ref(), rows.project.as_deref()),
         now: input.now,
     };
     Ok(ui::page(&shown, &address))

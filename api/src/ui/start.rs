@@ -83,7 +83,7 @@ pub(super) async fn page(input: &PageInput, request_type: &str) -> Result<Page, 
         args: args.collect(),
         from: from.map(|from| from.to_string()),
         plan,
-        may_start: start_refusal,
+        start_refusal,
     };
     Ok(start::page(&form, &Address::read(query::parameters(&input.query))))
 }

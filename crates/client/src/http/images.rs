@@ -68,8 +68,11 @@ impl Client {
         let mut blobs = Vec::new();
         for digest in std::mem::take(&mut entry.missing) {
             // The digest in the reference of the image is that of its manifest, which has a fixed file name.
-            let hex = Image::hex_of(&digest).filter(|hex| !entry.image.ends_with(hex));
-            let file = dir.join(hex.unwrap_or(ImagePush::MANIFEST_FILE));
+            let is_manifest = |hex: &str| entry.image.ends_with(hex);
+            let file = match Image::hex_of(&digest) {
+                Some(hex) if !is_manifest(hex) => dir.join(hex),
+                _ => dir.join(ImagePush::MANIFEST_FILE),
+            };
             let path = format!("{IMAGES}/{}/blobs/{}", segment(&entry.image)?, segment(&digest)?);
             blobs.push((with_file_error(&file, Path::metadata)?.len(), file, path));
         }

@@ -76,7 +76,7 @@ pub(crate) fn listen(launch: &Launch) -> io::Result<Vec<OwnedFd>> {
     }
 }
 
-/// `[::]` stands for IPv4 too, and only for that if IPv6 is not available.
+/// Binds a socket. `[::]` accepts IPv4 too, and falls back to `0.0.0.0` if the machine has no IPv6.
 pub(crate) fn bind(mut address: SocketAddr, transport: Transport) -> io::Result<OwnedFd> {
     let mut opened = open(address, transport);
     if opened.is_err() && address.ip() == Ipv6Addr::UNSPECIFIED {

@@ -187,8 +187,12 @@ fn parse_file(
     let Document { tree, tags, repeated, misread } = match yaml::read_leniently(text) {
         Ok(read) => read,
         Err(ParseError { at, reason }) => {
-            let line = at.and_then(|at| text.lines().nth(usize::try_from(at.line).ok()?.checked_sub(1)?));
-            let hint = if text.contains("sequences:") { "" } else { line.map_or("", quoting_hint) };
+            // The hints are about the steps format.
+            let is_sequences_format = text.contains("sequences:");
+            let hint = match at.and_then(|at| line_of(text, at.line)) {
+                Some(line) if !is_sequences_format => quoting_hint(line),
+                _ => "",
+            };
             findings.push(unreadable(path, ParseError { at, reason: reason + hint }));
             parsed.lost.push(Some(text.to_owned()));
             return;
@@ -251,6 +255,12 @@ fn quoting_hint(line: &str) -> &'static str {
     } else {
         ""
     }
+}
+
+/// The line with this number, counted from 1.
+fn line_of(text: &str, number: u64) -> Option<&str> {
+    let index = usize::try_from(number).ok()?.checked_sub(1)?;
+    text.lines().nth(index)
 }
 
 fn read_sequences(tree: &Tree, file: &Arc<str>, parsed: &mut ParsedSpecs, reader: &mut SpecReader) {

@@ -94,7 +94,7 @@ pub(crate) struct Cell {
     /// Whether a transfer may have left data, also in an earlier incarnation.
     needs_sweep: bool,
     /// The assignment of the last poll.
-    known: Arc<Assignment>,
+    assignment: Arc<Assignment>,
     /// What this incarnation has told the cluster, or is telling it.
     reported_network: Option<Arc<CellNetwork>>,
     is_reporting_network: bool,
@@ -124,7 +124,7 @@ impl Cell {
             volume_work: VolumeWork::default(),
             preparations: Preparations::default(),
             needs_sweep: true,
-            known: Arc::default(),
+            assignment: Arc::default(),
             reported_network: None,
             is_reporting_network: false,
             has_announced: false,
@@ -138,21 +138,25 @@ impl Cell {
         if self.cell.shutdown.has_begun() {
             return;
         }
-        self.known = self.link.assignment();
+        self.assignment = self.link.assignment();
         self.reporter.lingering.send_replace(self.lingering_indexes());
         let held = self.held.iter().map(|(unit, held_unit)| (unit.clone(), held_unit.view())).collect();
         let kept: BTreeSet<u128> = self.cell.drivers.kept().into_iter().collect();
-        let knows_all_units = kept.is_empty() && self.kept_stopping == 0;
-        for step in plan(&self.known, self.link.incarnation(), &held, &kept) {
+        let has_adopted_all = kept.is_empty() && self.kept_stopping == 0;
+        for step in plan(&self.assignment, self.link.incarnation(), &held, &kept) {
             match step {
                 CellAction::Announce => self.announce(ctx),
-                CellAction::Start(unit) if self.may_conflict(&unit, knows_all_units) => {
+                CellAction::Start(unit) if self.may_conflict(&unit, has_adopted_all) => {
                     sometimes!("an instance waits for the end of one with its volume or its port");
                 }
-                CellAction::Start(unit) => self.start(unit, false, ctx),
+                CellAction::Start(unit) => {
+                    let continues = false;
+                    self.start(unit, continues, ctx);
+                }
                 CellAction::Continue(unit) => {
                     sometimes!("a restarted node continues an instance or a task");
-                    self.start(unit, true, ctx);
+                    let continues = true;
+                    self.start(unit, continues, ctx);
                 }
                 CellAction::Stop(unit) => {
                     sometimes!("a cell stops an instance or a task");
@@ -163,17 +167,17 @@ impl Cell {
                 CellAction::EndKept(guid) => self.end_kept(guid, ctx),
             }
         }
-        for preparation in self.preparations.begin(&self.known) {
+        for preparation in self.preparations.begin(&self.assignment) {
             let run = preparation.clone().run(Arc::clone(&self.cell.drivers), self.reporter.clone());
             self.spawn(run, CellMessage::PreparationOver(preparation), ctx);
         }
         if self.reported_network.is_none() {
             self.report_network(ctx);
         }
-        if knows_all_units {
+        if has_adopted_all {
             self.start_volume_work(ctx);
         }
-        let must_poll_again = self.is_announcing || !knows_all_units;
+        let must_poll_again = self.is_announcing || !has_adopted_all;
         if must_poll_again && !self.has_timer {
             self.has_timer = true;
             ctx.run_later(REPOLL_AFTER, |cell, ctx| {
@@ -191,7 +195,7 @@ impl Cell {
             .filter(|(_, held_unit)| held_unit.bindings.as_ref().is_some_and(|it| !it.volumes.is_empty()));
         let keys = with_volumes.filter_map(|(unit, _)| match unit {
             Unit::Instance { key, instance }
-                if !self.known.instances.contains_key(&instance.instance_guid) =>
+                if !self.assignment.instances.contains_key(&instance.instance_guid) =>
             {
                 Some(key.clone())
             }
@@ -202,7 +206,7 @@ impl Cell {
 
     /// Whether the assignment differs from that of the last poll in more than tries and networks.
     fn has_assignment_changed(&self) -> bool {
-        let known = &self.known;
+        let known = &self.assignment;
         let now = self.link.assignment();
         let is_same = now.instances.ptr_eq(&known.instances)
             && now.tasks.ptr_eq(&known.tasks)
@@ -212,19 +216,21 @@ impl Cell {
     }
 
     /// Whether another unit on this cell may still have a volume or a fixed port of this one.
-    fn may_conflict(&self, unit: &Unit, knows_all_units: bool) -> bool {
+    fn may_conflict(&self, unit: &Unit, has_adopted_all: bool) -> bool {
         mutant!("started-before-old-ended", return false);
         let Some(needs) = self.bindings(unit).filter(|needs| needs.is_exclusive()) else { return false };
         let mut bound =
             self.held.iter().filter_map(|(other, held_unit)| Some((other, held_unit.bindings.as_deref()?)));
-        !knows_all_units || bound.any(|other| volumes::must_wait_for_end_of((unit, &needs), other))
+        !has_adopted_all || bound.any(|other| volumes::must_wait_for_end_of((unit, &needs), other))
     }
 
     /// Starts the due deletions and transfers of volumes, and a sweep of the data that transfers have left.
     fn start_volume_work(&mut self, ctx: &Context<Self>) {
         let bound = || self.held.values().filter_map(|held_unit| held_unit.bindings.as_deref());
         let is_in_use = |name: &VolumeName| bound().any(|bindings| bindings.volumes.contains(name));
-        for (name, volume) in self.volume_work.begin(&self.known, self.link.incarnation().node, is_in_use) {
+        for (name, volume) in
+            self.volume_work.begin(&self.assignment, self.link.incarnation().node, is_in_use)
+        {
             let drivers = Arc::clone(&self.cell.drivers);
             let reporter = self.reporter.clone();
             let over = CellMessage::VolumeWorkOver(name.clone());
@@ -238,7 +244,7 @@ impl Cell {
                 self.spawn(advance, over, ctx);
             }
         }
-        if !self.known.status.is_cell || !self.needs_sweep {
+        if !self.assignment.status.is_cell || !self.needs_sweep {
             return;
         }
         self.needs_sweep = false;
@@ -256,7 +262,7 @@ impl Cell {
         let CellTools { zone, capacity, rootfs, isolation, drivers, .. } = self.cell.clone();
         let mut kept = drivers.kept();
         mutant!("kept-not-announced", kept.clear());
-        let network = self.known.status.has_private_network.then(|| Arc::new(drivers.network()));
+        let network = self.assignment.status.has_private_network.then(|| Arc::new(drivers.network()));
         // If an earlier announcement was committed, the cluster ignores this one and its network. So after a repeat,
         // `None` makes `reconcile` report the network separately.
         self.reported_network = if self.has_announced { None } else { network.clone() };
@@ -275,7 +281,7 @@ impl Cell {
 
     /// Reports a network that differs from the announced one. One report at a time keeps their order.
     fn report_network(&mut self, ctx: &mut Context<Self>) {
-        let status = self.known.status;
+        let status = self.assignment.status;
         if !status.is_cell || !status.has_private_network || self.is_reporting_network {
             return;
         }
@@ -311,7 +317,7 @@ impl Cell {
         let unit = Unit::Instance { key: key.clone(), instance };
         let assigned = self.assigned_instance(instance);
         // Without this version of the LRP, its records are gone too, or have to be stopped.
-        let Some(program) = self.known.programs.get(&assigned.program_key()).cloned() else {
+        let Some(program) = self.assignment.programs.get(&assigned.program_key()).cloned() else {
             return self.disown(unit, ctx);
         };
         if !continues {
@@ -329,7 +335,7 @@ impl Cell {
         let tracked =
             self.cell.shutdown.track(RunningUnit { guid: instance.instance_guid, name: unit.name() });
         let kept_crash = self.cell.drivers.kept_crash(instance.instance_guid);
-        let has_tls = self.known.status.has_private_network;
+        let has_tls = self.assignment.status.has_private_network;
         let created = definition.and_then(|definition| {
             self.cell
                 .drivers
@@ -386,7 +392,7 @@ impl Cell {
     }
 
     fn start_task(&mut self, guid: Guid, created_at: Timestamp, continues: bool, ctx: &mut Context<Self>) {
-        let task = Arc::clone(&self.known.tasks[&guid]);
+        let task = Arc::clone(&self.assignment.tasks[&guid]);
         let unit = Unit::Task { guid: guid.clone(), created_at };
         let stop = self.hold(&unit);
         let reporter = self.reporter.clone();
@@ -498,11 +504,11 @@ impl Cell {
         let mounted = &bindings?.volumes;
         let (guid, sandbox) = match unit {
             Unit::Instance { instance, .. } => {
-                let program = self.known.programs.get(&self.assigned_instance(*instance).program_key());
+                let program = self.assignment.programs.get(&self.assigned_instance(*instance).program_key());
                 (instance.instance_guid, program.map(|program| &program.definition.sandbox))
             }
             Unit::Task { guid, .. } => {
-                let task = &self.known.tasks[guid];
+                let task = &self.assignment.tasks[guid];
                 (task.instance_guid(), Some(&task.definition.sandbox))
             }
         };
@@ -514,7 +520,7 @@ impl Cell {
 
     /// An instance that the plan has found in the assignment.
     fn assigned_instance(&self, instance: InstanceKey) -> Arc<AssignedInstance> {
-        Arc::clone(&self.known.instances[&instance.instance_guid])
+        Arc::clone(&self.assignment.instances[&instance.instance_guid])
     }
 
     /// The volume on this node that belongs to the index of an instance. An instance that is to run gets it only if it
@@ -524,7 +530,7 @@ impl Cell {
             return None;
         }
         let local =
-            self.known.volumes.iter().filter(|(_, volume)| volume.node == self.link.incarnation().node);
+            self.assignment.volumes.iter().filter(|(_, volume)| volume.node == self.link.incarnation().node);
         let (name, volume) = own_volume::in_use(local, &assigned.key)?;
         let is_usable = volume.is_attached || assigned.desired != DesiredState::Run;
         is_usable.then_some(name)
@@ -541,7 +547,7 @@ impl Cell {
                 }
                 Some(bindings)
             }
-            Unit::Task { guid, .. } => self.known.tasks[guid].definition.bindings(),
+            Unit::Task { guid, .. } => self.assignment.tasks[guid].definition.bindings(),
         }
     }
 

@@ -46,22 +46,25 @@ const WINDOW_MAX: usize = 100;
 
 /// A rate limit, by the generic cell rate algorithm.
 pub(super) struct Rate {
-    every: Duration,
+    interval: Duration,
     burst: u32,
     /// The time by which all messages so far are paid for.
-    paid: Instant,
+    paid_until: Instant,
 }
 
 impl Rate {
-    pub(super) fn new(every: Duration, burst: u32) -> Self {
-        Self { every, burst, paid: Instant::now() }
+    pub(super) fn new(interval: Duration, burst: u32) -> Self {
+        Self { interval, burst, paid_until: Instant::now() }
     }
 
     /// Counts a message, and returns the time from which it is within the rate.
     pub(super) fn take(&mut self, bytes: usize) -> Instant {
         let now = Instant::now();
-        self.paid = self.paid.max(now) + self.every * (1 + bytes / BYTES_PER_TURN) as u32;
-        now + (self.paid - now).saturating_sub(self.every * self.burst)
+        let turns = 1 + bytes / BYTES_PER_TURN;
+        self.paid_until = self.paid_until.max(now) + self.interval * turns as u32;
+        let backlog = self.paid_until - now;
+        let burst_allowance = self.interval * self.burst;
+        now + backlog.saturating_sub(burst_allowance)
     }
 }
 

@@ -90,14 +90,16 @@ impl DiskKeeper {
             });
             most_free_since_measured = space.free.max(most_free_since_measured);
             let is_due = if space.is_low() {
-                most_free_since_measured - space.free > space.reserve() / 20 || measured_at.is_none()
+                let consumed = most_free_since_measured - space.free;
+                let tolerance = space.reserve() / 20;
+                let was_never_measured = measured_at.is_none();
+                consumed > tolerance || was_never_measured
             } else {
-                // Measure after smaller changes near the reserve. A directory that the last measurement lacks counts
-                // as growth in full, even if its files are old.
                 let is_near_reserve = space.free < NEAR_RESERVES * space.reserve();
-                let has_unknown_size = before.sizes.values().any(Option::is_none);
                 let tolerance = if is_near_reserve { space.reserve() / 10 } else { space.reserve() };
                 let has_moved = before.space.free.abs_diff(space.free) > tolerance;
+                // Growth needs an earlier size. Without one, old files would count as new.
+                let has_unknown_size = before.sizes.values().any(Option::is_none);
                 (has_moved || has_unknown_size) && measured_at.is_none_or(|at| at.elapsed() > MEASURE_EVERY)
             };
             if is_due && let Some(now) = self.measure_and_evict(space, before, drivers).await {

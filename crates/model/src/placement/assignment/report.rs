@@ -154,8 +154,8 @@ pub enum ForeignReport {
 }
 
 impl HostReport {
-    /// Refuses the end of a try whose request has no room left for its output. Hosts do not know that room. After
-    /// this refusal they keep the output in a log, and report only its end.
+    /// Rejects a `TryEnded` report if the request has used up its quota of output, which hosts do not know. The host
+    /// then keeps the output in a log, and reports again with only its tail.
     pub fn oversized_output_rejection(&self, state: &State) -> Option<Rejection> {
         let Self::TryEnded { request, report, .. } = self else { return None };
         let bytes_max = output::stored_bytes_max(output::STREAM_BYTES_LEFT);

@@ -77,7 +77,7 @@ fn actions(shown: &RequestView, address: &Address) -> Markup {
         let stop = if only_finally_is_left(shown) { force_stop(shown) } else { stop(shown) };
         return html! { (pause(shown).button()) (stop.button()) };
     }
-    let is_start_refused = shown.may_start.is_some();
+    let is_start_refused = shown.start_refusal.is_some();
     if is_start_refused {
         return html! {};
     }
@@ -102,7 +102,7 @@ fn pause(shown: &RequestView) -> Action {
     };
     Action {
         method: "PUT",
-        refused: shown.may_stop.clone(),
+        refused: shown.stop_refusal.clone(),
         ..Action::post(
             label,
             format!("/cluster/v1/requests/{id}/{verb}"),
@@ -120,7 +120,7 @@ fn stop(shown: &RequestView) -> Action {
     };
     Action {
         method: "PUT",
-        refused: shown.may_stop.clone(),
+        refused: shown.stop_refusal.clone(),
         ..Action::post("Stop", format!("/api/v1/requests/{id}/stop"), format!("Stop {kind} {id}? {running}"))
     }
 }
@@ -139,7 +139,7 @@ fn force_stop(shown: &RequestView) -> Action {
     );
     Action {
         method: "PUT",
-        refused: shown.may_stop.clone(),
+        refused: shown.stop_refusal.clone(),
         ..Action::post("Force stop", format!("/cluster/v1/requests/{id}/force-stop"), ask)
     }
 }

@@ -89,9 +89,9 @@ pub struct RequestView {
     /// The user who stopped the request, if that is known.
     pub stopped_by: Option<String>,
     /// Why the reader cannot start, retry or approve; `None` if the reader can.
-    pub may_start: Option<String>,
+    pub start_refusal: Option<String>,
     /// Why the reader cannot stop or pause.
-    pub may_stop: Option<String>,
+    pub stop_refusal: Option<String>,
     pub now: UtcTime,
 }
 

@@ -126,7 +126,7 @@ fn approval(shown: &RequestView, awaited: &AwaitedApproval, address: &Address) -
 pub(super) fn approval_buttons(shown: &RequestView, awaited: &AwaitedApproval) -> Markup {
     let RequestDetail { id, kind, .. } = &shown.request;
     let AwaitedApproval { job_id, name, try_no, .. } = awaited;
-    let refused = shown.may_start.as_deref();
+    let refused = shown.start_refusal.as_deref();
     ApprovalView {
         request_id: id,
         request_type: kind,

@@ -65,7 +65,7 @@ pub(super) fn blocks(shown: &RequestView, address: &Address) -> Vec<Block> {
             .to_owned(),
     };
     let action = Action {
-        refused: shown.may_start.clone(),
+        refused: shown.start_refusal.clone(),
         is_main: true,
         then: Some("/ui/requests/{id}".to_owned()),
         ..Action::post(

@@ -44,7 +44,7 @@ pub struct Form {
     /// The plan, or why there is none; `None` until the user asks for it.
     pub plan: Option<Result<PlanPreview, String>>,
     /// Why the reader cannot start such requests.
-    pub may_start: Option<String>,
+    pub start_refusal: Option<String>,
 }
 
 /// The input for one arg in the form that starts a new request.
@@ -202,7 +202,7 @@ fn is_ready(arg: &FormArg) -> bool {
 }
 
 fn fields(form: &Form) -> Markup {
-    let is_start_refused = form.may_start.is_some();
+    let is_start_refused = form.start_refusal.is_some();
     html! {
         div.head { h1 { "Start " (form.request_type) } }
         @if !form.description.is_empty() { p.facts { (form.description) } }
@@ -216,7 +216,7 @@ fn fields(form: &Form) -> Markup {
             div.actions {
                 button type="submit" class=[form.plan.is_none().then_some("main")]
                     disabled[is_start_refused] { "Show the plan" }
-                @if let Some(refused) = &form.may_start { small.refused { (refused) } }
+                @if let Some(refused) = &form.start_refusal { small.refused { (refused) } }
             }
         }
     }
@@ -369,7 +369,7 @@ fn start_action(form: &Form, args: &BTreeMap<&str, &Value>) -> Action {
     let with = if with.is_empty() { String::new() } else { format!(" with {}", with.join(", ")) };
     Action {
         body: Some(json!({ "type": form.request_type, "args": args })),
-        refused: form.may_start.clone(),
+        refused: form.start_refusal.clone(),
         is_main: true,
         then: Some("/ui/requests/{id}".to_owned()),
         ..Action::post("Start", "/api/v1/requests".to_owned(), format!("Start {}{with}?", form.request_type))
@@ -415,7 +415,7 @@ mod tests {
             args,
             from: None,
             plan: None,
-            may_start: None,
+            start_refusal: None,
         }
     }
 

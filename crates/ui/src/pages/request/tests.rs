@@ -92,8 +92,8 @@ fn shown(state: &str, changes: &Value, items: Vec<OutlineItem>, tries: Vec<JobTr
         events: EventPage::default(),
         retry_refused: None,
         stopped_by: None,
-        may_start: None,
-        may_stop: None,
+        start_refusal: None,
+        stop_refusal: None,
         now: at(2_900_000),
     }
 }
@@ -325,7 +325,7 @@ fn a_request_in_each_view() {
     }
     let mut failed = shown("FAIL", &json!({ "finished_at": at(2_890_000) }), fleet(), fleet_tries());
     check(&mut files, "retry", &page(&failed, &at_address("view=retry")));
-    failed.may_start = Some("needs the role deploy or admin".to_owned());
+    failed.start_refusal = Some("needs the role deploy or admin".to_owned());
     failed.retry_refused = Some("the data of the jobs is not kept".to_owned());
     check(&mut files, "retry-refused", &page(&failed, &at_address("view=retry")));
 }
@@ -369,7 +369,7 @@ fn a_new_request() {
         ],
         from: Some("dc05ckj8di16o61bq710".to_owned()),
         plan: None,
-        may_start: None,
+        start_refusal: None,
     };
     let mut files = golden();
     check(&mut files, "form", &start::page(&form, &Address::default()));
@@ -416,8 +416,8 @@ fn names_stay_text_in_every_view() {
     });
     evil.events.events =
         past_events(&json!([{ "id": "1-0", "event": "job_decided", "data": decided, "by": EVIL }]));
-    evil.may_start = Some(EVIL.to_owned());
-    evil.may_stop = Some(EVIL.to_owned());
+    evil.start_refusal = Some(EVIL.to_owned());
+    evil.stop_refusal = Some(EVIL.to_owned());
     evil.retry_refused = Some(EVIL.to_owned());
     for query in ["job=a", "view=graph&job=a", "view=output", "view=events", "view=spec", "view=retry"] {
         let markup = page(&evil, &at_address(query)).content().into_string();
