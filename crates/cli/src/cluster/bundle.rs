@@ -54,7 +54,7 @@ pub(super) async fn run(
         }
     }
     if nodes.is_empty() {
-        let (_address, error) = failures.pop_first().expect("each call has an answer or a failure");
+        let (_address, error) = failures.pop_first().expect("each call has a response or a failure");
         return Err(error.into());
     }
     let failures: BTreeMap<_, _> =

@@ -98,7 +98,8 @@ impl LogStore {
     fn cut_middle(&mut self, log: &Path, stream: Stream, length: u64) -> io::Result<()> {
         let half = self.stream_bytes_max / 2;
         for pair in segment::list(log, stream)?.windows(2) {
-            let (start, end) = (pair[0], pair[1]);
+            let start = pair[0];
+            let end = pair[1];
             if start >= half && end <= length.saturating_sub(half) {
                 let path = segment::path(log, stream, start);
                 let bytes = fs::metadata(&path)?.len();
