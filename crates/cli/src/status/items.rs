@@ -1,15 +1,17 @@
 //! A sentence and a next command for each thing that needs a person.
 
 use capstan_client::{
+    attention::{Attention, FAILED_WITHIN},
     cluster::{
-        ComposeProject, LrpSummary, OpenUpdate, PendingApproval, RequestDetail, TriggerEntry, UpdateStage,
+        ComposeProject, LrpSummary, OpenUpdate, PendingApproval, ReleaseFailureKind, RequestDetail,
+        TriggerEntry, UpdateStage,
     },
     doctor::{Finding, Problem},
     spin_cycle::UtcTime,
 };
 
 use super::report::{Item, Part};
-use crate::text::{quoted, time::ago};
+use crate::text::{quoted, time::ago, when::When};
 
 pub(super) fn finding(finding: &Finding) -> Item {
     let Finding { code, problem, evidence, next, outage_of, .. } = finding;
@@ -63,6 +65,43 @@ pub(super) fn mixed(stack: &ComposeProject, now: UtcTime) -> Option<Item> {
         next: format!("capstan compose -p {name} rollback"),
         consequences: Vec::new(),
     })
+}
+
+/// A stack whose newest release failed recently, for example in a migration. Returns `None` if another item reports that:
+/// the stack is mixed, or `attention` has the service that failed.
+pub(super) fn failed_release(stack: &ComposeProject, attention: &Attention, now: UtcTime) -> Option<Item> {
+    let release = stack.record.releases.last()?;
+    let failure = release.failure.as_ref()?;
+    let begun_at = release.at?;
+    let is_recent = begun_at >= When::Ago(FAILED_WITHIN).from(now);
+    // After a cancellation or another command, a person has chosen the state of the stack.
+    let is_intended = matches!(failure.kind, ReleaseFailureKind::Cancelled | ReleaseFailureKind::Overtaken);
+    let is_settled = stack.running_release.is_none() && !stack.running.is_empty();
+    if !is_recent || is_intended || !is_settled || stack.mixed {
+        return None;
+    }
+    let failed_service = stack.running.get(&failure.service);
+    if failed_service.is_some_and(|service| has_item(attention, &service.process_guid)) {
+        return None;
+    }
+    let name = &stack.name;
+    let when = ago(begun_at, now);
+    Some(Item {
+        part: Part::Updates,
+        problem: format!(
+            "release {} of {name}, begun {when}, has failed: {}",
+            release.number,
+            failure.headline()
+        ),
+        next: format!("capstan compose -p {name} history"),
+        consequences: Vec::new(),
+    })
+}
+
+fn has_item(attention: &Attention, guid: &str) -> bool {
+    attention.updates.iter().any(|(open, _)| open.process_guid == guid)
+        || attention.processes.iter().any(|lrp| lrp.process_guid == guid)
+        || attention.findings.iter().any(|finding| finding.outage_of.as_deref() == Some(guid))
 }
 
 pub(super) fn update(open: &OpenUpdate, stacks: &[ComposeProject], now: UtcTime) -> Item {

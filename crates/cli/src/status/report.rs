@@ -10,7 +10,7 @@ use capstan_client::{
 use serde::Serialize;
 
 use super::{
-    items::{approval, failure, finding, missed, mixed, paused, process, update},
+    items::{approval, failed_release, failure, finding, missed, mixed, paused, process, update},
     read::{Responses, UnfinishedRequests},
 };
 use crate::cluster::doctor::DoctorReport;
@@ -139,6 +139,7 @@ impl Report {
         report.attention.extend(attention.findings.iter().map(finding));
         report.attention.extend(approvals.approvals.iter().map(|awaited| approval(awaited, now)));
         report.attention.extend(stacks.iter().filter_map(|stack| mixed(stack, now)));
+        report.attention.extend(stacks.iter().filter_map(|stack| failed_release(stack, &attention, now)));
         report.attention.extend(attention.updates.iter().map(|(open, _)| update(open, &stacks, now)));
         report.attention.extend(attention.processes.iter().map(|lrp| process(lrp, &stacks)));
         let failed = failures.iter().flat_map(|failures| &failures.requests);

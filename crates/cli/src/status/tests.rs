@@ -14,6 +14,7 @@ const LRPS: &str = "GET /cluster/v1/lrps";
 const UPDATES: &str = "GET /cluster/v1/updates";
 const APPROVALS: &str = "GET /cluster/v1/approvals";
 const TRIGGERS: &str = "GET /cluster/v1/triggers";
+const STACKS: &str = "GET /cluster/v1/compose";
 const UNFINISHED: &str = "state=RUNNING";
 const FAILED: &str = "state=FAIL";
 /// Twenty minutes before the clock of the tests.
@@ -160,6 +161,34 @@ requests   1 running (deploy), 1 waiting
 ";
     let further = "next: capstan cluster doctor shows the evidence\n";
     assert_eq!((&*ran.out, &*ran.err, ran.exit), (expected, further, Exit::Refused));
+}
+
+#[tokio::test]
+async fn a_failed_release_is_listed_for_a_day_unless_its_service_is() {
+    let stacks = |at: &str, kind: &str, service: &str| {
+        let failure = json!({ "kind": kind, "service": service, "message": "exit code 3\nno such table" });
+        let release = json!({ "number": 1, "at": at, "result": "failed", "failure": failure });
+        let running = json!({ "web": { "process_guid": "web" } });
+        let stack = json!({ "name": "shop", "record": { "releases": [release] }, "running": running });
+        reply(STACKS, &json!({ "projects": [stack] }))
+    };
+    let item = "! release 1 of shop, begun 20 min ago, has failed: exit code 3\n  next: capstan compose -p shop history\n";
+    let ran = status(vec![stacks(EARLIER, "failed", "migrate")], &[]).await;
+    assert!(ran.out.ends_with(item), "{}", ran.out);
+    assert_eq!(ran.exit, Exit::Refused);
+
+    let two_days_ago = "2026-11-18T14:00:00Z";
+    for harmless in [stacks(two_days_ago, "failed", "migrate"), stacks(EARLIER, "cancelled", "")] {
+        assert_eq!(status(vec![harmless], &[]).await.exit, Exit::Done);
+    }
+
+    let crashing = reply(LRPS, &json!([lrp("web", 0, "index 0 crashed")]));
+    let ran = status(vec![stacks(EARLIER, "failed", "web"), crashing], &[]).await;
+    assert!(
+        ran.out.contains("service web of shop runs 0 of 2") && !ran.out.contains("release 1"),
+        "{}",
+        ran.out
+    );
 }
 
 #[tokio::test]
