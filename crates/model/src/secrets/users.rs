@@ -8,6 +8,7 @@ use std::{
 use super::SecretName;
 use crate::{
     certificates::{CertificateOrigin, plan},
+    forwarding,
     machine::state::State,
     processes::lrp::{
         desired::DesiredRecord,
@@ -33,6 +34,9 @@ pub enum SecretUser {
     /// A host of the ingress, whose own certificate it is.
     #[display("host {_0}")]
     Host(String),
+    /// The forwarding of logs, whose HTTP headers it has.
+    #[display("setting log_collector")]
+    LogCollector,
 }
 
 impl SecretUser {
@@ -75,6 +79,10 @@ pub fn all(state: &State, specs: &Specs) -> BTreeMap<SecretName, Vec<SecretUser>
         if let Some(name) = &issuer.client_secret {
             add(name, SecretUser::Issuer(issuer.name.to_string()));
         }
+    }
+    let has_headers = state.secrets.get(forwarding::HEADERS_SECRET).is_some();
+    if has_headers && state.settings.log_collector().is_some() {
+        add(&forwarding::headers_secret(), SecretUser::LogCollector);
     }
     for host in plan::hosts(state) {
         if let Some(CertificateOrigin::Own { secret, .. }) = plan::source(state, &host) {

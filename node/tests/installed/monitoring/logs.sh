@@ -46,6 +46,7 @@ start_forwarding() {
     # The lines wait until the collector takes them.
     await fails 'cannot send: HTTP 401: put the right header into the secret' capstan cluster doctor
     echo 'Authorization: Bearer open-sesame' | capstan secret put capstan-log-headers
+    fails 'setting log_collector' capstan secret rm capstan-log-headers
   fi
   await prints 'capstan.log=audit .*user.name=.*forwarded' received forwarded
   await is_access_logged
