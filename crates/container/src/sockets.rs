@@ -54,7 +54,7 @@ impl Sockets {
         let sockets = self.listen()?;
         // SAFETY: this process has one thread, and so has its child.
         let ForkResult::Parent { child } = unsafe { fork() }? else {
-            // The program would never reap a child of this process.
+            // The health check runs in a grandchild, because the program would never reap a child of this process.
             if let Ok(ForkResult::Child) = unsafe { fork() } {
                 self.open_when_healthy(sockets);
             }
@@ -65,7 +65,8 @@ impl Sockets {
         Err(command.envs(self.variables(process::id())).exec())
     }
 
-    /// In the order of their names.
+    /// Opens the sockets in the order of their names. With a health check, they demand the highest TTL, which keeps
+    /// callers out until [`Self::open_when_healthy`].
     pub(crate) fn listen(&self) -> io::Result<Vec<OwnedFd>> {
         let listen = |address: &SocketAddr| {
             let socket = network::bind(*address, Transport::SharedTcp)?;
@@ -121,7 +122,8 @@ pub(crate) fn pass(command: &mut Command, sockets: &[OwnedFd]) -> io::Result<()>
     Ok(())
 }
 
-/// A socket filter would need `CAP_NET_ADMIN` on new kernels.
+/// Makes the kernel drop packets to `socket` whose TTL is below `min_ttl`. A socket filter could do the same, but needs
+/// `CAP_NET_ADMIN` on new kernels.
 #[expect(unsafe_code, reason = "rustix and nix lack these options")]
 fn set_min_ttl(socket: &OwnedFd, min_ttl: u8) -> io::Result<()> {
     let is_ipv6 = getsockname(socket)?.address_family() == AddressFamily::INET6;

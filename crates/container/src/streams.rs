@@ -38,13 +38,14 @@ impl OutputCopiers {
         Ok(Self { running: Some(running), ended, copiers: Vec::new() })
     }
 
-    /// The three pipes for a program. Its output goes to that of this process.
+    /// Returns pipes for the standard input, output and error of a program. Its output goes to that of this process. A
+    /// stream that cannot be shared gets a new pipe, and a thread that copies.
     pub(crate) fn pipes(&mut self, input: impl AsFd) -> io::Result<[OwnedFd; 3]> {
         let input = match shareable(&input)? {
             Ok(pipe) => pipe,
-            Err(other) => {
+            Err(unshareable) => {
                 let (reader, writer) = open_pipe()?;
-                copy_input(other, writer.into())?;
+                copy_input(unshareable, writer.into())?;
                 reader.into()
             }
         };
@@ -59,13 +60,15 @@ impl OutputCopiers {
         })
     }
 
+    /// Starts a thread that copies `from` to `to`. After the program has ended, it copies only what is ready, and stops
+    /// after [`REST_BYTES`].
     pub(crate) fn copy_output(&mut self, from: OwnedFd, to: OwnedFd) -> io::Result<()> {
         let mut from = File::from(from);
         let mut to = File::from(to);
         let ended = self.ended.try_clone()?;
         self.copiers.push(thread::Builder::new().spawn(move || {
-            let mut rest = REST_BYTES;
-            while rest > 0 {
+            let mut bytes_left = REST_BYTES;
+            while bytes_left > 0 {
                 // In this order, `from` has the last output once `ended` is ready.
                 let mut ready = [PollFd::new(&ended, PollFlags::IN), PollFd::new(&from, PollFlags::IN)];
                 let _ = retry_on_intr(|| poll(&mut ready, None));
@@ -75,7 +78,7 @@ impl OutputCopiers {
                 }
                 let Some(count) = copy_some(&mut from, &mut to) else { return };
                 if has_ended {
-                    rest = rest.saturating_sub(count);
+                    bytes_left = bytes_left.saturating_sub(count);
                 }
             }
         })?);

@@ -34,11 +34,11 @@ pub(crate) fn check_versions() -> io::Result<()> {
     Ok(())
 }
 
-/// The version of a program, and its first two numbers.
+/// Runs a program with `--version`. Returns its version string, and the major and minor number if it has them.
 pub(crate) fn version(name: &str) -> io::Result<(String, Option<(u32, u32)>)> {
-    // Even for this, crun creates its state directory unless that exists.
-    let state = (name == "crun").then_some("--root=/");
-    let output = command(name)?.args(state).arg("--version").stdout(Stdio::piped()).output();
+    // Even `--version` makes crun create its state directory, so it gets one that exists.
+    let state_dir_flag = (name == "crun").then_some("--root=/");
+    let output = command(name)?.args(state_dir_flag).arg("--version").stdout(Stdio::piped()).output();
     let output = output.cannot(format_args!("run {name}"))?;
     // `NAME version 1.2.3`. A build from source may have no number.
     let text = String::from_utf8_lossy(&output.stdout);

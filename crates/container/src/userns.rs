@@ -44,12 +44,13 @@ pub fn enter_launcher_namespace() -> io::Result<()> {
     Ok(())
 }
 
-/// `own` and `first` are the new ids of this process and of the start of the range.
-fn enter(own: u32, first: u32) -> io::Result<()> {
+/// Moves this process into a new user namespace, in which it has the id `own_id`, and the subordinate ids of its user
+/// begin at `first_id`.
+fn enter(own_id: u32, first_id: u32) -> io::Result<()> {
     let mut writers = Vec::new();
     for (kind, id) in [("uid", geteuid().as_raw()), ("gid", getegid().as_raw())] {
         // Each line of a map is the id inside, the id outside, and the number of ids.
-        let map = [[own, id, 1], [first, range_start(kind, geteuid())?, IDS]];
+        let map = [[own_id, id, 1], [first_id, range_start(kind, geteuid())?, IDS]];
         writers.push(spawn_id_map_writer(kind, map)?);
     }
     unshare(CloneFlags::CLONE_NEWUSER).cannot("create a user namespace").map_err(|error| {
@@ -57,10 +58,13 @@ fn enter(own: u32, first: u32) -> io::Result<()> {
                       sysctl user.max_user_namespaces, AppArmor, and RestrictNamespaces in the guardian's unit";
         with_remedy(error, remedy)
     })?;
+
+    // Each writer waits for this line before it writes its map.
     for writer in &mut writers {
         writer.stdin.take().expect("it is piped").write_all(b"\n")?;
     }
     let written = writers.into_iter().try_for_each(|writer| tools::finish(Ok(writer), "map the id range"));
+    // `no_new_privs` disables setuid programs, such as newuidmap.
     written.map_err(|error| match prctl::get_no_new_privs() {
         Ok(true) => {
             with_remedy(error, "install capstan-containers, and run systemctl restart capstan-guardian")
@@ -88,6 +92,7 @@ pub fn has_id_range(uid: Uid) -> bool {
     range_start("uid", uid).is_ok()
 }
 
+/// Returns the first subordinate id of a user, from `/etc/subuid` or `/etc/subgid`. `kind` is `uid` or `gid`.
 pub(crate) fn range_start(kind: &str, uid: Uid) -> io::Result<u32> {
     let file = format!("/etc/sub{kind}");
     let name = User::from_uid(uid)?.map_or_else(|| uid.to_string(), |user| user.name);
@@ -99,10 +104,10 @@ pub(crate) fn range_start(kind: &str, uid: Uid) -> io::Result<u32> {
         Some(start) => Ok(start),
         None if uid.is_root() => Ok(DEFAULT_START),
         None => {
-            let free = format!("{DEFAULT_START}-{}", DEFAULT_START + IDS - 1);
+            let suggested_range = format!("{DEFAULT_START}-{}", DEFAULT_START + IDS - 1);
             Err(with_remedy(
                 format_args!("the user {name} has no range of {IDS} ids in {file}"),
-                format_args!("usermod --add-sub{kind}s {free} {name}"),
+                format_args!("usermod --add-sub{kind}s {suggested_range} {name}"),
             ))
         }
     }

@@ -60,7 +60,8 @@ pub(crate) enum Transport {
     Udp,
 }
 
-/// Opens all ports, in their order.
+/// Returns the sockets of the container: those of `launch.sockets` if it has any, or else one for each host port, in
+/// the order of [`host_ports`].
 pub(crate) fn listen(launch: &Launch) -> io::Result<Vec<OwnedFd>> {
     let listen = |(address, target)| {
         if let PortTarget::Udp(_) = target {
@@ -112,8 +113,8 @@ pub(super) fn serve(
     Network { inside, router, policy, .. }: &Network,
     connections: usize,
 ) -> io::Result<()> {
-    let permits = || Arc::new(Semaphore::new(connections));
-    let published = permits();
+    let new_permits = || Arc::new(Semaphore::new(connections));
+    let published_permits = new_permits();
     for (socket, (address, target)) in sockets.into_iter().zip(host_ports(launch)) {
         let inside = inside.clone();
         match target {
@@ -124,30 +125,39 @@ pub(super) fn serve(
                     .as_ref()
                     .is_some_and(|proxy_port| proxy_port.closable.contains(&address.port()));
                 let policy = is_closable.then(|| Arc::clone(policy));
-                let server = vec![SocketAddrV4::new(inside.address, port)];
-                let relayed = inside.run(move || RelayedPort::new(socket.into(), server))?;
+                let server_addresses = vec![SocketAddrV4::new(inside.address, port)];
+                let relayed = inside.run(move || RelayedPort::new(socket.into(), server_addresses))?;
                 let connect = move |caller, _| connect(inside.clone(), policy.clone(), caller, port);
-                tokio::spawn(relayed.serve(Arc::clone(&published), connect));
+                tokio::spawn(relayed.serve(Arc::clone(&published_permits), connect));
             }
             PortTarget::Tunnel(own) => {
                 let router = router.clone().expect("a container with a tunnel port is in a network");
                 let server = Arc::new(TunnelServer { own, inside, router, policy: Arc::clone(policy) });
                 let serve_connection =
                     move |stream, caller| Arc::clone(&server).serve_connection(stream, caller);
-                tokio::spawn(accept_all(into_tokio_listener(socket.into())?, permits(), serve_connection));
+                tokio::spawn(accept_all(
+                    into_tokio_listener(socket.into())?,
+                    new_permits(),
+                    serve_connection,
+                ));
             }
             PortTarget::Proxies(port) => {
                 let server = ProxyServer::new(launch, port, inside)?;
                 let serve_connection =
                     move |stream, caller| Arc::clone(&server).serve_connection(stream, caller);
-                tokio::spawn(accept_all(into_tokio_listener(socket.into())?, permits(), serve_connection));
+                tokio::spawn(accept_all(
+                    into_tokio_listener(socket.into())?,
+                    new_permits(),
+                    serve_connection,
+                ));
             }
         }
     }
     Ok(())
 }
 
-/// A port that `policy` closes takes only the health checks of its node. No container can call from loopback.
+/// Connects `caller` to a port of the container. A port that `policy` closes accepts only callers on loopback, which
+/// are the health checks of the node: no container can call from there.
 async fn connect(
     inside: NetworkNamespace,
     policy: Option<Arc<Policy>>,

@@ -56,12 +56,14 @@ impl PrivateNetwork {
             ranked: Vec::new(),
         };
         match &mut guest.network {
-            Some(other) => other.further.push(file.clone()),
+            Some(existing) => existing.further.push(file.clone()),
             None => guest.network = Some(membership(range.of_guest(0), None)),
         }
+
         // No instance has the address of a guest.
-        let taken = guest.address();
-        let addresses = (1..).map(|number| range.of_guest(number)).filter(|address| *address != taken);
+        let guest_address = guest.address();
+        let addresses =
+            (1..).map(|number| range.of_guest(number)).filter(|address| *address != guest_address);
         let mut ports = Vec::new();
         let mut instances = Vec::new();
         for (member, address) in members.zip(addresses) {
@@ -70,6 +72,7 @@ impl PrivateNetwork {
             member.network = Some(membership(address, Some(tunnel_port)));
             guest.extras.extra_hosts.insert(name.clone(), vec![address.to_string()]);
             ports.push(port);
+
             // The alias hides an LRP with this name in the guest's other networks.
             let names = vec![name.clone()];
             let host = name.clone();
@@ -84,6 +87,7 @@ impl PrivateNetwork {
                 is_listed: true,
             });
         }
+
         let names = instances.iter().map(|member| (member.host.clone(), vec![member.tunnel_port])).collect();
         fs::write(file, serde_json::to_vec(&NetworkFile::V1 { names, instances })?)?;
         Ok(Self { _ports: ports })
@@ -146,13 +150,15 @@ impl Launch {
         setns(user, CloneFlags::CLONE_NEWUSER)?;
         setns(network, CloneFlags::CLONE_NEWNET)?;
         unshare(CloneFlags::CLONE_NEWNS)?;
+
         let [_, (hosts_path, hosts), (resolver_path, resolver)] = files(self);
-        let of_machine = fs::read_to_string(hosts_path).unwrap_or_default();
-        let is_hidden = |name: &str| self.extras.extra_hosts.contains_key(&name.to_ascii_lowercase());
-        let kept = of_machine.lines().map(|line| {
-            Vec::from_iter(line.split_whitespace().filter(|word| !is_hidden(word))).join(" ") + "\n"
+        // The machine's hosts file stays in effect, except for the names that the container defines.
+        let machine_hosts = fs::read_to_string(hosts_path).unwrap_or_default();
+        let is_extra_host = |name: &str| self.extras.extra_hosts.contains_key(&name.to_ascii_lowercase());
+        let machine_lines = machine_hosts.lines().map(|line| {
+            Vec::from_iter(line.split_whitespace().filter(|word| !is_extra_host(word))).join(" ") + "\n"
         });
-        self.shadow_file(hosts_path, &kept.chain([hosts]).collect::<String>())?;
+        self.shadow_file(hosts_path, &machine_lines.chain([hosts]).collect::<String>())?;
         self.shadow_file(resolver_path, &resolver)?;
 
         // It is root in the launcher's user namespace. A nested one has its old ids, and no rights to the network.

@@ -48,6 +48,7 @@ impl ProxyServer {
         relay::pass_or_reset(proxy, self.inside.connect(caller, port).await.ok()).await;
     }
 
+    /// Does the TLS handshake with a proxy. Returns the stream, and the container's port that the server name selects.
     async fn accept_tls(&self, stream: TcpStream) -> Option<(TlsStream<TcpStream>, u16)> {
         let handshake_start = LazyConfigAcceptor::new(Acceptor::default(), stream).await.ok()?;
         let port = self.port_named(handshake_start.client_hello().server_name()?)?;

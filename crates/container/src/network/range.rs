@@ -31,6 +31,8 @@ impl AddressRange {
         Self::choose(&routes, wanted).map_err(io::Error::other)
     }
 
+    /// Returns `wanted`, unless it contains one of the machine's `routes`. Without `wanted`, returns the first
+    /// candidate that overlaps no route, or else the one whose conflicting route is the widest.
     fn choose(routes: &[Ipv4Net], wanted: Option<Self>) -> Result<Self, String> {
         // The most specific route that overlaps. VPNs split the default route into halves.
         let conflict = |Self(range): Self| {
@@ -84,7 +86,8 @@ impl AddressRange {
         self.at(512).to_bits()..self.at(3 * self.quarter_size()).to_bits()
     }
 
-    /// Two tasks or steps may get the same. Their callees tell them apart by their tunnels.
+    /// Picks an address for a task or a step from the last quarter of the range. Two may get the same address; their
+    /// callees tell them apart by their tunnels.
     pub fn of_guest(self, random: u128) -> Ipv4Addr {
         self.at(3 * self.quarter_size() + (random % u128::from(self.quarter_size() - 1)) as u32)
     }

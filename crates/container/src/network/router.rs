@@ -94,7 +94,7 @@ impl Router {
         Ok(router)
     }
 
-    /// The names are up to date, and each address that `ask` gets has its route afterwards.
+    /// Calls `ask` with the current names, and then adds a route for each address that it has looked up.
     pub(super) fn names<T>(&self, ask: impl FnOnce(&mut Names) -> T) -> T {
         let mut state = self.state();
         state.reload();
@@ -118,6 +118,7 @@ impl Router {
         stream: Box<dyn Connection>,
         (id, address): (PeerId, Ipv4Addr),
     ) {
+        // Only an instance can be dialed again, so only its tunnel may time out early.
         if self.names(|names| names.instance_at(address).is_some()) {
             tunnel::set_silence_timeout(stream.tcp());
         }
@@ -149,6 +150,7 @@ impl Router {
         }
     }
 
+    /// Refreshes the routes, and tries again to send the packets that wait for a tunnel.
     fn refresh_and_retry(self: &Arc<Self>, state: &mut State) {
         self.refresh(state);
         state.waiting_bytes = 0;
@@ -161,6 +163,8 @@ impl Router {
         }
     }
 
+    /// Reloads the network files, and updates the container's routes and nft rules if they may be out of date. After a
+    /// failure, it does not try again for [`RETRY_PAUSE`].
     fn refresh(&self, state: &mut State) {
         state.reload();
         state.is_dirty |= state.routes.shortcuts_changed;
@@ -168,6 +172,7 @@ impl Router {
             return;
         }
         state.is_dirty = false;
+
         let State { routes, rules, .. } = state;
         let shortcuts = routes.shortcuts(|id| self.neighbours.bridge_to(id).is_some());
         let bridged = shortcuts
@@ -179,6 +184,7 @@ impl Router {
             .filter(|address| !self.inside.range.0.contains(address))
             .map(|address| (address, Path::Tunnel));
         let wanted = Rules { paths: tunneled.chain(bridged).collect(), relayed: routes.names.relayed() };
+
         if let Err(error) = rules.change_to(wanted, &self.inside) {
             report(error);
             state.is_dirty = true;
@@ -197,8 +203,11 @@ impl Router {
         self.device.read_all(pass_on).await;
     }
 
+    /// Sends a packet of the container through the tunnel to its peer. Without a tunnel, dials the peer and queues the
+    /// packet until `deadline`. After that, the packet is dropped.
     fn send(self: &Arc<Self>, state: &mut State, packet: &[u8], deadline: Instant) {
-        let Some((flow, kind)) = packet::read(packet, true) else { return };
+        let is_outgoing = true;
+        let Some((flow, kind)) = packet::read(packet, is_outgoing) else { return };
         if kind == PacketKind::Call {
             state.reload();
         }
@@ -225,20 +234,24 @@ impl Router {
         }
     }
 
+    /// Passes a packet from a tunnel to the container. If it refuses a call that another instance may take, sends the
+    /// call there instead.
     fn deliver(self: &Arc<Self>, from: PeerId, packet: &[u8]) {
-        let Some((flow, kind)) = packet::read(packet, false) else { return };
+        let is_outgoing = false;
+        let Some((flow, kind)) = packet::read(packet, is_outgoing) else { return };
         let mut state = self.state();
         if !state.routes.has_right_source(flow, kind, from) {
             return;
         }
-        if let Some(call) = state.routes.note_received(flow, kind, from) {
-            return self.send(&mut state, &call, Instant::now() + TUNNEL_WAIT);
+        if let Some(refused_call) = state.routes.note_received(flow, kind, from) {
+            return self.send(&mut state, &refused_call, Instant::now() + TUNNEL_WAIT);
         }
         state.routes.bind(flow, from);
         self.device.write(packet);
     }
 
-    /// A container that was killed has closed no connection. The responses to the probes lead to resets.
+    /// Resets the container's connections to a peer that has left the network, because a peer that was killed has
+    /// closed none. The container responds to a probe of each, and its responses lead to resets.
     fn reset_connections_to(&self, state: &mut State, id: PeerId) {
         state.routes.down.remove(&id);
         let open = self
@@ -251,6 +264,8 @@ impl Router {
         }
     }
 
+    /// Opens and serves a tunnel to a peer in the background, unless that is under way. If the peer is not a known
+    /// instance, resets the connections to it instead.
     fn dial(self: &Arc<Self>, state: &mut State, id: PeerId) {
         let Some(&Instance { tunnel_port, address, .. }) = state.routes.instance(id) else {
             return self.reset_connections_to(state, id);

@@ -100,10 +100,12 @@ impl Routes {
         self.flows.iter().find_map(|flows| flows.get(&flow)).copied()
     }
 
+    /// Returns the container that gets an outgoing packet. A call (the first packet of a connection) is balanced among
+    /// the instances behind its address. Other packets stay with the container of their flow.
     pub(super) fn choose(&self, flow: Flow, kind: PacketKind) -> Option<PeerId> {
         let exists = |id: &PeerId| self.linked.contains_key(id) || self.instance(*id).is_some();
-        let known = || self.bound_peer(flow).filter(exists);
-        let owner = || self.peer_at(flow.remote);
+        let bound_peer = || self.bound_peer(flow).filter(exists);
+        let address_owner = || self.peer_at(flow.remote);
         let balanced = || {
             let targets = self.targets(flow.remote);
             let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(flow) as usize;
@@ -116,23 +118,25 @@ impl Routes {
                 .and_then(Call::substitute)
                 .filter(exists)
                 .or_else(balanced)
-                .or_else(owner),
+                .or_else(address_owner),
             PacketKind::Data => {
                 let bypassed = || self.bypassed.get(&flow.remote).copied().filter(exists);
-                known().or_else(bypassed).or_else(owner).or_else(balanced)
+                bound_peer().or_else(bypassed).or_else(address_owner).or_else(balanced)
             }
-            PacketKind::Refusal | PacketKind::Other => known().or_else(owner).or_else(balanced),
+            PacketKind::Refusal | PacketKind::Other => bound_peer().or_else(address_owner).or_else(balanced),
         }
     }
 
-    /// Notes a packet that went to `callee`.
+    /// Tracks a packet that went to `callee`. A call is remembered with the instances that may take it after a refusal.
+    /// Any other packet ends the pending call of its flow.
     pub(super) fn note_sent(&mut self, flow: Flow, kind: PacketKind, callee: PeerId, packet: &[u8]) {
         if kind != PacketKind::Call {
             // The response may have taken a bridge.
             self.end_call(flow, kind, callee);
             return;
         }
-        if self.pending_calls.get(&flow).and_then(Call::substitute) == Some(callee) {
+        let is_retry = self.pending_calls.get(&flow).and_then(Call::substitute) == Some(callee);
+        if is_retry {
             return;
         }
         if self.pending_calls.len() >= PENDING_CALLS_MAX {
@@ -165,6 +169,7 @@ impl Routes {
         Some(self.pending_calls.entry(flow).or_insert(call).packet.clone())
     }
 
+    /// Removes and returns the pending call of a flow. Unless the packet is a refusal, notes that `callee` listens.
     fn end_call(&mut self, flow: Flow, kind: PacketKind, callee: PeerId) -> Option<Call> {
         let call = self.pending_calls.remove(&flow)?;
         if kind != PacketKind::Refusal {
@@ -173,6 +178,8 @@ impl Routes {
         Some(call)
     }
 
+    /// Returns the containers that may take a call to `address` if `first` refuses it. While `first` has not accepted
+    /// any call, these include the stopping containers that have served the address.
     fn substitutes(&self, address: Ipv4Addr, first: PeerId) -> impl Iterator<Item = PeerId> {
         let is_new = !self.listening.contains(&first);
         let members = match self.instance(first) {
@@ -200,7 +207,8 @@ impl Routes {
         self.shortcuts_changed |= self.users.entry(flow.remote).or_default().insert(id);
     }
 
-    /// The addresses whose packets all go to one container for which `shares_bridge` holds. They need no launcher.
+    /// Returns the addresses whose packets all go to one container for which `shares_bridge` holds, so that they can
+    /// bypass the launcher. Records them in `bypassed`, and forgets the containers that have no tunnel.
     pub(super) fn shortcuts(&mut self, shares_bridge: impl Fn(PeerId) -> bool) -> BTreeMap<Ipv4Addr, PeerId> {
         self.shortcuts_changed = false;
         self.listening.retain(|id| self.linked.contains_key(id));
@@ -208,6 +216,7 @@ impl Routes {
             users.retain(|id| self.linked.contains_key(id));
             !users.is_empty()
         });
+
         let only_peer = |(&address, users): (&Ipv4Addr, &BTreeSet<PeerId>)| {
             let id = *users.first()?;
             let mut candidates = users
@@ -224,7 +233,8 @@ impl Routes {
         shortcuts
     }
 
-    /// Tasks, steps and instances that stop are known only by their tunnels.
+    /// Returns the container whose own address this is. Tasks, steps and stopping instances are known only by their
+    /// tunnels.
     fn peer_at(&self, address: Ipv4Addr) -> Option<PeerId> {
         if let Some(instance) = self.names.instance_at(address) {
             return Some(PeerId::of(&instance.tunnel_port));

@@ -47,6 +47,8 @@ pub(super) enum Path {
 }
 
 impl Rules {
+    /// Applies the difference between these rules and `wanted` with `ip` and `nft`. After an error `self` is unchanged,
+    /// so the next call repeats all changes.
     pub(super) fn change_to(&mut self, wanted: Self, inside: &NetworkNamespace) -> io::Result<()> {
         let own = inside.address;
         let mut lines = Vec::new();
@@ -54,6 +56,7 @@ impl Rules {
         for address in self.paths.keys().filter(|address| !wanted.paths.contains_key(address)) {
             lines.push(format!("route replace {address} dev {TUN}\nroute delete {address}"));
         }
+
         let changed = wanted.paths.iter().filter(|(address, path)| self.paths.get(address) != Some(path));
         for (address, path) in changed {
             let mut device = TUN.to_owned();
@@ -63,6 +66,7 @@ impl Rules {
             }
             lines.push(format!("route replace {address} dev {device} src {own}"));
         }
+
         if wanted.relayed != self.relayed {
             let added = wanted
                 .relayed
@@ -81,7 +85,8 @@ impl Rules {
     }
 }
 
-/// Starts nft, which is slow enough to run beside the other programs.
+/// Starts nft to install the container's fixed rules. Does not wait, because nft is slow and can run beside the other
+/// programs.
 pub(super) fn start_nft(launch: &Launch, inside: &NetworkNamespace, sockets: &Sockets) -> io::Result<Child> {
     let udp = sockets.dns_udp.local_addr()?;
     let tcp = sockets.dns_tcp.local_addr()?;
@@ -123,7 +128,8 @@ pub(super) fn start_nft(launch: &Launch, inside: &NetworkNamespace, sockets: &So
     inside.run(|| tools::command("nft")?.arg(rules).spawn())
 }
 
-/// Call it when all devices exist. Only `eth0` has the address, so that programs find it in any of the usual ways.
+/// Brings the container's devices up, and sets its address and fixed routes. All devices must exist. Only `eth0` has
+/// the address, so that programs find it in any of the usual ways.
 pub(super) fn set_routes(inside: &NetworkNamespace, is_member: bool, bridges: usize) -> io::Result<()> {
     let own = inside.address;
     let range = inside.range.0;
@@ -134,12 +140,14 @@ pub(super) fn set_routes(inside: &NetworkNamespace, is_member: bool, bridges: us
         format!("address add {own}/{} dev eth0 noprefixroute", range.prefix_len()),
         format!("route add {gateway} dev eth0"),
         format!("route add default via {gateway}"),
+        // Marked packets are delivered locally, whatever their destination.
         format!("rule add fwmark {MARK} lookup 100"),
         "route add local default dev lo table 100".to_owned(),
     ];
     if is_member {
         lines.push(format!("link set {TUN} mtu {MTU} txqueuelen 4096 up"));
         lines.push(format!("route add {range} dev {TUN} src {own}"));
+        // Resets always take the tunnels, and never a bridge.
         lines.push(format!("rule add fwmark {RESET_MARK} lookup 101\nroute add default dev {TUN} table 101"));
     }
     lines.extend((0..bridges).map(|number| format!("link set {} arp off up", bridge::device(number))));

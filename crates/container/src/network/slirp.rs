@@ -29,10 +29,12 @@ pub(super) struct Slirp {
 }
 
 impl Slirp {
+    /// Starts slirp4netns for the network namespace at the path `namespace`.
     pub(super) fn spawn(namespace: &str, range: AddressRange) -> io::Result<Self> {
-        // slirp4netns would not name the remedy.
+        // Checks access to /dev/net/tun first, because the error of slirp4netns would not name the remedy.
         tun::open()?;
         let (ready, inherited) = io::pipe()?;
+        // Without close-on-exec, the child inherits the write end.
         fcntl_setfd(&inherited, FdFlags::empty())?;
         let child = tools::command("slirp4netns")?
             .args([format!("--mtu={MTU}"), format!("--cidr={}/24", range.0.network())])
@@ -43,9 +45,11 @@ impl Slirp {
         Ok(Self { child: child.cannot("run slirp4netns")?, ready })
     }
 
-    /// Waits until `eth0` exists. Returns the process id.
+    /// Waits until `eth0` exists, and starts a thread that enables keep-alive on the sockets of slirp4netns. Returns
+    /// the process id.
     pub(super) fn wait_until_ready(mut self) -> io::Result<Pid> {
-        if self.ready.read(&mut [0])? == 0 {
+        let has_exited = self.ready.read(&mut [0])? == 0;
+        if has_exited {
             tools::finish(Ok(self.child), "start slirp4netns")?;
             return Err(io::Error::other("slirp4netns exited at its start"));
         }

@@ -76,7 +76,8 @@ pub(super) async fn accept(stream: TcpStream, secret: &[u8; 32]) -> io::Result<T
     TlsAcceptor::from(Arc::new(config)).accept(stream).await.map(TlsStream::from)
 }
 
-/// Proxies take only X.509.
+/// Builds the TLS configuration for connections from ingress proxies, which must show the same certificate as the port.
+/// It uses X.509, because proxies do not support raw public keys.
 pub(super) fn config_for_proxies(port: &ProxyPort) -> io::Result<Arc<ServerConfig>> {
     let certificate = CertificateDer::from(port.certificate.clone());
     let mut issuers = RootCertStore::empty();

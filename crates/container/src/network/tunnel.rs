@@ -54,7 +54,8 @@ pub(super) async fn open(
     Some(stream)
 }
 
-/// Only for a side that can open the next tunnel.
+/// Ends the connection if its data is unacknowledged for [`SILENCE_MS`]. Use it only on a side that can open the next
+/// tunnel.
 pub(super) fn set_silence_timeout(stream: &TcpStream) {
     // Without it, TCP gives up later.
     let _ = set_tcp_user_timeout(stream, SILENCE_MS);
@@ -111,6 +112,8 @@ impl Tunnel {
         }
     }
 
+    /// Takes queued packets for one write, until it has at least [`UNSENT_BYTES`]. The tunnel counts as writing until
+    /// this returns `None`.
     fn next_batch(&self) -> Option<Vec<u8>> {
         let mut state = self.state();
         let first = state.queue.pop();

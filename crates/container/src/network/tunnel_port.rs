@@ -37,12 +37,16 @@ pub(super) struct TunnelServer {
 }
 
 impl TunnelServer {
+    /// Checks the caller's token, and then serves a tunnel or relays to the port that the caller asks for. Resets the
+    /// connection if the token is wrong or the port cannot be reached.
     pub(super) async fn serve_connection(self: Arc<Self>, stream: TcpStream, caller: IpAddr) {
         relay::set_nodelay_and_keepalive(&stream);
         let Ok(Some(mut stream)) = timeout(GREETING_WAIT, Box::pin(self.negotiate_tls(stream))).await else {
             return;
         };
-        match timeout(GREETING_WAIT, read_port(&mut stream, self.own.token)).await.ok().flatten() {
+        let requested_port =
+            timeout(GREETING_WAIT, read_port(&mut stream, self.own.token)).await.ok().flatten();
+        match requested_port {
             Some(tunnel::PORT) => {
                 if let Some(peer) = tunnel::accept(&mut *stream).await {
                     return Arc::clone(&self.router).serve_tunnel(stream, peer).await;
@@ -60,12 +64,13 @@ impl TunnelServer {
         relay::reset(stream.tcp());
     }
 
-    /// `None` for a caller without the secret, unless older launchers may still call.
+    /// Accepts TLS if the port has a secret and the caller begins a handshake. A caller without TLS, such as an older
+    /// launcher, is accepted unless the policy refuses it.
     async fn negotiate_tls(&self, stream: TcpStream) -> Option<Box<dyn Connection>> {
         let Some(secret) = &self.own.secret else { return Some(Box::new(stream)) };
-        let mut first = [0];
-        stream.peek(&mut first).await.ok()?;
-        if first == [TunnelPort::TLS_HANDSHAKE] {
+        let mut first_byte = [0];
+        stream.peek(&mut first_byte).await.ok()?;
+        if first_byte == [TunnelPort::TLS_HANDSHAKE] {
             return Some(Box::new(tls::accept(stream, secret).await.ok()?));
         }
         if self.policy.refuses_plain_tunnels() {
@@ -101,6 +106,8 @@ pub(super) async fn relay_call(mut redirected: TcpStream, router: Arc<Router>) {
     }
 }
 
+/// Connects to an instance behind the original destination of `redirected`. Tries them all in turn, for up to
+/// [`CALL_WAIT`].
 async fn call(redirected: &TcpStream, router: &Router) -> Option<Box<dyn Connection>> {
     let target = ip_original_dst(redirected).ok()?;
     let calling = async {

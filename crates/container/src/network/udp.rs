@@ -38,6 +38,8 @@ pub(super) fn serve(outside: net::UdpSocket, inside: NetworkNamespace, port: u16
     Ok(())
 }
 
+/// Forwards each datagram from `outside` to the container's `port`, through a socket for its sender. A task for each
+/// sender passes the replies back.
 async fn pass_requests(outside: Arc<UdpSocket>, inside: NetworkNamespace, port: u16) {
     let mut clients = Sessions::new(SESSIONS_MAX);
     let mut buffer = vec![0; DATAGRAM_BYTES];
@@ -55,7 +57,8 @@ async fn pass_requests(outside: Arc<UdpSocket>, inside: NetworkNamespace, port: 
     }
 }
 
-/// The server sees the port of the client too, unless the container may need that itself.
+/// Opens a socket to the container's `port`, with the client's address as its source. It keeps the client's port too,
+/// unless the container may need that port itself.
 fn connect(inside: &NetworkNamespace, client: SocketAddr, port: u16) -> io::Result<UdpSocket> {
     let any_port = |_| inside.udp_socket_of((client.ip(), 0).into());
     let can_keep_port = client.port() >= FIRST_EPHEMERAL && client.port() != port;
@@ -85,11 +88,12 @@ fn receive(
     Ok((message.bytes, from.ok_or(io::ErrorKind::InvalidData)?, destination))
 }
 
-/// A client takes only replies from the address that it has sent to.
+/// Sends the container's replies to a client, until the session has been idle for [`IDLE_WAIT`]. Their source is the
+/// `destination` of the client's datagram, because a client accepts replies only from there.
 async fn pass_replies(
     client: Arc<Client>,
     outside: Arc<UdpSocket>,
-    to: SocketAddr,
+    client_address: SocketAddr,
     mut destination: Option<ControlMessageOwned>,
 ) {
     if let Some(ControlMessageOwned::Ipv4PacketInfo(info)) = &mut destination {
@@ -99,6 +103,7 @@ async fn pass_replies(
     loop {
         tokio::select! {
             _ = client.socket.readable() => {}
+            // A datagram from the client restarts the idle timer.
             () = client.has_sent.notified() => continue,
             () = sleep(IDLE_WAIT) => return,
         }
@@ -108,14 +113,14 @@ async fn pass_replies(
             _ => None,
         };
         let mut reply = Vec::with_capacity(DATAGRAM_BYTES);
-        let to = SockaddrStorage::from(to);
+        let client_address = SockaddrStorage::from(client_address);
         if client.socket.try_recv_buf(&mut reply).is_ok() {
             let _ = sendmsg(
                 outside.as_raw_fd(),
                 &[IoSlice::new(&reply)],
                 source.as_slice(),
                 MsgFlags::empty(),
-                Some(&to),
+                Some(&client_address),
             );
         }
     }

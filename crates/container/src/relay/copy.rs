@@ -98,6 +98,8 @@ impl Direction {
         }
     }
 
+    /// Copies until `from` ends its stream, and then shuts down the writing side of `to`. What `to` does not take at
+    /// once is kept in `unsent`, and is written before the next read.
     fn poll_copy(
         &mut self,
         context: &mut Context<'_>,
@@ -109,6 +111,7 @@ impl Direction {
             if ready!(self.poll_flush(context, to)).is_none() {
                 return Poll::Ready(End::WriteFailed);
             }
+
             let mut buffer = ReadBuf::uninit(&mut space);
             if ready!(Pin::new(&mut *from).poll_read(context, &mut buffer)).is_err() {
                 return Poll::Ready(End::ReadFailed);
@@ -117,6 +120,7 @@ impl Direction {
             if self.has_read_all {
                 break;
             }
+
             let written = match Pin::new(&mut *to).poll_write(context, buffer.filled()) {
                 Poll::Ready(Ok(written)) => written,
                 Poll::Ready(Err(_)) => return Poll::Ready(End::WriteFailed),
@@ -132,7 +136,7 @@ impl Direction {
         Poll::Ready(if closed.is_ok() { End::Complete } else { End::WriteFailed })
     }
 
-    /// `None` if the receiver's connection is broken.
+    /// Writes the unsent bytes and flushes them. Returns `None` if the receiver's connection is broken.
     fn poll_flush(&mut self, context: &mut Context<'_>, to: &mut dyn Connection) -> Poll<Option<()>> {
         while !self.unsent.is_empty() {
             match ready!(Pin::new(&mut *to).poll_write(context, &self.unsent)) {

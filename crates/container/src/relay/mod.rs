@@ -56,12 +56,12 @@ pub(crate) async fn accept_all<F: Future<Output = ()> + Send + 'static>(
     serve: impl Fn(TcpStream, IpAddr) -> F,
 ) -> Infallible {
     let connections_max = permits.available_permits();
-    let mut was_full = false;
+    let mut has_warned = false;
     loop {
         match listener.accept().await {
             Ok((stream, caller)) => {
-                if permits.available_permits() == 0 && !was_full {
-                    was_full = true;
+                if permits.available_permits() == 0 && !has_warned {
+                    has_warned = true;
                     report(format_args!(
                         "warning: {connections_max} connections are open, so further callers wait"
                     ));

@@ -41,7 +41,8 @@ impl RelayedPort {
         Ok(Self { listener, server: server.into(), listeners: Listeners::here() })
     }
 
-    /// `connect` gets the address of a caller, and one of the server.
+    /// Relays each caller to the first address of the server that accepts it. Stops listening when the server closes
+    /// its port, and resumes when it listens again. `connect` gets the caller's address and one of the server's.
     pub async fn serve<F: Future<Output = io::Result<TcpStream>> + Send>(
         self,
         permits: Arc<Semaphore>,
@@ -82,11 +83,11 @@ impl RelayedPort {
         }
     }
 
-    /// Before the server has listened once, the port is open. So its first caller never waits for a poll.
+    /// Waits until the server has listened and then stopped listening. `refused` triggers a poll at once. The port is
+    /// open before the server first listens, so that its first caller never waits for a poll.
     async fn until_server_closes(&self, refused: &Notify) {
-        // Waits until the server listens, and then until it no longer does.
-        for awaited in [true, false] {
-            while self.server_listens() != Some(awaited) {
+        for should_listen in [true, false] {
+            while self.server_listens() != Some(should_listen) {
                 let _ = timeout(POLL_INTERVAL, refused.notified()).await;
             }
         }

@@ -22,6 +22,8 @@ pub fn seen_address(caller: IpAddr, own: Ipv4Addr, gateway: Ipv4Addr) -> Ipv4Add
     seen_as(caller, own).unwrap_or(gateway)
 }
 
+/// Binds a socket to the address `seen`, which need not be local.
+///
 /// # Errors
 /// This process does not administer the socket's network namespace, or the port is in use.
 pub(crate) fn impersonate(socket: &impl AsFd, seen: Ipv4Addr, port: u16) -> io::Result<()> {
@@ -66,6 +68,7 @@ fn next_port() -> u16 {
     FIRST_PORT + COUNT.fetch_add(1, Ordering::Relaxed) % PORTS
 }
 
+/// Returns the IPv4 address that stands for a caller, or `None` if the caller appears as the gateway.
 fn seen_as(caller: IpAddr, own: Ipv4Addr) -> Option<Ipv4Addr> {
     match caller.to_canonical() {
         IpAddr::V4(caller) if !caller.is_loopback() && caller != own => Some(caller),

@@ -79,7 +79,7 @@ pub struct RestoreHeader {
     pub is_for_host: bool,
 }
 
-/// The process must have only one thread.
+/// Exports, imports or surveys a volume, through standard input and output. The process must have only one thread.
 pub(crate) fn run(request: TransferRequest) -> io::Result<()> {
     let TransferRequest { volume, mode, replaces, has_images } = request;
     let is_mounted = statx(CWD, &volume, AtFlags::empty(), StatxFlags::empty())
@@ -91,13 +91,15 @@ pub(crate) fn run(request: TransferRequest) -> io::Result<()> {
             "{path} is a symlink or a mount point; copy its files yourself"
         )));
     }
-    let volumes = volume.with_file_name(".");
-    let owners = Owners::gain_access(&fs::metadata(&volumes)?, has_images)?;
+
+    let volumes_dir = volume.with_file_name(".");
+    let owners = Owners::gain_access(&fs::metadata(&volumes_dir)?, has_images)?;
     let open_top = |path: &Path| {
-        // Only root could read more through a symlink than the user who made it.
+        // A trailing `.` makes `open` follow a symlink. Root must not, as it could read more than the link's creator.
         let top = if owners.is_root { path.to_owned() } else { path.join(".") };
         open(CWD, top, OFlags::DIRECTORY).cannot(format_args!("open {}", path.display()))
     };
+
     let mut record = Vec::new();
     match open(CWD, record_of(&volume), OFlags::RDONLY) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -105,12 +107,13 @@ pub(crate) fn run(request: TransferRequest) -> io::Result<()> {
     }
     let mut output =
         BufWriter::with_capacity(1 << 18, File::from(io::stdout().as_fd().try_clone_to_owned()?));
-    let stage = |staged: &Path, top: &File, record: Vec<u8>| {
+    let write_record_and_sync = |staged: &Path, top: &File, record: Vec<u8>| {
         let mut file = open(CWD, record_of(staged), OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL)?;
         file.write_all(&record)?;
         fchown(&file, Some(owners.record_owner(top.metadata()?.uid())), None)?;
         Ok(syncfs(top)?)
     };
+
     match mode {
         TransferMode::Export => pack::pack(&open_top(&volume)?, &record, owners, &mut output),
         TransferMode::Snapshot => {
@@ -119,20 +122,20 @@ pub(crate) fn run(request: TransferRequest) -> io::Result<()> {
         TransferMode::Import { staged, is_for_host } => {
             let top = open_top(&staged)?;
             let archived_record = unpack(&mut io::stdin(), &top, owners, is_for_host)?;
-            stage(&staged, &top, record_after_import(&archived_record, &record))
+            write_record_and_sync(&staged, &top, record_after_import(&archived_record, &record))
         }
         TransferMode::Restore { staged } => {
             let top = open_top(&staged)?;
             let archived_record = restore(&mut io::stdin().lock(), &top, owners)?;
             // The services return with the data, so the record of the present ones does not count.
-            let replaced = if archived_record.is_empty() { &record[..] } else { &[] };
-            stage(&staged, &top, record_after_import(&archived_record, replaced))
+            let replaced_record = if archived_record.is_empty() { &record[..] } else { &[] };
+            write_record_and_sync(&staged, &top, record_after_import(&archived_record, replaced_record))
         }
         TransferMode::Survey { small_bytes_max } => {
-            let space = Space::at(&volumes)?;
+            let space = Space::at(&volumes_dir)?;
             let top = open_top(&volume).ok();
             let survey = VolumeSurvey {
-                has_reflinks: snapshot::has_reflinks(top.as_ref().unwrap_or(&File::open(&volumes)?)),
+                has_reflinks: snapshot::has_reflinks(top.as_ref().unwrap_or(&File::open(&volumes_dir)?)),
                 is_small: top.map_or(Ok(true), |top| survey::is_within(&top, small_bytes_max))?,
                 is_mount_point,
                 room_bytes: space.free.saturating_sub(space.reserve()),
@@ -143,24 +146,27 @@ pub(crate) fn run(request: TransferRequest) -> io::Result<()> {
     }
 }
 
-/// Returns the record in the archive. The directories above that of the archive get its owner.
+/// Reads a [`RestoreHeader`], and unpacks the archive behind it into the directory that it names below `top`. The
+/// directories in between get the owner of that directory. Returns the record in the archive.
 fn restore(input: &mut dyn BufRead, top: &File, owners: Owners) -> io::Result<Vec<u8>> {
     let mut line = String::new();
     input.take(HEADER_BYTES_MAX).read_line(&mut line)?;
     let RestoreHeader { directory, is_for_host } = serde_json::from_str(&line)?;
-    let mut above = Vec::new();
+
+    let mut ancestors = Vec::new();
     let mut target = top.try_clone()?;
     for component in directory.components() {
         let Component::Normal(name) = component else {
             return Err(io::Error::other("its directory leaves the volume"));
         };
         mkdirat(&target, name, Mode::RWXU)?;
-        let below = open(&target, name, OFlags::DIRECTORY)?;
-        above.push(mem::replace(&mut target, below));
+        let child = open(&target, name, OFlags::DIRECTORY)?;
+        ancestors.push(mem::replace(&mut target, child));
     }
+
     let record = unpack(input, &target, owners, is_for_host)?;
     let unpacked = target.metadata()?;
-    for directory in above.iter().rev() {
+    for directory in ancestors.iter().rev() {
         unpack::set_implicit_dir_owner(directory, [unpacked.uid(), unpacked.gid()])?;
     }
     Ok(record)

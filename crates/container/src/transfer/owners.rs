@@ -36,13 +36,15 @@ impl Owners {
             owners.containers = Some([range_start("uid", user)?, range_start("gid", user)?]);
         } else if has_images {
             enter_image_namespace()?;
+            // In that namespace, this process has the id `IDS`, and the ids of containers begin at 0.
             owners.work = [IDS; 2];
             owners.containers = Some([0; 2]);
         }
         Ok(owners)
     }
 
-    /// `kind` is [`USER`] or [`GROUP`].
+    /// Converts a local id into its id in an archive: first come the ids of containers, then the work user as [`IDS`],
+    /// then those of the machine. Without root, all other ids count as the work user. `kind` is [`USER`] or [`GROUP`].
     pub(super) fn export(self, kind: usize, id: u32) -> u64 {
         match self.containers.and_then(|first| id.checked_sub(first[kind])) {
             Some(id @ ..IDS) => id.into(),
@@ -51,6 +53,8 @@ impl Owners {
         }
     }
 
+    /// Converts an id in an archive into a local id, as the inverse of [`Self::export`]. Without root, ids of the
+    /// machine become the work user.
     pub(super) fn import(self, kind: usize, id: u64) -> io::Result<u32> {
         match (u32::try_from(id), self.containers) {
             (Ok(id @ ..IDS), Some(first)) => Ok(first[kind] + id),

@@ -62,6 +62,8 @@ pub(super) fn pack(top: &File, record: &[u8], owners: Owners, output: &mut dyn W
     archive.finish()
 }
 
+/// Writes the entries of all files below `top`, depth first. The first entry carries the volume's `record` as a
+/// comment.
 pub(super) fn write_entries(
     top: &File,
     record: &[u8],
@@ -144,25 +146,25 @@ pub(super) fn shortened() -> io::Error {
 impl Packer<'_> {
     /// Writes one entry. For a directory, returns its path, handle and children, which the caller adds next.
     fn add(&mut self, parent: &File, name: &OsStr, path: &Path) -> io::Result<Option<(PathBuf, File, Dir)>> {
-        let found = open(parent, name, OFlags::PATH)?;
-        let metadata = found.metadata()?;
+        let path_handle = open(parent, name, OFlags::PATH)?;
+        let metadata = path_handle.metadata()?;
         let inode = (metadata.dev(), metadata.ino());
         if metadata.nlink() > 1
-            && let Some(first) = self.linked.get(&inode).cloned()
+            && let Some(first_path) = self.linked.get(&inode).cloned()
         {
-            self.write_header(EntryType::Link, path, first.as_os_str().as_bytes(), &metadata, 0)?;
+            self.write_header(EntryType::Link, path, first_path.as_os_str().as_bytes(), &metadata, 0)?;
             return Ok(None);
         }
         match FileType::from_raw_mode(metadata.mode()) {
             FileType::Directory => {
-                let directory = self.open_with_attributes(&found)?;
+                let directory = self.open_with_attributes(&path_handle)?;
                 self.write_header(EntryType::Directory, &path.join(""), b"", &metadata, 0)?;
                 let entries = Dir::read_from(&directory)?;
                 return Ok(Some((path.to_owned(), directory, entries)));
             }
-            FileType::RegularFile => self.add_file(&found, path, &metadata)?,
+            FileType::RegularFile => self.add_file(&path_handle, path, &metadata)?,
             FileType::Symlink => {
-                let target = readlinkat(&found, "", Vec::new())?;
+                let target = readlinkat(&path_handle, "", Vec::new())?;
                 self.write_header(EntryType::Symlink, path, target.as_bytes(), &metadata, 0)?;
             }
             FileType::Fifo => self.write_header(EntryType::Fifo, path, b"", &metadata, 0)?,
@@ -170,14 +172,17 @@ impl Packer<'_> {
             FileType::Socket => return Ok(None),
             _ => return Err(io::Error::other("a device cannot be copied; delete it")),
         }
+        // Further names of this file become hard links to this entry.
         if metadata.nlink() > 1 {
             self.linked.insert(inode, path.to_owned());
         }
         Ok(None)
     }
 
-    fn open_with_attributes(&mut self, found: &File) -> io::Result<File> {
-        let file = File::open(capstan_os::path_of(found))?;
+    /// Reopens an `O_PATH` handle for reading, and adds the portable extended attributes of its file to the pax records
+    /// of the next entry.
+    fn open_with_attributes(&mut self, path_handle: &File) -> io::Result<File> {
+        let file = File::open(capstan_os::path_of(path_handle))?;
         let mut names: Vec<u8> = Vec::with_capacity(ATTRIBUTE_BYTES);
         match flistxattr(&file, spare_capacity(&mut names)) {
             Ok(_) | Err(Errno::NOTSUP) => {}
@@ -191,25 +196,29 @@ impl Packer<'_> {
         Ok(file)
     }
 
-    fn add_file(&mut self, found: &File, path: &Path, metadata: &Metadata) -> io::Result<()> {
-        let file = self.open_with_attributes(found)?;
+    /// Writes a regular file. One with holes is written in GNU tar's sparse format 1.0: a map of its extents, and then
+    /// their data.
+    fn add_file(&mut self, path_handle: &File, path: &Path, metadata: &Metadata) -> io::Result<()> {
+        let file = self.open_with_attributes(path_handle)?;
         let extents = extents(&file, metadata.len())?;
         let bytes: u64 = extents.iter().map(|(_, bytes)| bytes).sum();
-        let mut map = Vec::new();
+        let mut sparse_map = Vec::new();
         let mut path = path.to_owned();
-        if bytes < metadata.len() {
+        let has_holes = bytes < metadata.len();
+        if has_holes {
             self.add_pax_record("GNU.sparse.major", "1");
             self.add_pax_record("GNU.sparse.minor", "0");
             self.add_pax_record("GNU.sparse.name", path.as_os_str().as_bytes());
             self.add_pax_record("GNU.sparse.realsize", metadata.len().to_string());
-            writeln!(map, "{}", extents.len())?;
-            extents.iter().try_for_each(|(offset, bytes)| writeln!(map, "{offset}\n{bytes}"))?;
+            writeln!(sparse_map, "{}", extents.len())?;
+            extents.iter().try_for_each(|(offset, bytes)| writeln!(sparse_map, "{offset}\n{bytes}"))?;
+            sparse_map = padded(sparse_map);
             // A program that does not know this format must not take the content for the file.
-            map = padded(map);
             path = format!("./GNUSparseFile.0/{}", metadata.ino()).into();
         }
-        self.write_header(EntryType::Regular, &path, b"", metadata, map.len() as u64 + bytes)?;
-        self.output.write_all(&map)?;
+
+        self.write_header(EntryType::Regular, &path, b"", metadata, sparse_map.len() as u64 + bytes)?;
+        self.output.write_all(&sparse_map)?;
         for (offset, bytes) in extents {
             self.output.copy(&file, offset, bytes)?;
         }
@@ -217,6 +226,8 @@ impl Packer<'_> {
         self.output.write_all(&[0; 512][..padding])
     }
 
+    /// Writes the pending pax records as an extended header, and then the ustar header of an entry with `bytes` of
+    /// content. `target` is the target of a link, or empty.
     fn write_header(
         &mut self,
         kind: EntryType,
@@ -231,15 +242,18 @@ impl Packer<'_> {
             [("path", &mut old.name, path.as_os_str().as_bytes()), ("linkpath", &mut old.linkname, target)];
         for (key, field, name) in names {
             let written = field.as_mut_slice().write(name)?;
+            // A name that is too long for its ustar field goes into a pax record.
             if written < name.len() {
                 self.add_pax_record(key, name);
             }
         }
+
         self.add_pax_record("mtime", format!("{}.{:09}", metadata.mtime(), metadata.mtime_nsec()));
         header.set_mtime(metadata.mtime().try_into().unwrap_or(0));
         header.set_mode(metadata.mode() & 0o7777);
         header.set_uid(self.owners.export(USER, metadata.uid()));
         header.set_gid(self.owners.export(GROUP, metadata.gid()));
+
         let records = std::mem::take(&mut self.records);
         for (kind, bytes, content) in
             [(EntryType::XHeader, records.len() as u64, records), (kind, bytes, Vec::new())]
@@ -266,15 +280,16 @@ impl Packer<'_> {
 
 /// The offset and the length of each part that is not a hole. The last one reaches the end, and may be empty.
 fn extents(file: &File, size: u64) -> io::Result<Vec<(u64, u64)>> {
-    let next = |what| match seek(file, what) {
+    let seek_or_end = |target| match seek(file, target) {
+        // The search has reached the end of the file.
         Err(Errno::NXIO) => Ok(size),
         found => found.map(|offset| offset.min(size)),
     };
     let mut extents = Vec::new();
     let mut end = 0;
     while end < size {
-        let start = next(SeekFrom::Data(end))?;
-        end = if extents.len() < EXTENTS_MAX { next(SeekFrom::Hole(start))? } else { size };
+        let start = seek_or_end(SeekFrom::Data(end))?;
+        end = if extents.len() < EXTENTS_MAX { seek_or_end(SeekFrom::Hole(start))? } else { size };
         extents.push((start, end - start));
     }
     Ok(extents)

@@ -72,7 +72,8 @@ struct Snapshot {
     archive: Vec<Range<u64>>,
 }
 
-/// Before each further step, it writes one byte to `output`, and waits for one of `input`.
+/// Copies the volume in two passes, and then writes the copy as an archive. After each pass, it writes one byte to
+/// `output` and waits for one from `input`, so that the caller can pause the writers for the second pass.
 pub(super) fn pack(
     top: &File,
     record: &[u8],
@@ -159,6 +160,8 @@ impl Snapshot {
         self.flush()
     }
 
+    /// Finishes the current entry. The second pass adds it to the archive. The first pass keeps it for reuse if its
+    /// file is settled.
     fn end_entry(&mut self) {
         let entry = mem::take(&mut self.entry);
         let version = self.version.take();
@@ -178,16 +181,17 @@ impl Snapshot {
     /// Lets the kernel copy a part of a file, which it does by sharing blocks where it can.
     fn share(&mut self, file: &File, offset: u64, bytes: u64) -> io::Result<()> {
         self.flush()?;
+        // Only whole blocks can be shared, so the copy gets the same offset within its block as the source.
         let start = self.end.next_multiple_of(BLOCK_BYTES) + offset % BLOCK_BYTES;
-        let mut from = offset;
+        let mut read_offset = offset;
         self.end = start;
-        while from < offset + bytes {
-            let rest = usize::try_from(offset + bytes - from).unwrap_or(usize::MAX);
-            match copy_file_range(file, Some(&mut from), &self.file, Some(&mut self.end), rest) {
+        while read_offset < offset + bytes {
+            let bytes_left = usize::try_from(offset + bytes - read_offset).unwrap_or(usize::MAX);
+            match copy_file_range(file, Some(&mut read_offset), &self.file, Some(&mut self.end), bytes_left) {
                 Ok(0) => return Err(shortened()),
                 Ok(_) => {}
                 // Such as a file system that is mounted below the volume.
-                Err(Errno::XDEV | Errno::NOSYS | Errno::OPNOTSUPP) if from == offset => {
+                Err(Errno::XDEV | Errno::NOSYS | Errno::OPNOTSUPP) if read_offset == offset => {
                     return copy_range(file, offset, bytes, self);
                 }
                 Err(errno) => return Err(errno.into()),
@@ -215,22 +219,26 @@ impl Output for Snapshot {
         }
     }
 
+    /// Returns whether this pass has to copy the entry. Of the regular files, the first pass copies only the settled
+    /// ones, and the second pass all that it cannot reuse from the first.
     fn begin_entry(&mut self, parent: &File, name: &OsStr, path: &Path) -> io::Result<bool> {
         self.end_entry();
         let status = statx(parent, name, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::BASIC_STATS)?;
         if FileType::from_raw_mode(status.stx_mode.into()) != FileType::RegularFile {
             return Ok(true);
         }
+
         let mut hasher = DefaultHasher::new();
         path.hash(&mut hasher);
         let changed_at = (status.stx_ctime.tv_sec, status.stx_ctime.tv_nsec);
         let version = FileVersion { path_hash: hasher.finish(), inode: status.stx_ino, changed_at };
         let Some(settled_before) = self.settled_before else {
             // The second pass reuses the entry of the first if the file has not changed.
-            let known = self.settled.remove(&version);
-            self.entry.extend_from_slice(known.as_deref().unwrap_or_default());
-            return Ok(known.is_none());
+            let reusable_ranges = self.settled.remove(&version);
+            self.entry.extend_from_slice(reusable_ranges.as_deref().unwrap_or_default());
+            return Ok(reusable_ranges.is_none());
         };
+
         // The entry of a file with several names depends on the other entries.
         let is_settled = status.stx_ctime.tv_sec < settled_before && status.stx_nlink == 1;
         if is_settled {

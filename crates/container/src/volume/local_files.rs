@@ -109,8 +109,9 @@ impl Offer {
 }
 
 impl Merge<'_> {
-    /// Changes no file of the volume. With `backup`, an empty volume, the next copy of the same files resolves their
-    /// conflicts by overwriting. Without it, such a consent is withdrawn.
+    /// Reports the conflicts and the surplus files of the mount, and changes no file of the volume. With `backup`, an
+    /// empty volume, it records the consent that the next copy of the same files overwrites their conflicts. Without
+    /// it, such a consent is withdrawn.
     pub fn compare(mut self, backup: Option<&Path>) -> io::Result<VolumeComparison> {
         let mut comparison = VolumeComparison::default();
         comparison.path = self.offer.path.clone();
@@ -119,6 +120,7 @@ impl Merge<'_> {
         if comparison.is_written || self.offer.files.is_empty() {
             comparison.surplus = self.offer.container_paths(&self.surplus()?);
         }
+
         let had_consent = self.record.consents.remove(&self.digest).is_some();
         if let Some(backup) = backup {
             self.record.consents.insert(self.digest.clone(), backup.to_owned());
@@ -139,31 +141,35 @@ impl Merge<'_> {
     /// written to. Returns whether nothing was left out.
     pub fn copy(mut self) -> io::Result<bool> {
         let offer = self.offer;
-        let key = self.key_if_offer_changed();
+        let changed_offer_key = self.key_if_offer_changed();
         let backup = self.consented_backup_dir().cloned();
         let has_changes = offer
             .files
             .iter()
             .zip(&self.hashes)
             .any(|(file, hash)| self.last_copied_hash(&file.path) != Some(hash));
+
         let is_service = offer.service.is_some();
-        let is_deployment = key.is_some() || backup.is_some();
+        let is_deployment = changed_offer_key.is_some() || backup.is_some();
         if !is_deployment {
             if is_service && !has_changes {
                 return Ok(true);
             }
             if self.has_program_writes()? {
+                // A service that restarts accepts the volume as it is; only a one-off container misses its files.
                 return Ok(is_service || !has_changes);
             }
         }
+
         // This comes first, because a new directory may take the name of an old file.
-        if key.is_some() && !offer.files.is_empty() && !self.has_program_writes()? {
+        if changed_offer_key.is_some() && !offer.files.is_empty() && !self.has_program_writes()? {
             self.remove(self.surplus()?)?;
         }
         if !self.conflicts()?.is_empty() {
             let Some(backup) = backup else { return Ok(false) };
             self.back_up(&backup)?;
         }
+
         for (path, mode) in &offer.directories {
             open_below(&offer.volume, path, *mode)?;
         }
@@ -174,16 +180,18 @@ impl Merge<'_> {
                 offer.volume.display()
             ))?;
         }
+        // `write_below` does not sync files that have a `source`.
         if has_changes && offer.files.iter().any(|file| file.source.is_some()) {
             syncfs(&self.lock)?;
         }
+
         if is_service {
             self.record.consents.remove(&self.digest);
         } else if has_changes {
             // The next start of each service brings its own files back.
             self.record.offers.clear();
         }
-        if let Some(key) = key {
+        if let Some(key) = changed_offer_key {
             self.record.offers.insert(key, self.digest.clone());
         }
         self.save().map(|()| true)
@@ -219,6 +227,8 @@ impl Merge<'_> {
         Ok(self.offer.content(path)? == Content::File(copied.to_owned()))
     }
 
+    /// Returns the offered files that have changed since the last copy, and whose copy would undo what a program has
+    /// written or deleted.
     fn conflicts(&self) -> io::Result<Vec<&String>> {
         let mut conflicts = Vec::new();
         for (FileContent { path, .. }, hash) in self.offer.files.iter().zip(&self.hashes) {
@@ -255,6 +265,7 @@ impl Merge<'_> {
     fn has_program_writes(&self) -> io::Result<bool> {
         let mut pending = vec![self.offer.subpath.clone()];
         while let Some(path) = pending.pop() {
+            // Covered paths, unfinished copies and missing files are not writes of a program.
             match self.offer.locate(&path) {
                 _ if self.offer.is_covered(&path) || path.ends_with(PARTIAL) => {}
                 Err(Errno::NOENT) => {}
@@ -271,19 +282,22 @@ impl Merge<'_> {
         Ok(false)
     }
 
+    /// Copies one file into the volume if its content has changed since the last copy, and applies a new mode. Notes
+    /// both in the record.
     fn write(&mut self, file: &FileContent, hash: &str) -> io::Result<()> {
         let path = &file.path;
         let version = format!("{:o} {hash}", file.mode);
         if self.last_copied_hash(path) != Some(hash) {
-            let is_present = self.offer.content(path)? == Content::File(hash.to_owned());
+            let has_same_content = self.offer.content(path)? == Content::File(hash.to_owned());
+            // In imported data, a file that is not written here still counts as a program's.
             if let Some(imported) = &mut self.record.imported {
-                if is_present {
+                if has_same_content {
                     imported.insert(path.clone())
                 } else {
                     imported.remove(path)
                 };
             }
-            if !is_present {
+            if !has_same_content {
                 write_below(&self.offer.volume, file)?;
             }
         }
@@ -301,23 +315,25 @@ impl Merge<'_> {
             return Ok(());
         }
         let Offer { volume, subpath, .. } = self.offer;
-        let kept = removed_of(volume).join((self.record.removals % REMOVALS_KEPT).to_string());
+        // The directories for removed files are reused in rotation.
+        let removed_dir = removed_of(volume).join((self.record.removals % REMOVALS_KEPT).to_string());
         self.record.removals = self.record.removals.wrapping_add(1);
         self.save()?;
-        if kept.exists() {
-            fs::remove_dir_all(&kept)?;
+        if removed_dir.exists() {
+            fs::remove_dir_all(&removed_dir)?;
         }
+
         for path in paths {
             let (parent, name) = open_parent(volume, path.as_ref())?;
-            let copy = kept.join(&path);
-            fs::create_dir_all(copy.parent().unwrap_or(&kept))?;
-            match renameat(parent, name, CWD, &copy) {
+            let destination = removed_dir.join(&path);
+            fs::create_dir_all(destination.parent().unwrap_or(&removed_dir))?;
+            match renameat(parent, name, CWD, &destination) {
                 // The volume is a disk of its own, so the file stays.
                 Err(Errno::XDEV) => continue,
                 moved => moved.cannot(format_args!("remove {path}"))?,
             }
             self.record.files.remove(&path);
-            for directory in Path::new(&path).ancestors().skip(1).take_while(|above| above != subpath) {
+            for directory in Path::new(&path).ancestors().skip(1).take_while(|ancestor| ancestor != subpath) {
                 let (parent, name) = open_parent(volume, directory)?;
                 if fs::remove_dir(path_of(&parent).join(name)).is_err() {
                     break;
@@ -327,10 +343,12 @@ impl Merge<'_> {
         self.save()
     }
 
-    /// Copies the whole volume. A complete backup stays, because it is from before an interrupted merge.
+    /// Copies the whole volume to `backup`. A complete backup stays, because it is from before an interrupted merge.
     fn back_up(&self, backup: &Path) -> io::Result<()> {
         let (lock, mut record) = open_record(backup)?;
-        if record.imported.is_none() {
+        // `imported` is set only after the copy has been synced.
+        let is_complete = record.imported.is_some();
+        if !is_complete {
             let mut copy = tools::command("cp")?;
             copy.args(["-a", "--reflink=auto", "--remove-destination"])
                 .arg(self.offer.volume.join("."))

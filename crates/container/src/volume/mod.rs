@@ -87,6 +87,7 @@ pub fn copy_files(volume: &Path, files: &[FileContent]) -> io::Result<()> {
     let mut changed = false;
     for file in files {
         let version = format!("{:o} {}", file.mode, hash(file.content()?)?);
+        // An imported file keeps its content, but is copied again if the import lacks it.
         let was_imported = record.imported.as_mut().is_some_and(|imported| imported.remove(&file.path));
         if was_imported {
             changed = true;
@@ -95,11 +96,11 @@ pub fn copy_files(volume: &Path, files: &[FileContent]) -> io::Result<()> {
             }
         }
         // A new mode alone must not discard the changes of a program.
-        let known = record.files.get(&file.path).and_then(|known| known.split_once(' '));
-        if let Some((mode, hash)) = known
-            && version.ends_with(hash)
+        let recorded = record.files.get(&file.path).and_then(|recorded| recorded.split_once(' '));
+        if let Some((recorded_mode, recorded_hash)) = recorded
+            && version.ends_with(recorded_hash)
         {
-            if mode != format!("{:o}", file.mode) {
+            if recorded_mode != format!("{:o}", file.mode) {
                 // The program may have deleted or replaced it.
                 let _ = set_mode(volume, file);
                 record.files.insert(file.path.clone(), version);
@@ -115,6 +116,8 @@ pub fn copy_files(volume: &Path, files: &[FileContent]) -> io::Result<()> {
             changed = true;
         }
     }
+
+    // `write_below` does not sync files that have a `source`.
     if changed && files.iter().any(|file| file.source.is_some()) {
         syncfs(File::open(volume)?)?;
     }
@@ -144,6 +147,7 @@ impl Seed<'_> {
             Some(source) => !is_empty(source)?,
             None => false,
         };
+
         let lacks_owner = if is_dir_empty {
             is_owned_by_work_user || dir != volume
         } else {
@@ -154,6 +158,7 @@ impl Seed<'_> {
         let was_interrupted = record.is_seeding && record.subpath == options.subpath;
         let lacks_files = source_has_files && (is_dir_empty || was_interrupted);
         let needs_copy = !options.nocopy && (takes_owner || lacks_files);
+
         if is_owned_by_work_user {
             // Capabilities apply only to files whose group is mapped too.
             chown(dir, None, Some(0))?;
@@ -161,6 +166,7 @@ impl Seed<'_> {
         }
         match source {
             Some(source) if needs_copy => {
+                // The record lets the next start repeat an interrupted copy.
                 record.is_seeding = true;
                 record.subpath = options.subpath.clone();
                 save(&lock, &record)?;
@@ -174,16 +180,16 @@ impl Seed<'_> {
                 save(&lock, &record)?;
             }
             _ if takes_owner => {
-                let of_image = source.map(fs::metadata).transpose()?;
-                let (uid, gid) = of_image.as_ref().map_or(user, |dir| (dir.uid(), dir.gid()));
+                let source_metadata = source.map(fs::metadata).transpose()?;
+                let (uid, gid) = source_metadata.as_ref().map_or(user, |dir| (dir.uid(), dir.gid()));
                 if !is_dir_empty {
                     let owner = format!("+{uid}:+{gid}");
                     let chown = tools::command("chown")?.args(["-hR", "--from=+0", &owner]).arg(dir).spawn();
                     tools::finish(chown, "set the owner of the files")?;
                 }
                 chown(dir, Some(uid), Some(gid))?;
-                if let Some(of_image) = of_image {
-                    fs::set_permissions(dir, of_image.permissions())?;
+                if let Some(source_metadata) = source_metadata {
+                    fs::set_permissions(dir, source_metadata.permissions())?;
                 }
             }
             _ => {}
@@ -268,6 +274,7 @@ pub(crate) fn create_mount_point(volume: &Path, path: &Path, is_dir: bool) -> io
     }
 }
 
+/// Opens the parent directory of `path` in the volume, and creates it if it is missing. Returns it with the file name.
 fn open_parent<'a>(volume: &Path, path: &'a Path) -> io::Result<(File, &'a OsStr)> {
     let (parent, name) = path.parent().zip(path.file_name()).ok_or_else(not_below)?;
     let dir =
@@ -293,7 +300,8 @@ fn set_mode(volume: &Path, file: &FileContent) -> io::Result<()> {
     File::from(opened).set_permissions(Permissions::from_mode(file.mode))
 }
 
-/// Replaces a file.
+/// Replaces a file of the volume atomically, by renaming a temporary file. The caller must sync a file that has a
+/// `source`.
 fn write_below(volume: &Path, file: &FileContent) -> io::Result<()> {
     let (dir, name) = open_parent(volume, file.path.as_ref())?;
     // A killed launcher may have left it.
