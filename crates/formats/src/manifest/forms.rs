@@ -48,17 +48,21 @@ fn read_with_short_forms<T: DeserializeOwned>(
     others: &[&str],
     expand: fn(ShortForms, &mut T) -> Result<(), InvalidShortForm>,
 ) -> Result<T, ParseError> {
-    let short: ShortForms = value::read(tree, &[member_names::<T>(), others].concat())?;
-    let mut long = value::read(tree, &[member_names::<ShortForms>(), others].concat())?;
+    let short_forms: ShortForms = value::read(tree, &[member_names::<T>(), others].concat())?;
+    let mut long_form = value::read(tree, &[member_names::<ShortForms>(), others].concat())?;
     let position_of = |field: &str| {
         let Value::Mapping(fields) = &tree.value else { return None };
         let (name, value) = fields.iter().find(|(name, _)| name.value == field)?;
+        // A value from `--set` has no position in the file, even if its key has one.
         Some(if value.at == OUTSIDE { value.at } else { name.at })
     };
+
     // An unset variable of a template must not turn a container into a host process, or change what it runs.
-    for (field, is_null) in
-        [("image", short.image.is_none()), ("run", short.run.is_none()), ("user", short.user.is_none())]
-    {
+    for (field, is_null) in [
+        ("image", short_forms.image.is_none()),
+        ("run", short_forms.run.is_none()),
+        ("user", short_forms.user.is_none()),
+    ] {
         if is_null && let Some(at) = position_of(field) {
             return Err(ParseError {
                 at: Some(at),
@@ -66,9 +70,9 @@ fn read_with_short_forms<T: DeserializeOwned>(
             });
         }
     }
-    expand(short, &mut long)
+    expand(short_forms, &mut long_form)
         .map_err(|invalid| ParseError { at: position_of(invalid.field), reason: invalid.message })?;
-    Ok(long)
+    Ok(long_form)
 }
 
 /// The members that a message names, such as `update.order`, with their places. The cluster checks the rules
@@ -91,6 +95,7 @@ pub fn as_written(tree: &Tree, message: &str) -> String {
     written
 }
 
+/// Adds the path and position of each field below `tree` that `message` names to `found`. `path` is the path of `tree`.
 fn collect_named_fields(tree: &Tree, path: &str, message: &str, found: &mut Vec<(String, Position)>) {
     match &tree.value {
         Value::Mapping(members) => {
@@ -123,16 +128,16 @@ fn long_form(path: &str) -> &str {
 
 /// Whether a string has this path as a whole, and not as a part of a longer one.
 fn has_name(text: &str, path: &str) -> bool {
-    let is_part = |c: char| c.is_alphanumeric() || matches!(c, '_' | '-');
+    let is_name_char = |c: char| c.is_alphanumeric() || matches!(c, '_' | '-');
     text.match_indices(path).any(|(start, _)| {
         let before = text[..start].chars().next_back();
         let mut after = text[start + path.len()..].chars();
-        let is_end = match after.next() {
+        let ends_here = match after.next() {
             // A full stop may end the sentence.
-            Some('.' | '[') => !after.next().is_some_and(is_part),
-            next => !next.is_some_and(is_part),
+            Some('.' | '[') => !after.next().is_some_and(is_name_char),
+            next => !next.is_some_and(is_name_char),
         };
-        is_end && !before.is_some_and(|c| is_part(c) || c == '.')
+        ends_here && !before.is_some_and(|c| is_name_char(c) || c == '.')
     })
 }
 

@@ -35,7 +35,9 @@ impl FromStr for Assignment {
         if path.split('.').count() > yaml::DEPTH_MAX {
             return Err(SetError::TooDeep);
         }
+
         let typed = yaml::read(given).ok().map(|document| document.tree).filter(|tree| match tree.value {
+            // An environment variable is always a string.
             _ if path.starts_with("env.") => false,
             Value::Bool(_) | Value::Count(_) | Value::Number(_) => tree.literal() == Some(given),
             Value::List(_) | Value::Mapping(_) => given.starts_with(['[', '{']),

@@ -85,6 +85,7 @@ impl<'a> Node<'a> {
         self.tree.literal().ok_or_else(|| self.type_error("a string; an empty one is \"\""))
     }
 
+    /// Reads an integer from `least` to `most`. The error leaves out the bounds of 64-bit types.
     fn whole_number(self, least: i128, most: i128) -> Result<i128, ParseError> {
         json::whole_number(self.tree).filter(|number| (least..=most).contains(number)).ok_or_else(|| {
             let is_quoted = matches!(&self.tree.value, Value::Text(text) if text.parse::<i128>().is_ok());
@@ -189,7 +190,8 @@ impl<'de> Deserializer<'de> for Node<'_> {
         visitor.visit_map(self.members(Some(known))?)
     }
 
-    /// Any JSON, kept as text: a route, or a variable in a map.
+    /// Reads any JSON that is kept as text, such as a route, by converting the YAML value to JSON. A value in the `env`
+    /// mapping always becomes a string.
     fn deserialize_newtype_struct<V: Visitor<'de>>(
         self,
         name: &'static str,
@@ -203,7 +205,8 @@ impl<'de> Deserializer<'de> for Node<'_> {
         reader.deserialize_newtype_struct(name, visitor).map_err(ParseError::custom)
     }
 
-    /// Only the short fields with two types use this.
+    /// Visits a value by its YAML type, with every scalar as a string. Only the short fields that accept two types use
+    /// this. An error without a position gets that of the value.
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, ParseError> {
         let read = match self.tree.value {
             Value::Null => visitor.visit_unit(),

@@ -24,6 +24,7 @@ pub(super) fn build(sequence: &ParsedSequence, order: &[NamedNode<'_>]) -> Seque
         order.iter().enumerate().map(|(index, (name, _))| (name.value.as_str(), index)).collect();
     let mut nodes: Vec<Node> =
         order.iter().map(|(name, node)| build_node(name, node, &index_by_name)).collect();
+    // `dependents` is the inverse of `deps`.
     for index in 0..nodes.len() {
         for dep in nodes[index].deps.clone() {
             nodes[dep].dependents.push(index);
@@ -80,6 +81,8 @@ fn build_rule(entry: &grammar::AclEntry) -> AclRule {
     }
 }
 
+/// Converts a checked node. `dependents`, `setters`, `lock`, `secrets` and `placement` stay empty for [`build`] to fill
+/// in.
 fn build_node(name: &Text, node: &grammar::Node, index_by_name: &BTreeMap<&str, usize>) -> Node {
     let rename =
         |from: &Text, to: &Text| Rename { from: from.value.as_str().into(), to: to.value.as_str().into() };

@@ -82,13 +82,13 @@ fn check_required(node: &Node, callees: &[(&Text, Callee<'_>)], findings: &mut S
 
 /// N28, a warning: the callee takes every arg it gets. Skipped if not all of the callee's args are known.
 fn check_extra(node: &Node, callees: &[(&Text, Callee<'_>)], findings: &mut SequenceFindings<'_>) {
-    let mut taken = BTreeSet::new();
+    let mut accepted_args = BTreeSet::new();
     for (_, callee) in callees {
         match callee {
             Callee::Defined(sequence) if has_known_args(sequence) => {
                 let args = sequence.body.args.as_ref();
-                taken.extend(names(args.and_then(|args| args.required.as_ref())));
-                taken.extend(names(args.and_then(|args| args.optional.as_ref())));
+                accepted_args.extend(names(args.and_then(|args| args.required.as_ref())));
+                accepted_args.extend(names(args.and_then(|args| args.optional.as_ref())));
             }
             Callee::Noop => {}
             _ => return,
@@ -97,13 +97,13 @@ fn check_extra(node: &Node, callees: &[(&Text, Callee<'_>)], findings: &mut Sequ
     if callees.is_empty() {
         return;
     }
-    let called: BTreeSet<&str> = callees.iter().map(|(name, _)| name.value.as_str()).collect();
+    let callee_names: BTreeSet<&str> = callees.iter().map(|(name, _)| name.value.as_str()).collect();
     let passed: BTreeMap<&str, Position> = passed_args(node).collect();
-    for (arg, at) in passed.into_iter().filter(|(arg, _)| !taken.contains(arg)) {
-        let near = did_you_mean(arg, taken.iter().copied());
+    for (arg, at) in passed.into_iter().filter(|(arg, _)| !accepted_args.contains(arg)) {
+        let near = did_you_mean(arg, accepted_args.iter().copied());
         let message = format!(
             "arg '{arg}' is passed, but no required or optional arg of {}{near}",
-            quoted(called.iter().copied())
+            quoted(callee_names.iter().copied())
         );
         findings.warning(Rule::N28, at, message);
     }

@@ -29,20 +29,27 @@ pub(super) fn callees_first<'a>(parsed: &'a ParsedSpecs, findings: &mut Findings
             callers.entry(callee).or_default().push(name);
         }
     }
-    let mut ready: Vec<&str> =
-        unsorted_callees.iter().filter(|(_, left)| **left == 0).map(|(name, _)| *name).collect();
+
+    // Kahn's algorithm: a sequence is ready once all its callees are in the order.
+    let mut ready: Vec<&str> = unsorted_callees
+        .iter()
+        .filter(|(_, callees_left)| **callees_left == 0)
+        .map(|(name, _)| *name)
+        .collect();
     let mut order = Vec::new();
     while let Some(name) = ready.pop() {
         unsorted_callees.remove(name);
         order.push(&parsed.sequences[name]);
         for caller in callers.get(name).into_iter().flatten() {
-            let left = unsorted_callees.get_mut(caller).expect("a sequence comes after all that it calls");
-            *left -= 1;
-            if *left == 0 {
+            let callees_left =
+                unsorted_callees.get_mut(caller).expect("a sequence comes after all that it calls");
+            *callees_left -= 1;
+            if *callees_left == 0 {
                 ready.push(caller);
             }
         }
     }
+
     // `quote` shortens the list. Each of these sequences repeats it, so the full list would need quadratic memory.
     let cycle = quote(&unsorted_callees.keys().copied().collect::<Vec<_>>().join(", "));
     for name in unsorted_callees.keys() {

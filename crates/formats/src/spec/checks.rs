@@ -75,21 +75,23 @@ fn kinds(args: &Args) -> [Kind<'_>; 3] {
     ]
 }
 
+/// Checks that an arg has a name, and that it has a default exactly if its kind needs one.
 fn check_arg(kind: &Kind<'_>, arg: &Arg, at: Position, findings: &mut SequenceFindings<'_>) {
     let name = arg.name.as_ref().filter(|name| !name.value.is_empty());
     if name.is_none() {
         let field = format!("args.{}.name", kind.name);
         findings.error(kind.named, at, missing(&field, "an arg has a name"));
     }
-    let shown = name.map(|name| format!(" '{}'", name.value)).unwrap_or_default();
+    let quoted_name = name.map(|name| format!(" '{}'", name.value)).unwrap_or_default();
     match (kind.defaults, &arg.default) {
         (None, Some(default)) => {
-            let message = format!("required arg{shown} has a default; only optional and static args do");
+            let message =
+                format!("required arg{quoted_name} has a default; only optional and static args do");
             findings.error(Rule::S10, default.at, message);
         }
         (None, None) | (Some(_), Some(_)) => {}
         (Some(rule), None) => {
-            let why = format!("{} arg{shown} needs one", kind.name);
+            let why = format!("{} arg{quoted_name} needs one", kind.name);
             let at = name.map_or(at, |name| name.at);
             findings.error(rule, at, missing(&format!("args.{}.default", kind.name), &why));
         }
@@ -124,7 +126,8 @@ fn check_acl(acl: &[MarkedValue<Option<AclEntry>>], findings: &mut SequenceFindi
     }
 }
 
-/// C9, a warning: Spin Cycle accepts any operation, but an unknown one grants nothing.
+/// Warns (C9) if an ACL entry grants nothing, or lists an unknown operation. Spin Cycle accepts any operation, but an
+/// unknown one grants nothing.
 fn check_operations(entry: &AclEntry, admin: bool, at: Position, findings: &mut SequenceFindings<'_>) {
     let listed = match &entry.ops {
         Some(Ops::Listed(ops)) => &**ops,

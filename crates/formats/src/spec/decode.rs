@@ -121,15 +121,15 @@ impl SpecReader {
             return None;
         };
         let mut index_by_key = BTreeMap::new();
-        let mut last: Vec<Option<(&Text, &Tree)>> = Vec::with_capacity(entries.len());
+        let mut last_entries: Vec<Option<(&Text, &Tree)>> = Vec::with_capacity(entries.len());
         for (key, value) in entries {
-            if let Some(earlier) = index_by_key.insert(key.value.as_str(), last.len()) {
+            if let Some(earlier) = index_by_key.insert(key.value.as_str(), last_entries.len()) {
                 self.repeated(key.at, &key.value);
-                last[earlier] = None;
+                last_entries[earlier] = None;
             }
-            last.push(Some((key, value)));
+            last_entries.push(Some((key, value)));
         }
-        Some(last.into_iter().flatten().collect())
+        Some(last_entries.into_iter().flatten().collect())
     }
 
     pub(super) fn repeated(&mut self, at: Position, key: &str) {
@@ -198,6 +198,7 @@ impl<T: Decode> Decode for Vec<MarkedValue<Option<T>>> {
             reader.report_wrong_type(tree, field, "a list");
             return None;
         };
+        // If the items are mappings and one is a scalar, the error shows how to write it as a mapping.
         let item = |item: &Tree| match (T::MAIN_FIELD, item.literal()) {
             (Some(main), Some(name)) => {
                 let expected = format!("a mapping; write '- {main}: {}'", quote(name));

@@ -48,27 +48,29 @@ pub(super) fn check(node: &Node, findings: &mut SequenceFindings<'_>) {
             Some(_) => {}
         }
     }
-    let listed: BTreeSet<&str> = expected_args(node).map(|name| name.value.as_str()).collect();
-    let given: BTreeSet<&str> = items(node.args.as_ref())
+
+    let expected_names: BTreeSet<&str> = expected_args(node).map(|name| name.value.as_str()).collect();
+    let given_names: BTreeSet<&str> = items(node.args.as_ref())
         .filter_map(|arg| arg.given.as_ref().or(arg.expected.as_ref()))
         .map(|given| given.value.as_str())
         .collect();
+
     let mut elements = BTreeSet::new();
-    let mut lists = BTreeMap::<&str, &str>::new();
+    let mut element_by_list = BTreeMap::<&str, &str>::new();
     for EachEntry { list, element, at } in entries(node) {
         if !elements.insert(element) {
             findings.error(Rule::N15, at, duplicated("each", element, "an element has one list"));
         }
-        if listed.contains(element) {
+        if expected_names.contains(element) {
             let message = duplicated("each", element, "'args' gives the node an arg of this name");
             findings.error(Rule::N17, at, message);
         }
-        let first = *lists.entry(list).or_insert(element);
-        if first != element {
-            let message = format!("list '{list}' is expanded both as '{first}' and as '{element}'");
+        let first_element = *element_by_list.entry(list).or_insert(element);
+        if first_element != element {
+            let message = format!("list '{list}' is expanded both as '{first_element}' and as '{element}'");
             findings.warning(Rule::N24, at, message);
         }
-        if given.contains(list) {
+        if given_names.contains(list) {
             let message = format!("list '{list}' is expanded, and also passed as a whole");
             findings.warning(Rule::N26, at, message);
         }
@@ -86,8 +88,9 @@ fn check_parallel(node: &Node, findings: &mut SequenceFindings<'_>) {
     }
 }
 
-/// Fills in [`super::Arg::is_list`], and checks C10: a default is a string, so `each` cannot expand it. That
-/// is only a warning, because stored specs must stay valid.
+/// Sets [`super::Arg::is_list`] for each arg that a node expands with `each`, or passes to a list arg of a callee.
+/// Warns (C10) if such an arg has a default, which is a string that `each` cannot expand. That is not an error, because
+/// stored specs must stay valid.
 pub(super) fn find_lists(
     body: &grammar::Sequence,
     built: &mut Sequence,
@@ -101,13 +104,15 @@ pub(super) fn find_lists(
             callees.flat_map(|callee| &callee.args).filter(|arg| arg.is_list && arg.kind != ArgKind::Static);
         let callee_lists: BTreeSet<&str> = callee_lists.map(|arg| &*arg.name).collect();
         let expanded = node.args.iter().filter(|arg| callee_lists.contains(&*arg.to)).chain(&node.each);
+        // An arg that an earlier node sets does not come from the caller.
         lists.extend(expanded.map(|arg| &*arg.from).filter(|arg| !node.setters.contains_key(*arg)));
     }
     for arg in &mut built.args {
         arg.is_list = lists.contains(&*arg.name);
     }
+
     let Some(args) = &body.args else { return };
-    // All callers of a sequence that is not a request may pass its optional arg.
+    // If the sequence is not a request, its callers may always pass the optional arg, so the default may be unused.
     let optional = if built.is_request { args.optional.as_ref() } else { None };
     for arg in items(args.fixed.as_ref()).chain(items(optional)) {
         if let (Some(name), Some(default)) = (&arg.name, &arg.default)

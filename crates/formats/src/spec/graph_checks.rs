@@ -41,6 +41,8 @@ pub(super) fn check(parsed: &ParsedSpecs, passed: &BTreeSet<&str>, findings: &mu
     checked
 }
 
+/// Orders and builds the nodes of a sequence, and checks their args and retries against the `checked` callees. Returns
+/// `None` if the nodes cannot be ordered.
 fn check_sequence<'a>(
     sequence: &'a ParsedSequence,
     checked: &GraphResults,
@@ -118,34 +120,36 @@ fn check_inputs(
 /// G6 and G7: every sequence that a call may run sets the args that the call returns. The args of a job are
 /// trusted until the request is built. Callees that were not checked are skipped.
 fn check_outputs(node: &grammar::Node, checked: &GraphResults, findings: &mut SequenceFindings<'_>) {
-    let mut failed = BTreeMap::new();
-    let mut known = Vec::new();
+    let mut failed_callees = BTreeMap::new();
+    let mut valid_callees = Vec::new();
     for name in callees(node) {
         match checked.get(name.value.as_str()) {
-            Some(Some(sequence)) => known.push((name.value.as_str(), Some(sequence))),
+            Some(Some(sequence)) => valid_callees.push((name.value.as_str(), Some(sequence))),
             Some(None) => {
-                failed.entry(name.value.as_str()).or_insert(name.at);
+                failed_callees.entry(name.value.as_str()).or_insert(name.at);
             }
             // The built-in sequence sets nothing.
-            None if name.value == NOOP => known.push((NOOP, None)),
+            None if name.value == NOOP => valid_callees.push((NOOP, None)),
             None => {}
         }
     }
-    for (name, at) in failed {
+    for (name, at) in failed_callees {
         findings.error(Rule::G6, at, format!("subsequences failed checks: {name}"));
     }
+
     for arg in items(node.sets.as_ref()).filter_map(|set| set.arg.as_ref()) {
-        let sets_it =
-            |callee: &Option<&Sequence>| callee.is_some_and(|it| args_at_end(it).any(|set| set == arg.value));
-        let without: BTreeSet<&str> =
-            known.iter().filter(|(_, callee)| !sets_it(callee)).map(|(name, _)| *name).collect();
-        if !without.is_empty() {
-            let set = known.iter().filter_map(|(_, callee)| *callee).flat_map(args_at_end);
+        let sets_arg = |callee: &Option<&Sequence>| {
+            callee.is_some_and(|sequence| args_at_end(sequence).any(|set| set == arg.value))
+        };
+        let callees_without_arg: BTreeSet<&str> =
+            valid_callees.iter().filter(|(_, callee)| !sets_arg(callee)).map(|(name, _)| *name).collect();
+        if !callees_without_arg.is_empty() {
+            let set = valid_callees.iter().filter_map(|(_, callee)| *callee).flat_map(args_at_end);
             let near = did_you_mean(&arg.value, set.filter(|set| *set != arg.value));
             let message = format!(
                 "did not set job args declared in 'sets': {} is not set by {}{near}",
                 arg.value,
-                quoted(without)
+                quoted(callees_without_arg)
             );
             findings.error(Rule::G7, arg.at, message);
         }

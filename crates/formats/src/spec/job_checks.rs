@@ -73,6 +73,8 @@ pub(super) fn check(parsed: &ParsedSpecs, jobs: &JobTypes, findings: &mut Findin
     }
 }
 
+/// Checks that the type of a job node exists and is usable (J1), and checks the node's `args` and `sets` if the type
+/// describes itself.
 fn check_node(node: &Node, jobs: &JobTypes, findings: &mut SequenceFindings<'_>) {
     let Some(kind) = node.kind.as_ref().filter(|kind| !kind.value.is_empty()) else { return };
     match jobs.known.get(kind.value.as_str()) {

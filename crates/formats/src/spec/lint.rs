@@ -69,6 +69,8 @@ pub fn lint_ad_hoc<P: AsRef<str>, T: AsRef<str>>(
     run(files, jobs, SpecSource::AdHoc(spec))
 }
 
+/// Runs all phases of the linter: parsing, then the checks of single sequences, of their graphs, of job types, and of
+/// the names that files mention.
 fn run<P: AsRef<str>, T: AsRef<str>>(
     files: impl IntoIterator<Item = (P, Result<T, ParseError>)>,
     jobs: &JobTypes,
@@ -79,10 +81,11 @@ fn run<P: AsRef<str>, T: AsRef<str>>(
     let passed = checks::check(&parsed, &mut findings);
     let checked = graph_checks::check(&parsed, &passed, &mut findings);
     job_checks::check(&parsed, jobs, &mut findings);
-    let of_steps = parsed.steps.iter().map(|(name, (_, built))| (name.clone(), built.clone()));
+    let steps_requests = parsed.steps.iter().map(|(name, (_, built))| (name.clone(), built.clone()));
     let built =
-        checked.into_iter().chain(of_steps).filter_map(|(name, built)| Some((name, built?))).collect();
+        checked.into_iter().chain(steps_requests).filter_map(|(name, built)| Some((name, built?))).collect();
     mention_checks::check(&parsed, &built, (jobs, source), &mut findings);
+
     let files = parsed.sequences.iter().map(|(name, sequence)| (name, &sequence.file));
     let files: BTreeMap<_, _> =
         files.chain(parsed.steps.iter().map(|(name, (file, _))| (name, file))).collect();

@@ -21,6 +21,7 @@ pub(super) fn check(
 ) {
     let knows_all_request_types = !matches!(source, SpecSource::AdHoc(_));
     let level_for = |name: &str| {
+        // Another file of the directory may define the name.
         if source == SpecSource::Alone && !parsed.may_define(name) {
             Level::Warning
         } else {
@@ -31,12 +32,15 @@ pub(super) fn check(
     for call in parsed.mentions.iter().flat_map(|(_, mentions)| &mentions.requests) {
         calls.entry(&call.from).or_default().insert(&call.called);
     }
-    let requests = || built.values().filter(|sequence| sequence.is_request).map(|sequence| &*sequence.name);
-    let unknown = |name: &str| {
+    let request_types =
+        || built.values().filter(|sequence| sequence.is_request).map(|sequence| &*sequence.name);
+    let unknown_type_problem = |name: &str| {
         let is_missing = knows_all_request_types && !parsed.may_define(name);
-        is_missing.then(|| format!("there is no request type '{name}'{}", did_you_mean(name, requests())))
+        is_missing
+            .then(|| format!("there is no request type '{name}'{}", did_you_mean(name, request_types())))
     };
-    let mut locks = BTreeMap::new();
+
+    let mut first_use_by_lock = BTreeMap::new();
     for (file, mentions) in &parsed.mentions {
         let mut add = |level, rule, at: Position, message: String| {
             findings.push(Finding {
@@ -51,6 +55,7 @@ pub(super) fn check(
         };
         for call in &mentions.requests {
             let problems = match built.get(&call.called) {
+                // The callee leads back to the caller, so the calls form a cycle.
                 _ if knows_all_request_types && is_reachable(&calls, &call.called, &call.from) => {
                     vec![format!(
                         "'{}' would start itself through '{}'; remove one of the steps",
@@ -58,14 +63,14 @@ pub(super) fn check(
                     )]
                 }
                 Some(called) if knows_all_request_types => request_call_problems(call, called),
-                _ => unknown(&call.called).into_iter().collect(),
+                _ => unknown_type_problem(&call.called).into_iter().collect(),
             };
             for problem in problems {
                 add(level_for(&call.called), Rule::P4, call.at, problem);
             }
         }
         for awaited in &mentions.awaited {
-            if let Some(problem) = unknown(&awaited.value) {
+            if let Some(problem) = unknown_type_problem(&awaited.value) {
                 add(level_for(&awaited.value), Rule::P4, awaited.at, problem);
             }
         }
@@ -75,10 +80,13 @@ pub(super) fn check(
             }
         }
         for lock in &mentions.locks {
-            let (max, first) = locks.entry(&lock.value.name).or_insert((lock.value.max, file));
+            let (max, first_file) =
+                first_use_by_lock.entry(&lock.value.name).or_insert((lock.value.max, file));
             if *max != lock.value.max {
-                let message =
-                    format!("lock '{}' has max {max} in {first}; each job follows its own", lock.value.name);
+                let message = format!(
+                    "lock '{}' has max {max} in {first_file}; each job follows its own",
+                    lock.value.name
+                );
                 add(Level::Warning, Rule::P5, lock.at, message);
             }
         }
@@ -97,6 +105,8 @@ fn is_reachable(calls: &BTreeMap<&str, BTreeSet<&str>>, from: &str, to: &str) ->
     seen.contains(to)
 }
 
+/// Returns what is wrong with a `request` step: its callee is not a request, or it passes an unknown arg, or lacks a
+/// required one.
 fn request_call_problems(call: &Call, called: &Sequence) -> Vec<String> {
     if !called.is_request {
         return vec![format!("'{}' is not a request; give it 'request: true'", call.called)];
@@ -117,6 +127,8 @@ fn request_call_problems(call: &Call, called: &Sequence) -> Vec<String> {
     problems
 }
 
+/// Returns what is wrong with a `uses` step: its job type is unknown or unusable (J1), or needs an arg that it lacks
+/// (J2).
 fn job_call_problems(call: &Call, jobs: &JobTypes) -> Vec<(Rule, String)> {
     let name = &call.called;
     match jobs.known.get(name) {

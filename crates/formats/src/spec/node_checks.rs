@@ -29,6 +29,7 @@ pub(super) fn check<'a>(body: &'a Sequence, parsed: &ParsedSpecs, findings: &mut
     findings.at_sequence();
 }
 
+/// Runs all static checks of one node. `at` is the position of its name.
 fn check_node(node: &Node, at: Position, parsed: &ParsedSpecs, findings: &mut SequenceFindings<'_>) {
     match check_category(node, at, findings) {
         Some(Category::Conditional) => check_conditional(node, at, findings),
@@ -95,7 +96,7 @@ fn check_conditional(node: &Node, at: Position, findings: &mut SequenceFindings<
 /// Checks that each entry of `args` has a unique name, and that no arg is passed under two (N5, N6, N16, N25).
 fn check_args(node: &Node, findings: &mut SequenceFindings<'_>) {
     let mut seen = BTreeSet::new();
-    let mut renamed = BTreeMap::<&str, &str>::new();
+    let mut name_by_given_arg = BTreeMap::<&str, &str>::new();
     for arg in node.args.iter().flatten() {
         let MarkedValue { value: Some(arg), at } = arg else {
             findings.error(Rule::N5, arg.at, null("args", "'expected' and 'given'"));
@@ -111,9 +112,10 @@ fn check_args(node: &Node, findings: &mut SequenceFindings<'_>) {
             findings.error(Rule::N16, name.at, message);
         }
         let given = arg.given.as_ref().unwrap_or(name);
-        let first = *renamed.entry(&given.value).or_insert(&name.value);
-        if first != name.value {
-            let message = format!("arg '{}' is given both as '{first}' and as '{}'", given.value, name.value);
+        let first_name = *name_by_given_arg.entry(&given.value).or_insert(&name.value);
+        if first_name != name.value {
+            let message =
+                format!("arg '{}' is given both as '{first_name}' and as '{}'", given.value, name.value);
             findings.warning(Rule::N25, given.at, message);
         }
     }
@@ -122,7 +124,7 @@ fn check_args(node: &Node, findings: &mut SequenceFindings<'_>) {
 /// Checks that each entry of `sets` has a unique name, and that no arg is returned under two (N7, N8, N19, N27).
 fn check_sets(node: &Node, findings: &mut SequenceFindings<'_>) {
     let mut seen = BTreeSet::new();
-    let mut renamed = BTreeMap::<&str, &str>::new();
+    let mut name_by_set_arg = BTreeMap::<&str, &str>::new();
     for set in node.sets.iter().flatten() {
         let MarkedValue { value: Some(set), at } = set else {
             findings.error(Rule::N7, set.at, null("sets", "'arg' and 'as'"));
@@ -137,10 +139,10 @@ fn check_sets(node: &Node, findings: &mut SequenceFindings<'_>) {
             let message = duplicated("sets.as", &name.value, "a node returns an arg once");
             findings.error(Rule::N19, name.at, message);
         }
-        let first = *renamed.entry(&arg.value).or_insert(&name.value);
-        if first != name.value {
+        let first_name = *name_by_set_arg.entry(&arg.value).or_insert(&name.value);
+        if first_name != name.value {
             let message =
-                format!("arg '{}' is returned both as '{first}' and as '{}'", arg.value, name.value);
+                format!("arg '{}' is returned both as '{first_name}' and as '{}'", arg.value, name.value);
             findings.warning(Rule::N27, name.at, message);
         }
     }

@@ -29,6 +29,7 @@ pub(super) fn order_nodes<'a>(
         }
     }
     findings.at_sequence();
+
     // Kahn's algorithm. Unknown names were reported, and are ignored here.
     let nodes: Vec<_> = nodes(body).collect();
     let known_deps =
@@ -42,16 +43,20 @@ pub(super) fn order_nodes<'a>(
     }
     let order = topological_order(&predecessors, &successors);
     if order.len() == nodes.len() {
+        // An unknown dependency was reported above.
         if !findings.is_clean() {
             return None;
         }
         return Some(order.into_iter().map(|index| nodes[index]).collect());
     }
+
     // Nodes in a cycle or between two cycles can be sorted from neither end.
-    let outside: BTreeSet<usize> =
+    let outside_cycles: BTreeSet<usize> =
         order.into_iter().chain(topological_order(&successors, &predecessors)).collect();
-    let cycle: Vec<&Text> =
-        (0..nodes.len()).filter(|index| !outside.contains(index)).map(|index| nodes[index].0).collect();
+    let cycle: Vec<&Text> = (0..nodes.len())
+        .filter(|index| !outside_cycles.contains(index))
+        .map(|index| nodes[index].0)
+        .collect();
     let names: Vec<&str> = cycle.iter().map(|name| name.value.as_str()).collect();
     let message = format!("cyclical dependencies found amongst: [{}]", names.join(" "));
     findings.error(Rule::G4, cycle[0].at, message);

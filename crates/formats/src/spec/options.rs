@@ -56,6 +56,7 @@ impl SpecReader {
                 max: self.count(tree, "limit", 1, u32::MAX)?,
             }),
         });
+
         let priority = get("priority").and_then(|tree| self.count(tree, "priority", 0, PRIORITY_MAX.into()));
         let triggers = triggers::read(self, request_type, args, get("schedule"), get("triggers"));
         RequestOptions {
@@ -91,6 +92,7 @@ impl SpecReader {
         Some(rule)
     }
 
+    /// Reads `max` and `by` of a lock or a limit. `by` may list only `names`. Returns `None` after a mistake.
     fn lock_rule(&mut self, name: Arc<str>, fields: &Fields<'_>, names: &[&str]) -> Option<LockRule> {
         let failures_before = self.failures;
         let max = fields.get("max").map_or(Some(1), |max| self.count(max, "max", 1, u32::MAX));
@@ -107,7 +109,8 @@ impl SpecReader {
         Some(LockRule { name, by, max: max? })
     }
 
-    /// The value of `where` or `everywhere`. Values with expressions are checked when they are known.
+    /// Reads the value of `where` or `everywhere`, and checks its labels. A value with expressions is known only at run
+    /// time, so a valid placeholder stands in for it.
     pub(super) fn selector(&mut self, tree: &Tree, field: &str, check: &mut CheckReferences<'_>) -> Data {
         if !matches!(tree.value, Value::Mapping(_)) {
             self.unexpected(tree, field, "labels such as {role: db}, or {} for any machine");
@@ -136,20 +139,26 @@ impl SpecReader {
         }
     }
 
+    /// Reads a mapping from names to secrets. `read_key` checks each name, and `example` appears in the error for a
+    /// wrong type.
     fn secrets_by(
         &mut self,
         tree: Option<&Tree>,
         field: &str,
         example: &str,
-        key: impl Fn(&mut Self, &Text) -> Arc<str>,
+        read_key: impl Fn(&mut Self, &Text) -> Arc<str>,
     ) -> BTreeMap<Arc<str>, SecretName> {
         let entries = tree.map(|tree| self.entries(tree, field, example)).unwrap_or_default();
-        if let Some((beyond, _)) = entries.get(SECRETS_USED_MAX) {
-            self.fail(Rule::P1, beyond.at, format!("'{field}' has more than {SECRETS_USED_MAX} entries"));
+        if let Some((first_excess, _)) = entries.get(SECRETS_USED_MAX) {
+            self.fail(
+                Rule::P1,
+                first_excess.at,
+                format!("'{field}' has more than {SECRETS_USED_MAX} entries"),
+            );
         }
         entries
             .into_iter()
-            .filter_map(|(name, tree)| Some((key(self, name), self.secret_name(tree, field)?)))
+            .filter_map(|(name, tree)| Some((read_key(self, name), self.secret_name(tree, field)?)))
             .collect()
     }
 

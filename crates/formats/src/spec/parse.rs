@@ -115,16 +115,20 @@ pub(super) fn parse<P: AsRef<str>, T: AsRef<str>>(
     let strict_level = if source == SpecSource::Accepted { Level::Warning } else { Level::Error };
     let (sequences, steps, mentions, lost) = Default::default();
     let mut parsed = ParsedSpecs { sequences, steps, mentions, strict_level, lost };
-    let refused = if source == SpecSource::Accepted {
+
+    let alias_limit_errors = if source == SpecSource::Accepted {
         BTreeMap::new()
     } else {
         over_alias_limit(files.iter().map(|(path, _)| path.as_ref()), &texts)
     };
-    let texts: Texts<'_> = texts.into_iter().filter(|(path, _)| !refused.contains_key(path)).collect();
+    let texts: Texts<'_> =
+        texts.into_iter().filter(|(path, _)| !alias_limit_errors.contains_key(path)).collect();
+
     let spec_by_data_path = texts
         .iter()
         .flat_map(|(path, text)| steps::data_paths(path, text).into_iter().map(move |data| (data, *path)));
     let spec_by_data_path: BTreeMap<String, &str> = spec_by_data_path.collect();
+    // A file is data if another spec lists it, or a directory above it.
     let is_data = |path: &str| match source {
         SpecSource::AdHoc(spec) => path != spec,
         _ => {
@@ -134,9 +138,10 @@ pub(super) fn parse<P: AsRef<str>, T: AsRef<str>>(
                 .any(|named| spec_by_data_path.get(named).is_some_and(|spec| *spec != path))
         }
     };
+
     for (path, text) in &files {
         let path = path.as_ref();
-        match refused.get(path).or(text.as_ref().err()) {
+        match alias_limit_errors.get(path).or(text.as_ref().err()) {
             Some(error) => {
                 findings.push(unreadable(path, error.clone()));
                 parsed.lost.push(None);
@@ -177,9 +182,11 @@ fn unreadable(path: &str, ParseError { at, reason: message }: ParseError) -> Fin
     Finding { level: Level::Error, rule: Rule::Parse, file, at, sequence: None, node: None, message }
 }
 
+/// Parses one spec file, in the steps format or in that of Spin Cycle. Adds its sequences and mentions to `parsed`, and
+/// its problems to `findings`.
 fn parse_file(
     path: &str,
-    (texts, from): (&Texts<'_>, SpecSource<'_>),
+    (texts, source): (&Texts<'_>, SpecSource<'_>),
     parsed: &mut ParsedSpecs,
     findings: &mut Findings,
 ) {
@@ -198,8 +205,9 @@ fn parse_file(
             return;
         }
     };
+
     let mut reader = SpecReader::new(parsed.strict_level);
-    let is_steps = steps::is_steps(&tree) || matches!(from, SpecSource::AdHoc(_));
+    let is_steps = steps::is_steps(&tree) || matches!(source, SpecSource::AdHoc(_));
     let file = Arc::<str>::from(path);
     let request = if is_steps {
         Some(steps::read(&mut reader, &tree, &tags, &file, texts))
@@ -207,6 +215,7 @@ fn parse_file(
         read_sequences(&tree, &file, parsed, &mut reader);
         None
     };
+
     // The reader may have reported the same repeated key already.
     let is_reported = |at| reader.problems.iter().any(|problem| problem.at == at);
     match repeated.filter(|repeated| !is_reported(repeated.at)) {
@@ -223,6 +232,7 @@ fn parse_file(
             false => reader.note(Level::Warning, at.unwrap_or_default(), reason),
         }
     }
+
     if let Some(request) = request {
         match parsed.file_of(&request.name) {
             Some(first) => reader.fail(
@@ -243,7 +253,7 @@ fn parse_file(
     parsed.mentions.push((file, reader.mentions));
 }
 
-/// The remedy for a line of steps that is not YAML, or nothing.
+/// Returns advice on quoting for a line of a steps file that is not valid YAML, or an empty string.
 fn quoting_hint(line: &str) -> &'static str {
     let value = line.split_once(": ").map_or("", |(_, value)| value.trim_start());
     if value.contains("{{") {
@@ -263,6 +273,7 @@ fn line_of(text: &str, number: u64) -> Option<&str> {
     text.lines().nth(index)
 }
 
+/// Reads the sequences of a file in Spin Cycle's format into `parsed`. Reports and skips one whose name is taken.
 fn read_sequences(tree: &Tree, file: &Arc<str>, parsed: &mut ParsedSpecs, reader: &mut SpecReader) {
     for (name, tree) in sequences(tree, reader) {
         let at = name.at;
@@ -275,6 +286,7 @@ fn read_sequences(tree: &Tree, file: &Arc<str>, parsed: &mut ParsedSpecs, reader
             reader.note(Level::Error, at, format!("sequence '{name}' is already defined in {first}"));
             continue;
         }
+
         reader.sequence = Some(name.clone());
         let errors_before = reader.errors;
         let body = reader.optional(tree, "sequences").unwrap_or_default();

@@ -31,11 +31,11 @@ impl LintReport {
     #[must_use]
     pub fn in_project(mut self, project: Option<&str>) -> Self {
         let Some(project) = project else { return self };
-        let written = Specs::new(mem::take(&mut self.built), Vec::new());
+        let unprefixed_specs = Specs::new(mem::take(&mut self.built), Vec::new());
         for LintedSequence { name, file } in &self.sequences {
-            let Some(sequence) = written.sequence(name) else { continue };
-            let sequence = sequence.clone().in_project(project, &written);
-            if let Some(twice) = self.built.insert(Arc::clone(&sequence.name), sequence) {
+            let Some(sequence) = unprefixed_specs.sequence(name) else { continue };
+            let sequence = sequence.clone().in_project(project, &unprefixed_specs);
+            if let Some(duplicate) = self.built.insert(Arc::clone(&sequence.name), sequence) {
                 self.findings.push(Finding {
                     level: Level::Error,
                     rule: Rule::P2,
@@ -43,7 +43,10 @@ impl LintReport {
                     at: None,
                     sequence: Some(Arc::clone(name)),
                     node: None,
-                    message: format!("two sequences get the name {} in this project; rename one", twice.name),
+                    message: format!(
+                        "two sequences get the name {} in this project; rename one",
+                        duplicate.name
+                    ),
                 });
             }
         }

@@ -10,18 +10,18 @@ use super::{
 
 /// Looks for sequences with retries inside the sequence that a node retries.
 pub(super) fn check(node: &grammar::Node, checked: &GraphResults, findings: &mut SequenceFindings<'_>) {
-    let Some(outer) = node.retry.as_ref().filter(|retry| retry.value > 0) else { return };
+    let Some(outer_retry) = node.retry.as_ref().filter(|retry| retry.value > 0) else { return };
     let called = callees(node).filter_map(|name| checked.get(name.value.as_str())?.as_ref());
-    if let Some((inside, inner)) = find_retried_call(called.collect(), checked) {
+    if let Some((inner_sequence, inner_node)) = find_retried_call(called.collect(), checked) {
         let message = format!(
             "'retry: {}' encloses 'retry: {}' of node {} in sequence '{}': a failure there leads to up to {} tries",
-            outer.value,
-            inner.retry,
-            inner.name,
-            inside.name,
-            (u64::from(outer.value) + 1) * (u64::from(inner.retry) + 1),
+            outer_retry.value,
+            inner_node.retry,
+            inner_node.name,
+            inner_sequence.name,
+            (u64::from(outer_retry.value) + 1) * (u64::from(inner_node.retry) + 1),
         );
-        findings.warning(Rule::G9, outer.at, message);
+        findings.warning(Rule::G9, outer_retry.at, message);
     }
 }
 

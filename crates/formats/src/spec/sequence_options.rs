@@ -42,6 +42,7 @@ pub(super) fn read(
     let args = build::build_args(body);
     let mut options = SequenceOptions::default();
     if body.request == Some(true) {
+        // Only the steps format has `schedule`.
         let field = |key: &str| if key == "schedule" { None } else { tree.get(key) };
         options.request = reader.request_options(name, &args, field);
     } else if let Some((key, tree)) =
@@ -51,33 +52,40 @@ pub(super) fn read(
     }
     let declared: Vec<&str> = args.iter().map(|arg| &*arg.name).collect();
     options.selector = tree.get("where").map(|tree| selector(reader, tree, "where", &declared));
-    let trees: BTreeMap<&str, &Tree> = tree.get("nodes").into_iter().flat_map(Tree::fields).collect();
+
+    let node_trees: BTreeMap<&str, &Tree> = tree.get("nodes").into_iter().flat_map(Tree::fields).collect();
     for (name, node) in body.nodes.iter().flat_map(|nodes| &nodes.0) {
-        let Some((node, tree)) = node.as_ref().zip(trees.get(&*name.value)) else { continue };
+        let Some((node, tree)) = node.as_ref().zip(node_trees.get(&*name.value)) else { continue };
         let name = Arc::<str>::from(name.value.as_str());
         reader.node = Some(name.clone());
         let passed = items(node.args.as_ref()).filter_map(|arg| Some(&*arg.expected.as_ref()?.value));
         let elements = super::each_checks::entries(node).map(|entry| entry.element);
-        let names: Vec<&str> = passed.chain(elements).collect();
-        if let Some(placement) = placement(reader, tree, node, &names) {
+        let node_args: Vec<&str> = passed.chain(elements).collect();
+        if let Some(placement) = placement(reader, tree, node, &node_args) {
             options.placements.insert(name.clone(), placement);
         }
-        let Some(option) = ["lock", "secrets", "secret_files"].iter().find_map(|key| tree.get(key)) else {
+
+        let Some(lock_or_secrets) = ["lock", "secrets", "secret_files"].iter().find_map(|key| tree.get(key))
+        else {
             continue;
         };
         let job_type = node.kind.as_ref().map_or("", |kind| &kind.value);
         if node.category() != Some(Category::Job) || !runs_process(job_type) {
-            reader.fail(Rule::P1, option.at, "only jobs that run a process can have a lock or secrets");
+            reader.fail(
+                Rule::P1,
+                lock_or_secrets.at,
+                "only jobs that run a process can have a lock or secrets",
+            );
             continue;
         }
-        if let Some(lock) = tree.get("lock").and_then(|lock| reader.lock(lock, &names)) {
+        if let Some(lock) = tree.get("lock").and_then(|lock| reader.lock(lock, &node_args)) {
             options.locks.insert(name.clone(), lock);
         }
         let refs = reader.secret_refs(tree.get("secrets"), tree.get("secret_files"));
         if !refs.is_empty() {
             let mut secrets = JobSecrets { refs, templates: BTreeMap::new() };
             if job_type == "http-request" {
-                templates(reader, option, node, &args, &mut secrets);
+                templates(reader, lock_or_secrets, node, &args, &mut secrets);
             }
             options.secrets.insert(name, Arc::new(secrets));
         }
@@ -142,7 +150,7 @@ fn selector(reader: &mut SpecReader, tree: &Tree, field: &str, names: &[&str]) -
 /// caller can set them.
 fn templates(
     reader: &mut SpecReader,
-    at: &Tree,
+    error_site: &Tree,
     node: &grammar::Node,
     args: &[Arg],
     secrets: &mut JobSecrets,
@@ -150,8 +158,8 @@ fn templates(
     for passed in items(node.args.as_ref()) {
         let Some(expected) = &passed.expected else { continue };
         let given = &passed.given.as_ref().unwrap_or(expected).value;
-        let fixed = args.iter().find(|arg| *arg.name == **given && arg.kind == ArgKind::Static);
-        let Some(text) = fixed.and_then(|arg| arg.default.as_ref()).filter(|text| text.contains("${{"))
+        let static_arg = args.iter().find(|arg| *arg.name == **given && arg.kind == ArgKind::Static);
+        let Some(text) = static_arg.and_then(|arg| arg.default.as_ref()).filter(|text| text.contains("${{"))
         else {
             continue;
         };
@@ -166,7 +174,7 @@ fn templates(
         });
         match template {
             Ok(template) => drop(secrets.templates.insert(expected.value.as_str().into(), template)),
-            Err(reason) => reader.fail(Rule::P3, at.at, format!("static arg '{given}': {reason}")),
+            Err(reason) => reader.fail(Rule::P3, error_site.at, format!("static arg '{given}': {reason}")),
         }
     }
 }

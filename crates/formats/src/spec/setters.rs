@@ -33,27 +33,30 @@ pub(super) fn record(nodes: &mut [Node]) {
         }
         let condition =
             if let NodeWork::Conditional(condition) = &node.work { Some(&condition.arg) } else { None };
-        let used = node.args.iter().chain(&node.each).map(|arg| &arg.from).chain(condition);
-        let found = used.filter_map(|arg| {
+        let used_args = node.args.iter().chain(&node.each).map(|arg| &arg.from).chain(condition);
+        let setter_by_arg = used_args.filter_map(|arg| {
             let setters = by_arg.get(arg)?;
-            let earlier = &setters[..setters.partition_point(|setter| *setter < index)];
-            let last = *earlier.last()?;
-            let setter = if last >= chain_start { last } else { search(nodes, node, arg, earlier)? };
+            let earlier_setters = &setters[..setters.partition_point(|setter| *setter < index)];
+            let last = *earlier_setters.last()?;
+            let setter = if last >= chain_start { last } else { search(nodes, node, arg, earlier_setters)? };
             Some((arg.clone(), setter))
         });
-        let found = found.collect();
-        nodes[index].setters = found;
+        let setter_by_arg = setter_by_arg.collect();
+        nodes[index].setters = setter_by_arg;
     }
 }
 
-/// The last of these setters of an arg that is an ancestor of the node.
+/// Returns the last of `setters` that is an ancestor of `node`. `setters` has the nodes that set `arg`, ascending, and
+/// is not empty.
 fn search(nodes: &[Node], node: &Node, arg: &str, setters: &[usize]) -> Option<usize> {
     let mut pending: BTreeSet<usize> = node.deps.iter().copied().collect();
     loop {
+        // Visits the latest ancestor first, and gives up before the first setter.
         let index = pending.pop_last().filter(|index| *index >= setters[0])?;
         if setters.binary_search(&index).is_ok() {
             return Some(index);
         }
+        // An ancestor that uses the same arg knows its setter already.
         match nodes[index].setters.get(arg) {
             Some(setter) => pending.extend([setter]),
             None => pending.extend(&nodes[index].deps),

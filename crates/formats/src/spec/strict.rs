@@ -209,6 +209,7 @@ impl SpecReader {
         name.into()
     }
 
+    /// Reads a string with `${{ … }}` expressions, and reports the problems that `check` finds in each.
     pub(super) fn template(
         &mut self,
         tree: &Tree,
@@ -254,9 +255,11 @@ impl SpecReader {
         self.data_within(DATA_DEPTH_MAX, tree, field, &mut { check })
     }
 
+    /// Converts a YAML value into JSON data, with at most `levels_left` levels of nesting. With `check`, strings are
+    /// templates.
     fn data_within(
         &mut self,
-        depth: usize,
+        levels_left: usize,
         tree: &Tree,
         field: &str,
         check: &mut Option<&mut CheckReferences<'_>>,
@@ -264,20 +267,20 @@ impl SpecReader {
         let json = |text: &str| Data::Literal(JsonText::try_from(Arc::from(text)).expect("it is JSON"));
         let literal = tree.literal().unwrap_or_default();
         match (&tree.value, &mut *check) {
-            (Value::List(_) | Value::Mapping(_), _) if depth == 0 => {
+            (Value::List(_) | Value::Mapping(_), _) if levels_left == 0 => {
                 let message = format!("'{field}' is nested more than {DATA_DEPTH_MAX} levels deep");
                 self.fail(Rule::P1, tree.at, message);
                 json("null")
             }
-            (Value::List(list), _) => {
-                Data::List(list.iter().map(|tree| self.data_within(depth - 1, tree, field, check)).collect())
-            }
+            (Value::List(list), _) => Data::List(
+                list.iter().map(|tree| self.data_within(levels_left - 1, tree, field, check)).collect(),
+            ),
             (Value::Mapping(_), _) => {
                 let entries = self.entries(tree, field, "").into_iter();
                 Data::Mapping(
                     entries
                         .map(|(key, tree)| {
-                            (key.value.as_str().into(), self.data_within(depth - 1, tree, field, check))
+                            (key.value.as_str().into(), self.data_within(levels_left - 1, tree, field, check))
                         })
                         .collect(),
                 )

@@ -24,15 +24,15 @@ pub(super) fn check_sequence(body: &Sequence, findings: &mut SequenceFindings<'_
     check_timeout(timeout, findings);
 }
 
-/// Only a single job has a timeout, and a wait grows only if there is one.
+/// Checks that only a job node without `each` has a timeout (C3, C4), and that its timeout and backoff are valid.
 pub(super) fn check_node(node: &Node, findings: &mut SequenceFindings<'_>) {
     if let Some(timeout) = non_empty(node.timeout.as_ref()) {
-        let other = match node.category() {
+        let non_job_category = match node.category() {
             Some(Category::Sequence) => Some("sequence"),
             Some(Category::Conditional) => Some("conditional"),
             Some(Category::Job) | None => None,
         };
-        if let Some(category) = other {
+        if let Some(category) = non_job_category {
             let message = format!(
                 "field 'timeout' is for job nodes only, where it bounds each try: this is a {category}; give its jobs one each"
             );

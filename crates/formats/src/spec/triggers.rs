@@ -36,6 +36,8 @@ const SUBJECTS: [(&str, &[&str]); 5] = [
     ("problem", &["OPEN", "RESOLVED"]),
 ];
 
+/// Reads the entries of `triggers`, and `schedule`, which is short for a cron trigger named `schedule`. Leaves out a
+/// trigger with mistakes.
 pub(super) fn read(
     reader: &mut SpecReader,
     request_type: &Arc<str>,
@@ -55,6 +57,7 @@ pub(super) fn read(
             "the key 'schedule' makes a trigger of this name; rename this one",
         );
     }
+
     let named = entries.into_iter().map(|(name, tree)| (name.clone(), tree));
     let mut specs = Vec::new();
     for (name, tree) in shorthand.into_iter().chain(named) {
@@ -90,24 +93,27 @@ fn trigger(
         );
         return None;
     }
+    // A scalar is short for a cron expression.
     if !matches!(tree.value, Value::Mapping(_)) {
         let when = cron(reader, tree, &Fields::default());
         let args = args(reader, None, name.at, &[], declared);
         return Some((when?, args));
     }
     let fields = reader.fields(tree, &name.value, &KEYS, &UNKNOWN_KEY_HINTS);
-    let Some((kind, others, main)) =
-        KINDS.iter().find_map(|(kind, others)| Some((*kind, *others, fields.get(kind)?)))
+    let Some((kind, other_keys, kind_value)) =
+        KINDS.iter().find_map(|(kind, other_keys)| Some((*kind, *other_keys, fields.get(kind)?)))
     else {
         if !fields.has_unknown {
             reader.fail(Rule::P1, name.at, "a trigger needs one of 'cron', 'webhook' and 'after'");
         }
         return None;
     };
-    let is_allowed = |key: &str| key == kind || key == "args" || others.contains(&key);
+    let is_allowed = |key: &str| key == kind || key == "args" || other_keys.contains(&key);
     for key in fields.keys().filter(|key| !is_allowed(&key.value)) {
         reader.fail(Rule::P1, key.at, format!("'{}' has no effect beside '{kind}'; remove it", key.value));
     }
+
+    // The names that the expressions in `args` may read.
     let roots: &[&str] = match kind {
         "cron" => &[],
         "webhook" => &WEBHOOK_ROOTS,
@@ -115,9 +121,9 @@ fn trigger(
     };
     let args = args(reader, fields.get("args"), name.at, roots, declared);
     let when = match kind {
-        "cron" => cron(reader, main, &fields)?,
-        "webhook" => TriggerSource::Webhook { secret: reader.secret_name(main, "webhook")? },
-        _ => after(reader, main, fields.get("state"), &args)?,
+        "cron" => cron(reader, kind_value, &fields)?,
+        "webhook" => TriggerSource::Webhook { secret: reader.secret_name(kind_value, "webhook")? },
+        _ => after(reader, kind_value, fields.get("state"), &args)?,
     };
     Some((when, args))
 }
@@ -131,6 +137,7 @@ fn condition(reader: &mut SpecReader, tree: &Tree) -> Option<Expression> {
     Some(condition)
 }
 
+/// Reads the path patterns of a webhook. A pattern that begins with `!` excludes files. Reports and skips invalid ones.
 fn paths(reader: &mut SpecReader, tree: &Tree) -> Vec<PathPattern> {
     let mut texts = reader.texts(tree, "paths");
     if !(1..=PATTERNS_MAX).contains(&texts.len()) {
@@ -159,6 +166,7 @@ fn paths(reader: &mut SpecReader, tree: &Tree) -> Vec<PathPattern> {
     texts.into_iter().filter_map(parse).collect()
 }
 
+/// Reads a cron expression, with its options in `fields`. The defaults are `zone: UTC`, `overlap: skip` and `late: 1h`.
 fn cron(reader: &mut SpecReader, tree: &Tree, fields: &Fields<'_>) -> Option<TriggerSource> {
     let cron = reader.literal(tree, "cron");
     let zone = fields.get("zone").map_or(Some("UTC".into()), |zone| reader.literal(zone, "zone"));
@@ -168,6 +176,7 @@ fn cron(reader: &mut SpecReader, tree: &Tree, fields: &Fields<'_>) -> Option<Tri
     let late =
         fields.get("late").map_or(Wait::try_from(Arc::from("1h")).ok(), |late| reader.duration(late, "late"));
     let (cron, zone) = cron.zip(zone)?;
+    // Checks the zone alone, with a valid expression, so that its error points at `zone`.
     if let Err(reason) = Schedule::new("@daily", &zone) {
         reader.fail(Rule::P6, fields.get("zone").map_or(tree.at, |zone| zone.at), reason);
         return None;
@@ -185,12 +194,13 @@ fn is_problem(name: &str) -> bool {
         || CLUSTER_PROBLEMS.iter().any(|(known, _)| *known == name)
 }
 
+/// Reads `after: KIND/NAME` and its `state`. Notes which `args.NAME` the trigger's own `args` read.
 fn after(reader: &mut SpecReader, tree: &Tree, state: Option<&Tree>, args: &Data) -> Option<TriggerSource> {
     let subject = reader.literal(tree, "after")?;
     let (kind, name) = subject.split_once('/').unwrap_or_default();
     let is_exact_name = !name.is_empty() && !name.contains('*');
     let is_name = name == "*" || is_exact_name;
-    let Some((_, ends)) = SUBJECTS.iter().find(|(known, _)| *known == kind && is_name) else {
+    let Some((_, end_states)) = SUBJECTS.iter().find(|(known, _)| *known == kind && is_name) else {
         reader.unexpected(
             tree,
             "after",
@@ -199,18 +209,21 @@ fn after(reader: &mut SpecReader, tree: &Tree, state: Option<&Tree>, args: &Data
         return None;
     };
     if kind == "problem" && name != "*" && !is_problem(name) {
-        let of_cluster = CLUSTER_PROBLEMS.map(|(name, _)| name).join(", ");
-        let message = format!("there is no problem '{name}'; write *, lrp/NAME, node/NAME, {of_cluster}");
+        let cluster_problems = CLUSTER_PROBLEMS.map(|(name, _)| name).join(", ");
+        let message =
+            format!("there is no problem '{name}'; write *, lrp/NAME, node/NAME, {cluster_problems}");
         reader.fail(Rule::P1, tree.at, message);
     }
     if kind == "request" && name != "*" && !name.contains('@') {
         reader.mentions.awaited.push(Text { value: name.to_owned(), at: tree.at });
     }
+
     let states = state.map(|state| reader.texts(state, "state")).unwrap_or_default();
-    for wrong in states.iter().filter(|state| !ends.contains(&&*state.value)) {
-        let message = format!("a {kind} does not end as '{}'; write {}", wrong.value, ends.join(", "));
+    for wrong in states.iter().filter(|state| !end_states.contains(&&*state.value)) {
+        let message = format!("a {kind} does not end as '{}'; write {}", wrong.value, end_states.join(", "));
         reader.fail(Rule::P1, wrong.at, message);
     }
+
     let references = args.expressions().into_iter().flat_map(Expression::references);
     let args = references
         .filter(|path| path[0] == "args")

@@ -6,7 +6,8 @@ use serde_json::error::{Category, Error};
 
 use super::wrong_value::{self, Format, quote};
 
-/// The description of an error, without Rust's names for types.
+/// Describes an error in the JSON `text`: its position, the path of its field, and the reason without Rust's names for
+/// types.
 pub fn describe(text: &[u8], error: &Error) -> String {
     if text.trim_ascii().is_empty() {
         return "the text is empty".to_owned();
@@ -23,18 +24,19 @@ pub fn describe(text: &[u8], error: &Error) -> String {
         let reason = reason.replace("EOF while parsing", "the JSON ends inside");
         return format!("{place}: {reason}");
     }
+
     let line_start: usize =
         text.split_inclusive(|b| *b == b'\n').take(line.saturating_sub(1)).map(<[u8]>::len).sum();
-    let read = text.get(..line_start + column).unwrap_or(text).trim_ascii_end();
+    let parsed_text = text.get(..line_start + column).unwrap_or(text).trim_ascii_end();
     // The parser may have entered a list or object before it found that none belongs there.
-    let read = if reason.starts_with("invalid type: sequence") {
-        read.strip_suffix(b"[").unwrap_or(read)
+    let parsed_text = if reason.starts_with("invalid type: sequence") {
+        parsed_text.strip_suffix(b"[").unwrap_or(parsed_text)
     } else if reason.starts_with("invalid type: map") {
-        read.strip_suffix(b"{").unwrap_or(read)
+        parsed_text.strip_suffix(b"{").unwrap_or(parsed_text)
     } else {
-        read
+        parsed_text
     };
-    let member = match last_field_path(read) {
+    let member = match last_field_path(parsed_text) {
         path if path.is_empty() => String::new(),
         path => format!(", member {}", quote(&path)),
     };
@@ -50,14 +52,14 @@ enum PathSegment<'a> {
 /// The path of the last field in `read`, such as `env[0].name`.
 fn last_field_path(read: &[u8]) -> String {
     let mut segments = Vec::new();
-    let mut string = &read[..0];
+    let mut last_string = &read[..0];
     let mut at = 0;
     while let Some(byte) = read.get(at) {
         at += 1;
         match byte {
             b'"' => {
-                string = until_quote(&read[at..]);
-                at += string.len() + 1;
+                last_string = until_quote(&read[at..]);
+                at += last_string.len() + 1;
             }
             b'{' => segments.push(PathSegment::Member(&read[..0])),
             b'[' => segments.push(PathSegment::Element(0)),
@@ -66,7 +68,7 @@ fn last_field_path(read: &[u8]) -> String {
             }
             b':' => {
                 if let Some(PathSegment::Member(name)) = segments.last_mut() {
-                    *name = string;
+                    *name = last_string;
                 }
             }
             b',' => match segments.last_mut() {
@@ -77,6 +79,7 @@ fn last_field_path(read: &[u8]) -> String {
             _ => {}
         }
     }
+
     let mut path = String::new();
     for segment in segments {
         match segment {

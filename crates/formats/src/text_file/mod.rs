@@ -67,16 +67,17 @@ fn decode_utf8(bytes: &[u8]) -> Result<String, ParseError> {
     ))
 }
 
+/// Decodes UTF-16. `unit` combines two bytes in the byte order of the file.
 fn decode_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, ParseError> {
-    let (pairs, odd) = bytes.as_chunks::<2>();
+    let (pairs, odd_byte) = bytes.as_chunks::<2>();
     let mut text = String::with_capacity(bytes.len());
     for decoded in char::decode_utf16(pairs.iter().map(|pair| unit(*pair))) {
-        let wrong =
+        let unpaired_surrogate =
             |_| ParseError::new(Position::after(&text), "half a character of UTF-16; save the file as UTF-8");
-        let character = decoded.map_err(wrong)?;
+        let character = decoded.map_err(unpaired_surrogate)?;
         text.push(character);
     }
-    if odd.is_empty() {
+    if odd_byte.is_empty() {
         return Ok(text);
     }
     Err(ParseError::new(Position::after(&text), "UTF-16 ends within a character; save the file as UTF-8"))

@@ -14,9 +14,9 @@ pub(super) const SECOND_DOCUMENT: &str =
 /// second document follows.
 pub(super) fn only_document(text: &str) -> Result<Cow<'_, str>, ParseError> {
     // The positions of the markers before the first content.
-    let mut markers = Vec::new();
+    let mut leading_markers = Vec::new();
     let mut has_content = false;
-    let mut end = None;
+    let mut document_end = None;
     let mut last_marker = Position::default();
     let mut offset = bom_length(text);
     for (line, number) in text[offset..].split_inclusive('\n').zip(1..) {
@@ -24,31 +24,33 @@ pub(super) fn only_document(text: &str) -> Result<Cow<'_, str>, ParseError> {
         if after_marker.is_some() {
             last_marker = Position { line: number, column: 1 };
             if has_content {
-                end.get_or_insert(offset);
+                document_end.get_or_insert(offset);
             } else {
-                markers.push(offset);
+                leading_markers.push(offset);
             }
         }
         let content = after_marker.unwrap_or(line).trim();
         let is_directive = !has_content && line.starts_with('%');
         if !content.is_empty() && !content.starts_with('#') && !is_directive {
-            if end.is_some() {
+            if document_end.is_some() {
                 return Err(ParseError::new(last_marker, SECOND_DOCUMENT));
             }
             has_content = true;
         }
         offset += line.len();
     }
-    let document = &text[..end.unwrap_or(text.len())];
+
+    let document = &text[..document_end.unwrap_or(text.len())];
     // The last marker begins the document, unless it ends an empty one.
-    if markers.last().is_some_and(|last| text[*last..].starts_with(START)) {
-        markers.pop();
+    if leading_markers.last().is_some_and(|last| text[*last..].starts_with(START)) {
+        leading_markers.pop();
     }
-    if markers.is_empty() {
+    if leading_markers.is_empty() {
         return Ok(Cow::Borrowed(document));
     }
+    // Spaces replace the markers of empty documents, so that all positions stay the same.
     let mut document = document.to_owned();
-    for marker in markers {
+    for marker in leading_markers {
         document.replace_range(marker..marker + START.len(), "   ");
     }
     Ok(Cow::Owned(document))
@@ -102,8 +104,8 @@ fn first_tab(document: &str, named: Position) -> Position {
     Position { line: named.line, column: column.unwrap_or(named.column) }
 }
 
-/// A character after a colon or dash that only looks like a space, on this line or the one before. YAML
-/// treats the whole as one text.
+/// Returns an error for a character that only looks like a space and follows a colon or dash, on `last_line` or the
+/// line before. YAML then reads the key and the value as one string.
 fn lookalike_space_after_separator(document: &str, last_line: u64) -> Option<ParseError> {
     let lines = document.split_inclusive('\n').zip(1_u64..);
     let mut near = lines.filter(|(_, number)| (last_line.saturating_sub(1)..=last_line).contains(number));
@@ -137,6 +139,7 @@ pub(super) fn lookalike_space_in_indent(document: &str) -> Option<ParseError> {
     if suspects.is_empty() {
         return None;
     }
+    // Drops the suspects that are inside a string, or after a syntax error.
     for parsed in Parser::new_from_str(document) {
         let (event, span) = match parsed {
             Ok(parsed) => parsed,

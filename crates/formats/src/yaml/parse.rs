@@ -56,17 +56,19 @@ pub(super) fn document(text: &str, second: Option<ParseError>) -> Result<Documen
     let mut next_token = 0;
     let root = builder.tree(&mut next_token, 0, None)?;
     let tree = root.unwrap_or(Tree::new(Value::Null, builder.at));
-    let mut has_ended = false;
+
+    // The rest of the text must not have a second document.
+    let mut has_end_marker = false;
     for parsed in builder.parser {
         match parsed {
-            Ok((Event::DocumentEnd, span)) => has_ended = !span.is_empty(),
-            Ok((Event::DocumentStart(..), _)) => has_ended = false,
+            Ok((Event::DocumentEnd, span)) => has_end_marker = !span.is_empty(),
+            Ok((Event::DocumentStart(..), _)) => has_end_marker = false,
             Ok((event, span)) if event.is_node() => {
                 return Err(second.unwrap_or(ParseError::new(position(span.start), layout::SECOND_DOCUMENT)));
             }
             Ok(_) => {}
             // After `...`, stored specs may have text that is not YAML.
-            Err(_) if has_ended => break,
+            Err(_) if has_end_marker => break,
             Err(error) => return Err(layout::syntax_error(source, &error)),
         }
     }
@@ -135,6 +137,7 @@ impl TreeBuilder<'_> {
         Ok(entries)
     }
 
+    /// Counts one key or value, and fails if the file exceeds the limit of depth, of values or of text.
     fn check_bounds(&mut self, tree: &Tree, depth: usize) -> Result<(), ParseError> {
         self.values += 1;
         self.text_bytes += tree.literal().map_or(0, str::len);
@@ -150,13 +153,15 @@ impl TreeBuilder<'_> {
         Err(ParseError::new(tree.at, reason))
     }
 
-    /// Appends the token of an event, if it has one.
+    /// Converts a parser event into a token, and appends it. Notes the event's anchor and custom tag. Events such as
+    /// the start of a document have no token.
     fn record(&mut self, event: &Event<'_>, span: Span) -> Result<(), ParseError> {
         let at = position(span.start);
         let tag = event.tag().map(ToString::to_string);
         let tag =
             tag.as_deref().map(|tag| tag.trim_start_matches("tag:yaml.org,2002:").trim_start_matches('!'));
         let tag_mismatch = || ParseError::new(at, "the value does not fit its tag; remove the tag");
+
         let token = match event {
             Event::Scalar(text, style, ..) => {
                 let is_plain = *style == ScalarStyle::Plain;
@@ -178,6 +183,7 @@ impl TreeBuilder<'_> {
             Event::Alias(anchor) => Token::Alias(self.anchors[anchor], at),
             _ => return Ok(()),
         };
+
         if let Some(tag) = event.tag().filter(|tag| !tag.is_yaml_core_schema()) {
             let name = Text { value: tag.original(), at: span.tag_start.map_or(at, position) };
             self.tags.push(CustomTag { name, after: self.at });

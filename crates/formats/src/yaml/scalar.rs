@@ -24,6 +24,7 @@ pub(crate) struct Style {
 }
 
 impl Style {
+    /// Finds the style of the plain scalar at `bytes` of `source`, from its text and what surrounds it.
     pub(super) fn of(source: &str, bytes: Range<usize>) -> Option<Self> {
         let before = source.get(..bytes.start)?;
         let after = source.get(bytes.end..)?;
@@ -40,7 +41,8 @@ impl Style {
     }
 }
 
-/// `None` if the text does not fit its tag.
+/// Gives a scalar its type: by its tag, or by its text if it is plain (without quotes, `|` or `>`). Returns `None` if
+/// the text does not fit its tag.
 pub(super) fn resolve(text: &str, is_plain: bool, tag: Option<&str>) -> Option<Value> {
     let string = || Some(Value::Text(text.to_owned()));
     match tag {
@@ -74,6 +76,8 @@ fn boolean(text: &str) -> Option<Value> {
     }
 }
 
+/// Parses a YAML 1.1 integer, with an optional sign, radix prefix and single `_` between digits. A negative one becomes
+/// a [`Value::Number`].
 fn integer(text: &str) -> Option<Value> {
     let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
     let (radix, digits) = match unsigned.as_bytes() {
@@ -88,7 +92,9 @@ fn integer(text: &str) -> Option<Value> {
         return None;
     }
     match u64::from_str_radix(&digits.replace('_', ""), radix).ok()? {
-        size @ 1.. if text.starts_with('-') => Some(Value::Number(0_i64.checked_sub_unsigned(size)? as f64)),
+        magnitude @ 1.. if text.starts_with('-') => {
+            Some(Value::Number(0_i64.checked_sub_unsigned(magnitude)? as f64))
+        }
         count => Some(Value::Count(count)),
     }
 }

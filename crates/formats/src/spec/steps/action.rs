@@ -45,12 +45,14 @@ impl StepsReader<'_> {
                 }
                 return (Action::Script(Arc::default()), EndedSteps::new());
             }
+            // A step that is a string or a list is short for `run`.
             _ => ("run", step),
         };
         for second in keys {
             let message = format!("a step has one action; make '{}' a step of its own", second.value);
             self.reader.fail(Rule::P1, second.at, message);
         }
+
         let action = match key {
             "run" => self.run(tree, visible),
             "http" => self.http(tree, &NamesInScope { is_http: true, ..visible.clone() }),
@@ -61,6 +63,7 @@ impl StepsReader<'_> {
             "apply" => self.apply(tree, visible),
             "compose" => self.compose(tree, visible),
             "uses" | "request" => self.call(key, tree, fields.get("with"), visible),
+            // The only other action is `steps`.
             _ => {
                 let has_workspace = self.reader.flag(fields.get("workspace"), "workspace");
                 let mut inside = NamesInScope { depth: visible.depth + 1, ..visible.clone() };
@@ -72,6 +75,7 @@ impl StepsReader<'_> {
         (action, EndedSteps::new())
     }
 
+    /// Reads `run`: a list is a program with its arguments, and a string is a shell script.
     fn run(&mut self, tree: &Tree, visible: &NamesInScope) -> Action {
         if let Value::List(words) = &tree.value {
             let first = words.first().and_then(|first| first.literal());
@@ -86,6 +90,7 @@ impl StepsReader<'_> {
         check_script(self.reader, &script, tree);
         let is_sh = match &visible.shell {
             Some(shell) => shell.rsplit('/').next() == Some("sh"),
+            // A container runs scripts with `sh` by default.
             None => visible.has_image,
         };
         if is_sh && super::pipes::hides_failure(&script) {
@@ -96,12 +101,13 @@ impl StepsReader<'_> {
         Action::Script(script)
     }
 
+    /// Reads `http`, which is a URL or a mapping, as a job of type `http-request`.
     fn http(&mut self, tree: &Tree, visible: &NamesInScope) -> Action {
-        let habits: [(&[&str], &str); 2] =
+        let unknown_key_hints: [(&[&str], &str); 2] =
             [(&["expectedStatus", "status"], "write 'expected_status'"), (&["json", "data"], "write 'body'")];
         let (url, fields) = match tree.value {
             Value::Mapping(_) => {
-                let fields = self.reader.fields(tree, "http", &HTTP_KEYS, &habits);
+                let fields = self.reader.fields(tree, "http", &HTTP_KEYS, &unknown_key_hints);
                 (fields.get("url"), fields)
             }
             _ => (Some(tree), Fields::default()),
@@ -125,6 +131,7 @@ impl StepsReader<'_> {
         Action::Job { job_type: "http-request".into(), args: Data::Mapping(args) }
     }
 
+    /// Reads `sleep`. A duration without expressions is validated at once.
     fn sleep(&mut self, tree: &Tree, visible: &NamesInScope) -> Action {
         let failures_before = self.reader.failures;
         let duration = self.template(tree, "sleep", visible);
@@ -138,6 +145,8 @@ impl StepsReader<'_> {
         Action::Sleep(duration)
     }
 
+    /// Reads `request` or `uses`, as `key` says, with the args in `with`. Records the call, so that the linter can
+    /// check it against all files. Rejects the job types that a step cannot use.
     fn call(&mut self, key: &str, tree: &Tree, with: Option<&Tree>, visible: &NamesInScope) -> Action {
         let called = self.reader.literal(tree, key).unwrap_or_default();
         let entries = with.map(|with| self.reader.entries(with, "with", "{NAME: value}")).unwrap_or_default();
@@ -151,6 +160,7 @@ impl StepsReader<'_> {
             self.reader.mentions.requests.push(call);
             return Action::Request { request_type: called, args: Data::Mapping(args) };
         }
+
         if called.starts_with("actions/") && called.contains("-artifact@") {
             let message = "write artifacts: [PATH] beside 'run', and inputs: [STEP] where you need the files";
             self.reader.fail(Rule::P1, tree.at, message);
@@ -169,12 +179,16 @@ impl StepsReader<'_> {
     }
 }
 
+/// Rejects a script that is too long or has expressions. Warns about `$GITHUB_OUTPUT`, and about text that YAML has
+/// folded or cut off at a comment.
 fn check_script(reader: &mut SpecReader, script: &str, tree: &Tree) {
     if script.len() > SCRIPT_BYTES_MAX {
         let message = format!("a script has at most {SCRIPT_BYTES_MAX} bytes; put it into 'files'");
         reader.fail(Rule::P1, tree.at, message);
     }
-    for (start, opening) in script.match_indices("${{").take(10) {
+
+    let reported_expressions_max = 10;
+    for (start, opening) in script.match_indices("${{").take(reported_expressions_max) {
         let rest = &script[start + opening.len()..];
         let expression = rest.split("}}").next().unwrap_or_default().trim();
         let name = expression.rsplit('.').next().unwrap_or_default();
@@ -192,6 +206,7 @@ fn check_script(reader: &mut SpecReader, script: &str, tree: &Tree) {
             format!("a script cannot have expressions, because a value would become code; {remedy}");
         reader.fail(Rule::P3, tree.at, message);
     }
+
     if script.contains("GITHUB_OUTPUT") && !script.contains("CAPSTAN_OUTPUT") {
         let message = "Capstan does not set $GITHUB_OUTPUT; write $CAPSTAN_OUTPUT".to_owned();
         reader.note_rule(Level::Warning, Rule::P8, tree.at, message);
@@ -200,9 +215,10 @@ fn check_script(reader: &mut SpecReader, script: &str, tree: &Tree) {
         let message = "YAML joins these lines into one command; write them after '|'".to_owned();
         reader.note_rule(Level::Warning, Rule::P8, tree.at, message);
     }
-    if let Some(first) = tree.style.comment_start {
+    if let Some(first_comment_char) = tree.style.comment_start {
         let has_open_quote = ['"', '\''].iter().any(|quote| script.matches(*quote).count() % 2 == 1);
-        if has_open_quote || !first.is_whitespace() {
+        // Both suggest that the `#` was meant as a part of the script.
+        if has_open_quote || !first_comment_char.is_whitespace() {
             let message = "YAML ends this script at ' #'; write it after '|' on a line of its own".to_owned();
             reader.note_rule(Level::Warning, Rule::P8, tree.at, message);
         }

@@ -19,9 +19,11 @@ use crate::{
 const PARTS_MAX: usize = 16;
 
 impl StepsReader<'_> {
+    /// Reads `apply` as a job of type `lrp/apply`. Its value is an inline manifest, a file name, or `{file, set}`.
     pub(super) fn apply(&mut self, tree: &Tree, visible: &NamesInScope) -> Action {
         let manifest = match (&tree.value, tree.get("file")) {
             (Value::Mapping(_), None) => {
+                // Called only to report errors in the keys and expressions.
                 self.data(tree, "apply", visible);
                 if let Some(reason) = check_field_names(tree) {
                     self.reader.fail(Rule::P1, tree.at, format!("'apply': {reason}"));
@@ -78,6 +80,7 @@ impl StepsReader<'_> {
         self.reader.note_rule(self.reader.strict_level, rule, at, message);
     }
 
+    /// Parses the manifest in the file that `file` names, and checks its keys. Reports a problem at `file`.
     fn manifest(&mut self, file: &Tree) -> Option<Tree> {
         let name = self.reader.literal(file, "file")?;
         let text = files::resolve_relative(self.path, &name).and_then(|path| self.texts.get(&*path).copied());
@@ -116,7 +119,8 @@ fn find_invalid_value(mut tree: Tree) -> Option<ParseError> {
     manifest::forms::versioned_lrp(&tree).err().filter(|error| error.at.is_some())
 }
 
-/// Removes the fields with expressions. Returns whether the rest has none.
+/// Removes the fields whose values have expressions. Returns `false` if the value itself has one, so that its field
+/// must go.
 fn keep_constants(tree: &mut Tree) -> bool {
     match &mut tree.value {
         Value::Text(text) => !text.contains("${{"),

@@ -56,6 +56,7 @@ pub(super) fn read(reader: &mut SpecReader, tree: &Tree) -> Vec<Arg> {
     args
 }
 
+/// Reads the declaration of one arg. An arg without a default is required.
 fn arg(reader: &mut SpecReader, name: &Text, tree: &Tree) -> Arg {
     if FORBIDDEN.contains(&&*name.value)
         || FORBIDDEN_PREFIXES.iter().any(|prefix| name.value.starts_with(prefix))
@@ -88,8 +89,9 @@ fn arg(reader: &mut SpecReader, name: &Text, tree: &Tree) -> Arg {
     }
 }
 
+/// Reads `type`, `choices` and `pattern` of an arg. Without `type`, the default implies the type.
 fn rules(reader: &mut SpecReader, fields: &Fields<'_>, default: Option<&Tree>) -> ArgRules {
-    let implied = match default.map(|tree| (&tree.value, tree.literal())) {
+    let implied_type = match default.map(|tree| (&tree.value, tree.literal())) {
         Some((Value::List(_), _)) => ArgType::List,
         Some((Value::Bool(_), Some("true" | "false"))) => ArgType::Boolean,
         _ => ArgType::String,
@@ -98,22 +100,23 @@ fn rules(reader: &mut SpecReader, fields: &Fields<'_>, default: Option<&Tree>) -
     let choices = fields.get("choices").map(|choices| reader.texts(choices, "choices")).unwrap_or_default();
     let pattern = fields.get("pattern").and_then(|tree| {
         let pattern = reader.text(tree, "pattern")?;
-        let invalid = |error: &_| {
+        let report_invalid = |error: &_| {
             reader.fail(Rule::P1, tree.at, format!("'pattern' is not a regular expression: {error}"));
         };
-        ArgRules::matcher(&pattern).inspect_err(invalid).ok().map(|_| pattern)
+        ArgRules::matcher(&pattern).inspect_err(report_invalid).ok().map(|_| pattern)
     });
     ArgRules {
         value_type: fields
             .get("type")
             .and_then(|tree| reader.choice(tree, "type", &types))
-            .unwrap_or(implied),
+            .unwrap_or(implied_type),
         choices: choices.into_iter().map(|choice| choice.value.into()).collect(),
         pattern,
     }
 }
 
-/// A string as it is written, and other types as JSON.
+/// Reads the default of an arg, and checks it against the arg's `rules`. Returns a list as JSON, and a scalar as it is
+/// written.
 fn read_default(reader: &mut SpecReader, tree: &Tree, rules: &ArgRules) -> Arc<str> {
     let text = match tree.value {
         Value::List(_) => reader.data(tree, "default", None).render(&Scope::default()).ok().map(Arc::from),

@@ -26,6 +26,8 @@ impl StepsReader<'_> {
         if transfers == Transfers::default() { None } else { Some(Box::new(transfers)) }
     }
 
+    /// Reads `inputs`, and returns the steps whose artifacts it names, each at its last mention. Notes that their
+    /// artifacts are read.
     fn inputs(&mut self, tree: &Tree, visible: &NamesInScope) -> Vec<Arc<str>> {
         let mut inputs = Vec::<Arc<str>>::new();
         if matches!(tree.value, Value::Mapping(_)) {
@@ -72,6 +74,7 @@ impl StepsReader<'_> {
         paths
     }
 
+    /// Reads the path pattern on each line of a string. Skips empty lines and comments.
     fn artifact_lines(&mut self, tree: &Tree, visible: &NamesInScope) -> Vec<ArtifactPath> {
         let failures_before = self.reader.failures;
         let mut paths = Vec::new();

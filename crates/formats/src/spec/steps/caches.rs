@@ -20,7 +20,8 @@ type ByText<T> = BTreeMap<Arc<str>, T>;
 const CACHES_MAX: usize = 16;
 
 impl StepsReader<'_> {
-    /// Returns the paths by name, and the names with expressions by path.
+    /// Reads `cache`, and reports and skips invalid entries. Returns the path of each cache by its name, and the
+    /// template of each name that has expressions by its path.
     pub(super) fn caches(
         &mut self,
         tree: &Tree,
@@ -64,11 +65,15 @@ impl StepsReader<'_> {
         (caches, templates)
     }
 
+    /// Parses the name of a cache as a template, and checks what its expressions read.
     fn cache_name(&mut self, name: &Text, visible: &NamesInScope) -> Template {
         let parsed =
             Template::parse(&name.value).inspect_err(|error| self.reader.fail(Rule::P3, name.at, error));
         let template = parsed.unwrap_or_default();
-        for problem in template.expressions().flat_map(|it| visible.check(it, &self.names, &mut self.read)) {
+        for problem in template
+            .expressions()
+            .flat_map(|expression| visible.check(expression, &self.names, &mut self.read))
+        {
             self.reader.fail(Rule::P4, name.at, problem);
         }
         template

@@ -45,6 +45,8 @@ const UNKNOWN_KEY_HINTS: [(&[&str], &str); 3] = [
 ];
 
 impl StepsReader<'_> {
+    /// Reads `compose` as a job whose args are its keys. `run`, `rollback` or `down` replaces the deployment, and
+    /// limits which other keys are allowed.
     pub(super) fn compose(&mut self, tree: &Tree, visible: &NamesInScope) -> Action {
         let fields = self.reader.fields(tree, "compose", &COMPOSE_KEYS, &UNKNOWN_KEY_HINTS);
         match fields.get("project") {
@@ -58,6 +60,7 @@ impl StepsReader<'_> {
             }
             _ => {}
         }
+
         let command = COMMANDS.into_iter().find(|(key, _)| fields.get(key).is_some());
         for key in fields.keys().filter(|key| key.value != "project") {
             let name = key.value.as_str();
@@ -83,6 +86,7 @@ impl StepsReader<'_> {
         if let Some((key, tree)) = command.and_then(|(key, _)| Some((key, fields.get(key)?))) {
             self.check_command(key, tree);
         }
+
         let mut args = Vec::new();
         for key in COMPOSE_KEYS {
             let Some(tree) = fields.get(key) else { continue };

@@ -18,7 +18,7 @@ pub fn data_paths(path: &str, text: &str) -> Vec<String> {
     listed_in(&document.tree, path)
 }
 
-/// As [`data_paths`], for a file that was parsed.
+/// Returns the paths that a parsed steps file names in `files` and in its `apply` steps. `path` is its own path.
 fn listed_in(file: &Tree, path: &str) -> Vec<String> {
     if !is_steps(file) {
         return Vec::new();
@@ -49,7 +49,8 @@ fn directory_of(path: &str) -> &str {
     &path[..path.rfind('/').map_or(0, |slash| slash + 1)]
 }
 
-/// The listed files, by their paths from the spec.
+/// Reads the key `files`. Returns the content of each listed file, and of each file in a listed directory, by its path
+/// relative to the spec.
 pub(super) fn read(
     reader: &mut SpecReader,
     tree: &Tree,

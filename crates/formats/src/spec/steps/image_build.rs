@@ -22,6 +22,8 @@ const UNKNOWN_KEY_HINTS: [(&[&str], &str); 6] = [
 ];
 
 impl StepsReader<'_> {
+    /// Reads `build`, which is the path of the context or a mapping, as a job that builds an image. `step` is the name
+    /// of the step.
     pub(super) fn image_build(&mut self, step: &str, tree: &Tree, visible: &NamesInScope) -> Action {
         let (context, fields) = match tree.value {
             Value::Mapping(_) => {
@@ -48,6 +50,7 @@ impl StepsReader<'_> {
                 });
             args.push(("args".into(), Data::Mapping(entries.collect())));
         }
+
         // The request shows its image and keeps it, even if no step reads it.
         self.read.entry(step.into()).or_default().insert(ImageBuild::OUTPUT.into());
         Action::Job { job_type: BUILD.into(), args: Data::Mapping(args) }

@@ -111,7 +111,7 @@ pub(super) fn is_steps(file: &Tree) -> bool {
     has("steps") && !has("sequences")
 }
 
-/// The request type of a file. It is incomplete if the reader has failures.
+/// Reads a file in the steps format as a request type. The result is incomplete if the reader has failures.
 pub(super) fn read(
     reader: &mut SpecReader,
     file: &Tree,
@@ -131,6 +131,7 @@ pub(super) fn read(
             "YAML drops this '!'; write 'not' in an expression, and put a script or a path in quotes";
         reader.fail(Rule::P1, tag.name.at, message);
     }
+
     let args = fields.get("args").map(|args| args::read(reader, args)).unwrap_or_default();
     let timeout = fields.get("timeout").and_then(|timeout| reader.duration(timeout, "timeout"));
     let mut sequence = Sequence {
@@ -149,6 +150,7 @@ pub(super) fn read(
         if reader.flag(fields.get("workspace"), "workspace") { Workspace::Own } else { Workspace::None };
     let files =
         fields.get("files").map(|listed| files::read(reader, listed, path, texts)).unwrap_or_default();
+
     let (names, read) = Default::default();
     let mut steps = StepsReader { reader, request_type: name, path, texts, names, read };
     let mut visible =
@@ -160,6 +162,7 @@ pub(super) fn read(
     if reads_request && let Some(tree) = fields.get("where") {
         steps.reader.fail(Rule::P4, tree.at, "the 'where' of a file can read only args");
     }
+
     let title = fields.get("title").map(|tree| steps.title(tree, &visible));
     let mut frame = Frame { title, environment, workspace, files, ..Frame::default() };
     let (main, ended) =
@@ -172,6 +175,7 @@ pub(super) fn read(
         let (finally_steps, _) = steps.group(tree, "finally", &visible.in_finally(ended));
         append_finally(&mut frame, finally_steps);
     }
+
     // Each step gets the names of the outputs that expressions read.
     for step in &mut frame.steps {
         step.change_all(&mut |step| step.outputs.extend(steps.read.remove(&step.name).into_iter().flatten()));
@@ -224,6 +228,7 @@ fn read_umask(reader: &mut SpecReader, tree: &Tree) -> Option<u32> {
     umask
 }
 
+/// Reads the entries of `acl`. The operation `admin` means the same as `admin: true`.
 fn read_acl(reader: &mut SpecReader, tree: &Tree) -> Vec<AclRule> {
     let Value::List(entries) = &tree.value else {
         reader.unexpected(tree, "acl", "a list such as [{role: release, ops: [start, stop]}]");
@@ -242,6 +247,7 @@ fn read_acl(reader: &mut SpecReader, tree: &Tree) -> Vec<AclRule> {
             Some(role) => {
                 rules.push(AclRule { role, admin, ops: ops.into_iter().map(|op| op.value.into()).collect() });
             }
+            // The unknown key was reported, and may be a misspelled `role`.
             None if fields.has_unknown => {}
             None => reader.fail(Rule::P1, entry.at, "an entry of 'acl' needs a 'role'"),
         }

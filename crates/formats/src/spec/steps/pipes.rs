@@ -6,7 +6,9 @@ const HARMLESS_WRITERS: [&str; 3] = ["echo", "printf", "yes"];
 /// They fail without input, or end early, which `pipefail` would turn into a failure.
 const EXEMPT_READERS: [&str; 2] = ["grep", "head"];
 
+/// Whether the script lacks `pipefail`, and has a pipeline in which a command before the last may fail unnoticed.
 pub(super) fn hides_failure(script: &str) -> bool {
+    // The command may be the second word, as after `then` or `sudo`.
     let is_one_of =
         |names: &[&str], command: &str| command.split_whitespace().take(2).any(|word| names.contains(&word));
     let hides = |pipeline: &str| {
@@ -15,6 +17,7 @@ pub(super) fn hides_failure(script: &str) -> bool {
         let may_fail = writers.split('|').any(|writer| !is_one_of(&HARMLESS_WRITERS, writer));
         may_fail && !is_exempt
     };
+    // After this, each `|` is a pipe, and no pipeline spans lines.
     let code = strip_non_code(script).replace("||", ";").replace("&&", ";").replace("|\n", "|");
     !script.contains("pipefail") && code.split(['\n', ';', '(', '`']).any(hides)
 }
@@ -49,10 +52,12 @@ fn strip_non_code(script: &str) -> String {
             let marker = rest.split_whitespace().next();
             heredoc_delimiter = marker.map(|marker| marker.trim_matches(['-', '"', '\'']));
         }
-        for part in unquoted.split(';') {
-            code += match part.split_once(')') {
+
+        // A `)` without its `(` ends a pattern of `case`, in which `|` is not a pipe.
+        for statement in unquoted.split(';') {
+            code += match statement.split_once(')') {
                 Some((pattern, rest)) if !pattern.contains('(') => rest,
-                _ => part,
+                _ => statement,
             };
             code.push('\n');
         }

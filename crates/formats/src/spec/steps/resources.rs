@@ -18,7 +18,8 @@ use crate::{
 /// The container of a step has its own files there.
 const RESERVED: [&str; 2] = ["/capstan", "/run/secrets"];
 
-/// `None` if the step has none of the keys.
+/// Reads `memory_mb`, `cpu_millis` and `volumes` of a step; a missing limit is 0. Returns `None` if the step has none
+/// of them.
 pub(super) fn read(
     reader: &mut SpecReader,
     fields: &Fields<'_>,
@@ -30,8 +31,8 @@ pub(super) fn read(
     let memory_mb = limit("memory_mb", MEMORY_MB);
     let cpu_millis = limit("cpu_millis", CPU_MILLIS);
     let volumes = fields.get("volumes").and_then(|tree| volumes(reader, tree, has_image)).unwrap_or_default();
-    let is_pinned = volumes.iter().any(|mount| matches!(mount.source, MountOrigin::Volume(_)));
-    if is_pinned && let Some(tree) = fields.get("everywhere") {
+    let has_named_volume = volumes.iter().any(|mount| matches!(mount.source, MountOrigin::Volume(_)));
+    if has_named_volume && let Some(tree) = fields.get("everywhere") {
         let message = "only one machine has a named volume; remove 'everywhere', or mount a 'host' path";
         reader.fail(Rule::P1, tree.at, message);
     }
@@ -39,6 +40,7 @@ pub(super) fn read(
     (resources != StepResources::default()).then(|| Arc::new(resources))
 }
 
+/// Reads and validates `volumes`. Reports a mount that overlaps a reserved path or an earlier mount.
 fn volumes(reader: &mut SpecReader, tree: &Tree, has_image: bool) -> Option<Vec<Mount>> {
     let Value::List(entries) = &tree.value else {
         reader.unexpected(tree, "volumes", "a list such as [{name: uploads, path: /data}]");

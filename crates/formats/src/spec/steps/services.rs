@@ -40,13 +40,13 @@ impl StepsReader<'_> {
         entries.map(|(name, tree)| self.service(name, tree, visible, &mut taken)).collect()
     }
 
-    /// Reads one service. `taken` has the ports on the step's `localhost` so far.
+    /// Reads one service. `taken_ports` has the ports on the step's `localhost` so far.
     fn service(
         &mut self,
         name: &Text,
         tree: &Tree,
         visible: &NamesInScope,
-        taken: &mut BTreeSet<u16>,
+        taken_ports: &mut BTreeSet<u16>,
     ) -> Service {
         let description = format!("the service '{}'", quote(&name.value));
         if !is_host_name(&name.value) {
@@ -54,18 +54,20 @@ impl StepsReader<'_> {
                 format!("use up to {NAME_BYTES} of a-z 0-9 and -, begin with a letter, and avoid localhost");
             self.reader.fail(Rule::P2, name.at, format!("{description} needs a host name: {rule}"));
         }
+
         let failures_before = self.reader.failures;
         let fields = self.reader.fields(tree, &description, &SERVICE_KEYS, &UNKNOWN_KEY_HINTS);
         let image =
             self.validated_field(&fields, "image", visible, |image| JobImage::new(image, None).map(drop));
         let ports = self.reader.non_empty_list(fields.get("ports"), "ports", "[5432]");
         let mappings =
-            Vec::from_iter(ports.into_iter().filter_map(|port| self.reader.service_port(port, taken)));
+            Vec::from_iter(ports.into_iter().filter_map(|port| self.reader.service_port(port, taken_ports)));
         let localhost_ports = mappings.iter().filter_map(|(local, port)| Some(((*local)?, *port))).collect();
         let ports = Vec::from_iter(mappings.into_iter().map(|(_, port)| port));
         let health = fields.get("health").and_then(|health| self.reader.service_health(health, &ports));
         let mut checks: Vec<_> = ports.into_iter().map(ServiceCheck::Tcp).chain(health).collect();
         checks.dedup();
+
         let is_incomplete = image.is_none() || checks.is_empty();
         if is_incomplete && self.reader.failures == failures_before {
             let missing = if image.is_none() {
@@ -75,6 +77,7 @@ impl StepsReader<'_> {
             };
             self.reader.fail(Rule::P1, name.at, format!("{description} needs {missing}"));
         }
+
         let command =
             self.reader.non_empty_list(fields.get("command"), "command", "[postgres, -c, fsync=off]");
         // Images read names that no shell could, such as `discovery.type`.
@@ -103,6 +106,8 @@ impl StepsReader<'_> {
 }
 
 impl SpecReader {
+    /// Reads `health`, which has one of `tcp`, `http` and `command`. Without `port`, an HTTP check uses the first of
+    /// `ports`.
     fn service_health(&mut self, tree: &Tree, ports: &[u16]) -> Option<ServiceCheck> {
         let hints: [(&[&str], &str); 2] = [
             (
@@ -128,6 +133,7 @@ impl SpecReader {
                 let words = words.into_iter().filter_map(|word| self.literal(word, "command"));
                 Some(ServiceCheck::Command(words.map(|word| word.to_string()).collect()))
             }
+            // The unknown key was reported already.
             _ if fields.has_unknown => None,
             _ => {
                 let message =

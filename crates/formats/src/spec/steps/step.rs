@@ -98,7 +98,8 @@ const UNKNOWN_KEY_HINTS: [(&[&str], &str); 19] = [
 ];
 
 impl StepsReader<'_> {
-    /// The steps of a mapping, and what later steps can read of them.
+    /// Reads the steps of a group in order, and resolves their `needs`. Returns them, and what later steps can read of
+    /// them.
     pub(super) fn group(
         &mut self,
         tree: &Tree,
@@ -128,6 +129,7 @@ impl StepsReader<'_> {
                 self.reader.fail(Rule::P1, name.at, message);
                 break;
             }
+
             let outer_node = self.reader.node.replace(name.value.as_str().into());
             let needs = tree.get("needs").map_or_else(|| leaves.clone(), |needs| self.needs(needs, &steps));
             let mut predecessors: BTreeSet<u32> =
@@ -135,6 +137,7 @@ impl StepsReader<'_> {
             let mut visible = outer.clone();
             visible.steps.extend(predecessors.iter().flat_map(|at| readable[*at as usize].clone()));
             let (step, ended) = self.step(name, tree, visible);
+
             leaves.retain(|at| !predecessors.contains(at));
             leaves.insert(number);
             predecessors.insert(number);
@@ -162,6 +165,8 @@ impl StepsReader<'_> {
         names.into_iter().filter_map(position).collect()
     }
 
+    /// Reads one step with its action and options, and checks that they fit together. Also returns what later steps can
+    /// read of it.
     fn step(&mut self, name: &Text, tree: &Tree, mut visible: NamesInScope) -> (Step, EndedSteps) {
         let step_name = self.reader.identifier(name, "a step");
         if [GUARDED, FINALLY].contains(&&*step_name) {
@@ -176,6 +181,7 @@ impl StepsReader<'_> {
             Value::Mapping(_) => self.reader.fields(tree, &step_name, &keys, &UNKNOWN_KEY_HINTS),
             _ => Fields::default(),
         };
+
         let machines = fields.get("everywhere").map(|tree| self.selector(tree, "everywhere", &visible));
         let is_everywhere = machines.is_some();
         let items = machines.or_else(|| fields.get("each").map(|each| self.items(each, &visible)));
@@ -199,9 +205,10 @@ impl StepsReader<'_> {
                 skip_down,
             }
         });
+
         let environment = self.environment(&fields, &mut visible);
         let (action, inner) = self.action(name, tree, &fields, &visible);
-        let names: Vec<&str> =
+        let lock_arg_names: Vec<&str> =
             visible.args.iter().map(|arg| &**arg).chain(visible.has_item.then_some("item")).collect();
         let (caches, cache_names) =
             fields.get("cache").map(|tree| self.caches(tree, &action, &visible)).unwrap_or_default();
@@ -214,7 +221,7 @@ impl StepsReader<'_> {
             cache_names,
             retry: fields.get("retry").map(|retry| self.retry(retry)).unwrap_or_default(),
             timeout: fields.get("timeout").and_then(|timeout| self.reader.duration(timeout, "timeout")),
-            lock: fields.get("lock").and_then(|lock| self.reader.lock(lock, &names)),
+            lock: fields.get("lock").and_then(|lock| self.reader.lock(lock, &lock_arg_names)),
             continue_on_error: self.reader.flag(fields.get("continue_on_error"), "continue_on_error"),
             idempotent: self.reader.flag(fields.get("idempotent"), "idempotent") || is_idempotent(&action),
             grace: fields.get("grace").and_then(|grace| self.grace(grace)).map(Box::new),
@@ -222,6 +229,7 @@ impl StepsReader<'_> {
             environment,
             ..Step::new(step_name, action)
         };
+
         self.reject_inapplicable_options(&step, &fields);
         let runs_program = matches!(step.action, Action::Script(_) | Action::Program(_));
         if visible.has_egress && !visible.has_image && runs_program {
@@ -233,6 +241,7 @@ impl StepsReader<'_> {
         (step.expand_compose(), ended)
     }
 
+    /// Reads `grace`, a duration of at most [`GRACE_MAX`]. Unlike other durations, it may be zero.
     fn grace(&mut self, tree: &Tree) -> Option<Wait> {
         if matches!(tree.literal(), Some("0" | "0s")) {
             return Some(Wait::zero());
@@ -338,18 +347,20 @@ impl StepsReader<'_> {
                 self.reader.fail(Rule::P2, name.at, message);
             }
             let text = value.literal().unwrap_or_default();
-            let is_read = |variable: &&str| {
+            let is_expanded = |variable: &&str| {
                 text.contains(&format!("${variable}")) || text.contains(&format!("${{{variable}}}"))
             };
-            if let Some(variable) = [&*name.value, "PATH", "HOME", "PWD"].into_iter().find(is_read) {
+            if let Some(variable) = [&*name.value, "PATH", "HOME", "PWD"].into_iter().find(is_expanded) {
                 let message =
                     format!("'env' does not expand ${variable}; export {} in the script", name.value);
                 self.reader.note_rule(Level::Warning, Rule::P3, value.at, message);
             }
+            // A variable hides an outer secret of the same name.
             visible.secrets.remove(&*name.value);
             env.insert(self.reader.variable(name), self.template(value, &name.value, visible));
         }
         visible.secrets.extend(secrets.env.keys().cloned());
+
         let shell = fields.get("shell").and_then(|tree| {
             let shell = self.reader.literal(tree, "shell")?;
             if shell.trim().is_empty() || shell.contains("{0}") {
@@ -362,6 +373,7 @@ impl StepsReader<'_> {
             Some(shell)
         });
         visible.shell = shell.clone().or(visible.shell.take());
+
         visible.has_image |= fields.get("image").is_some();
         let image =
             self.validated_field(fields, "image", visible, |image| JobImage::new(image, None).map(drop));
@@ -455,6 +467,7 @@ impl StepsReader<'_> {
         items
     }
 
+    /// Parses the `if` of a step, and checks what it reads. Rejects a condition that is only a string arg.
     fn condition(&mut self, tree: &Tree, visible: &NamesInScope) -> Option<Expression> {
         let text = self.reader.text(tree, "if")?;
         let parsed = Expression::parse_condition(&text);
@@ -471,6 +484,7 @@ impl StepsReader<'_> {
         Some(condition)
     }
 
+    /// Reads `retry`, which is a number of retries, or a mapping with `times` and the waits between tries.
     fn retry(&mut self, tree: &Tree) -> Retry {
         let reader = &mut *self.reader;
         if !matches!(tree.value, Value::Mapping(_)) {
@@ -479,6 +493,7 @@ impl StepsReader<'_> {
                 ..Retry::default()
             };
         }
+
         let hints: [(&[&str], &str); 2] =
             [(&["limit", "max", "attempts"], "write 'times'"), (&["delay", "interval"], "write 'wait'")];
         let fields = reader.fields(tree, "retry", &["times", "wait", "backoff", "wait_max"], &hints);
@@ -487,6 +502,7 @@ impl StepsReader<'_> {
                 reader.fail(Rule::P1, tree.at, format!("'{key}' has no effect without '{needed}'"));
             }
         }
+
         let factor = fields.get("backoff").and_then(|tree| {
             let factor = Factor::try_from(reader.literal(tree, "backoff")?);
             factor.inspect_err(|invalid| reader.fail(Rule::P1, tree.at, format!("'backoff': {invalid}"))).ok()
@@ -511,7 +527,8 @@ fn is_idempotent(action: &Action) -> bool {
     }
 }
 
-/// What later steps can read of a step, and of the steps inside it.
+/// Adds `step` to `ended`, which has the steps inside it. Marks them all as uncertain if its `if` or
+/// `continue_on_error` may leave them without outputs.
 fn readable_steps(step: &Step, mut ended: EndedSteps) -> EndedSteps {
     let has_outputs = matches!(step.action, Action::Script(_) | Action::Program(_) | Action::Job { .. });
     let with_artifacts =
@@ -526,16 +543,18 @@ fn readable_steps(step: &Step, mut ended: EndedSteps) -> EndedSteps {
             condition: None,
         },
     );
-    for inside in ended.values_mut() {
+
+    for ended_step in ended.values_mut() {
         // With `each`, an output always exists: it is a list, with null for each item that lacks it.
-        let was_certain = !inside.is_uncertain || step.each.is_some();
+        let was_certain = !ended_step.is_uncertain || step.each.is_some();
+        // A condition is kept only if it is the one reason for which outputs may be missing.
         if step.continue_on_error {
-            inside.condition = None;
+            ended_step.condition = None;
         } else if step.condition.is_some() {
-            inside.condition = if was_certain { step.condition.clone() } else { None };
+            ended_step.condition = if was_certain { step.condition.clone() } else { None };
         }
         let may_fail_alone = step.continue_on_error && step.each.is_none();
-        inside.is_uncertain = !was_certain || step.condition.is_some() || may_fail_alone;
+        ended_step.is_uncertain = !was_certain || step.condition.is_some() || may_fail_alone;
     }
     ended
 }

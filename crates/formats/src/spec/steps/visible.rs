@@ -63,14 +63,17 @@ impl NamesInScope {
         }
     }
 
+    /// Returns the scope for `finally`, in which each of the `steps` may have failed or been skipped.
     pub(super) fn in_finally(self, mut steps: EndedSteps) -> Self {
         for step in steps.values_mut() {
-            (step.is_uncertain, step.condition) = (true, None);
+            step.is_uncertain = true;
+            step.condition = None;
         }
         Self { steps, is_finally: true, ..self }
     }
 
-    /// Returns the problems of an expression, and adds the outputs that it reads. `names` has all steps so far.
+    /// Returns the problems of an expression, and adds the outputs that it reads to `read`, by step. `names` has all
+    /// steps so far.
     pub(super) fn check(
         &self,
         expression: &Expression,
@@ -96,9 +99,9 @@ impl NamesInScope {
     fn comparison_error(&self, name: &str, other: &str) -> Option<String> {
         let is_number = other.parse::<f64>().is_ok();
         let path: Reference<'_> = name.split('.').collect();
-        let word = other.strip_prefix(['\'', '"']).and_then(|rest| rest.strip_suffix(['\'', '"']));
-        let is_unknown_state =
-            word.is_some_and(|word| !STATES.contains(&word) && !word.contains(['\'', '"']));
+        let quoted_word = other.strip_prefix(['\'', '"']).and_then(|rest| rest.strip_suffix(['\'', '"']));
+        let is_unknown_state = quoted_word
+            .is_some_and(|quoted_word| !STATES.contains(&quoted_word) && !quoted_word.contains(['\'', '"']));
         let remedy = match path[..] {
             ["steps", _, STATE] | ["request", STATE] if is_unknown_state => {
                 return Some(format!("{name} is never {other}; the states are {}", STATES.join(", ")));
@@ -162,6 +165,8 @@ impl NamesInScope {
         })
     }
 
+    /// Why `expression` cannot read `steps.STEP.OUTPUT` here; `None` if it can. The output of a step that may not
+    /// complete needs a default, or a condition that guards it.
     fn output_problem(
         &self,
         expression: &Expression,
@@ -170,6 +175,7 @@ impl NamesInScope {
         names: &BTreeSet<Arc<str>>,
     ) -> Option<String> {
         let Some(ended) = self.steps.get(step) else { return Some(unavailable_step_error(step, names)) };
+        // A condition guards the output if it is the step's own `if`, or reads the step's state.
         let guards_output = |condition: &Expression| {
             ended.condition.as_ref() == Some(condition)
                 || condition.references().iter().any(|path| path[..] == ["steps", step, STATE])
