@@ -36,7 +36,8 @@ pub(crate) fn drop_user_switching() -> Result<(), Errno> {
     remove(ALL)
 }
 
-/// Lets root become another user, whose programs may listen on low ports. It does not allocate.
+/// Calls `change_user`, and keeps only `CAP_NET_BIND_SERVICE` across it, as an ambient capability, so that programs may
+/// listen on low ports. If it cannot be kept, only the user changes. It does not allocate.
 pub(crate) fn keep_low_ports(change_user: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
     const KEPT: CapabilitySet = CapabilitySet::NET_BIND_SERVICE;
     if !capabilities(None)?.permitted.contains(KEPT) || set_keep_capabilities(true).is_err() {

@@ -110,6 +110,7 @@ impl Cgroups {
         let group = self.make(instance, resources)?;
         let Some(base) = self.freezers() else { return Ok(group) };
         let freezer = base.join(instance);
+        // The instance can run without a freezer.
         if make_group(&freezer).is_err() {
             return Ok(group);
         }
@@ -278,7 +279,8 @@ fn limit_v2(directory: &Path, resources: &Resources) -> io::Result<PathBuf> {
     Ok(directory.join("memory.events"))
 }
 
-/// The same for version 1.
+/// Sets the limits in the cgroup v1 directories `memory` and `cpu`. A limit of 0 means none. Returns the file for
+/// [`Cgroup::ran_out_of_memory`].
 fn limit_v1(memory: &Path, cpu: Option<&Path>, resources: &Resources) -> io::Result<PathBuf> {
     if resources.memory_bytes > 0 {
         fs::write(memory.join("memory.limit_in_bytes"), resources.memory_bytes.to_string())?;
@@ -410,7 +412,7 @@ fn node_group(name: &str) -> String {
     format!("{name}-node")
 }
 
-/// The existing directories with the groups of a node.
+/// Returns the existing parent cgroups of the node with this `name`: for memory and CPU in version 1, and in version 2.
 fn existing_bases(name: &str) -> Vec<PathBuf> {
     let memberships = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
     let v1 = ["memory", "cpu"].map(|controller| {

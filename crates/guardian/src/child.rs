@@ -111,19 +111,19 @@ impl Child {
         spec: StartSpec,
         cgroup: Option<&Cgroup>,
     ) -> io::Result<Self> {
-        let (stdin_end, stdin) = match spec.stdin.is_empty() {
+        let (child_stdin, stdin) = match spec.stdin.is_empty() {
             true => (File::open("/dev/null")?.into(), None),
             false => pipe().map(|(reader, writer)| (reader.into(), Some(writer.into())))?,
         };
-        let (stdout, stdout_end) = pipe()?;
-        let (stderr, stderr_end) = pipe()?;
+        let (stdout, child_stdout) = pipe()?;
+        let (stderr, child_stderr) = pipe()?;
         let task = Task {
             survivors: Survivors::Kill,
             plan: ProgramPlan {
                 cgroup_procs: cgroup.into_iter().flat_map(Cgroup::procs).map(OsString::from).collect(),
                 ..plan(defaults, incarnation, &spec)
             },
-            files: Files { streams: [stdin_end, stdout_end.into(), stderr_end.into()], network: None },
+            files: Files { streams: [child_stdin, child_stdout.into(), child_stderr.into()], network: None },
         };
         let (keeper, report) = keepers.start(defaults, &task)?;
         Ok(Self {
@@ -257,6 +257,7 @@ impl Child {
         }
         let is_keeper_overdue = self.kill_keeper_at.take_if(|at| *at <= now).is_some();
         let has_keeper_reported = !self.report.sink().bytes().is_empty();
+        // A keeper cannot follow the order to kill while the start of its process hangs, so it is killed itself.
         if is_keeper_overdue && !has_keeper_reported {
             processes::kill_all(self.pid().as_slice());
         }
@@ -328,7 +329,8 @@ impl Child {
         exit.seen_after_boot.after(wait)
     }
 
-    /// `None` while the process runs.
+    /// Removes the process's cgroup, and returns the report of its end. Returns `None`, and removes nothing, while the
+    /// process runs.
     pub(crate) fn into_report(self) -> Option<EndReport> {
         let Exit { ending, seen_at, .. } = self.exit?;
         let ran_out_of_memory = self.cgroup.as_ref().is_some_and(Cgroup::ran_out_of_memory);
@@ -379,6 +381,8 @@ pub(crate) fn errno_of(error: &io::Error) -> i32 {
     error.raw_os_error().unwrap_or(Errno::EINVAL as i32)
 }
 
+/// Describes how a keeper runs a job's process: its command, user, directories, limits and environment. The caller adds
+/// the cgroup.
 fn plan(defaults: &ProcessDefaults, incarnation: &Incarnation, spec: &StartSpec) -> ProgramPlan {
     let user = defaults.user_of_job(spec);
     ProgramPlan {
