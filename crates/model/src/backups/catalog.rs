@@ -142,16 +142,17 @@ impl PartKind {
     }
 }
 
-/// Whether a backup with the parts `now` lacks data that one with the parts `before` had.
-pub fn breaks_lineage(before: &[Part], now: &[Part]) -> bool {
-    let continues = |old: &Part, source: &VolumeSource| {
-        let new = now.iter().find(|new| new.kind == PartKind::Volume && new.name == old.name);
-        let new = new.and_then(|new| new.source.as_ref());
-        new.is_some_and(|new| new.revision == source.revision && !new.is_empty)
+/// Whether a backup with the parts `after` lacks data that one with the parts `before` had: a volume that had files is
+/// missing, is empty, or has another revision.
+pub fn breaks_lineage(before: &[Part], after: &[Part]) -> bool {
+    let still_has_data = |old: &Part, source: &VolumeSource| {
+        let new = after.iter().find(|new| new.kind == PartKind::Volume && new.name == old.name);
+        let new_source = new.and_then(|new| new.source.as_ref());
+        new_source.is_some_and(|new| new.revision == source.revision && !new.is_empty)
     };
     before.iter().any(|old| {
         let Some(source) = &old.source else { return false };
-        !source.is_empty && !continues(old, source)
+        !source.is_empty && !still_has_data(old, source)
     })
 }
 

@@ -22,12 +22,14 @@ pub fn reason_to_skip_backup(
     volumes: &[VolumeName],
 ) -> Option<BackupFailure> {
     if let Some(lost) = subjects::lost(state, volumes).next() {
-        let next = match state.backups.newest(subject) {
+        let next_step = match state.backups.newest(subject) {
             Some(_) => subject.restore_command(),
             None => format!("capstan volume move {lost} --node NODE --empty"),
         };
-        return Some(BackupFailure::new(format!("the volume {lost} is lost"), next));
+        return Some(BackupFailure::new(format!("the volume {lost} is lost"), next_step));
     }
+
+    // A failed restore blocks backups for as long as the release runs that its data may not fit.
     let unfit_release = state.backups.status(subject)?.unfit_release?;
     if subjects::release_of(state, subject) != Some(unfit_release) {
         return None;
@@ -36,7 +38,8 @@ pub fn reason_to_skip_backup(
     Some(BackupFailure::new(message, subject.restore_command()))
 }
 
-/// The problem of a subject that gets backups.
+/// Returns the first problem of a subject that gets backups: they are blocked, the last backup or check has failed, or
+/// the next one is overdue. Returns `None` if it has none, or if backups are disabled.
 pub(super) fn problem(
     state: &State,
     subject: &BackupSubject,
@@ -51,6 +54,7 @@ pub(super) fn problem(
         Some(newest) => format!("the newest is {} old", age(newest.at)),
         None => "it has none".to_owned(),
     };
+
     if let Some(BackupFailure { message, next, .. }) = reason_to_skip_backup(state, subject, volumes) {
         return Some(BackupFailure::new(
             format!("{name} gets no backups, because {message}; {newest}"),
@@ -71,9 +75,10 @@ pub(super) fn problem(
         ));
     }
 
-    let since = backups.last_own(subject).map_or(status.since, |last| last.at).max(enabled_at);
+    let waiting_since = backups.last_own(subject).map_or(status.since, |last| last.at).max(enabled_at);
     let age_max = (subjects::shortest_interval(state, volumes) * INTERVALS_MAX).max(OVERDUE_MIN);
-    if now.since(since) <= age_max || state.is_held() {
+    // No backup may run while the cluster is held, so none is overdue.
+    if now.since(waiting_since) <= age_max || state.is_held() {
         return None;
     }
     let job = backups.open_jobs().find(|job| job.subject == *subject);

@@ -117,14 +117,16 @@ impl RepositoryJob {
         matches!(self.kind, BackupJobKind::Backup | BackupJobKind::Restore)
     }
 
-    /// Why no attempt may begin now.
+    /// Returns why no attempt of this job may begin now, as a phrase for messages, or `None` if one may.
     pub fn obstacle(&self, state: &State, now: Timestamp) -> Option<String> {
         if state.is_held() && self.kind != BackupJobKind::Scan {
             return Some("the cluster is not released".to_owned());
         }
+        // A running job has had its turn already, so another attempt may take it over.
         if self.is_running() {
             return None;
         }
+
         let is_restore = |job: &RepositoryJob| job.kind == BackupJobKind::Restore;
         let others = || state.backups.open_jobs().filter(|other| other.number != self.number);
         if let Some(other) = others().find(|other| self.waits_for(other, now)) {
@@ -135,12 +137,15 @@ impl RepositoryJob {
                 other.subject.described()
             ));
         }
-        let holder = self.subject.stack().and_then(|name| state.compose.get(name)?.holder());
-        let holder = holder.filter(|holder| self.changes_data() && holder.is_alive(now));
+
+        let lock_holder = self.subject.stack().and_then(|name| state.compose.get(name)?.holder());
+        let lock_holder = lock_holder.filter(|lock_holder| self.changes_data() && lock_holder.is_alive(now));
         mutant!("backup-ignores-a-release", return None);
-        if let Some(holder) = holder {
-            return Some(format!("compose {} is running", holder.operation.name()));
+        if let Some(lock_holder) = lock_holder {
+            return Some(format!("compose {} is running", lock_holder.operation.name()));
         }
+
+        // Restores have their own limit, and all other kinds share one.
         let count_max = if is_restore(self) { RUNNING_RESTORES_MAX } else { RUNNING_JOBS_MAX };
         let running = others().filter(|other| other.is_running() && is_restore(other) == is_restore(self));
         (running.count() >= count_max).then(|| format!("{count_max} other jobs are running"))
@@ -153,6 +158,8 @@ impl RepositoryJob {
         self.kind == BackupJobKind::Prune && (self.is_running() || in_period < PRECEDENCE.as_secs())
     }
 
+    /// Whether this job must let the open job `other` go first. A prune runs alone, and a subject has one backup or
+    /// restore at a time. A restore goes before prunes and backups.
     fn waits_for(&self, other: &Self, now: Timestamp) -> bool {
         use BackupJobKind::{Prune, Restore};
         match (self.kind, other.kind) {

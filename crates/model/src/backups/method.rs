@@ -86,7 +86,8 @@ pub enum Unsafe {
     Overrun,
 }
 
-/// The method of a volume; `None` if that depends on its [`VolumeFacts`].
+/// Returns the method that the policy of a volume sets. Without one, a PostgreSQL volume gets `pg_basebackup`. Returns
+/// `None` for any other volume, whose method depends on its [`VolumeFacts`].
 pub fn configured_method(state: &State, name: &VolumeName) -> Option<Result<Method, Unsafe>> {
     let policy = state.backups.policy(name.as_str()).cloned().unwrap_or_default();
     Some(match (policy.method, policy.command.clone()) {
@@ -98,7 +99,8 @@ pub fn configured_method(state: &State, name: &VolumeName) -> Option<Result<Meth
     })
 }
 
-/// The method of a volume for which none is [`configured_method`].
+/// Chooses the method of a volume that has no [`configured_method`]. It gets a pause if its policy sets the length of
+/// one, or if it is quick to copy and pauses are allowed.
 pub fn method_from_facts(
     state: &State,
     name: &VolumeName,
@@ -107,12 +109,16 @@ pub fn method_from_facts(
 ) -> Result<Method, Unsafe> {
     let has_own_limit = state.backups.policy(name.as_str()).is_some_and(|policy| policy.pause_ms.is_some());
     let is_quick_to_copy = facts.has_reflinks || facts.is_small;
-    match is_quick_to_copy {
-        _ if has_own_limit => pause(state, name),
-        false => Err(Unsafe::TooLarge),
-        true if allows_pauses => pause(state, name),
-        true => Err(Unsafe::PausesForbidden),
+    if has_own_limit {
+        return pause(state, name);
     }
+    if !is_quick_to_copy {
+        return Err(Unsafe::TooLarge);
+    }
+    if !allows_pauses {
+        return Err(Unsafe::PausesForbidden);
+    }
+    pause(state, name)
 }
 
 fn pause(state: &State, name: &VolumeName) -> Result<Method, Unsafe> {
@@ -127,21 +133,26 @@ fn pause(state: &State, name: &VolumeName) -> Result<Method, Unsafe> {
 /// The PostgreSQL server whose data directory is in a volume, if no other LRP writes there.
 fn postgres_of(state: &State, name: &VolumeName) -> Option<ProcessGuid> {
     let writers = Vec::from_iter(writers(state, name));
+    // Stopped writers count only if none is running.
     let running = Vec::from_iter(writers.iter().copied().filter(|lrp| lrp.instances() > 0));
     let candidates = if running.is_empty() { writers } else { running };
     let [lrp] = candidates[..] else { return None };
+
     let Some(Ok(image)) = Image::from_rootfs(&lrp.definition.rootfs) else { return None };
     let is_postgres = image.repository.rsplit('/').next().is_some_and(|last| POSTGRES_IMAGES.contains(&last));
+
     let sandbox = &lrp.definition.sandbox;
-    let has_data = match lrp.definition.env.iter().rfind(|variable| &*variable.name == "PGDATA") {
+    let volume_has_pgdata = match lrp.definition.env.iter().rfind(|variable| &*variable.name == "PGDATA") {
         Some(variable) => directory_in(sandbox, name, &variable.value).is_some(),
         None => {
-            let is_default = |mount: &&Mount| POSTGRES_MOUNTS.contains(&mount.path.trim_end_matches('/'));
-            let deepest = sandbox.volumes.iter().filter(is_default).max_by_key(|mount| mount.path.len());
+            let is_at_default_path =
+                |mount: &&Mount| POSTGRES_MOUNTS.contains(&mount.path.trim_end_matches('/'));
+            let deepest =
+                sandbox.volumes.iter().filter(is_at_default_path).max_by_key(|mount| mount.path.len());
             deepest.is_some_and(|mount| mount.source == MountOrigin::Volume(name.clone()))
         }
     };
-    (is_postgres && has_data).then(|| lrp.guid.clone())
+    (is_postgres && volume_has_pgdata).then(|| lrp.guid.clone())
 }
 
 /// The command for a PostgreSQL server with this data directory.
@@ -175,17 +186,19 @@ pub fn mount_path<'a>(sandbox: &'a Sandbox, name: &VolumeName) -> Option<&'a str
     mounts.map(|mount| mount.path.trim_end_matches('/')).min_by_key(|path| path.len())
 }
 
-/// The directory in a volume that work sees at a path; `None` if it sees something else there.
+/// Translates a path in the sandbox into a directory relative to the root of the volume `name`. Returns `None` if the
+/// innermost mount that contains the path is not that volume, or if the result has `..`.
 pub fn directory_in(sandbox: &Sandbox, name: &VolumeName, path: &str) -> Option<String> {
     let path = Path::new(path);
-    let above = sandbox.volumes.iter().filter(|mount| path.starts_with(&*mount.path));
-    let mount = above.max_by_key(|mount| mount.path.len())?;
+    let enclosing_mounts = sandbox.volumes.iter().filter(|mount| path.starts_with(&*mount.path));
+    let mount = enclosing_mounts.max_by_key(|mount| mount.path.len())?;
     let options = sandbox.extras.as_ref().and_then(|extras| extras.paths.get(&*mount.path));
     let subpath = Path::new(options.map_or("", |options| &options.subpath));
-    let parts = subpath.iter().chain(path.strip_prefix(&*mount.path).ok()?).map(|part| part.to_str());
-    let parts: Vec<&str> = parts.collect::<Option<_>>()?;
-    let is_inside = mount.source == MountOrigin::Volume(name.clone()) && !parts.contains(&"..");
-    is_inside.then(|| parts.join("/"))
+    let components =
+        subpath.iter().chain(path.strip_prefix(&*mount.path).ok()?).map(|component| component.to_str());
+    let components: Vec<&str> = components.collect::<Option<_>>()?;
+    let is_inside = mount.source == MountOrigin::Volume(name.clone()) && !components.contains(&"..");
+    is_inside.then(|| components.join("/"))
 }
 
 /// Puts the volumes into the groups that a backup takes together, in their order.
@@ -206,11 +219,13 @@ pub fn groups(
             let are_paused = matches!((&method, other_method), (Method::Pause(_), Method::Pause(_)));
             are_paused && guids(other).iter().any(|guid| own_writers.contains(guid))
         };
+        // Merge all groups that share a pause with this volume into its group.
         let mut group =
             Vec::from_iter(groups.extract_if(.., |group| group.iter().any(shares_pause)).flatten());
         group.push((name, method));
         groups.push(group);
     }
+
     groups.sort_by_cached_key(|group| {
         let is_live = group.iter().any(|(_, method)| *method == Method::Live);
         let writers = group.iter().flat_map(|(name, _)| guids(name));
@@ -223,6 +238,7 @@ pub fn groups(
     groups
 }
 
+/// Checks that the interval, the command and the pause of a policy are valid, and fit its method.
 pub fn check_policy(policy: &BackupPolicy) -> Result<(), BackupRefusal> {
     policy.every_seconds.map_or(Ok(()), check_interval)?;
     let is_complete = |backup: &BackupCommand| {
@@ -233,8 +249,11 @@ pub fn check_policy(policy: &BackupPolicy) -> Result<(), BackupRefusal> {
             && !strings.any(|string| string.contains('\0'))
     };
     let may_pause = matches!(policy.method, None | Some(BackupMethod::Pause));
-    let reason = match (&policy.command, policy.pause_ms.map(Duration::from_millis)) {
-        (command, _) if command.is_some() != (policy.method == Some(BackupMethod::Command)) => {
+    let needs_command = policy.method == Some(BackupMethod::Command);
+    let pause_limit = policy.pause_ms.map(Duration::from_millis);
+
+    let reason = match (&policy.command, pause_limit) {
+        (command, _) if command.is_some() != needs_command => {
             "the method command needs a command, and no other method takes one"
         }
         (Some(command), _) if !is_complete(command) => "the command needs a service, a path and a program",

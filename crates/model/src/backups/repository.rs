@@ -13,6 +13,7 @@ pub const INTERVAL_MIN: Duration = Duration::from_secs(10);
 pub const INTERVAL_MAX: Duration = Duration::from_secs(31 * 24 * 3_600);
 
 const ADDRESS_BYTES_MAX: usize = 1_024;
+const MASKED_SECRET_BYTES_MIN: usize = 8;
 /// The variables of restic's backends and of Go's HTTP client. Others could make a server run another program.
 const VARIABLE_PREFIXES: [&str; 12] = [
     "AWS_",
@@ -96,6 +97,7 @@ impl RepositoryAccess {
         is_name && VARIABLE_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
     }
 
+    /// Checks the address, the password and the environment variables that restic would get.
     pub fn check(&self) -> Result<(), BackupRefusal> {
         let path = self.address.strip_prefix("local:").unwrap_or(&self.address);
         let is_address = Self::is_remote(path) || path.starts_with('/');
@@ -132,9 +134,10 @@ impl RepositoryAccess {
     pub fn mask(&self, message: &str) -> String {
         let message = message.replace(&self.address, &self.public_address());
         let is_secret =
-            |name: &str| ["KEY", "SECRET", "PASSWORD", "TOKEN", "SAS"].iter().any(|it| name.contains(it));
+            |name: &str| ["KEY", "SECRET", "PASSWORD", "TOKEN", "SAS"].iter().any(|word| name.contains(word));
         let credentials = self.env.iter().filter(|(name, _)| is_secret(name)).map(|(_, value)| value);
-        let secrets = credentials.chain([&self.password]).filter(|secret| secret.len() >= 8);
+        let secrets =
+            credentials.chain([&self.password]).filter(|secret| secret.len() >= MASKED_SECRET_BYTES_MIN);
         secrets.fold(message, |message, secret| message.replace(secret, "***"))
     }
 }

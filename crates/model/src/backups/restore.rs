@@ -62,6 +62,7 @@ pub fn plan<'a>(
     if !repository.is_scanned {
         return Err(BackupRefusal::NotScanned.into());
     }
+
     let subjects = subjects::all(state);
     let backup = match (source, request.backup.as_deref()) {
         (BackupSubject::Volume(_), Some(id)) => {
@@ -76,7 +77,8 @@ pub fn plan<'a>(
         }
         (BackupSubject::Volume(name), None) => {
             // A volume of a stack is backed up with that stack, so search the stack's backups.
-            let owner = subjects.iter().find(|(_, volumes)| volumes.iter().any(|it| it.as_str() == name));
+            let owner =
+                subjects.iter().find(|(_, volumes)| volumes.iter().any(|volume| volume.as_str() == name));
             let visible_owner =
                 owner.map(|(owner, _)| owner).filter(|owner| check_rights(state, caller, owner).is_ok());
             let backup_id = None;
@@ -84,6 +86,7 @@ pub fn plan<'a>(
         }
         (_, id) => state.backups.choose(source, id)?,
     };
+
     let target = match &request.copy {
         Some(name) => subject_for_copy(state, source, name)?,
         None => source.clone(),
@@ -121,24 +124,29 @@ fn subject_for_copy(
     source: &BackupSubject,
     name: &str,
 ) -> Result<BackupSubject, BackupRefusal> {
-    let (target, is_valid, exists) = match source {
+    let is_valid;
+    let exists;
+    let target = match source {
         BackupSubject::Stack(_) => {
             let has_services = state.lrps.all_desired().any(|lrp| *lrp.definition.domain == *name);
             let record = state.compose.get(name).and_then(|stack| stack.record());
             let has_volumes = record.is_some_and(|record| !record.volumes.is_empty());
-            (BackupSubject::Stack(name.to_owned()), is_project_name(name), has_services || has_volumes)
+            is_valid = is_project_name(name);
+            exists = has_services || has_volumes;
+            BackupSubject::Stack(name.to_owned())
         }
-        BackupSubject::Volume(_) => (
-            BackupSubject::Volume(name.to_owned()),
-            name.parse::<VolumeName>().is_ok(),
-            state.volumes.get(name).is_some(),
-        ),
+        BackupSubject::Volume(_) => {
+            is_valid = name.parse::<VolumeName>().is_ok();
+            exists = state.volumes.get(name).is_some();
+            BackupSubject::Volume(name.to_owned())
+        }
         _ => {
             return Err(BackupRefusal::invalid(
                 "only a stack or a volume can be restored under another name",
             ));
         }
     };
+
     let projects = &state.auth.policy().projects;
     let project_of = |subject| view::object_of(subject).and_then(|object| projects.owner(&object));
     let reason = match project_of(source) {
@@ -161,11 +169,14 @@ fn subject_for_copy(
 }
 
 impl PlannedRestore<'_> {
+    /// Describes the restore for the caller: which volumes it replaces, which LRPs it stops, and what to beware of.
     pub fn to_wire(&self, state: &State, now: Timestamp) -> RestorePlan {
         let lost = Vec::from_iter(subjects::lost(state, &self.volumes));
         let is_replaced = |name: &&VolumeName| {
-            let has_content =
-                state.volumes.get(name.as_str()).is_some_and(|it| subjects::has_content(state, name, it));
+            let has_content = state
+                .volumes
+                .get(name.as_str())
+                .is_some_and(|volume| subjects::has_content(state, name, volume));
             has_content && !self.only_lost && !lost.contains(name)
         };
         let mut plan = RestorePlan::default();
@@ -179,11 +190,13 @@ impl PlannedRestore<'_> {
         plan
     }
 
+    /// Returns the reasons why this backup may not be the one that the caller wants.
     fn warnings(&self, state: &State, now: Timestamp) -> Vec<String> {
         let backups = Vec::from_iter(state.backups.catalog_of(&self.backup.subject));
         let mut warnings = Vec::from_iter(
             self.backup.damage().map(|damage| format!("the check of this backup has failed: {damage}")),
         );
+
         let is_of_other_lineage = |other: &BackupRecord| {
             other.cluster == self.backup.cluster && other.lineage != self.backup.lineage
         };
@@ -205,6 +218,7 @@ impl PlannedRestore<'_> {
                 words::size(last_before_reset.bytes)
             ));
         }
+
         warnings.extend(self.recent_release_warning(state, &backups, now));
         if backups.last().is_some_and(|newest| is_of_other_lineage(newest)) {
             warnings.push("a volume was emptied, moved or replaced after this backup".to_owned());
@@ -221,15 +235,15 @@ impl PlannedRestore<'_> {
         backups: &[&BackupRecord],
         now: Timestamp,
     ) -> Option<String> {
-        let running =
-            subjects::release_of(state, &self.target).filter(|it| Some(*it) == self.backup.release)?;
-        let earlier = backups.iter().rfind(|it| it.release < self.backup.release)?;
+        let current_release = subjects::release_of(state, &self.target)
+            .filter(|release| Some(*release) == self.backup.release)?;
+        let earlier = backups.iter().rfind(|backup| backup.release < self.backup.release)?;
         let is_recent = now.since(earlier.at) < RELEASE_WARNING;
         if !self.is_default_backup || self.only_lost || !is_recent {
             return None;
         }
         Some(format!(
-            "this backup has the present release {running}; the last one before that is {}",
+            "this backup has the present release {current_release}; the last one before that is {}",
             id_and_time(earlier)
         ))
     }
@@ -277,7 +291,7 @@ pub(super) fn stage(
     state: &State,
     job: &RepositoryJob,
     name: &VolumeName,
-    to: NodeId,
+    node: NodeId,
     ticket: u64,
 ) -> Result<Vec<Event>, Rejection> {
     if job.stage() != Some(RestoreStage::Staging) {
@@ -285,8 +299,8 @@ pub(super) fn stage(
     }
     let caller = job.caller().ok_or(BackupRefusal::StaleAttempt)?;
     check_rights(state, &caller, &BackupSubject::Volume(name.to_string()))?;
-    let now = transfer::begin_restore(state, name, to, job.number, ticket)?;
-    Ok(vec![Event::Volume(VolumeEvent { name: name.clone(), now: Some(now) })])
+    let volume = transfer::begin_restore(state, name, node, job.number, ticket)?;
+    Ok(vec![Event::Volume(VolumeEvent { name: name.clone(), now: Some(volume) })])
 }
 
 /// Notes the instances that the services have, before the restore stops them.

@@ -24,12 +24,12 @@ const SLOW_RETRY: Duration = Duration::from_secs(35 * 60);
 /// A stack and the state get a new backup soon after a release, so that a restore brings back the services that ran last.
 const EARLY_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The jobs to start now, the most urgent first.
+/// Returns the jobs to start now, the most overdue first. Until the repository is scanned, only a scan is due.
 pub fn due(state: &State, now: Timestamp) -> Vec<(BackupJobKind, BackupSubject)> {
     let backups = &state.backups;
     let Some(repository) = backups.repository() else { return Vec::new() };
     let has_job = |kind, subject: &BackupSubject| {
-        backups.open_jobs().any(|it| it.kind == kind && it.subject == *subject)
+        backups.open_jobs().any(|job| job.kind == kind && job.subject == *subject)
     };
     if !repository.is_scanned {
         let is_due = is_retry_wait_over(&repository.failure, RETRY_FIRST, now)
@@ -45,10 +45,12 @@ pub fn due(state: &State, now: Timestamp) -> Vec<(BackupJobKind, BackupSubject)>
         if is_temporarily_without_services(state, &subject, now) {
             continue;
         }
-        due.extend(
-            next_backup_at(state, &subject, &volumes).map(|at| (at, BackupJobKind::Backup, subject.clone())),
-        );
-        due.extend(next_check_at(state, &subject).map(|at| (at, BackupJobKind::Check, subject)));
+        if let Some(at) = next_backup_at(state, &subject, &volumes) {
+            due.push((at, BackupJobKind::Backup, subject.clone()));
+        }
+        if let Some(at) = next_check_at(state, &subject) {
+            due.push((at, BackupJobKind::Check, subject));
+        }
     }
     due.extend(next_prune_at(repository).map(|at| (at, BackupJobKind::Prune, BackupSubject::Cluster)));
     due.retain(|(at, kind, subject)| *at <= now && !has_job(*kind, subject));
@@ -58,8 +60,8 @@ pub fn due(state: &State, now: Timestamp) -> Vec<(BackupJobKind, BackupSubject)>
     let active = backups
         .open_jobs()
         .filter(|job| job.kind != BackupJobKind::Restore && job.obstacle(state, now).is_none());
-    let is_prune_first = backups.open_jobs().any(|job| job.has_precedence(now));
-    let free_slots = if is_prune_first { 0 } else { RUNNING_JOBS_MAX.saturating_sub(active.count()) };
+    let waits_for_prune = backups.open_jobs().any(|job| job.has_precedence(now));
+    let free_slots = if waits_for_prune { 0 } else { RUNNING_JOBS_MAX.saturating_sub(active.count()) };
     due.into_iter().take(free_slots).map(|(_, kind, subject)| (kind, subject)).collect()
 }
 
@@ -67,12 +69,12 @@ pub fn due(state: &State, now: Timestamp) -> Vec<(BackupJobKind, BackupSubject)>
 fn is_temporarily_without_services(state: &State, subject: &BackupSubject, now: Timestamp) -> bool {
     let BackupSubject::Volume(volume) = subject else { return false };
     state.compose.iter().any(|(name, stack)| {
-        let has_job = || {
+        let is_being_restored = || {
             state.backups.open_jobs().any(|job| job.restore.is_some() && job.subject.stack() == Some(name))
         };
         let has_volume = stack.record().is_some_and(|record| record.volumes.contains_key(volume));
         let is_locked = stack.holder().is_some_and(|holder| holder.is_alive(now));
-        has_volume && (is_locked || has_job())
+        has_volume && (is_locked || is_being_restored())
     })
 }
 
@@ -86,22 +88,25 @@ fn next_backup_at(state: &State, subject: &BackupSubject, volumes: &[VolumeName]
         return None;
     }
     let interval = subjects::shortest_interval(state, volumes);
+    // Retry a failed backup with exponential back-off.
     if let Some(SubjectStatus { failure: Some((at, _)), failures, .. }) = state.backups.status(subject) {
         let wait = RETRY_FIRST * (1 << failures.saturating_sub(1).min(RETRY_DOUBLINGS_MAX));
         return Some(at.after(wait.min(interval)));
     }
+
+    // The first backup is due at once. Later ones come early after a release, or if a volume has no backup yet.
     let Some(last) = state.backups.last_own(subject) else { return Some(Timestamp::ZERO) };
-    let is_outdated = match subject {
+    let has_new_release = match subject {
         BackupSubject::Cluster => has_release_since(state, last.at),
         _ => last.release != subjects::release_of(state, subject),
     };
-    let parts = state.backups.status(subject).map_or(&[][..], |status| &status.parts);
+    let last_parts = state.backups.status(subject).map_or(&[][..], |status| &status.parts);
     let is_not_backed_up = |name: &VolumeName| {
         let has_content =
-            state.volumes.get(name.as_str()).is_some_and(|it| subjects::has_content(state, name, it));
-        has_content && parts.iter().all(|part| *part.name != *name.as_str())
+            state.volumes.get(name.as_str()).is_some_and(|volume| subjects::has_content(state, name, volume));
+        has_content && last_parts.iter().all(|part| *part.name != *name.as_str())
     };
-    let is_early = is_outdated || volumes.iter().any(is_not_backed_up);
+    let is_early = has_new_release || volumes.iter().any(is_not_backed_up);
     Some(last.at.after(if is_early { interval.min(EARLY_INTERVAL) } else { interval }))
 }
 
@@ -133,8 +138,9 @@ fn next_prune_at(repository: &Repository) -> Option<Timestamp> {
     })
 }
 
-/// The parts of the last backup that the next scheduled one takes over, because all volumes of a
-/// [group](super::method::groups) have a longer interval than the other `volumes` of the subject.
+/// Returns the parts of the last backup that the next scheduled one can reuse for a [group](super::method::groups) of
+/// volumes, or `None` if any of them must be read again. Only a volume with a longer interval than the shortest among
+/// the subject's `volumes` can skip a backup.
 pub fn reusable_group(
     state: &State,
     subject: &BackupSubject,
@@ -145,7 +151,7 @@ pub fn reusable_group(
     let parts = &state.backups.status(subject)?.parts;
     let has_same_release = last.release == subjects::release_of(state, subject);
     let shortest_interval = subjects::shortest_interval(state, volumes);
-    let next_backup = state.log_time().after(shortest_interval / 2);
+    let halfway_to_next_backup = state.log_time().after(shortest_interval / 2);
 
     let reusable = |(name, method): &(VolumeName, Method)| {
         let part = parts.iter().find(|part| part.kind == PartKind::Volume && *part.name == *name.as_str())?;
@@ -153,13 +159,14 @@ pub fn reusable_group(
         // A migration may have changed a database, so its data must not return with a later release.
         let fits_release = has_same_release || *method == Method::Live;
         let interval = subjects::interval_of(state, name);
-        let is_fresh = interval > shortest_interval && next_backup < part.taken_at.after(interval);
+        let is_fresh = interval > shortest_interval && halfway_to_next_backup < part.taken_at.after(interval);
         (is_same_volume && fits_release && is_fresh).then(|| part.clone())
     };
     group.iter().map(reusable).collect()
 }
 
-/// The part with an image in the last backup of any subject.
+/// Finds an image in the last backup of any subject whose check has not failed, so that a new backup can share that
+/// part.
 pub fn reusable_image<'a>(state: &'a State, image: &str) -> Option<&'a Part> {
     let has_undamaged_backup = |subject: &BackupSubject, status: &SubjectStatus| {
         status.check_failure.is_none() && state.backups.last_own(subject).is_some()

@@ -193,6 +193,7 @@ impl Backups {
         }
     }
 
+    /// Inserts, replaces or removes (`None`) a record, updates the index by subject, and returns the old record.
     fn set_record(&mut self, id: SnapshotId, now: Option<Arc<BackupRecord>>) -> Option<Arc<BackupRecord>> {
         let before = set_or_remove(&mut self.records, id, now.clone());
         if let Some(before) = &before {
@@ -204,6 +205,7 @@ impl Backups {
         before
     }
 
+    /// Loads one stored row of a backup table into memory.
     pub(crate) fn load_row(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), LoadError> {
         let mut parts = KeyReader::new(key);
         match table {
@@ -219,6 +221,7 @@ impl Backups {
                 self.policies.insert(volume, rows::decode(key, value)?);
             }
             Table::BackupJob => drop(self.jobs.insert(parts.u64()?, rows::decode(key, value)?)),
+            // Only `Table::BackupRepository` remains.
             _ => self.repository = Some(rows::decode(key, value)?),
         }
         parts.end()
@@ -226,6 +229,7 @@ impl Backups {
 
     /// Writes every row as if it were new.
     pub(crate) fn dump(&self, sink: &mut RowSink) {
+        // Replaying everything into an empty store makes `evolve` write each row.
         let mut copy = Self::default();
         let mut add = |event| copy.evolve(&event, sink);
         if let Some(repository) = &self.repository {

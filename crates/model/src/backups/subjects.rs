@@ -28,7 +28,8 @@ pub fn all(state: &State) -> Subjects {
     let mut stacks_by_volume = BTreeMap::<&str, BTreeSet<&str>>::new();
     for (name, stack) in state.compose.iter().filter(|(name, _)| stacks.contains(&name[..])) {
         let volumes = stack.record().into_iter().flat_map(|record| &record.volumes);
-        for (volume, _) in volumes.filter(|(_, it)| it.kind != ComposeVolumeKind::External) {
+        for (volume, _) in volumes.filter(|(_, declaration)| declaration.kind != ComposeVolumeKind::External)
+        {
             stacks_by_volume.entry(volume).or_default().insert(name);
         }
     }
@@ -36,9 +37,10 @@ pub fn all(state: &State) -> Subjects {
     let mut subjects = Subjects::from([(BackupSubject::Cluster, Vec::new())]);
     subjects.extend(stacks.iter().map(|name| (BackupSubject::Stack((*name).to_owned()), Vec::new())));
     for (name, volume) in state.volumes.iter().filter(|(name, volume)| is_named(state, name, volume)) {
-        let mounting = state.lrps.mounting(name).filter_map(|guid| state.lrps.desired(guid.as_str()));
+        let mounting_lrps = state.lrps.mounting(name).filter_map(|guid| state.lrps.desired(guid.as_str()));
         let mounting_stacks =
-            mounting.map(|lrp| &*lrp.definition.domain).filter(|domain| stacks.contains(domain));
+            mounting_lrps.map(|lrp| &*lrp.definition.domain).filter(|domain| stacks.contains(domain));
+        // A volume belongs to the stacks that declare it, or else to those that mount it.
         let owners = stacks_by_volume.remove(name.as_str()).unwrap_or_else(|| mounting_stacks.collect());
         // A volume that several stacks share is a subject by itself. Otherwise a restore of one stack would revert the
         // data of the others.

@@ -32,6 +32,8 @@ pub fn object_of(subject: &BackupSubject) -> Option<Object<'_>> {
     }
 }
 
+/// Lists the repository, and the subjects and open jobs that the caller may see. A subject that no longer exists is
+/// listed while it has backups.
 pub fn overview(
     state: &State,
     is_visible: impl Fn(&BackupSubject) -> bool,
@@ -47,8 +49,8 @@ pub fn overview(
             overview.subjects.push(summary);
         }
     }
-    overview.jobs =
-        state.backups.open_jobs().filter(|it| is_visible(&it.subject)).map(|it| job(state, it)).collect();
+    let visible_jobs = state.backups.open_jobs().filter(|open_job| is_visible(&open_job.subject));
+    overview.jobs = visible_jobs.map(|open_job| job(state, open_job)).collect();
     overview
 }
 
@@ -64,7 +66,7 @@ pub fn repository(repository: &Repository) -> BackupRepository {
     shown
 }
 
-/// `volumes` is `None` if the subject gets no backups.
+/// Summarises the backups of one subject. `volumes` is `None` if the subject no longer gets backups.
 fn summary(
     state: &State,
     subject: &BackupSubject,
@@ -83,6 +85,8 @@ fn summary(
     summary
 }
 
+/// Converts a backup to its wire type. It has the short id if that is unique, and says why the retention rules spare
+/// it.
 pub fn entry(state: &State, record: &BackupRecord) -> BackupEntry {
     let backups = Vec::from_iter(state.backups.catalog_of(&record.subject));
     let is_newest = backups.last().is_some_and(|last| last.id == record.id);
@@ -108,6 +112,8 @@ pub fn entry(state: &State, record: &BackupRecord) -> BackupEntry {
     entry
 }
 
+/// Converts a job to its wire type, with the reason why it waits, and the release that a restore of a stack has
+/// submitted.
 pub fn job(state: &State, job: &RepositoryJob) -> BackupJob {
     let stack = if job.kind == BackupJobKind::Restore { job.subject.stack() } else { None };
     let release = stack.and_then(|name| state.compose.get(name)?.release_of(&job.ticket()));

@@ -56,6 +56,7 @@ impl BlobEvent {
     }
 }
 
+/// Checks a command about blobs or images, and returns the row changes that it causes.
 pub(crate) fn handle(
     state: &State,
     at: Timestamp,
@@ -98,7 +99,7 @@ pub(crate) fn handle(
     })
 }
 
-/// Adds the row of a blob, or renews it. Only a new or lost blob needs room.
+/// Reserves a blob for an upload, and adds the root of its request to its users. Only a new or lost blob needs room.
 fn reserve(state: &State, at: Timestamp, id: BlobId) -> Result<BlobEvent, Rejection> {
     let known = state.blobs.get(id);
     let root = match known {
@@ -109,6 +110,7 @@ fn reserve(state: &State, at: Timestamp, id: BlobId) -> Result<BlobEvent, Reject
         check_room(state, id)?;
     }
     Ok(BlobEvent::changed(id, known.unwrap_or(&Blob::new(at)), |blob| {
+        // A lost blob becomes uncommitted again, so that it can be uploaded anew.
         blob.is_committed = !blob.holders.is_empty();
         blob.requests.extend(root);
     }))

@@ -35,7 +35,8 @@ impl FromStr for BlobId {
     type Err = InvalidId;
 
     fn from_str(text: &str) -> Result<Self, InvalidId> {
-        let read = |(request, rest): (&str, &str)| {
+        let parse = || {
+            let (request, rest) = text.split_once('-')?;
             let (hex, bytes) = rest.split_once('-')?;
             Some(Self {
                 request: request.parse().ok()?,
@@ -43,8 +44,7 @@ impl FromStr for BlobId {
                 bytes: bytes.parse().ok()?,
             })
         };
-        text.split_once('-')
-            .and_then(read)
+        parse()
             .ok_or_else(|| ids::invalid(text, "a request id, a SHA-256 in hex and a size, joined by dashes"))
     }
 }

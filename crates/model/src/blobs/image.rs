@@ -110,8 +110,12 @@ impl NewImage {
         Self::read(push).map_err(|reason| BlobError::InvalidImage(format!("{reason:.400}")))
     }
 
+    /// Validates the name, the manifest and the configuration of a pushed image, and lists its blobs. The error is a
+    /// message for the user.
     fn read(ImagePush { name, manifest, config, .. }: &ImagePush) -> Result<Self, String> {
-        if !format!("{}/{name}", Image::STORE).parse::<Image>().is_ok_and(|image| image.repository == *name) {
+        let reference = format!("{}/{name}", Image::STORE);
+        let is_valid_name = reference.parse::<Image>().is_ok_and(|image| image.repository == *name);
+        if !is_valid_name {
             return Err(
                 "its name must be like shop/web: at most 240 of a-z 0-9 . _ - and /, without a tag".into()
             );
@@ -122,6 +126,7 @@ impl NewImage {
                 IMAGE_METADATA_BYTES_MAX / 1024
             ));
         }
+
         let parsed_manifest: Manifest = serde_json::from_str(manifest)
             .map_err(|error| format!("expected the OCI or Docker manifest of one platform: {error}"))?;
         let manifest_hash = sha256::of(manifest);
@@ -130,6 +135,7 @@ impl NewImage {
         if parsed_manifest.config.content()? != config_content {
             return Err("its configuration does not match its manifest; build or export it again".into());
         }
+
         let Platform { os, architecture } =
             serde_json::from_str(config).map_err(|error| format!("its configuration: {error}"))?;
         let is_valid_architecture =
@@ -141,6 +147,7 @@ impl NewImage {
                 found.escape_debug()
             ));
         }
+
         if !(1..=Image::LAYERS_MAX).contains(&parsed_manifest.layers.len()) {
             return Err(format!(
                 "it has {} layers, and may have 1 to {}",
@@ -150,6 +157,7 @@ impl NewImage {
         }
         for layer in &parsed_manifest.layers {
             let (hash, size) = layer.content()?;
+            // A layer may occur several times, but is stored once.
             match contents.iter().find(|(known_hash, _)| *known_hash == hash) {
                 None => contents.push((hash, size)),
                 Some((_, known_size)) if *known_size == size => {}

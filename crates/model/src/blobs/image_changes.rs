@@ -23,7 +23,7 @@ const BATCH_IMAGES: usize = 256;
 /// Adds the image, and reserves those of its blobs that no other image has, or that are lost.
 pub(super) fn declare(state: &State, at: Timestamp, new: &NewImage) -> Result<Vec<BlobEvent>, Rejection> {
     let store = &state.blobs;
-    let known = state.blobs.image(&new.id).ok();
+    let existing = state.blobs.image(&new.id).ok();
     let image_blobs = store.iter().filter(|(_, blob)| blob.is_of_image());
     let ids_by_content: BTreeMap<_, _> = image_blobs.map(|(id, _)| ((id.sha256, id.bytes), id)).collect();
     // New blobs have the log index in place of a request id. So the id of a removed blob is never reused, and a delayed
@@ -49,11 +49,14 @@ pub(super) fn declare(state: &State, at: Timestamp, new: &NewImage) -> Result<Ve
         ("images", store.images.len() + 1, IMAGES_MAX),
         ("blobs", store.count() + to_upload.len(), BLOBS_MAX),
     ];
-    if let Some((what, _, max)) = counts.into_iter().find(|(_, count, max)| known.is_none() && count > max) {
+    let exceeded_limit = counts.into_iter().find(|(_, count, max)| count > max);
+    if existing.is_none()
+        && let Some((what, _, max)) = exceeded_limit
+    {
         return Err(Rejection::too_many(&format!("{what}: remove unused images with capstan image rm"), max));
     }
 
-    let is_used = known.is_some_and(|known| known.unused_since.is_none());
+    let is_used = existing.is_some_and(|existing| existing.unused_since.is_none());
     let unused_since = if is_used { None } else { Some(at) };
     let image = StoredImage { architecture: new.architecture.clone(), blobs, pushed_at: at, unused_since };
     let reserved = to_upload.into_iter().map(|id| BlobEvent::Blob { id, now: Some(Arc::new(Blob::new(at))) });
@@ -77,8 +80,8 @@ pub fn sweep_images(state: &State, at: Timestamp) -> Vec<BlobEvent> {
     let mut expired = BTreeSet::new();
     for (id, image) in state.blobs.images() {
         let is_used = users.contains_key(id);
-        let retention_min =
-            if state.blobs.missing(image).next().is_some() { PUSH_TIME } else { Duration::ZERO };
+        let may_be_uploading = state.blobs.missing(image).next().is_some();
+        let retention_min = if may_be_uploading { PUSH_TIME } else { Duration::ZERO };
         let retention = state.settings.unused_image_age_max().max(retention_min);
         let was_used = image.unused_since.is_none();
         if is_used != was_used {

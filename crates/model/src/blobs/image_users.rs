@@ -71,24 +71,26 @@ fn find(state: &State, includes_stack: impl Fn(&Stack) -> bool) -> BTreeMap<Imag
         let borrowing_project =
             project.filter(|project| owner.is_some_and(|owner| projects.has_source(project, owner)));
         let user = borrowing_project.map_or(user, |project| format!("project {project}"));
-        let named = users.entry(image.clone()).or_default();
-        if named.len() < USERS_NAMED && named.last() != Some(&user) {
-            named.push(user);
+        let names = users.entry(image.clone()).or_default();
+        if names.len() < USERS_NAMED && names.last() != Some(&user) {
+            names.push(user);
         }
     };
+
     for lrp in state.lrps.all_desired() {
         let versions = state.lrps.versions_of(&lrp.guid).map(|(_, version)| &version.definition);
-        for image in
-            versions.chain([&lrp.definition]).flat_map(|it| named_by(&it.rootfs, &it.sandbox)).flatten()
-        {
+        let definitions = versions.chain([&lrp.definition]);
+        let images = definitions.flat_map(|definition| named_by(&definition.rootfs, &definition.sandbox));
+        for image in images.flatten() {
             let project = projects.owner(&ObjectKind::Lrp.named(lrp.guid.as_str()));
             add(&image, project, format!("lrp {}", lrp.guid));
         }
     }
     for (name, stack) in state.compose.iter().filter(|(_, stack)| includes_stack(stack)) {
         let project = projects.owner(&ObjectKind::Domain.named(&**name));
-        let named = stack.manifests().flat_map(|it| named_by(&it.definition.rootfs, &it.definition.sandbox));
-        for image in named.flatten() {
+        let images =
+            stack.manifests().flat_map(|lrp| named_by(&lrp.definition.rootfs, &lrp.definition.sandbox));
+        for image in images.flatten() {
             add(&image, project, format!("stack {name}"));
         }
     }
@@ -98,6 +100,8 @@ fn find(state: &State, includes_stack: impl Fn(&Stack) -> bool) -> BTreeMap<Imag
             add(image, project, format!("task {}", task.guid));
         }
     }
+
+    // Requests and specs have no field for images, so search their content for the hashes.
     let mut by_hash = BTreeMap::<[u8; 32], Vec<&ImageId>>::new();
     for (id, _) in state.blobs.images() {
         by_hash.entry(id.sha256).or_default().push(id);

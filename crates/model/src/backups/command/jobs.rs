@@ -17,6 +17,8 @@ use crate::{
 
 type Started = Result<(CommandOutput, Vec<Event>), Rejection>;
 
+/// Queues a backup, check, scan or prune, unless an identical open job can be reused. `backup` is the id prefix of the
+/// backup to check. `by` is the caller, or `None` for the schedule.
 pub(super) fn start(
     state: &State,
     kind: BackupJobKind,
@@ -36,9 +38,11 @@ pub(super) fn start(
                 return Err(BackupRefusal::NoSuchSubject(subject.clone()).into());
             }
             if backups.status(subject).is_none() {
-                let now =
-                    Some(Arc::new(SubjectStatus { since: state.log_time(), ..SubjectStatus::default() }));
-                events.push(Event::Backups(BackupsEvent::Status { subject: subject.clone(), now }));
+                let status = SubjectStatus { since: state.log_time(), ..SubjectStatus::default() };
+                events.push(Event::Backups(BackupsEvent::Status {
+                    subject: subject.clone(),
+                    now: Some(Arc::new(status)),
+                }));
             }
             None
         }
@@ -48,6 +52,7 @@ pub(super) fn start(
             return Err(BackupRefusal::invalid(reason).into());
         }
     };
+
     // Reuse an identical open job. A caller wants a backup that begins after its call, so only the schedule reuses a
     // job that is running already.
     let is_same = |job: &&RepositoryJob| (job.kind, &job.subject, job.backup) == (kind, subject, backup);
@@ -55,19 +60,19 @@ pub(super) fn start(
         let job = RepositoryJob { by: same.by.clone().or(by), ..same.clone() };
         return Ok((CommandOutput::BackupJob { number: job.number }, vec![job.into_event()]));
     }
-    add(
-        state,
-        RepositoryJob { kind, subject: subject.clone(), backup, by, ..RepositoryJob::default() },
-        events,
-    )
+
+    let job = RepositoryJob { kind, subject: subject.clone(), backup, by, ..RepositoryJob::default() };
+    add(state, job, events)
 }
 
+/// Plans a restore with the rights of its caller, interrupts the jobs that are in its way, and queues it.
 pub(super) fn start_restore(state: &State, order: &RestoreOrder) -> Started {
     let caller = Caller { name: Arc::clone(&order.caller), roles: order.roles.clone().into() };
     let plan = restore::plan(state, &caller, &order.request)?;
     if let Some(node) = order.node.filter(|node| state.lrps.cell_on(*node).is_none()) {
         return Err(Rejection::NoSuchCell { node });
     }
+
     let restore = Restore {
         source: order.request.subject.clone(),
         node: order.node,
@@ -76,6 +81,7 @@ pub(super) fn start_restore(state: &State, order: &RestoreOrder) -> Started {
         roles: order.roles.clone(),
         ..Restore::default()
     };
+
     // A restore waits neither for a prune nor for a backup of the data that it replaces.
     let is_preempted = |job: &&RepositoryJob| match job.kind {
         BackupJobKind::Prune => !mutant!("restore-begins-during-a-prune"),
@@ -84,6 +90,7 @@ pub(super) fn start_restore(state: &State, order: &RestoreOrder) -> Started {
     };
     let events =
         state.backups.open_jobs().filter(is_preempted).map(|job| job.interrupted().into_event()).collect();
+
     let job = RepositoryJob {
         kind: BackupJobKind::Restore,
         subject: plan.target,
@@ -114,6 +121,8 @@ fn add(state: &State, mut job: RepositoryJob, mut events: Vec<Event>) -> Started
     Ok((output, events))
 }
 
+/// Makes `attempt` the only attempt that may execute the job. Refuses if the job has ended or must wait, or if `term`
+/// is not the current Raft term.
 pub(super) fn claim(state: &State, number: u64, attempt: u128, term: u64) -> Result<Vec<Event>, Rejection> {
     let job = state.backups.job(number).filter(|job| !job.has_ended && term == state.term());
     let job = job.ok_or(BackupRefusal::StaleAttempt)?;

@@ -17,6 +17,8 @@ use crate::{
     time::Timestamp,
 };
 
+/// Ends a job: drops its staged data, and records the outcome in the status of its subject, in the catalog or in the
+/// repository. A restore that fails while it stops services stays open until they run again.
 pub(super) fn end(state: &State, job: &RepositoryJob, outcome: &JobOutcome) -> Vec<Event> {
     let now = state.log_time();
     let mut job = job.clone();
@@ -24,7 +26,8 @@ pub(super) fn end(state: &State, job: &RepositoryJob, outcome: &JobOutcome) -> V
         JobOutcome::Failed(failure) | JobOutcome::Damaged(failure) => Some(failure.clone()),
         JobOutcome::Succeeded | JobOutcome::Saved { .. } => None,
     };
-    if failure.is_some() && job.stage() == Some(RestoreStage::Stopping) && job.failure.is_none() {
+    let is_first_failure = failure.is_some() && job.failure.is_none();
+    if is_first_failure && job.stage() == Some(RestoreStage::Stopping) {
         return undo_stop(state, job, failure);
     }
 
@@ -47,6 +50,7 @@ pub(super) fn end(state: &State, job: &RepositoryJob, outcome: &JobOutcome) -> V
             }
             status.check_failure = dated_failure;
         }
+        // The data was replaced, and may not fit the current release. That blocks backups while this release runs.
         (BackupJobKind::Restore, _, status) if failure.is_some() && is_committed => {
             let status =
                 status.get_or_insert_with(|| SubjectStatus { since: now, ..SubjectStatus::default() });
@@ -63,6 +67,7 @@ pub(super) fn end(state: &State, job: &RepositoryJob, outcome: &JobOutcome) -> V
             now: status.map(Arc::new),
         }));
     }
+
     events.extend(check_result_event(state, &job, outcome));
     job.failure = job.failure.or(failure);
     events.push(end_event(job));
@@ -87,6 +92,7 @@ fn end_event(job: RepositoryJob) -> Event {
     RepositoryJob { attempt: None, progress: None, has_ended: true, ..job }.into_event()
 }
 
+/// Adds a new backup to the catalog, makes it the last one in `status`, and applies the retention rules to its subject.
 fn save(state: &State, record: &BackupRecord, parts: &[Part], status: &mut SubjectStatus) -> Vec<Event> {
     status.last = Some(record.id);
     status.parts = parts.to_vec();
@@ -121,7 +127,7 @@ fn check_result_event(state: &State, job: &RepositoryJob, outcome: &JobOutcome) 
     }))
 }
 
-/// Notes the end of a scan or a prune in the repository.
+/// Records the end of a scan or a prune in the repository. The success of either marks it as scanned.
 fn maintenance_event(
     state: &State,
     kind: BackupJobKind,
@@ -140,6 +146,8 @@ pub(super) fn record_event(record: BackupRecord) -> Event {
     Event::Backups(BackupsEvent::Record { id: record.id, now: Some(Arc::new(record)) })
 }
 
+/// Updates the catalog after a scan of the repository: adds the `found` backups that it lacks, and removes the
+/// `missing` ones.
 pub(super) fn scanned(
     state: &State,
     found: &[BackupRecord],
@@ -153,6 +161,8 @@ pub(super) fn scanned(
     Ok(new.cloned().map(record_event).chain(gone).collect())
 }
 
+/// Cleans up after subjects and volumes that no longer exist: applies the retention rules to their backups, and drops
+/// their statuses and policies.
 pub(super) fn tidy(state: &State) -> Vec<Event> {
     let backups = &state.backups;
     let active = subjects::all(state);
@@ -176,6 +186,7 @@ pub(super) fn tidy(state: &State) -> Vec<Event> {
     events
 }
 
+/// Ends a job as failed, because the caller `by` has cancelled it. Does nothing if the job has ended or failed already.
 pub(super) fn cancel(state: &State, number: u64, by: &str) -> Result<Vec<Event>, Rejection> {
     let job = state.backups.job(number).ok_or(BackupRefusal::NoSuchJob(number))?;
     if job.has_ended || job.failure.is_some() {

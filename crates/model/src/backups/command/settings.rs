@@ -17,13 +17,16 @@ use crate::{
     secrets::{self, Secret, SecretsEvent},
 };
 
+/// Enables backups, and stores the settings of the repository and the secret that opens it. A change to another
+/// repository abandons all open jobs, and clears the catalog and the statuses.
 pub(super) fn enable(state: &State, enable: &Enable) -> Result<Vec<Event>, Rejection> {
     let backups = &state.backups;
     let now = state.log_time();
     check_interval(enable.every_secs)?;
     let name = RepositoryAccess::secret_name();
     secrets::check_sealed(&state.secrets, &name, enable.key, &enable.sealed)?;
-    if enable.revision != state.secrets.stored(&name).map_or(0, |old| old.revision) + 1 {
+    let next_revision = state.secrets.stored(&name).map_or(0, |old| old.revision) + 1;
+    if enable.revision != next_revision {
         return Err(Rejection::SecretsChanged);
     }
     let secret =
@@ -52,6 +55,7 @@ pub(super) fn enable(state: &State, enable: &Enable) -> Result<Vec<Event>, Rejec
         repository =
             Repository { id: Arc::clone(&enable.id), last_job: repository.last_job, ..Repository::default() };
     }
+
     repository.address = Arc::clone(&enable.address);
     repository.enabled_at.get_or_insert(now);
     repository.every_secs = enable.every_secs;
