@@ -17,53 +17,58 @@ pub struct Candidate {
     pub is_own: bool,
 }
 
-/// For each of `hosts` that gets a certificate, the indexes of those that it may get. The first one expires first.
+/// Chooses the certificates for the proxies. Returns, for each of `hosts` that gets one, the indexes in `candidates` of
+/// those that a proxy may serve for it, ordered by expiry.
 pub fn choose<'a>(
     hosts: &'a BTreeSet<String>,
-    all: &[Candidate],
+    candidates: &[Candidate],
     now: Timestamp,
 ) -> BTreeMap<&'a str, Vec<usize>> {
     // Leave out each expired certificate that has the name under which a valid one serves its host. Traefik might
     // choose the expired one.
     let mut names_in_use = BTreeSet::<String>::new();
-    for valid in all.iter().filter(|candidate| candidate.expires_at > now) {
+    for valid in candidates.iter().filter(|candidate| candidate.expires_at > now) {
         names_in_use.insert(valid.host.clone());
         if !valid.names.contains(&valid.host) {
             names_in_use.insert(wildcard(&valid.host));
         }
     }
-    let is_usable =
-        |index: &usize| all[*index].expires_at > now || all[*index].names.is_disjoint(&names_in_use);
-    let mut usable: Vec<usize> = (0..all.len()).filter(is_usable).collect();
+    let is_usable = |index: &usize| {
+        candidates[*index].expires_at > now || candidates[*index].names.is_disjoint(&names_in_use)
+    };
+    let mut usable: Vec<usize> = (0..candidates.len()).filter(is_usable).collect();
 
-    let mut by_name = BTreeMap::<&str, BTreeSet<usize>>::new();
+    let mut indexes_by_name = BTreeMap::<&str, BTreeSet<usize>>::new();
     for index in &usable {
-        for name in &all[*index].names {
-            by_name.entry(name).or_default().insert(*index);
+        for name in &candidates[*index].names {
+            indexes_by_name.entry(name).or_default().insert(*index);
         }
     }
     // Pairs a host with the name that Traefik prefers for it: the exact one, or else the wildcard.
     let best_name = |host: &'a String| {
-        let (name, _) = by_name.get_key_value(&**host).or_else(|| by_name.get_key_value(&*wildcard(host)))?;
+        let (name, _) = indexes_by_name
+            .get_key_value(&**host)
+            .or_else(|| indexes_by_name.get_key_value(&*wildcard(host)))?;
         Some((&**host, *name))
     };
     let best_names: Vec<(&str, &str)> = hosts.iter().filter_map(best_name).collect();
-    let needed: BTreeSet<&str> = best_names.iter().map(|(_, name)| *name).collect();
+    let needed_names: BTreeSet<&str> = best_names.iter().map(|(_, name)| *name).collect();
 
     // Drop each certificate whose needed names others have too. Own certificates, and those that expire late, go last.
-    usable.sort_by_key(|index| (all[*index].is_own, all[*index].expires_at));
+    usable.sort_by_key(|index| (candidates[*index].is_own, candidates[*index].expires_at));
     for index in usable {
-        let names = || all[index].names.iter().map(String::as_str);
-        let is_redundant = names().all(|name| !needed.contains(name) || by_name[name].len() > 1);
+        let names = || candidates[index].names.iter().map(String::as_str);
+        let is_redundant =
+            names().all(|name| !needed_names.contains(name) || indexes_by_name[name].len() > 1);
         if is_redundant {
             for name in names() {
-                by_name.entry(name).or_default().remove(&index);
+                indexes_by_name.entry(name).or_default().remove(&index);
             }
         }
     }
     let chosen = best_names.into_iter().map(|(host, name)| {
-        let mut indexes = Vec::from_iter(by_name[name].iter().copied());
-        indexes.sort_by_key(|index| all[*index].expires_at);
+        let mut indexes = Vec::from_iter(indexes_by_name[name].iter().copied());
+        indexes.sort_by_key(|index| candidates[*index].expires_at);
         (host, indexes)
     });
     chosen.collect()

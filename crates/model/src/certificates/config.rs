@@ -67,7 +67,8 @@ impl Config {
             |domains: &[String]| domains.iter().filter(|domain| covers(domain)).map(String::len).max();
         match (longest(&self.internal_domains), longest(&self.acme_domains)) {
             (None, None) => !host.contains('.') || INTERNAL_DOMAINS.into_iter().any(covers),
-            (internal, acme) => internal > acme,
+            // `None` compares as less than any length.
+            (internal_len, acme_len) => internal_len > acme_len,
         }
     }
 }
@@ -86,14 +87,16 @@ impl TryFrom<IngressConfig> for Config {
 }
 
 impl Config {
+    /// Validates and normalises the configuration that a caller has given. The error names the field at fault.
     fn validated(given: IngressConfig) -> Result<Self, String> {
         let internal_domains = parse_domains("internal_domains", &given.internal_domains)?;
         let acme_domains = parse_domains("acme_domains", &given.acme_domains)?;
         if let Some(both) = acme_domains.iter().find(|domain| internal_domains.contains(domain)) {
             return Err(format!("{both} is in both internal_domains and acme_domains: remove one"));
         }
+
         let trusted =
-            networks::parse(&given.trusted_proxies).map_err(|it| format!("trusted_proxies: {it}"))?;
+            networks::parse(&given.trusted_proxies).map_err(|error| format!("trusted_proxies: {error}"))?;
         if let Some(any_address) = trusted.iter().find(|network| network.prefix_len() == 0) {
             return Err(format!(
                 "trusted_proxies: {any_address} lets each visitor choose an address: name your proxies"
@@ -101,10 +104,12 @@ impl Config {
         } else if given.tls_offload && trusted.is_empty() {
             return Err("tls_offload needs the address of the load balancer in trusted_proxies".to_owned());
         }
+
         let hooks_host = parse_host("hooks_host", &given.hooks_host)?;
         let ui_host = parse_host("ui_host", &given.ui_host)?;
         let tcp_ports = parse_tcp_ports(&given)?;
         let closes_plain_ports = given.close_plain_ports;
+
         let IngressConfig { email, acme_directory, acme_ca, http_port, https_port, tls_offload, .. } = given;
         let is_email_address = email.split_once('@').is_some_and(|(user, domain)| {
             !user.is_empty()
@@ -117,6 +122,7 @@ impl Config {
         if http_port == 0 || https_port == 0 || http_port == https_port {
             return Err("http_port and https_port must be two different ports from 1 to 65535".to_owned());
         }
+
         Ok(Self {
             email,
             acme_directory,
@@ -179,6 +185,7 @@ fn parse_host(field: &str, given: &str) -> Result<String, String> {
 fn parse_domains(field: &str, given: &[String]) -> Result<Vec<String>, String> {
     let read = |text: &String| {
         let domain = text.trim_matches('.').to_ascii_lowercase();
+        // A domain is valid if a host directly below it is.
         if is_host_name(&format!("a.{domain}")) {
             Ok(domain)
         } else {

@@ -85,6 +85,8 @@ impl SealedValue {
     }
 }
 
+/// Checks a command about certificates, and returns its events. A command that is out of date changes nothing, except
+/// that `Begin` is refused.
 pub(crate) fn handle(
     state: &State,
     at: Timestamp,
@@ -141,6 +143,7 @@ pub(crate) fn handle(
                 "a certificate is renewed",
                 certificates.issued(host).is_some_and(|old| old.source == *source)
             );
+            // Renew after two thirds of the lifetime. The user renews an own certificate.
             let renew_after = (*lifetime / 3 * 2).max(back_off(1));
             let renew_at = if source.is_own() { None } else { Some(at.after(renew_after)) };
             let issued =
@@ -177,9 +180,9 @@ fn configure(state: &State, config: Option<&Config>, lost_keys: &[KeyId]) -> Vec
         vec![setup_event(config, certificates.keys())]
     };
     for (host, record) in certificates.iter() {
-        let is_internal =
+        let is_signed_by_internal_ca =
             record.issued.as_ref().is_some_and(|issued| issued.source == CertificateOrigin::Internal);
-        if is_lost(host_secret(host)) || (is_ca_lost && is_internal) {
+        if is_lost(host_secret(host)) || (is_ca_lost && is_signed_by_internal_ca) {
             events.extend(forget(state, host));
         } else if record.attempts.is_some() && (is_ca_lost || config != certificates.config()) {
             events.push(with_attempts(state, host, None));

@@ -36,29 +36,30 @@ pub(super) fn retry_at(
     state: &State,
     host: &str,
     at: Timestamp,
-    wait: Duration,
+    backoff: Duration,
     retry_after: Duration,
 ) -> Timestamp {
     let mut retry_after = retry_after.min(RETRY_AFTER_LONGEST);
     mutant!("retry-after-ignored", retry_after = Duration::ZERO);
-    mutant!("waits-beyond-expiry", return at.after(wait.max(retry_after)));
+    mutant!("waits-beyond-expiry", return at.after(backoff.max(retry_after)));
     let in_use = if state.allows(versions::V6) { state.certificates.issued(host) } else { None };
     let Some(&IssuedCertificate { expires_at, renew_at, .. }) = in_use else {
-        return at.after(wait.max(retry_after));
+        return at.after(backoff.max(retry_after));
     };
     let until_expiry = expires_at.since(at);
     let delay = if until_expiry.is_zero() {
         // The certificate has expired, so the site is down. Cap the back-off at 50 minutes, or at half the time since
         // the expiry if that is longer.
-        wait.min((at.since(expires_at) / 2).max(back_off(4))).max(retry_after)
-    } else if wait.max(retry_after) < until_expiry {
-        wait.max(retry_after)
+        backoff.min((at.since(expires_at) / 2).max(back_off(4))).max(retry_after)
+    } else if backoff.max(retry_after) < until_expiry {
+        backoff.max(retry_after)
     } else {
         sometimes!("the expiry shortens a back-off");
-        let shortest = renew_at.map_or(WAIT_BEFORE_EXPIRY_MIN, |renew_at| {
+        // The halving has a floor, which is lower for a short-lived certificate.
+        let delay_min = renew_at.map_or(WAIT_BEFORE_EXPIRY_MIN, |renew_at| {
             WAIT_BEFORE_EXPIRY_MIN.min(expires_at.since(renew_at) / 8)
         });
-        (until_expiry / 2).max(shortest).max(Duration::from_secs(1)).min(until_expiry)
+        (until_expiry / 2).max(delay_min).max(Duration::from_secs(1)).min(until_expiry)
     };
     at.after(delay)
 }
@@ -104,21 +105,24 @@ pub fn next_attempt(state: &State, host: &str, source: &CertificateOrigin) -> Op
     }
 }
 
-/// The log time from which the proxies respond to challenges; `None` while none runs.
+/// Returns the log time from which all proxies should respond to ACME challenges, or `None` while none runs. It is at
+/// most `PROXIES_WAIT_MAX` after the start of the first.
 pub fn proxies_ready_at(state: &State) -> Option<Timestamp> {
     let guid: ProcessGuid = PROXY.parse().expect("the guid of the proxy is valid");
     let records = state.lrps.groups_of(&guid).flat_map(|(_, group)| group.records());
-    let starts: Vec<_> = records.map(|(_, actual)| actual.is_running().then_some(actual.since)).collect();
-    let first_start = starts.iter().flatten().min()?;
+    let running_since: Vec<_> =
+        records.map(|(_, actual)| actual.is_running().then_some(actual.since)).collect();
+    let first_start = running_since.iter().flatten().min()?;
     let deadline = first_start.after(PROXIES_WAIT_MAX);
-    let ready_times = starts.iter().map(|start| match start {
+    let ready_times = running_since.iter().map(|start| match start {
         Some(start) => start.after(PROXY_STARTUP_TIME).min(deadline),
         None => deadline,
     });
     ready_times.max()
 }
 
-/// The attempts to begin, those with the fewest failures first.
+/// Returns the hosts that are due for an attempt to get a certificate, with its source. Those with the fewest attempts
+/// come first. ACME orders wait until the proxies are ready.
 pub fn due(state: &State, hosts: &BTreeSet<String>, now: Timestamp) -> Vec<(String, CertificateOrigin)> {
     if state.is_held() || state.certificates.keys().is_none() {
         return Vec::new();
@@ -137,7 +141,7 @@ pub fn due(state: &State, hosts: &BTreeSet<String>, now: Timestamp) -> Vec<(Stri
 }
 
 /// The hosts to forget. One without a route keeps its certificate until it expires, because CAs limit duplicates.
-pub fn unused(state: &State, hosts: &BTreeSet<String>, now: Timestamp) -> Vec<String> {
+pub fn unused(state: &State, routed_hosts: &BTreeSet<String>, now: Timestamp) -> Vec<String> {
     if state.is_held() {
         return Vec::new();
     }
@@ -146,10 +150,12 @@ pub fn unused(state: &State, hosts: &BTreeSet<String>, now: Timestamp) -> Vec<St
         let attempts = record.attempts.as_ref().map(|attempts| attempts.next_at.after(ATTEMPTS_KEPT));
         issued.map(|issued| issued.expires_at).max(attempts)
     };
-    let unrouted = state.certificates.iter().filter(|(host, _)| !hosts.contains(*host));
+    let unrouted = state.certificates.iter().filter(|(host, _)| !routed_hosts.contains(*host));
     let mut unrouted: Vec<_> = unrouted.map(|(host, record)| (kept_until(record), host)).collect();
     unrouted.sort_unstable();
-    let expired = unrouted.partition_point(|(until, _)| *until <= Some(now));
-    let excess = (hosts.len() + unrouted.len()).saturating_sub(CERTIFICATES_MAX);
-    unrouted.into_iter().take(expired.max(excess)).map(|(_, host)| host.to_owned()).collect()
+
+    // Forget all whose time is over, and as many more as are needed to stay within the limit.
+    let expired_count = unrouted.partition_point(|(kept_until, _)| *kept_until <= Some(now));
+    let excess_count = (routed_hosts.len() + unrouted.len()).saturating_sub(CERTIFICATES_MAX);
+    unrouted.into_iter().take(expired_count.max(excess_count)).map(|(_, host)| host.to_owned()).collect()
 }

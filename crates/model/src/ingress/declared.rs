@@ -135,13 +135,15 @@ pub(crate) fn read_as(key: &str, json: &str, allows_options: bool) -> Vec<Result
     read(key, json).into_iter().map(|route| check_options(route?)).collect()
 }
 
-/// The routes under one key of `routes`. Keys of other routers have none.
+/// Parses the JSON under one key of an LRP's `routes`. Each invalid entry becomes an error of its own. Keys of other
+/// routers give no routes.
 pub fn read(key: &str, json: &str) -> Vec<Result<Route, RouteError>> {
     let form_error = match key {
         HOSTS => RouteError::HostsForm,
         CF_ROUTER => RouteError::DiegoForm,
         _ => return Vec::new(),
     };
+    // Invalid JSON becomes null, which is reported as malformed.
     let value: Value = serde_json::from_str(json).unwrap_or_default();
     let malformed = |value: &Value| vec![Err(form_error(excerpt(value)))];
     let Some(entries) = value.as_array() else { return malformed(&value) };
@@ -161,11 +163,17 @@ fn read_entry(key: &str, entry: &Value) -> Option<Vec<Result<Route, RouteError>>
         Ok(Route { site, port, is_http2, allow: Vec::new(), redirect: None, has_options: false })
     };
     Some(match (key, entry) {
+        // An entry about a port, such as a TCP route, has no HTTP route.
         (HOSTS, _) if PortEntry::read(entry).is_some() => Vec::new(),
         (HOSTS, Value::Object(fields)) if fields.keys().any(|key| !ENTRY_KEYS.contains(&&**key)) => {
             return None;
         }
-        (HOSTS, _) => vec![route(entry.get("host").unwrap_or(entry)).and_then(|it| with_options(it, entry))],
+        (HOSTS, _) => {
+            // The entry is either an object with `host`, or just the site as a string.
+            let site = entry.get("host").unwrap_or(entry);
+            vec![route(site).and_then(|route| with_options(route, entry))]
+        }
+        // The remaining arms are for `cf-router`.
         _ if entry["route_service_url"].as_str().is_some_and(|url| !url.is_empty()) => {
             vec![Err(RouteError::RouteService)]
         }
@@ -179,13 +187,14 @@ fn read_entry(key: &str, entry: &Value) -> Option<Vec<Result<Route, RouteError>>
 fn with_options(mut route: Route, entry: &Value) -> Result<Route, RouteError> {
     let site = route.site.clone();
     let invalid = |key, reason: &str| RouteError::Option { site: site.clone(), key, reason: reason.into() };
-    route.has_options = ENTRY_KEYS[2..].iter().any(|key| entry.get(key).is_some());
+    let option_keys = &ENTRY_KEYS[2..];
+    route.has_options = option_keys.iter().any(|key| entry.get(key).is_some());
     if entry.get("protocol").is_some_and(|protocol| protocol != "http1" && protocol != "http2") {
         return Err(invalid("protocol", "write http1 or http2"));
     }
     if let Some(allow) = entry.get("allow") {
         // An empty list may come from an unset variable, and must not open the site.
-        let given = serde_json::from_value::<Vec<String>>(allow.clone()).ok().filter(|it| !it.is_empty());
+        let given = serde_json::from_value::<Vec<String>>(allow.clone()).ok().filter(|list| !list.is_empty());
         let given =
             given.ok_or_else(|| invalid("allow", "write a list such as [203.0.113.7, 10.0.0.0/8]"))?;
         route.allow = networks::parse(&given).map_err(|error| invalid("allow", &error.to_string()))?;

@@ -19,9 +19,14 @@ pub fn are_missing(manifest: &LrpManifest) -> bool {
     first_route(manifest).is_some() && (needs_port(manifest) || needs_check(manifest))
 }
 
-/// Adds the port and the health check that a manifest with routes lacks. `exposed` and `has_check` describe the image.
-pub fn add(manifest: &mut LrpManifest, mut exposed: Vec<u16>, has_check: bool) -> Result<(), AmbiguousPort> {
-    let Some(first) = first_route(manifest) else { return Ok(()) };
+/// Adds the port and the TCP health check that a manifest with routes lacks. `exposed` has the ports that its image
+/// exposes.
+pub fn add(
+    manifest: &mut LrpManifest,
+    mut exposed: Vec<u16>,
+    image_has_check: bool,
+) -> Result<(), AmbiguousPort> {
+    let Some(route) = first_route(manifest) else { return Ok(()) };
     if needs_port(manifest) {
         exposed.dedup();
         if exposed.len() != 1 {
@@ -32,8 +37,8 @@ pub fn add(manifest: &mut LrpManifest, mut exposed: Vec<u16>, has_check: bool) -
         manifest.lrp.ports = exposed;
     }
     // Without a health check, a new instance would get requests before it listens.
-    if needs_check(manifest) && !has_check {
-        let port = manifest.lrp.ports.iter().find(|port| first.port.is_none_or(|named| named == **port));
+    if needs_check(manifest) && !image_has_check {
+        let port = manifest.lrp.ports.iter().find(|port| route.port.is_none_or(|named| named == **port));
         manifest.own.health = port.map(|port| Health { tcp: Some(*port), ..Health::default() });
     }
     Ok(())

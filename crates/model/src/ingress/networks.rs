@@ -18,14 +18,15 @@ pub enum NetworkError {
     TooMany,
 }
 
-/// Parses a list of networks. An address counts as a network of one.
+/// Parses a list of networks in CIDR notation. An address counts as a network of one. Rejects a network with host bits,
+/// such as `10.0.0.1/8`.
 pub fn parse(given: &[String]) -> Result<Vec<IpNet>, NetworkError> {
     if given.len() > NETWORKS_MAX {
         return Err(NetworkError::TooMany);
     }
     let parse_one = |text: &String| {
-        let address = || text.parse::<IpAddr>().map(|address| address.to_canonical().into());
-        match text.parse::<IpNet>().or_else(|_| address()) {
+        let as_single_address = || text.parse::<IpAddr>().map(|address| address.to_canonical().into());
+        match text.parse::<IpNet>().or_else(|_| as_single_address()) {
             Ok(given) if given.trunc() != given => Err(NetworkError::HostBits { given }),
             parsed => parsed.map_err(|_| NetworkError::Malformed(serde_json::json!(text).to_string())),
         }

@@ -13,17 +13,19 @@ use crate::{machine::state::State, processes::lrp::desired::DesiredRecord};
 pub fn routed(state: &State, desired: &DesiredRecord) -> BTreeSet<u16> {
     let Some(config) = state.certificates.config() else { return BTreeSet::new() };
     let definition = &desired.definition;
-    let first = definition.ports.first().copied().or(definition.publish.first().map(|fixed| fixed.port));
-    let of_hosts = declared::all(&desired.changeable).flatten().filter(|route| route.redirect.is_none());
-    let of_tcp = tcp::declared(&desired.changeable.routes).into_iter().flatten();
-    let of_tcp = of_tcp.filter(|route| config.tcp_ports.contains(&route.external_port));
-    of_hosts
-        .filter_map(|route| route.port.or(first))
-        .chain(of_tcp.map(|route| route.container_port))
+    let default_port =
+        definition.ports.first().copied().or(definition.publish.first().map(|published| published.port));
+    let http_routes = declared::all(&desired.changeable).flatten().filter(|route| route.redirect.is_none());
+    let tcp_routes = tcp::declared(&desired.changeable.routes).into_iter().flatten();
+    let tcp_routes = tcp_routes.filter(|route| config.tcp_ports.contains(&route.external_port));
+    http_routes
+        .filter_map(|route| route.port.or(default_port))
+        .chain(tcp_routes.map(|route| route.container_port))
         .collect()
 }
 
-/// The ports of the container whose mapped ports take only the checks of their own node.
+/// Returns the container ports whose mapped ports are closed to all but the health checks of their own node. If the
+/// ingress closes plain ports, these are the routed ones without an `open` entry.
 pub fn closed(state: &State, desired: &DesiredRecord) -> BTreeSet<u16> {
     if !state.certificates.config().is_some_and(|config| config.closes_plain_ports) {
         return BTreeSet::new();

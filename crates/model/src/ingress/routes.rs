@@ -85,7 +85,9 @@ pub(crate) fn update_has_route_options(lrps: &Lrps, desired: &mut Arc<DesiredRec
     }
 }
 
-/// Sets the ranks of an LRP that is about to be stored. TCP ports have ranks since version 7.
+/// Sets the rank of each claim of an LRP that is about to be stored: its place in the queue for that host or TCP port.
+/// A claim keeps its rank, shares that of its domain, or else goes to the end. Ports are ranked only with
+/// `ranks_ports`, since cluster version 7.
 pub(crate) fn rank(lrps: &Lrps, desired: &mut Arc<DesiredRecord>, ranks_ports: bool) {
     let is_same_domain = |other: &DesiredRecord| other.definition.domain == desired.definition.domain;
     let before = lrps.desired(desired.guid.as_str()).filter(|before| is_same_domain(before));
@@ -106,6 +108,8 @@ pub(crate) fn rank(lrps: &Lrps, desired: &mut Arc<DesiredRecord>, ranks_ports: b
         }
         others().next_back().map_or(0, |(last, _)| last + 1)
     };
+
+    // The rank 0 is the default, and is not stored.
     let names = ranks(desired).map(|(name, _)| name).filter(|name| ranks_ports || !is_port(name));
     let ranked = names.map(|name| (name.clone(), rank_of(&name)));
     let ranked: BTreeMap<_, _> = ranked.filter(|(_, rank)| *rank > 0).collect();
@@ -151,8 +155,14 @@ fn check_route(
         let domain = owner.definition.domain.clone();
         return Err(RouteError::Taken { host: route.site.host, lrp, domain });
     }
-    let published_ports: BTreeSet<u16> =
-        definition.publish.iter().filter(|it| it.is_endpoint()).map(|it| it.port).collect();
+
+    // A route without a port needs a default: the first of `ports`, or the only published one.
+    let published_ports: BTreeSet<u16> = definition
+        .publish
+        .iter()
+        .filter(|published| published.is_endpoint())
+        .map(|published| published.port)
+        .collect();
     match route.port {
         _ if route.redirect.is_some() => Ok(route),
         None if definition.ports.is_empty() && published_ports.len() != 1 => {
@@ -169,7 +179,7 @@ fn check_route(
 pub(crate) fn check(state: &State, apply: &Apply) -> Result<(), Rejection> {
     let lrps = &state.lrps;
     let Apply { guid, definition, changeable, .. } = apply;
-    let check = |route: Result<Route, RouteError>| {
+    let check_entry = |route: Result<Route, RouteError>| {
         // Accept a wildcard host, as 0.3.0 did, because another proxy may serve it. The ingress reports it as left out.
         if matches!(route, Err(RouteError::Wildcard(_))) && state.allows(versions::V6) {
             return Ok(());
@@ -193,9 +203,11 @@ pub(crate) fn check(state: &State, apply: &Apply) -> Result<(), Rejection> {
             None => Ok(()),
         }
     };
+
     let json = changeable.routes.iter().filter_map(|routes| routes.get(HOSTS));
-    let checked: Result<(), RouteError> =
-        json.flat_map(|json| declared::read_as(HOSTS, json, state.allows(versions::V6))).try_for_each(check);
+    let checked: Result<(), RouteError> = json
+        .flat_map(|json| declared::read_as(HOSTS, json, state.allows(versions::V6)))
+        .try_for_each(check_entry);
     let invalid = |reason: String| Rejection::InvalidRoute { guid: guid.clone(), reason };
     checked.map_err(|error| invalid(error.to_string()))?;
     let Some(routes) = &changeable.routes else { return Ok(()) };
@@ -211,16 +223,19 @@ pub struct Backend {
     pub tls: Option<Arc<ProxyPort>>,
 }
 
-/// The instances that take the calls to a port of the container; `None` stands for the first.
+/// Returns the addresses at which the proxies reach a container port of an LRP; `None` stands for its first port. They
+/// are those of the healthy instances, and of the stranded ones that serve as a last resort.
 pub fn backends(lrps: &Lrps, guid: &ProcessGuid, port: Option<u16>) -> Vec<Backend> {
     let healthy = lrps.groups_of(guid).filter_map(|(key, _)| endpoints::listed(lrps, key));
     let stranded = endpoints::last_resorts(lrps, guid).map(|(_, instance)| instance);
-    let listed = healthy.chain(stranded).filter_map(|endpoints::Instance { net, .. }| {
-        let mapped = net.ports.iter().find(|it| port.is_none_or(|port| port == it.container_port))?;
+    let backends = healthy.chain(stranded).filter_map(|endpoints::Instance { net, .. }| {
+        let mapped =
+            net.ports.iter().find(|mapping| port.is_none_or(|port| port == mapping.container_port))?;
         let port = net.proxy_port.as_ref().map_or(mapped.host_port, |tls| tls.port);
         let host = &net.address;
-        let address = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
+        let is_ipv6 = host.contains(':');
+        let address = if is_ipv6 { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
         Some(Backend { address, tls: net.proxy_port.clone() })
     });
-    listed.collect()
+    backends.collect()
 }

@@ -31,17 +31,19 @@ pub struct SiteTarget {
 pub struct Sites(BTreeMap<Site, SiteTarget>);
 
 impl Sites {
+    /// Merges the valid routes of all LRPs into one target for each site. A route to the host of the web UI counts as
+    /// invalid.
     pub fn of(state: &State) -> Self {
         let ui_host = state.certificates.config().map_or("", |config| &config.ui_host);
         let mut sites = BTreeMap::<Site, SiteTarget>::new();
-        let mut owners = BTreeMap::new();
-        let mut with_wrong_route = BTreeMap::new();
+        let mut domain_by_host = BTreeMap::new();
+        let mut lrps_with_invalid_route = BTreeMap::new();
         for (desired, route) in routes::all(&state.lrps) {
             let Some(route) = route.ok().filter(|route| *route.site.host != *ui_host) else {
-                with_wrong_route.insert(&desired.guid, desired);
+                lrps_with_invalid_route.insert(&desired.guid, desired);
                 continue;
             };
-            owners.insert(route.site.host.clone(), &desired.definition.domain);
+            domain_by_host.insert(route.site.host.clone(), &desired.definition.domain);
             let backends = routes::backends(&state.lrps, &desired.guid, route.port);
             let Route { site, port, is_http2, allow, redirect, .. } = route;
             let target = sites.entry(site).or_default();
@@ -49,11 +51,13 @@ impl Sites {
             if !allow.is_empty() {
                 target.allow.insert(allow.iter().map(ToString::to_string).collect());
             }
+            // The first redirect wins.
             target.redirect = target.redirect.take().or(redirect.as_deref().map(str::to_owned));
         }
+
         // Close the site of a wrong entry with `allow`. Otherwise a shorter prefix would serve its path to everybody.
-        for desired in with_wrong_route.into_values() {
-            let is_own = |site: &Site| owners.get(&site.host) == Some(&&desired.definition.domain);
+        for desired in lrps_with_invalid_route.into_values() {
+            let is_own = |site: &Site| domain_by_host.get(&site.host) == Some(&&desired.definition.domain);
             for site in restricted_sites(desired).filter(is_own) {
                 let target = sites.entry(site).or_default();
                 if target.allow.is_empty() {

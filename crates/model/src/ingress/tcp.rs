@@ -93,8 +93,8 @@ pub fn all(state: &State) -> impl Iterator<Item = (&DesiredRecord, Result<TcpRou
 pub fn of(state: &State, desired: &DesiredRecord) -> impl Iterator<Item = Result<TcpRoute, TcpRouteError>> {
     let has_ports = state.certificates.config().is_some_and(|config| !config.tcp_ports.is_empty());
     let routes = &desired.changeable.routes;
-    let of_diego = if has_ports { in_tcp_router(routes) } else { Vec::new() };
-    let routes = in_hosts(routes).map(Ok).chain(of_diego);
+    let diego_routes = if has_ports { in_tcp_router(routes) } else { Vec::new() };
+    let routes = in_hosts(routes).map(Ok).chain(diego_routes);
     routes.map(|route| {
         check_route(state, &state.auth.policy().projects, &desired.guid, &desired.definition, route?)
     })
@@ -113,7 +113,8 @@ pub fn ports_lost_under<'a>(
     })
 }
 
-/// Refuses a manifest whose route to a port of the ingress would be left out.
+/// Refuses a manifest whose route to a TCP port of the ingress would be left out. It accepts a route to any other port,
+/// which may be meant for another router.
 pub(super) fn check(
     state: &State,
     guid: &ProcessGuid,
@@ -145,15 +146,18 @@ fn check_route(
     if !config.is_some_and(|config| config.tcp_ports.contains(&port)) {
         return Err(TcpRouteError::NotListed(port));
     }
+
     let port_project = projects.with_tcp_port(port).unwrap_or(NO_PROJECT);
     let project_of =
         |guid: &ProcessGuid| projects.owner(&ObjectKind::Lrp.named(guid.as_str())).unwrap_or(NO_PROJECT);
     let has_right = |guid: &ProcessGuid| project_of(guid) == port_project;
-    match project_of(guid) {
-        _ if has_right(guid) => {}
-        NO_PROJECT => return Err(TcpRouteError::OfProject { port, project: port_project.to_owned() }),
-        project => return Err(TcpRouteError::NoRight { port, project: project.to_owned() }),
+    if !has_right(guid) {
+        return Err(match project_of(guid) {
+            NO_PROJECT => TcpRouteError::OfProject { port, project: port_project.to_owned() },
+            project => TcpRouteError::NoRight { port, project: project.to_owned() },
+        });
     }
+
     // LRPs of one domain may share a port, except in the default domain, which unrelated applications have.
     let may_share_port = |other: &DesiredRecord| {
         let shares_domain =
@@ -165,8 +169,11 @@ fn check_route(
     if let Some(owner) = owner.filter(|owner| !may_share_port(owner)) {
         return Err(TcpRouteError::Taken { port, lrp: owner.guid.to_string() });
     }
-    let is_published =
-        definition.publish.iter().any(|it| it.is_endpoint() && it.port == route.container_port);
+
+    let is_published = definition
+        .publish
+        .iter()
+        .any(|published| published.is_endpoint() && published.port == route.container_port);
     if !is_published && !definition.ports.contains(&route.container_port) {
         return Err(TcpRouteError::NoSuchPort(port, route.container_port));
     }
