@@ -150,6 +150,8 @@ impl OutputOrigin {
     }
 }
 
+/// Returns the OpenTelemetry attributes for the output of an LRP instance. `service.version` is the release of its
+/// stack if that is known, and else the version of the LRP.
 fn of_instance(state: &State, guid: &str, index: u32, version: Option<u32>) -> ResourceAttributes {
     let (mut attributes, stack) = ResourceAttributes::of_process(state, "instance", ObjectKind::Lrp, guid);
     let release = stack.zip(version).and_then(|(stack, version)| release_of(state, &stack, guid, version));
@@ -171,6 +173,8 @@ fn of_task(state: &State, guid: &str) -> ResourceAttributes {
     attributes
 }
 
+/// Returns the OpenTelemetry attributes for the output of one try of a job. The pipeline is its root request. A request
+/// that the archive no longer has gets only its id.
 fn of_try(
     state: &State,
     rows: &dyn RowReader,
@@ -183,6 +187,7 @@ fn of_try(
         attributes.add("cicd.pipeline.run.id", request);
         return Ok(attributes);
     };
+
     let policy = archive::policy(state, rows, request)?;
     let root = policy.parent.map_or(request, |parent| parent.root);
     let pipeline = match archive::request(state, rows, root)? {
@@ -190,6 +195,7 @@ fn of_try(
         None => detail.summary.request_type,
     };
     let step = detail.created.chain.jobs().iter().find(|spec| spec.id == job);
+
     let mut attributes = ResourceAttributes::new("step", &pipeline);
     attributes.add("cicd.pipeline.name", &pipeline);
     attributes.add("cicd.pipeline.run.id", root);
@@ -204,18 +210,20 @@ fn stack_and_service(state: &State, guid: &str) -> Option<(String, String)> {
     if let Some(lrp) = state.lrps.desired(guid) {
         return Some((lrp.definition.domain.to_string(), service_of(lrp)?));
     }
-    // The guid of a service begins with the name of its stack.
+    // The guid of a service begins with the name of its stack. Both names may have dashes, so try each prefix.
     guid.rmatch_indices('-').find_map(|(end, _)| {
-        let name = &guid[..end];
-        let stack = state.compose.get(name)?;
-        let released = stack.entries().into_iter().flat_map(|it| it.services.keys().chain(&it.tasks));
+        let stack_name = &guid[..end];
+        let stack = state.compose.get(stack_name)?;
+        let released =
+            stack.entries().into_iter().flat_map(|release| release.services.keys().chain(&release.tasks));
         let planned = stack.run().into_iter().flat_map(|run| &run.plan.steps).map(|step| &step.service);
-        let service = planned.chain(released).find(|service| guid_of(name, service) == guid)?;
-        Some((name.to_owned(), service.clone()))
+        let service = planned.chain(released).find(|service| guid_of(stack_name, service) == guid)?;
+        Some((stack_name.to_owned(), service.clone()))
     })
 }
 
-/// The release that has deployed a version of a service.
+/// Finds the release that has deployed a version of a service: the last one that began before the version was created.
+/// If the LRP no longer has that version, it is the first release that lists it.
 fn release_of(state: &State, stack: &str, guid: &str, version: u32) -> Option<u32> {
     let mut releases = state.compose.get(stack)?.entries().into_iter();
     let created_at = state.lrps.desired(guid).and_then(|lrp| {

@@ -59,7 +59,8 @@ pub(crate) fn found(state: &State, at: Timestamp, id: ClusterId) -> Decision {
     }
 }
 
-/// Decides on `Raise`. A version that the cluster has reached already changes nothing.
+/// Raises the cluster version, with the migrations for the versions that it passes. A version that the cluster has
+/// reached already changes nothing.
 pub(crate) fn raise(state: &State, at: Timestamp, raise: &Raise) -> Vec<Event> {
     if state.cluster.is_none() || state.allows(raise.to) {
         return vec![];
@@ -74,10 +75,12 @@ pub(crate) fn raise(state: &State, at: Timestamp, raise: &Raise) -> Vec<Event> {
         // seventh node can vote beside six.
         let voters = raise.keys.len();
         if voters > state.settings.voters_max() {
-            let odd = (voters as u32 | 1).min(VOTERS_MAX);
-            events.push(Event::SettingChanged(Setting::Voters(odd)));
+            let rounded_up_to_odd = voters as u32 | 1;
+            events.push(Event::SettingChanged(Setting::Voters(rounded_up_to_odd.min(VOTERS_MAX))));
         }
     }
+
+    // Only a new cluster gets the stricter default, because no client can rely on the earlier one yet.
     if raise.to >= versions::V4 && is_freshly_bootstrapped(state, at) {
         let policy = AuthPolicy { confine_monitoring: true, ..state.auth.policy().clone() };
         events.push(Event::Auth(AuthEvent::PolicyChanged(policy)));

@@ -140,6 +140,8 @@ pub(crate) fn release(state: &State, at: Timestamp) -> (CommandOutput, Vec<Event
     (CommandOutput::Done, undrained.chain([Event::Released { at }]).collect())
 }
 
+/// Applies `Event::NewCluster`: stores the new cluster record and its hold, clears the event history, and skips the
+/// variable revisions that the old cluster may have used.
 pub(crate) fn evolve(
     state: &mut State,
     cluster: Cluster,

@@ -76,26 +76,30 @@ impl NodeRecord {
 pub fn join(state: &State, joined: &NodeJoined) -> Result<Vec<Event>, Rejection> {
     let node = joined.node();
     let is_revoked = state.workers.get(node).is_some_and(|worker| worker.is_revoked);
-    if is_revoked || state.is_forgotten(node) || matches!(state.members.get(node), Some(Member::Removed(_))) {
+    let is_removed_server = matches!(state.members.get(node), Some(Member::Removed(_)));
+    if is_revoked || state.is_forgotten(node) || is_removed_server {
         return Err(Rejection::RemovedMember { node });
     }
-    let Some(known) = state.record(node) else {
+    let Some(previous) = state.record(node) else {
         return Ok(join_events(state, joined));
     };
-    if known.disk != joined.disk {
-        return Err(Rejection::OtherDisk { node, recorded: known.disk, found: joined.disk });
+    if previous.disk != joined.disk {
+        return Err(Rejection::OtherDisk { node, recorded: previous.disk, found: joined.disk });
     }
-    if known.incarnation == joined.incarnation {
+    if previous.incarnation == joined.incarnation {
         return Ok(vec![]);
     }
-    if known.incarnation.boot >= joined.incarnation.boot {
+    if previous.incarnation.boot >= joined.incarnation.boot {
         return Err(Rejection::OldIncarnation { incarnation: joined.incarnation });
     }
-    sometimes!("a node that was lost joins anew", known.lost);
-    sometimes!("a node joins anew before it is missed", !known.lost);
-    let ended =
-        state.sessions.of(known.incarnation).map(|_| Event::SessionEnded { incarnation: known.incarnation });
-    Ok(ended.into_iter().chain(join_events(state, joined)).collect())
+
+    sometimes!("a node that was lost joins anew", previous.lost);
+    sometimes!("a node joins anew before it is missed", !previous.lost);
+    let session_ended = state
+        .sessions
+        .of(previous.incarnation)
+        .map(|_| Event::SessionEnded { incarnation: previous.incarnation });
+    Ok(session_ended.into_iter().chain(join_events(state, joined)).collect())
 }
 
 /// The events of a join. A node that joins a held cluster is drained from its first moment.
@@ -152,7 +156,8 @@ pub(crate) fn leave(state: &State, incarnation: Incarnation) -> Result<Vec<Event
     Ok(if is_change { vec![Event::NodeLeaving { incarnation }] } else { vec![] })
 }
 
-/// Decides on `DrainNode`. A repeat changes nothing but the hold.
+/// Drains a node, unless it is drained already. With `hold_alerts_secs`, it also holds back the alerts about the node
+/// for that long.
 pub(crate) fn drain(
     state: &State,
     at: Timestamp,
@@ -242,11 +247,13 @@ fn store(state: &mut State, record: NodeRecord, sink: &mut RowSink) {
     }
 }
 
+/// Stores the record of a new incarnation. The drain, the budget, the impairment and the guardian carry over from the
+/// previous one.
 pub(crate) fn evolve_joined(state: &mut State, joined: &NodeJoined, sink: &mut RowSink) {
-    let known = state.record(joined.node());
+    let previous = state.record(joined.node());
     // A worker that has gone back to an older binary would never report its guardian.
     let reports_guardian = state.allows_on(joined.node(), versions::V5);
-    let guardian = if reports_guardian { known.and_then(|known| known.guardian) } else { None };
+    let guardian = if reports_guardian { previous.and_then(|previous| previous.guardian) } else { None };
     let mut record = NodeRecord {
         incarnation: joined.incarnation,
         disk: joined.disk,
@@ -256,13 +263,13 @@ pub(crate) fn evolve_joined(state: &mut State, joined: &NodeJoined, sink: &mut R
         job_types: joined.job_types.clone(),
         lost: false,
         leaving: false,
-        draining: starts_drained(state, joined.node()) || known.is_some_and(|known| known.draining),
-        state_bytes_max: known.and_then(|known| known.state_bytes_max),
-        is_impaired: known.is_some_and(|known| known.is_impaired),
+        draining: starts_drained(state, joined.node()) || previous.is_some_and(|previous| previous.draining),
+        state_bytes_max: previous.and_then(|previous| previous.state_bytes_max),
+        is_impaired: previous.is_some_and(|previous| previous.is_impaired),
         lost_at: None,
-        guardian: guardian.map(|known| NodeGuardian { restarts: false, ..known }),
+        guardian: guardian.map(|guardian| NodeGuardian { restarts: false, ..guardian }),
     };
-    mutant!("leave-kept-over-restart", record.leaving = known.is_some_and(|known| known.leaving));
+    mutant!("leave-kept-over-restart", record.leaving = previous.is_some_and(|previous| previous.leaving));
     mutant!("drain-forgotten-at-restart", record.draining = false);
     store(state, record, sink);
 }

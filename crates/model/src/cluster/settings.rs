@@ -366,6 +366,7 @@ impl Setting {
 }
 
 impl Definition {
+    /// Checks that a value is within the bounds of this setting.
     fn check(&self, value: &str) -> Result<(), Rejection> {
         let reason = match &self.bounds {
             Bounds::Words(words) if words.contains(&value) => return Ok(()),
@@ -379,6 +380,7 @@ impl Definition {
                 Err(error) if *error.kind() != IntErrorKind::PosOverflow => {
                     format!("{value:?} is not a whole number")
                 }
+                // A number that overflows is out of bounds too.
                 _ => format!("{value} is not between {} and {}", bounds.start(), bounds.end()),
             },
         };

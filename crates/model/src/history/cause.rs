@@ -53,6 +53,7 @@ impl<'a> Causes<'a> {
             })) => {
                 return Ok(Some(by).filter(|by| !by.is_empty()).cloned());
             }
+            // Other events do not name their caller, so search the audit log for a command that could cause them.
             event => [command_for(event), apply_command_for(event)],
         };
         for command in commands.into_iter().flatten() {
@@ -64,7 +65,8 @@ impl<'a> Causes<'a> {
     }
 }
 
-/// The command with which a caller causes such an event, as far as the audit describes it.
+/// Builds the command with which a caller causes such an event, as a pattern for a search of the audit log. Fields that
+/// the audit log omits get placeholders. Returns `None` if there is no such command.
 fn command_for(event: &PublicEvent) -> Option<Command> {
     Some(match event {
         PublicEvent::Variable(VariableNews::Set { name, .. }) => {
@@ -120,6 +122,8 @@ fn apply_command_for(event: &PublicEvent) -> Option<Command> {
     Some(Command::Lrp(LrpCommand::Apply(Arc::new(apply))))
 }
 
+/// Builds the command that causes an event of a desired LRP, for a search of the audit log. Fields that the audit log
+/// omits get placeholders.
 fn lrp_command_for(event: &LrpEvent) -> Option<LrpCommand> {
     Some(match event {
         LrpEvent::DesiredCreated(desired) => {
@@ -136,6 +140,8 @@ fn lrp_command_for(event: &LrpEvent) -> Option<LrpCommand> {
     })
 }
 
+/// Builds the command with which a caller may have caused an event of a task, for a search of the audit log. A caller
+/// completes a task only by cancelling it.
 fn task_command_for(news: &TaskNews) -> Option<TaskCommand> {
     Some(match news {
         TaskNews::Created(task) => {

@@ -76,7 +76,8 @@ pub fn first_since(rows: &dyn RowReader, range: &Range<u64>, at: Timestamp) -> R
     first_event(rows, range, |event| event.at >= at)
 }
 
-/// At most `limit` events that `is_wanted` selects, from a range of numbers.
+/// Returns one page of at most `limit` wanted events at `place`, the newest first, with the cursors of the adjacent
+/// pages. It searches only the event numbers in `range`.
 pub fn find_events(
     rows: &dyn RowReader,
     range: Range<u64>,
@@ -84,18 +85,31 @@ pub fn find_events(
     limit: usize,
     is_wanted: impl Fn(&PublicEvent) -> bool,
 ) -> Result<FoundEvents, LoadError> {
-    let (start, newer_max, cursor) = match place {
-        EventPlace::Newest => (range.end, 0, None),
-        EventPlace::Before(id) => (first_event(rows, &range, |event| event.id >= id)?, 0, Some(id)),
-        EventPlace::After(id) => (first_event(rows, &range, |event| event.id > id)?, limit, Some(id)),
-        EventPlace::Around(at) => (first_since(rows, &range, at)?, limit.div_ceil(2), None),
+    let start = match place {
+        EventPlace::Newest => range.end,
+        EventPlace::Before(id) => first_event(rows, &range, |event| event.id >= id)?,
+        EventPlace::After(id) => first_event(rows, &range, |event| event.id > id)?,
+        EventPlace::Around(at) => first_since(rows, &range, at)?,
     };
+    let newer_max = match place {
+        EventPlace::Newest | EventPlace::Before(_) => 0,
+        EventPlace::After(_) => limit,
+        EventPlace::Around(_) => limit.div_ceil(2),
+    };
+
+    // Take the newer events first, and fill the rest of the page with older ones.
     let mut search = Search { rows, range, is_wanted, seen: start..start, oldest: None, newest: None };
     let mut events = search.walk(Direction::Forward, newer_max)?;
     events.reverse();
     if !matches!(place, EventPlace::After(_)) {
         events.extend(search.walk(Direction::Back, limit - events.len())?);
     }
+
+    // The adjacent pages continue from the outermost rows that were read, or from the caller's cursor if none was.
+    let cursor = match place {
+        EventPlace::Before(id) | EventPlace::After(id) => Some(id),
+        EventPlace::Newest | EventPlace::Around(_) => None,
+    };
     let Search { range, seen, oldest, newest, .. } = search;
     let older = if seen.start > range.start { oldest.or(cursor) } else { None };
     let newer = if seen.end < range.end { newest.or(cursor) } else { None };
@@ -136,13 +150,14 @@ struct Search<'a, W> {
 }
 
 impl<W: Fn(&PublicEvent) -> bool> Search<'_, W> {
-    /// The next wanted events in one direction, in the order of that direction.
+    /// Collects up to `limit` further wanted events in one direction, in the order of that direction. Stops early at
+    /// the limits on the rows read, the bytes read and the bytes returned.
     fn walk(&mut self, direction: Direction, limit: usize) -> Result<Vec<RecordedEvent>, LoadError> {
-        let mut found = Vec::new();
+        let mut events = Vec::new();
         let mut rows_left = ROWS_MAX;
-        let mut bytes_left = FOUND_BYTES;
+        let mut result_bytes_left = FOUND_BYTES;
         let mut bytes_read = 0;
-        while found.len() < limit && rows_left > 0 && bytes_left > 0 && bytes_read < READ_BYTES {
+        while events.len() < limit && rows_left > 0 && result_bytes_left > 0 && bytes_read < READ_BYTES {
             let rows = self.read(direction, rows_left.min(ROWS_AT_ONCE));
             if rows.is_empty() {
                 break;
@@ -155,33 +170,34 @@ impl<W: Fn(&PublicEvent) -> bool> Search<'_, W> {
                 if !(self.is_wanted)(&event.event) {
                     continue;
                 }
-                found.push(event);
-                bytes_left = bytes_left.saturating_sub(row.len());
-                if found.len() == limit || bytes_left == 0 {
+                events.push(event);
+                result_bytes_left = result_bytes_left.saturating_sub(row.len());
+                if events.len() == limit || result_bytes_left == 0 {
                     break;
                 }
             }
         }
-        Ok(found)
+        Ok(events)
     }
 
-    /// The next rows. If there are none, the search has seen its range up to the end.
+    /// Reads up to `limit` rows next to the `seen` range. If there are none, it extends `seen` to that end of the
+    /// search range.
     fn read(&mut self, direction: Direction, limit: usize) -> Vec<(Bytes, Bytes)> {
         let Self { rows, range, seen, .. } = self;
         match direction {
             Direction::Back => {
-                let found = rows.scan_back(&event_key(range.start), &event_key(seen.start), limit);
-                if found.is_empty() {
+                let batch = rows.scan_back(&event_key(range.start), &event_key(seen.start), limit);
+                if batch.is_empty() {
                     seen.start = range.start;
                 }
-                found
+                batch
             }
             Direction::Forward => {
-                let found = rows.scan(&event_key(seen.end), &event_key(range.end), limit);
-                if found.is_empty() {
+                let batch = rows.scan(&event_key(seen.end), &event_key(range.end), limit);
+                if batch.is_empty() {
                     seen.end = range.end;
                 }
-                found
+                batch
             }
         }
     }

@@ -296,14 +296,14 @@ fn is_public(event: &LrpEvent) -> bool {
 /// The public form of an event of a request, if it has one. A child request has no events of its own, and those of its
 /// jobs name its root.
 fn of_workflow(event: &WorkflowEvent, state: &State) -> Option<PublicEvent> {
-    let is_of_child = match event {
+    let is_hidden_child_event = match event {
         WorkflowEvent::TryStarted { .. }
         | WorkflowEvent::TryEnded(_)
         | WorkflowEvent::ApprovalDecided { .. } => false,
         WorkflowEvent::RequestEnded { is_child, .. } => *is_child,
         _ => state.requests.get(&event.request()).is_some_and(|live| live.policy.parent.is_some()),
     };
-    if is_of_child {
+    if is_hidden_child_event {
         return None;
     }
     Some(match event {

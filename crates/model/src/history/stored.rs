@@ -80,6 +80,8 @@ impl From<PublicEvent> for StoredEvent {
 }
 
 impl StoredEvent {
+    /// Converts a public event of an LRP to its stored form, which has an unchanged definition only once. Panics for an
+    /// event that is not public.
     fn of_lrp(event: LrpEvent) -> Self {
         match event {
             LrpEvent::DesiredCreated(desired) => Self::DesiredCreated(LrpHead::of(&desired), desired.row()),
@@ -130,7 +132,7 @@ impl StoredEvent {
         Self::OfVersions { event: Box::new(self), before, after }
     }
 
-    /// The same event with these versions in its records.
+    /// Puts the LRP versions that [`Self::of_versions`] has stored beside the event back into its instance records.
     fn with_versions(self, old: u32, new: u32) -> Self {
         let versioned = |mut actual: Arc<ActualRecord>, version| {
             Arc::make_mut(&mut actual).version = version;

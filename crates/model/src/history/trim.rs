@@ -30,7 +30,8 @@ pub fn trim_below(state: &State, rows: &dyn RowReader, at: Timestamp) -> Result<
     Ok((below > first).then_some(below))
 }
 
-/// Decides on `TrimEvents`. Events that were removed already are left out.
+/// Removes the events whose numbers are less than `below`. Refuses to go beyond the newest event, or to remove more
+/// than [`TRIMMED_MAX`] at once.
 pub(crate) fn trim(state: &State, below: u64) -> Result<Vec<Event>, Rejection> {
     let first = state.history.first();
     let next = state.history.next();

@@ -162,16 +162,17 @@ impl Add for Usage {
     }
 }
 
-/// Estimates the memory of a decoded row. Its bytes below a space are not text, but the lengths, tags and
-/// small numbers of its fields. Replicas must agree on the result, so a change needs a new cluster version.
+/// Estimates the memory that a row takes once it is decoded, and returns it with its part of State. Replicas must agree
+/// on the result, so a change needs a new cluster version.
 fn estimate_row_size(key: &[u8], value: &[u8]) -> (StatePart, u64) {
     let table = Table::of(key);
     let part = table.map_or(StatePart::Other, StatePart::of);
     // Each job of a chain also has a mutable part, which has no row until the job starts.
     let field_bytes = if table == Some(Table::Chain) { 2 * FIELD_BYTES } else { FIELD_BYTES };
-    let fields =
+    // Bytes below a space are not text, but the lengths, tags and small numbers of fields, so they count the fields.
+    let field_count =
         if part == StatePart::Variables { 0 } else { value.iter().filter(|byte| **byte < b' ').count() };
-    (part, ROW_BYTES + (key.len() + value.len()) as u64 + field_bytes * fields as u64)
+    (part, ROW_BYTES + (key.len() + value.len()) as u64 + field_bytes * field_count as u64)
 }
 
 /// The most bytes of State.
@@ -222,6 +223,7 @@ pub(crate) fn admit(
         return Ok(());
     }
     sometimes!("a full state refuses a command");
+    // The error names up to three parts of State, each of which takes at least 5 % of the budget.
     let largest = usage.largest().into_iter().filter(|(_, bytes)| *bytes >= budget.bytes / 20).take(3);
     Err(Rejection::StateFull(BudgetOverrun { budget, largest: largest.collect() }))
 }
@@ -237,7 +239,8 @@ impl State {
         })
     }
 
-    /// Checks that a family may get so much more job data. Accepted work may exceed the budget by a quarter.
+    /// Checks that the family of requests below `root` may get `added` more bytes of job data. Accepted work may exceed
+    /// the budget by a quarter, and one family may take a quarter of the budget. Small additions always fit.
     pub(crate) fn admit_job_data(&self, root: RequestId, added: u64) -> Result<(), Budget> {
         if added <= SMALL_DATA_BYTES || !self.allows(versions::V5) {
             return Ok(());
@@ -290,6 +293,8 @@ fn grows(state: &State, command: &Command, events: &[Event]) -> bool {
     }
 }
 
+/// Whether an event makes State grow: it creates an LRP, changes its definition, or adds instances or bytes of routes
+/// and annotation.
 fn adds_to_lrp(event: &LrpEvent) -> bool {
     let bytes = |fields: &MutableFields| {
         let route_bytes: usize = fields.routes.iter().map(|(name, route)| name.len() + route.len()).sum();

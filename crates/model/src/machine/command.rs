@@ -436,25 +436,29 @@ impl Command {
         schema::since(Root::Command, self).max(self.version_needed_by_values())
     }
 
-    /// The version that gave a new meaning to a value of an older field. The schema knows only fields and variants.
+    /// Returns the cluster version that the values in this command need, where a later version gave an older field a
+    /// new meaning. The schema knows only fields and variants.
     fn version_needed_by_values(&self) -> u32 {
-        let of_action =
+        let version_for_action =
             |action: &Action| if action.is_image_command() { versions::V4 } else { action.since() };
-        let of_lrp = |lrp: &Definition| lrp.actions().map(of_action).fold(versions::FIRST, u32::max);
-        let of_policy = |policy: &RequestPolicy| {
+        let version_for_lrp =
+            |lrp: &Definition| lrp.actions().map(version_for_action).fold(versions::FIRST, u32::max);
+        let version_for_policy = |policy: &RequestPolicy| {
             let has_new_step = policy.frame.as_ref().is_some_and(|frame| frame.v5_key().is_some());
             if has_new_step { versions::V5 } else { versions::FIRST }
         };
         match self {
             Self::Lrp(LrpCommand::Apply(apply)) => match &apply.changeable.routes {
                 Some(routes) if !port_entries::all(routes).is_empty() => versions::V7,
-                Some(routes) if declared::has_options(routes) => of_lrp(&apply.definition).max(versions::V6),
-                _ => of_lrp(&apply.definition),
+                Some(routes) if declared::has_options(routes) => {
+                    version_for_lrp(&apply.definition).max(versions::V6)
+                }
+                _ => version_for_lrp(&apply.definition),
             },
-            Self::Lrp(LrpCommand::Desire(desire)) => of_lrp(&desire.definition),
-            Self::Task(TaskCommand::Desire(desire)) => of_action(&desire.definition.action),
-            Self::CreateWithTerms(create) => of_policy(&create.policy),
-            Self::StartChild(start) => of_policy(&start.child.policy),
+            Self::Lrp(LrpCommand::Desire(desire)) => version_for_lrp(&desire.definition),
+            Self::Task(TaskCommand::Desire(desire)) => version_for_action(&desire.definition.action),
+            Self::CreateWithTerms(create) => version_for_policy(&create.policy),
+            Self::StartChild(start) => version_for_policy(&start.child.policy),
             _ => versions::FIRST,
         }
     }

@@ -95,7 +95,8 @@ impl IdempotencyKeys {
         if self.len() < KEYS_MAX { Ok(()) } else { Err(Rejection::too_many("idempotency keys", KEYS_MAX)) }
     }
 
-    /// Makes room for a new key of a caller. `usage` is that of State before the changes in the sink.
+    /// Evicts keys until the table is within its limits, each time the oldest key of the caller with the most keys.
+    /// `usage` is that of State before the changes in the sink.
     pub(crate) fn make_room(
         &mut self,
         caller: &str,
@@ -105,13 +106,15 @@ impl IdempotencyKeys {
     ) -> Result<(), Rejection> {
         let bytes_max = budget.map_or(u64::MAX, |budget| budget.bytes / BUDGET_SHARE);
         for removed in 0..EXPIRED_PER_ENTRY_MAX {
-            if self.len() < KEYS_MAX && (usage + sink.usage()).of(StatePart::IdempotencyKeys) < bytes_max {
+            let used_bytes = (usage + sink.usage()).of(StatePart::IdempotencyKeys);
+            if self.len() < KEYS_MAX && used_bytes < bytes_max {
                 break;
             }
             let busiest_callers_keys = self.by_caller.values().max_by_key(|keys| keys.len());
             let Some((first_call_at, scope)) = busiest_callers_keys.and_then(OrdSet::get_min).cloned() else {
                 break;
             };
+            // The caller may still repeat its recent calls, so their keys stay. Refuse it only if no key was evicted.
             let is_own_recent_key = *scope.caller == *caller && at.since(first_call_at) <= KEPT_MIN;
             if is_own_recent_key {
                 return if removed == 0 { Err(Rejection::KeysTooFast) } else { Ok(()) };
@@ -157,14 +160,15 @@ impl IdempotencyKeys {
         self.by_scope.insert(scope, remembered)
     }
 
+    /// Removes a key with its reply from the table, from both indexes and from the rows.
     fn forget(&mut self, first_call_at: Timestamp, scope: Arc<IdempotencyScope>, sink: &mut RowSink) {
         let remembered = self.by_scope.remove(&scope).expect("the time index holds remembered keys");
         sink.replace(&key(&scope), Some(&remembered), None);
         let caller = scope.caller.clone();
-        let by_time = (first_call_at, scope);
-        self.by_time.remove(&by_time);
+        let index_entry = (first_call_at, scope);
+        self.by_time.remove(&index_entry);
         let keys_of_caller = self.by_caller.get_mut(&caller).expect("each key is listed under its caller");
-        keys_of_caller.remove(&by_time);
+        keys_of_caller.remove(&index_entry);
         if keys_of_caller.is_empty() {
             self.by_caller.remove(&caller);
         }

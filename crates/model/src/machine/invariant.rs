@@ -96,6 +96,7 @@ pub fn check_revisions(mut revisions: Vec<u64>, counter: u64) -> Result<(), Viol
     })
 }
 
+/// Writes the whole State out as rows, and checks that they have its checksum and load into an equal State.
 fn check_checksum(state: &State) -> Result<(), Violation> {
     let mut sink = RowSink::new(state.index());
     state.dump(&mut sink);
@@ -103,6 +104,7 @@ fn check_checksum(state: &State) -> Result<(), Violation> {
     require(sum == state.checksum(), "the checksum is that of the live rows", || {
         format!("{:032x}, and {sum:032x} over {} rows", state.checksum(), changes.len())
     })?;
+
     let rows = changes.into_iter().filter_map(|change| match change {
         RowChange::Put { key, value } => Some((key, value)),
         RowChange::Delete { .. } => None,

@@ -36,8 +36,10 @@ impl LogClock {
     /// ([`median`]).
     pub fn advance(&mut self, elapsed: Duration, wall: Timestamp, median: Option<Timestamp>) -> Timestamp {
         let next = self.last.after(elapsed);
+        // Move towards the wall clock, but only by a small share of the elapsed time.
         let adjustment_max = (next.0 - self.last.0) / ADJUSTMENT_DIVISOR;
         let adjusted = wall.0.clamp(next.0 - adjustment_max, next.0.saturating_add(adjustment_max));
+        // Only the median can make log time jump, and only forward.
         self.last = Timestamp(adjusted).max(median.unwrap_or(Timestamp::ZERO));
         self.last
     }

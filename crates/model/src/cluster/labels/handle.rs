@@ -24,9 +24,11 @@ pub struct SetLabels {
     pub values: BTreeMap<Arc<str>, Option<Arc<str>>>,
 }
 
+/// Validates and applies changes to the name, the reservation and the labels of a machine.
 pub(crate) fn set(state: &State, set: &SetLabels) -> Result<Vec<Event>, Rejection> {
     let node = set.node;
     let mut labels = current_labels(state, node)?;
+
     if let Some(name) = &set.name {
         check_name(name).map_err(invalid)?;
         if let Some(other) = state.named(name).filter(|other| *other != node) {
@@ -37,11 +39,13 @@ pub(crate) fn set(state: &State, set: &SetLabels) -> Result<Vec<Event>, Rejectio
         }
         labels.name = name.clone();
     }
+
     labels.is_reserved = set.is_reserved.unwrap_or(labels.is_reserved);
     if labels.is_reserved && !state.is_worker(node) {
         let node = state.names_for_stored_messages().node(node);
         return Err(invalid(format!("node {node} is a server: only workers can be reserved")));
     }
+
     for (key, value) in &set.values {
         check_key(key)?;
         match value {
@@ -82,6 +86,8 @@ pub(crate) fn free_name(state: &State, node: NodeId, wanted: &str) -> Arc<str> {
     let cleaned: String = wanted.chars().take(WORD_BYTES_MAX).map(replace).collect();
     let base = cleaned.trim_matches(|c: char| !c.is_ascii_alphanumeric());
     let base = if check_name(base).is_ok() { base.into() } else { default_name(node) };
+
+    // Try `BASE`, `BASE-ID`, `BASE-ID-2` and so on, and shorten the base so that the suffix fits.
     let mut name = base.clone();
     let mut suffix = format!("-{node}");
     for attempt in 2_u64.. {
@@ -122,14 +128,14 @@ fn check_key(key: &str) -> Result<(), Rejection> {
     }
 }
 
-/// The row of a machine, or the first row of a server.
+/// Returns the labels of a machine. A server that has no row yet gets empty labels and a default name.
 fn current_labels(state: &State, node: NodeId) -> Result<Labels, Rejection> {
     if !state.is_known(node) {
         return Err(Rejection::NoSuchNode { node });
     }
-    let first =
+    let default_labels =
         || Labels { name: free_name(state, node, ""), is_reserved: false, values: LabelValues::new() };
-    Ok(state.labels.get(node).cloned().unwrap_or_else(first))
+    Ok(state.labels.get(node).cloned().unwrap_or_else(default_labels))
 }
 
 fn events_if_changed(state: &State, node: NodeId, now: Labels) -> Vec<Event> {

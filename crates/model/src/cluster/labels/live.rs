@@ -95,6 +95,7 @@ impl LabelTable {
         }
     }
 
+    /// Inserts, replaces or removes (`None`) the labels of a machine, updates the index, and returns the old labels.
     fn replace(&mut self, node: NodeId, now: Option<Arc<Labels>>) -> Option<Arc<Labels>> {
         let before = self.by_node.remove(&node);
         for entry in before.iter().flat_map(|labels| index_entries(node, labels)) {

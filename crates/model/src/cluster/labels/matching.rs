@@ -43,6 +43,7 @@ impl State {
             match (&**key, self.labels.get(node)) {
                 (KIND, _) => is_listed(self.kind(node)),
                 (NAME, Some(labels)) => is_listed(&labels.name),
+                // A machine without a row has its default name, unless another one has chosen that.
                 (NAME, None) => values.iter().any(|name| self.named(name) == Some(node)),
                 (_, labels) => labels.and_then(|labels| labels.values.get(key)).is_some_and(|v| is_listed(v)),
             }
@@ -58,24 +59,27 @@ impl State {
     /// Says that no machine matches, and lists the labels that exist. The length of the message is bounded.
     pub fn why_unmatched(&self, selector: &Selector) -> String {
         let wanted = if selector.is_empty() { "{}".to_owned() } else { selector.to_string() };
-        let is_reserved = |node: &NodeId| self.has_labels(*node, selector) && !self.matches(*node, selector);
-        if let Some(node) = self.candidates(selector).find(is_reserved) {
+        let is_excluded_by_reservation =
+            |node: &NodeId| self.has_labels(*node, selector) && !self.matches(*node, selector);
+        if let Some(node) = self.candidates(selector).find(is_excluded_by_reservation) {
             return format!(
                 "no machine matches {wanted}; {} is reserved for work that names one of its labels",
                 self.name(node)
             );
         }
+
+        // List the keys of the selector first, because the list is cut short.
         let selector_keys = || selector.terms().map(|(key, _)| key);
         let other_keys = self
             .labels
             .keys()
             .filter(|key| ***key != *NAME && !selector_keys().any(|selected| selected == *key));
-        let described = selector_keys().chain(other_keys).filter_map(|key| {
+        let keys_with_values = selector_keys().chain(other_keys).filter_map(|key| {
             let values = self.labels.values(key).map(ToString::to_string);
             Some(format!("{key}={}", join_first_few(values, "|")?))
         });
         let kinds = if self.workers.is_empty() { "kind=server" } else { "kind=server|worker" };
-        let labels = join_first_few(described, ", ").map(|labels| labels + ", ").unwrap_or_default();
+        let labels = join_first_few(keys_with_values, ", ").map(|labels| labels + ", ").unwrap_or_default();
         format!("no machine matches {wanted}; labels: {labels}{kinds}")
     }
 

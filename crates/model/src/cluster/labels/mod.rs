@@ -73,6 +73,7 @@ fn check_word(what: &str, word: &str) -> Result<(), LabelError> {
     {
         return Ok(());
     }
+    // The error repeats only enough of the word to show that it is too long.
     let word = word[..word.floor_char_boundary(WORD_BYTES_MAX + 1)].into();
     Err(LabelError::InvalidWord { what: what.into(), word })
 }

@@ -16,10 +16,11 @@ pub(crate) fn check(state: &State) -> Result<(), Violation> {
     check_all(state).map_err(|found| violation("members agree with their keys and nodes", found))
 }
 
+/// Checks the invariants of members and invitations, and describes the first violation.
 fn check_all(state: &State) -> Result<(), String> {
-    let mut keys = BTreeMap::new();
+    let mut nodes_by_key = BTreeMap::new();
     for (node, member) in &state.members.members {
-        if let Some(other) = keys.insert(member.key(), *node) {
+        if let Some(other) = nodes_by_key.insert(member.key(), *node) {
             return Err(format!("nodes {other} and {node} have the same key"));
         }
         // In a new cluster, the jobs of a removed node may still have a lease.
@@ -31,6 +32,7 @@ fn check_all(state: &State) -> Result<(), String> {
             return Err(format!("member {node} changed at {}, which is not applied yet", member.changed()));
         }
     }
+
     let invitations = &state.members.invitations;
     if invitations.len() > INVITATIONS_MAX {
         return Err(format!("{} invitations", invitations.len()));

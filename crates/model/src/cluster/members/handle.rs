@@ -55,14 +55,15 @@ pub(crate) fn handle(state: &State, at: Timestamp, command: &MembersCommand) -> 
     }
 }
 
-/// The first members of a cluster, when it gets [`crate::machine::versions::MEMBERS`]. They are nodes of the first
-/// version, which had no keys in State.
+/// Creates the first member rows and the certificate authority when the cluster is raised to
+/// [`crate::machine::versions::MEMBERS`]. Before that, State has no keys. Skips nodes and keys that are known or
+/// repeated.
 pub(crate) fn begin(state: &State, at: Timestamp, raise: &Raise) -> Vec<Event> {
-    let mut nodes = BTreeSet::new();
-    let mut keys = BTreeSet::new();
+    let mut seen_nodes = BTreeSet::new();
+    let mut seen_keys = BTreeSet::new();
     let is_new = |(node, key): &&(NodeId, KeyHash)| {
         let is_known = state.members.get(*node).is_some() || state.members.with_key(*key).is_some();
-        !is_known && nodes.insert(*node) && keys.insert(*key)
+        !is_known && seen_nodes.insert(*node) && seen_keys.insert(*key)
     };
     let members = raise.keys.iter().filter(is_new).map(|(node, key)| {
         let address = state.nodes.get(node).map(|record| record.peer_address.clone());
@@ -90,11 +91,11 @@ pub(crate) fn can_be_sole_member(state: &State, node: NodeId, key: KeyHash) -> b
     }
 }
 
-/// The members of a new cluster: one node. All others are removed, and no join token stays valid. Workers
-/// stay, with their labels and volumes.
+/// Makes one node the only member of a restored or recovered cluster. Removes all other members, and ends all
+/// invitations. Workers stay, with their labels and volumes.
 pub(crate) fn replace_all(state: &State, at: Timestamp, new: &NewCluster) -> Vec<Event> {
     let others = state.members.present().filter(|(node, _)| *node != new.node);
-    let removed = others.flat_map(|(node, present)| {
+    let removals = others.flat_map(|(node, present)| {
         let removed = RemovedMember { key: present.key, at, by: "".into(), changed: state.index() };
         [changed(node, Member::Removed(removed))].into_iter().chain(labels::remove(state, node))
     });
@@ -106,11 +107,15 @@ pub(crate) fn replace_all(state: &State, at: Timestamp, new: &NewCluster) -> Vec
         replaces: None,
         changed: state.index(),
     };
-    let ended = state.members.invitations.keys().map(|id| MembersEvent::InvitationEnded { id: *id });
-    removed.chain([changed(new.node, Member::Present(member))]).chain(ended.map(Event::Members)).collect()
+    let invitations_ended =
+        state.members.invitations.keys().map(|id| MembersEvent::InvitationEnded { id: *id });
+    removals
+        .chain([changed(new.node, Member::Present(member))])
+        .chain(invitations_ended.map(Event::Members))
+        .collect()
 }
 
-/// Invites servers, or workers on these terms. Expired invitations make room for the new one.
+/// Creates an invitation for servers, or for workers if `worker` has their terms. Also removes all expired invitations.
 pub(crate) fn invite(state: &State, at: Timestamp, invite: &Invite, worker: Option<WorkerTerms>) -> Decision {
     let Invite { id, hash, lifetime_secs, uses, learner, replaces } = *invite;
     if !LIFETIME_SECS.contains(&lifetime_secs) {
@@ -126,11 +131,14 @@ pub(crate) fn invite(state: &State, at: Timestamp, invite: &Invite, worker: Opti
     if state.members.invitation(id).is_some() {
         return Err(Rejection::TokenExists { id: TokenId(id.0) });
     }
-    let known = state.members.invitations.values();
-    let expired: Vec<_> = known.filter(|known| known.is_expired(at)).map(|known| known.id).collect();
+
+    let invitations = state.members.invitations.values();
+    let expired: Vec<_> =
+        invitations.filter(|invitation| invitation.is_expired(at)).map(|invitation| invitation.id).collect();
     if state.members.invitations.len() - expired.len() >= INVITATIONS_MAX {
         return Err(Rejection::too_many("join tokens", INVITATIONS_MAX));
     }
+
     let expires_at = at.after(Duration::from_secs(lifetime_secs));
     let invitation = Invitation { id, hash, expires_at, uses_left: uses, learner, replaces, worker };
     let ended = expired.into_iter().map(|id| MembersEvent::InvitationEnded { id });
@@ -174,6 +182,7 @@ fn admit(state: &State, at: Timestamp, admit: &Admit) -> Decision {
         }
         _ => {}
     }
+
     let invitation = state.members.admitting(admit.invitation, admit.hash, at)?;
     let mut is_for_workers = invitation.worker.is_some();
     mutant!("worker-token-admits-member", is_for_workers = false);
@@ -185,6 +194,7 @@ fn admit(state: &State, at: Timestamp, admit: &Admit) -> Decision {
         check_room(state, invitation.replaces)?;
     }
     check_size("the address of a node", &admit.address, ADDRESS_BYTES_MAX)?;
+
     let node = free_id(state)?;
     let member = PresentMember {
         key: admit.key,
@@ -207,9 +217,11 @@ pub fn free_id(state: &State) -> Result<NodeId, Rejection> {
         let highest = state.members.present().map(|(node, _)| node.0).max();
         return Ok(NodeId(highest.unwrap_or(0) + 1));
     }
-    let of_members = state.members.members.get_max().map(|(node, _)| node.0);
-    let of_nodes = state.nodes.get_max().map(|(node, _)| node.0);
-    let free = of_members.max(of_nodes).unwrap_or(0).max(state.workers.highest().0).checked_add(1);
+    let highest_member = state.members.members.get_max().map(|(node, _)| node.0);
+    let highest_node = state.nodes.get_max().map(|(node, _)| node.0);
+    let highest_worker = state.workers.highest().0;
+    let highest = highest_member.max(highest_node).unwrap_or(0).max(highest_worker);
+    let free = highest.checked_add(1);
     free.map(NodeId).ok_or_else(|| Rejection::TooMany { what: "node ids".to_owned(), count_max: u64::MAX })
 }
 
@@ -222,8 +234,8 @@ fn set_role(state: &State, node: NodeId, role: Role) -> Decision {
         events.push(changed(node, Member::Present(member)));
     }
     if role == Role::Leaving {
-        // A node that has never started has nothing to drain.
         let hold_alerts_secs = None;
+        // Ignore the error: a node that has never started has nothing to drain.
         events.extend(nodes::drain(state, state.log_time(), node, hold_alerts_secs).unwrap_or_default());
     }
     Ok((CommandOutput::Done, events))

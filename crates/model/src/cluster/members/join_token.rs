@@ -56,6 +56,7 @@ impl fmt::Display for JoinToken {
 impl FromStr for JoinToken {
     type Err = InvalidJoinToken;
 
+    /// Parses `cap1-[w]HEX@HOST:PORT,…`. The hex digits hold the id (8 bytes) and the secret (16 bytes).
     fn from_str(text: &str) -> Result<Self, InvalidJoinToken> {
         const SURROUNDED: &str = "there is other text around it; give only the word that begins with cap1-";
         // Some editors begin a file with a byte order mark.
@@ -64,11 +65,13 @@ impl FromStr for JoinToken {
         let rest = text.strip_prefix(START).ok_or(InvalidJoinToken(no_prefix_reason))?;
         let (digits, addresses) =
             rest.split_once('@').ok_or(InvalidJoinToken("@HOST:PORT is missing at its end"))?;
+
         let is_worker = digits.starts_with(WORKER);
         let digits = digits.strip_prefix(WORKER).unwrap_or(digits);
         let bytes: [u8; 24] = from_hex(digits)
             .ok_or(InvalidJoinToken("it must have 48 hexadecimal digits before the @; copy it again"))?;
         let (id, secret) = bytes.split_at(8);
+
         let addresses: Vec<_> = addresses.split(',').map(|address| address.trim().to_owned()).collect();
         if addresses.iter().any(|address| address.contains(char::is_whitespace)) {
             return Err(InvalidJoinToken(SURROUNDED));

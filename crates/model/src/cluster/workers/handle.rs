@@ -63,11 +63,13 @@ fn admit(state: &State, at: Timestamp, admit: &AdmitWorker) -> Decision {
         None if state.members.with_key(admit.key).is_some() => return Err(Rejection::OtherKind),
         None => {}
     }
+
     let invitation = state.members.admitting(admit.invitation, admit.hash, at)?;
     let terms = invitation.worker.as_ref().ok_or(Rejection::OtherKind)?;
     if state.workers.len() >= WORKERS_MAX {
         return Err(Rejection::too_many("workers", WORKERS_MAX));
     }
+
     let node = members::free_id(state)?;
     let worker = Worker {
         key: admit.key,
@@ -87,16 +89,18 @@ fn admit(state: &State, at: Timestamp, admit: &AdmitWorker) -> Decision {
     Ok((CommandOutput::Admitted { node }, events))
 }
 
-/// Records a new incarnation of a worker. It bounds and sorts what the worker reports, because the worker may lie.
-fn join(state: &State, joined: &NodeJoined, newest: u32) -> Result<Vec<Event>, Rejection> {
+/// Records a new incarnation of a worker, and the newest cluster version that its binary knows. It bounds and sorts
+/// what the worker reports, because the worker may lie.
+fn join(state: &State, joined: &NodeJoined, newest_version: u32) -> Result<Vec<Event>, Rejection> {
     let worker = find(state, joined.node())?;
     let facts = format!("{}{}{}", joined.peer_address, joined.http_address, joined.job_types.join(" "));
     check_size("the description of a worker", &facts, FACTS_BYTES_MAX)?;
     let mut joined = joined.clone();
     joined.job_types.sort();
     let mut events = nodes::join(state, &joined)?;
-    if !events.is_empty() && worker.newest != newest {
-        events.insert(0, changed(joined.node(), Worker { newest, ..worker.clone() }));
+    let is_new_incarnation = !events.is_empty();
+    if is_new_incarnation && worker.newest != newest_version {
+        events.insert(0, changed(joined.node(), Worker { newest: newest_version, ..worker.clone() }));
     }
     Ok(events)
 }
@@ -110,10 +114,10 @@ fn remove(state: &State, node: NodeId, revoke: bool, lose_volumes: bool) -> Resu
     if !lose_volumes && !worker.is_leaving {
         volumes::check_no_volumes_on(state, node)?;
     }
-    let now = Worker { is_leaving: true, is_revoked: worker.is_revoked || revoke, ..worker.clone() };
-    let mut events = if now == *worker { vec![] } else { vec![changed(node, now)] };
-    // A worker that has never started has nothing to drain.
+    let leaving = Worker { is_leaving: true, is_revoked: worker.is_revoked || revoke, ..worker.clone() };
+    let mut events = if leaving == *worker { vec![] } else { vec![changed(node, leaving)] };
     let hold_alerts_secs = None;
+    // Ignore the error: a worker that has never started has nothing to drain.
     events.extend(nodes::drain(state, state.log_time(), node, hold_alerts_secs).unwrap_or_default());
     if revoke && mutant!("revoke-ends-at-once") {
         events.extend(worker.record.iter().flat_map(|record| nodes::end(state, record)));
@@ -138,6 +142,8 @@ pub fn to_forget(state: &State, at: Timestamp) -> impl Iterator<Item = NodeId> {
     leaving.chain(not_started).chain(lost).map(|(_, node)| node).filter(is_idle)
 }
 
+/// Returns the events that delete a worker: they end its incarnation and all waits for its return, and remove its
+/// labels and its row.
 fn forget(state: &State, node: NodeId) -> Vec<Event> {
     sometimes!("a worker is forgotten");
     let mut events = vec![];

@@ -118,6 +118,7 @@ impl Workers {
         self.evolve(node, Some(&Arc::new(now)), sink);
     }
 
+    /// Inserts, replaces or removes (`None`) a worker, updates the indexes, and returns the old row.
     fn replace(&mut self, node: NodeId, now: Option<Arc<Worker>>) -> Option<Arc<Worker>> {
         let before = self.by_id.remove(&node);
         if let Some(worker) = &before {

@@ -35,6 +35,7 @@ pub(crate) fn check(state: &State) -> Result<(), Violation> {
     check_all(state).map_err(|found| violation("machines have their own ids, keys and names", found))
 }
 
+/// Checks the invariants of workers and labels, and describes the first violation.
 fn check_all(state: &State) -> Result<(), String> {
     for (node, worker) in state.workers.iter() {
         let is_server = state.nodes.contains_key(&node) || state.members.get(node).is_some();
@@ -51,6 +52,7 @@ fn check_all(state: &State) -> Result<(), String> {
             return Err(format!("worker {node} {fault}"));
         }
     }
+
     let mut names = BTreeSet::new();
     for (node, row) in state.labels.iter() {
         labels::check_name(&row.name).map_err(|error| error.to_string())?;

@@ -49,7 +49,7 @@ where
         Self { state, events, sink, containment, changed_requests, index, decide }
     }
 
-    /// Applies one entry. `before` is a copy of the state, from which the changed rows follow.
+    /// Applies one log entry, and returns its replies, events and row changes. `before` is the state before the entry.
     pub(super) fn entry(mut self, entry: &Entry, before: &State) -> ApplyOutput {
         let (Entry::V1 { time, .. } | Entry::V2 { time, .. }) = entry;
         self.state.index = self.index;
@@ -72,6 +72,8 @@ where
                 vec![]
             }
         };
+
+        // These rows are written once for each entry, however many of its commands have changed them.
         self.state.requests.write_changes(&before.requests, &self.changed_requests, &mut self.sink);
         self.state.sessions.close_entry(self.index, &mut self.sink);
         before.history.replace_with(&self.state.history, &mut self.sink);
@@ -104,28 +106,33 @@ where
         }
     }
 
-    /// Calls the command's handler, and applies the events that it returns, with their consequences.
+    /// Executes a command: calls its handler, checks the result against the running release and the state budget,
+    /// applies the events with their consequences, and writes the audit record.
     pub(super) fn execute(&mut self, author: Option<&Author>, command: &Command) -> Reply {
         let at = self.state.log_time;
         let (response, events) = (self.decide)(self.state, at, command)?;
         // A restore authenticates like a release, but has no release whose progress could be recorded.
-        let attempt =
+        let release_attempt =
             author.and_then(Author::release_attempt).filter(|id| self.state.backups.job_of(*id).is_none());
-        if let Some(attempt) = attempt {
-            compose::run::admit(self.state, attempt, command)?;
+        if let Some(release_attempt) = release_attempt {
+            compose::run::admit(self.state, release_attempt, command)?;
         }
-        let is_rolling_back = attempt.is_some_and(|attempt| self.state.compose.is_rolling_back(attempt));
+        // A rollback is exempt from the budget.
+        let is_rolling_back = release_attempt
+            .is_some_and(|release_attempt| self.state.compose.is_rolling_back(release_attempt));
         if !is_rolling_back {
             budget::admit(self.state, self.state.usage + self.sink.usage(), command, &events)?;
         }
+
         // Read the names for the audit log first, because the events may remove a machine and its name.
         let names = self.state.names_for_stored_messages();
         self.apply_with_consequences(events);
-        if let Some(progress_event) =
-            attempt.and_then(|attempt| compose::run::note(self.state, attempt, command))
+        if let Some(progress_event) = release_attempt
+            .and_then(|release_attempt| compose::run::note(self.state, release_attempt, command))
         {
             self.apply_and_record(progress_event);
         }
+
         if let Command::Auth(AuthCommand::RecordDenial(denial)) = command
             && author.is_none()
         {
@@ -137,10 +144,12 @@ where
         Ok(response)
     }
 
-    /// Applies events with their consequences.
+    /// Applies and records each event, then the events of the triggers that it fires, and then its consequences in
+    /// other parts of State.
     fn apply_with_consequences(&mut self, events: Vec<Event>) {
         let at = self.state.log_time;
         for event in events {
+            // Triggers see the state before the event, and consequences the state after it.
             let triggered = triggers::follow(self.state, &event);
             self.change_state(&event);
             let consequences = consequences(self.state, at, &event);

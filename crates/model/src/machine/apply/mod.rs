@@ -167,14 +167,21 @@ fn consequences(state: &State, at: Timestamp, event: &Event) -> Vec<Event> {
     events
 }
 
+/// Returns the events that move or continue requests after a change of a node, or after the release of the cluster.
+/// `state` already includes the event.
 fn consequences_for_requests(state: &State, at: Timestamp, event: &Event) -> Vec<Event> {
-    let follow = |node| run::handle::follow_node(state, at, node).into_iter().map(Event::Workflow).collect();
+    let react_to_node =
+        |node| run::handle::follow_node(state, at, node).into_iter().map(Event::Workflow).collect();
     match event {
-        Event::NodeJoined(joined) => follow(joined.node()),
-        Event::NodeLost { incarnation } | Event::NodeLeaving { incarnation } => follow(incarnation.node),
-        Event::NodeDrained { node, draining: true } | Event::LabelsChanged { node, .. } => follow(*node),
+        Event::NodeJoined(joined) => react_to_node(joined.node()),
+        Event::NodeLost { incarnation } | Event::NodeLeaving { incarnation } => {
+            react_to_node(incarnation.node)
+        }
+        Event::NodeDrained { node, draining: true } | Event::LabelsChanged { node, .. } => {
+            react_to_node(*node)
+        }
         Event::Lrp(lrp::event::LrpEvent::CellChanged(cell)) if cell.silent && state.allows(versions::V5) => {
-            follow(cell.incarnation.node)
+            react_to_node(cell.incarnation.node)
         }
         Event::GuardianChanged { node, .. } => adoption::follow(state, at, *node),
         Event::Released { .. } => {

@@ -28,8 +28,10 @@ where
         {
             return self.execute_if_authorised(decoded);
         }
-        if let Err(earlier) = self.state.sessions.admit(&encoded.id) {
-            return earlier;
+
+        // The error is the reply to a command that must not run: the remembered one, or a refusal by the session.
+        if let Err(reply) = self.state.sessions.admit(&encoded.id) {
+            return reply;
         }
         let reply = match decoded {
             Ok(decoded) => self.execute_once_per_key(&decoded),
@@ -53,10 +55,12 @@ where
         if let Some(earlier) = earlier {
             return earlier;
         }
+
+        // A full table evicts old keys since version 4. Before that, it refuses the new one.
         if self.state.allows(versions::V4) {
             let at = self.state.log_time;
-            let room = (self.state.usage, self.state.budget());
-            self.state.idempotency.make_room(&call.scope.caller, at, room, &mut self.sink)?;
+            let usage_and_budget = (self.state.usage, self.state.budget());
+            self.state.idempotency.make_room(&call.scope.caller, at, usage_and_budget, &mut self.sink)?;
         } else {
             self.state.idempotency.check_count()?;
         }

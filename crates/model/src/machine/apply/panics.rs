@@ -30,7 +30,8 @@ pub(super) enum Containment {
     Command,
 }
 
-/// Applies an entry with `decide` as the dispatch table.
+/// Applies an entry with `decide` as the dispatch table, unless it was applied before. If a command panics, it restores
+/// the state and runs the entry again with a savepoint before each command, so that only that one fails.
 pub(super) fn apply_with<D>(state: &mut State, index: u64, entry: &Entry, decide: D) -> ApplyOutput
 where
     D: Fn(&State, Timestamp, &Command) -> Decision,
@@ -55,6 +56,7 @@ where
     pub(super) fn execute_catching_panic(&mut self, decoded: &DecodedCommand) -> Reply {
         let DecodedCommand { author, command, .. } = decoded;
         match self.containment {
+            // `apply_with` catches the panic, and runs the whole entry again.
             Containment::Entry => self.execute(author.as_ref(), command),
             Containment::Command => {
                 let saved_state = self.state.clone();

@@ -60,9 +60,9 @@ impl<'de> Reader<'de> {
         str::from_utf8(self.take(len)?).map_err(DecodeError::of)
     }
 
-    /// Begins a list or a map.
+    /// Reads the header of a list or a map, and goes one nesting level deeper. [`Elements::leave`] returns from it.
     fn enter(&mut self, is_map: bool) -> Result<Elements<'_, 'de>> {
-        let left = if is_map {
+        let len = if is_map {
             decode::read_map_len(&mut self.rest)
         } else {
             decode::read_array_len(&mut self.rest)
@@ -71,7 +71,7 @@ impl<'de> Reader<'de> {
         if self.depth > DEPTH_MAX {
             return Err(DecodeError::of("the value is nested too deeply"));
         }
-        Ok(Elements { left: left.map_err(DecodeError::of)?, reader: self })
+        Ok(Elements { left: len.map_err(DecodeError::of)?, reader: self })
     }
 }
 
@@ -169,6 +169,7 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
             self.enter(is_map)?;
         }
         let value = visitor.visit_enum(Variant { reader: self, has_content })?;
+        // Leave the map that was entered above.
         self.depth -= usize::from(has_content);
         Ok(value)
     }

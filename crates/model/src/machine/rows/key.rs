@@ -129,7 +129,8 @@ impl<'a> KeyReader<'a> {
         Ok(*part)
     }
 
-    /// Fails if the text does not end, or is not UTF-8.
+    /// Reads a string as [`Key::text`] has written it: `00 ff` stands for a zero byte, and `00 00` ends the string.
+    /// Fails if it does not end, or is not UTF-8.
     pub fn text(&mut self) -> Result<String, LoadError> {
         let unknown = || LoadError::unknown_key(self.whole);
         let mut bytes = Vec::new();

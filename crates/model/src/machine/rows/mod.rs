@@ -290,7 +290,7 @@ impl Table {
         Self::Audit,
     ];
 
-    /// The table of a key, or `None` if it has none.
+    /// Returns the table that the first byte of a key names, or `None` if there is no such table.
     pub fn of(key: &[u8]) -> Option<Self> {
         const BY_NUMBER: [Option<Table>; 256] = {
             let mut tables = [None; 256];
@@ -415,6 +415,7 @@ pub fn decode_archive_if_any<V: DeserializeOwned>(key: &[u8], value: &[u8]) -> R
 
 /// The log index that wrote an archive row. Does not decode the row.
 pub fn written_at(key: &[u8], value: &[u8]) -> Result<u64, LoadError> {
+    // Each encoding needs its own placeholder type for the row that is skipped.
     if encoding::is_tagged(value) {
         return decode_archive(key, value).map(|(index, IgnoredAny)| index);
     }

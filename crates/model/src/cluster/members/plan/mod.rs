@@ -108,6 +108,7 @@ pub fn plan(
 ) -> Result<Option<MembershipChange>, MembershipObstacle> {
     let voters = match &raft.voters[..] {
         [voters] if state.members.are_known() => voters,
+        // Two sets of voters mean a joint configuration.
         [_, _, ..] => {
             mutant!("joint-not-finished", return Ok(None));
             sometimes!("a leader finishes the change of voters that another one began");
@@ -122,7 +123,7 @@ pub fn plan(
     match input.change_votes() {
         Ok(Some(step)) => Ok(Some(step)),
         // Nodes without a vote can go even if the votes cannot change.
-        votes => input.next_removal_step().map_or(votes, |step| Ok(Some(step))),
+        no_vote_change => input.next_removal_step().map_or(no_vote_change, |step| Ok(Some(step))),
     }
 }
 
@@ -131,8 +132,8 @@ impl PlanInput<'_> {
     fn change_learners(&self) -> Option<MembershipChange> {
         let is_new = |node: &NodeId| !self.voters.contains(node) && !self.learners.contains(node);
         let members = self.state.members.present();
-        let stay = members.filter(|(_, member)| member.role != Role::Leaving).map(|(node, _)| node);
-        let added: BTreeSet<NodeId> = stay.filter(is_new).collect();
+        let staying = members.filter(|(_, member)| member.role != Role::Leaving).map(|(node, _)| node);
+        let added: BTreeSet<NodeId> = staying.filter(is_new).collect();
         if !added.is_empty() {
             return Some(MembershipChange::AddLearners(added));
         }
@@ -168,18 +169,19 @@ impl PlanInput<'_> {
         })
     }
 
-    /// Whether a member has left, never started, or was unreachable for too long.
+    /// Whether a member has left, never started, or was unreachable for too long. One that has run must also have no
+    /// work, and no blob that the voters have yet to copy.
     fn can_be_removed(&self, node: NodeId, member: &PresentMember) -> bool {
         let is_leaving = member.role == Role::Leaving;
-        let seen = self.seen.get(&node);
+        let report = self.seen.get(&node);
         let Some(record) = self.state.nodes.get(&node) else {
-            let has_started = seen.is_some_and(|seen| !seen.steady.is_zero());
+            let has_started = report.is_some_and(|report| !report.steady.is_zero());
             let age = self.state.log_time().since(member.since);
             return is_leaving || (!has_started && age >= STARTS_WITHIN);
         };
         let forget_after = self.state.settings.forget_after();
         let is_silent_too_long =
-            seen.zip(forget_after).is_some_and(|(seen, forget_after)| seen.silence >= forget_after);
+            report.zip(forget_after).is_some_and(|(report, forget_after)| report.silence >= forget_after);
         (is_leaving || is_silent_too_long)
             && !self.state.has_work(record.incarnation)
             && !self.state.blobs.awaits_copy_from(node, self.voters)

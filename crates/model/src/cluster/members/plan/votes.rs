@@ -29,9 +29,11 @@ impl PlanInput<'_> {
         if wanted == *self.voters {
             return self.check_voter_count().map(|()| None);
         }
+
+        // A leader that is to lose its vote hands the leadership over first.
         if !wanted.contains(&self.me) {
-            let mut stay = self.voters.intersection(&wanted).copied();
-            if let Some(successor) = stay.find(|node| self.check_can_lead(*node).is_ok()) {
+            let mut remaining_voters = self.voters.intersection(&wanted).copied();
+            if let Some(successor) = remaining_voters.find(|node| self.check_can_lead(*node).is_ok()) {
                 return Ok(Some(MembershipChange::HandLeadershipTo(successor)));
             }
             if wanted.is_subset(self.voters) {
@@ -50,8 +52,8 @@ impl PlanInput<'_> {
         learners.filter(|node| self.may_vote(*node) && self.check_can_vote(*node).is_ok()).collect()
     }
 
-    /// Moves the votes of replaced, leaving and unreachable nodes to the learners in `candidates`. Without one, an
-    /// unreachable node keeps its vote, and so does the last voter.
+    /// Edits the `wanted` voters: moves the votes of replaced, leaving and unreachable nodes to the learners in
+    /// `candidates`. If no learner is left, an unreachable node keeps its vote, and so does the last voter.
     fn move_votes(&self, wanted: &mut Nodes, candidates: &mut Nodes) {
         for replacement in candidates.clone() {
             if let Some(replaced) = self.replaces(replacement)
@@ -61,10 +63,11 @@ impl PlanInput<'_> {
                 wanted.insert(replacement);
             }
         }
+
         let (leaving, staying): (Vec<NodeId>, Vec<NodeId>) =
             wanted.iter().copied().partition(|voter| self.must_lose_vote(*voter));
-        let silent = staying.into_iter().filter(|voter| self.is_silent(*voter));
-        for voter in leaving.into_iter().chain(silent) {
+        let unreachable = staying.into_iter().filter(|voter| self.is_silent(*voter));
+        for voter in leaving.into_iter().chain(unreachable) {
             wanted.remove(&voter);
             let mut drops_vote = self.must_lose_vote(voter);
             mutant!("vote-dropped-for-silence", drops_vote = true);
@@ -76,7 +79,8 @@ impl PlanInput<'_> {
         }
     }
 
-    /// Adds `candidates` up to the next odd number of voters, or else removes the surplus voters.
+    /// Grows the `wanted` voters to the next odd number if the limit and the `candidates` allow it. Otherwise shrinks
+    /// them to an odd number within the limit, except that two voters stay two.
     fn make_odd(&self, wanted: &mut Nodes, candidates: &mut Nodes) {
         let votes_max = self.state.settings.voters_max();
         let next_odd_count = next_odd(wanted.len());
@@ -88,14 +92,17 @@ impl PlanInput<'_> {
             }
             return;
         }
+
+        // An upgrade takes no vote away, so an even number stays until the members change.
         if wanted.len() <= votes_max && self.state.members.are_unchanged() {
             return;
         }
-        let votes = match wanted.len().min(votes_max) {
+
+        let target_count = match wanted.len().min(votes_max) {
             even if even > 2 && even.is_multiple_of(2) => even - 1,
-            votes => votes,
+            target_count => target_count,
         };
-        while wanted.len() > votes {
+        while wanted.len() > target_count {
             let others = wanted.iter().copied().filter(|node| *node != self.me);
             // A voter that cannot lead goes first, and then one whose zone has the most votes.
             let dispensability =
@@ -179,7 +186,8 @@ impl PlanInput<'_> {
         if up > voters / 2 { Ok(()) } else { Err(MembershipObstacle::NoMajority { up, voters }) }
     }
 
-    /// Names the reason why no more nodes vote, if more should.
+    /// Explains why the cluster has fewer voters than it should: too few members may vote, or a learner is not fit yet.
+    /// Returns `Ok` if nothing is missing.
     fn check_voter_count(&self) -> Result<(), MembershipObstacle> {
         let voters = self.voters.len();
         if self.voters.iter().all(|voter| self.must_lose_vote(*voter)) {
@@ -191,6 +199,7 @@ impl PlanInput<'_> {
         }
         let learners: Vec<NodeId> =
             self.learners.iter().copied().filter(|node| self.may_vote(*node)).collect();
+        // An unfit learner is an obstacle only if there are enough learners to reach the next odd number.
         if voters + learners.len() >= next_odd_count {
             for node in learners {
                 self.check_can_vote(node).map_err(|reason| MembershipObstacle::NotFit { node, reason })?;
