@@ -18,7 +18,7 @@ use crate::{
     },
 };
 
-/// Includes silent and drained cells, and those whose nodes restart. Without `limit` the list is complete, as
+/// Lists the cells, including unreachable, drained and restarting ones. Without `limit` the list is complete, as
 /// clients of older releases expect.
 pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let limit =

@@ -86,6 +86,8 @@ pub(crate) async fn retry(api: &Context, head: &RequestHead<'_>, host: &str) -> 
     commit(api, head, CertificateCommand::Retry { host }, b"").await
 }
 
+/// Responds with the certificate of the internal CA. If the ingress is configured, waits briefly for the leader to
+/// generate it.
 pub(crate) async fn ca(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let cluster = &api.parts.cluster;
     if read::view(cluster, head).await?.state().certificates.config().is_some() {
@@ -119,11 +121,13 @@ pub(super) async fn check_user_certificate(
         return Ok(());
     }
     let Some(host) = name.as_str().strip_prefix(OWN_PREFIX) else { return Ok(()) };
-    let replaced = api.parts.secret_keys.decrypt(state, name).await.unwrap_or_default();
-    let checked = api.parts.authorities.check_own(name, host, [pem, &replaced], api.parts.clock.wall());
+    let previous_pem = api.parts.secret_keys.decrypt(state, name).await.unwrap_or_default();
+    let checked = api.parts.authorities.check_own(name, host, [pem, &previous_pem], api.parts.clock.wall());
     checked.map_err(|error| InputError::Body { reason: error.to_string() })
 }
 
+/// Refuses a host for the web UI if an LRP has a route for it, or if the cluster does not require tokens. An empty
+/// host needs no tokens.
 fn check_ui_host(state: &State, host: &str) -> Result<(), InputError> {
     let conflict =
         routes::all(&state.lrps).find(|(_, route)| route.as_ref().is_ok_and(|it| *it.site.host == *host));
@@ -137,6 +141,7 @@ fn check_ui_host(state: &State, host: &str) -> Result<(), InputError> {
     Err(InputError::Body { reason })
 }
 
+/// Parses the ingress configuration, and checks its field names, its ACME directory and the CA of that directory.
 fn read_config(body: &[u8]) -> Result<Config, InputError> {
     let refused = |reason: String| InputError::Body { reason };
     // The type ignores unknown fields, because clients read it too.
@@ -145,15 +150,18 @@ fn read_config(body: &[u8]) -> Result<Config, InputError> {
     if let Some(field) = fields.keys().find(|field| !known.contains(&field.as_str())) {
         return Err(refused(format!("unknown field {}: use {}", quoted(field), known.join(", "))));
     }
+
     let given: IngressConfig = json_body::read(body)?;
     let url = &given.acme_directory;
     let ca = &given.acme_ca;
     if url.len() > 1_024 || !url.parse::<Uri>().is_ok_and(|uri| uri.scheme_str() == Some("https")) {
         return Err(refused(format!("acme_directory: {} is not a URL with https://", quoted(url))));
     }
+
     let roots: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(ca.as_bytes()).collect();
-    let (usable, _) = RootCertStore::empty().add_parsable_certificates(roots.unwrap_or_default());
-    if (usable == 0 && !ca.is_empty()) || ca.contains("PRIVATE KEY") {
+    let (usable_count, _ignored_count) =
+        RootCertStore::empty().add_parsable_certificates(roots.unwrap_or_default());
+    if (usable_count == 0 && !ca.is_empty()) || ca.contains("PRIVATE KEY") {
         return Err(refused("acme_ca must have certificates in PEM, and no key".to_owned()));
     }
     Config::try_from(given).map_err(|error| refused(error.to_string()))

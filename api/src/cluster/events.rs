@@ -35,13 +35,17 @@ fn wants_page(headers: &HeaderMap, query: &str) -> Result<bool, InputError> {
     let accepts = |name: &str| types.iter().any(|media_type| media_type == name);
     let is_given = |name: &&str| query::non_empty(query, name).is_some();
     let page_parameter = ["limit", "before", "at", "after", "since"].into_iter().find(is_given);
-    match (accepts("application/json"), accepts("text/event-stream"), page_parameter) {
-        (false, true, Some(name @ ("limit" | "before" | "at"))) => Err(InputError::Query {
-            reason: format!("parameter {name} is only for past events: send Accept: application/json"),
-        }),
-        (false, true, _) | (true, true, None) | (false, false, None) => Ok(false),
-        _ => Ok(true),
+
+    let accepts_page = accepts("application/json");
+    let accepts_stream = accepts("text/event-stream");
+    if accepts_page == accepts_stream {
+        return Ok(page_parameter.is_some());
     }
+    if accepts_stream && let Some(name @ ("limit" | "before" | "at")) = page_parameter {
+        let reason = format!("parameter {name} is only for past events: send Accept: application/json");
+        return Err(InputError::Query { reason });
+    }
+    Ok(accepts_page)
 }
 
 async fn stream(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {

@@ -44,17 +44,19 @@ pub(crate) async fn start(
     if !view.state().allows(V4) {
         return Err(requests::RequestRefusal::NeedsVersion { what: "exec".to_owned(), version: V4 }.into());
     }
+
     let (key, instance) = choose_instance(view.state(), &decode_segment(guid)?, start.index)?;
     let node = instance.cell.node;
     let index = key.index;
     let command = start.command.iter().map(|word| quoted(word)).collect::<Vec<_>>().join(" ");
-    let record = RecordExec { key, user: start.user.as_deref().map(quoted), command };
-    let record = Command::Auth(AuthCommand::RecordExec(Box::new(record)));
-    auth::commands::check(api, head, &record, auth::NO_ACL).await?;
+    let audit_record = RecordExec { key, user: start.user.as_deref().map(quoted), command };
+    let audit_command = Command::Auth(AuthCommand::RecordExec(Box::new(audit_record)));
+    auth::commands::check(api, head, &audit_command, auth::NO_ACL).await?;
+
     let number = api.parts.exec.create(node, head.author(None), instance.instance_guid, start).await?;
     // Exec must work on a full disk, because it is the way to delete files in a volume.
     let options = ProposeOptions { frees_space: true, ..auth::options_without_key(head) };
-    let log_index = api.commit(record, options).await?;
+    let log_index = api.commit(audit_command, options).await?;
     let started = ExecStarted { session: session_id(node, number), index };
     Ok(at_index(response::json(StatusCode::CREATED, &started), log_index))
 }
@@ -99,7 +101,8 @@ fn check(start: &ExecStart) -> Result<(), InputError> {
     Err(InputError::Body { reason: reason.to_owned() })
 }
 
-/// The instance at an index. Without one, the lowest that is healthy, or else the lowest that is starting.
+/// Chooses the instance of the LRP `name` at `index`. Without an index, prefers the first healthy instance, and falls
+/// back to the first that is placed on a cell.
 fn choose_instance(
     state: &State,
     name: &str,
@@ -113,7 +116,8 @@ fn choose_instance(
         let is_unhealthy = !actual.is_running() || actual.stopping().is_some();
         Some((is_unhealthy, key, actual.instance()?))
     });
-    match (placed.min_by_key(|(is_unhealthy, ..)| *is_unhealthy), index) {
+    let healthiest = placed.min_by_key(|(is_unhealthy, ..)| *is_unhealthy);
+    match (healthiest, index) {
         (Some((_, key, instance)), _) => Ok((key.clone(), instance)),
         (None, _) if state.lrps.desired(guid.as_str()).is_none() => Err(unknown().into()),
         (None, Some(index)) => Err(ExecError::NotRunning(format!("{guid} at index {index}")).into()),

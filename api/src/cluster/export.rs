@@ -58,28 +58,30 @@ struct Reader {
 }
 
 impl Reader {
-    /// The next lines of the list; `None` at its end. `part` is the rest of the list.
+    /// Reads the next chunk of the export, starting at `next_page`. Returns the chunk and the state for the next call,
+    /// or `None` at the end.
     async fn piece(
         self,
-        mut part: Option<Page>,
+        mut next_page: Option<Page>,
     ) -> Result<Option<(Bytes, (Self, Option<Page>))>, StreamError> {
         let mut lines = Vec::new();
         while lines.len() < PIECE_BYTES
-            && let Some(page) = part
+            && let Some(page) = next_page
         {
             let permit = self.memory.wait(self.account.clone(), Work::Response, LOGS_BYTES).await;
             self.open.recheck_role_and_shutdown(Operation::ReadRequests)?;
             let view = self.view.clone();
             let filter = self.filter.clone();
             let with_logs = self.with_logs;
+            // The permit moves with the work, so its memory stays reserved even if this future is dropped.
             let read = move || (append_batch(&view, &filter, page, with_logs, lines), permit);
-            let (stepped, _permit) = busy::run_blocking(read).await?;
-            (lines, part) = stepped.map_err(ArchiveError::from)?;
+            let (appended, _permit) = busy::run_blocking(read).await?;
+            (lines, next_page) = appended.map_err(ArchiveError::from)?;
         }
         if lines.is_empty() {
             return Ok(None);
         }
-        Ok(Some((lines.into(), (self, part))))
+        Ok(Some((lines.into(), (self, next_page))))
     }
 }
 
@@ -88,15 +90,16 @@ impl Reader {
 fn append_batch(
     view: &View,
     filter: &Filter,
-    part: Page,
+    page: Page,
     with_logs: bool,
     mut lines: Vec<u8>,
 ) -> Result<(Vec<u8>, Option<Page>), LoadError> {
-    let batch_size = part.limit.map_or(LOOK_UP_MAX, |limit| limit.min(LOOK_UP_MAX));
-    let batch = Page { limit: Some(batch_size), ..part };
-    let found = model::find(view.state(), view, filter, batch, model::FIND_ROWS_MAX)?;
-    let mut rest = part;
-    for summary in &found.requests {
+    let batch_size = page.limit.map_or(LOOK_UP_MAX, |limit| limit.min(LOOK_UP_MAX));
+    let batch = Page { limit: Some(batch_size), ..page };
+    let matches = model::find(view.state(), view, filter, batch, model::FIND_ROWS_MAX)?;
+
+    let mut rest = page;
+    for summary in &matches.requests {
         append_request(&mut lines, view, summary.place(), with_logs)?;
         let limit = rest.limit.map(|limit| limit - 1);
         rest = Page { after: Some(summary.place()), offset: 0, limit };
@@ -104,10 +107,12 @@ fn append_batch(
             return Ok((lines, Some(rest)));
         }
     }
-    let is_full = found.requests.len() == batch_size;
-    let rest = match found.rest {
+
+    let is_full_batch = matches.requests.len() == batch_size;
+    let rest = match matches.rest {
+        // The search has stopped at its limit of rows.
         Some(next) => Some(Page { limit: rest.limit, ..next }),
-        None if is_full && rest.limit != Some(0) => Some(rest),
+        None if is_full_batch && rest.limit != Some(0) => Some(rest),
         None => None,
     };
     Ok((lines, rest))

@@ -59,6 +59,8 @@ enum DeliveryOutcome {
     Ignored(String),
 }
 
+/// Authenticates a webhook call, and fires its trigger. The reason for a failed authentication is recorded on the
+/// trigger; the caller gets the same refusal as for an unknown trigger.
 pub(crate) async fn call(
     api: &Context,
     head: &RequestHead<'_>,
@@ -70,6 +72,7 @@ pub(crate) async fn call(
     let state = view.state();
     let trigger = state.triggers.get(&name).ok_or(InputError::HookRefused)?;
     let TriggerSource::Webhook { secret } = &trigger.when else { return Err(InputError::HookRefused.into()) };
+
     let auth_failure = match api.parts.secret_keys.reveal(state, secret).await {
         Ok(value) => {
             let headers = head.headers.clone();
@@ -85,6 +88,7 @@ pub(crate) async fn call(
         record_auth_failure(api, &name, trigger, &reason).await;
         return Err(InputError::HookRefused.into());
     }
+
     match handle_authenticated(api, head, state, &name, body).await {
         Ok(DeliveryOutcome::Started(id)) => {
             Ok(response::json(StatusCode::CREATED, &HookAccepted { id: Some(id.to_string()) }))
@@ -104,7 +108,8 @@ pub(crate) async fn call(
     }
 }
 
-/// Serves a call with a valid proof.
+/// Starts the trigger's request for an authenticated call, unless the call is a ping or the trigger's filters exclude
+/// it.
 async fn handle_authenticated(
     api: &Context,
     head: &RequestHead<'_>,
@@ -119,19 +124,21 @@ async fn handle_authenticated(
     let spec = spec.ok_or_else(|| Rejection::NoSuchTrigger { name: trigger.clone() })?;
     let event =
         EVENT_HEADERS.iter().find_map(|name| header(head.headers, name)).unwrap_or_default().to_owned();
-    let parsed = runtime::spawn_blocking(move || evaluate_trigger(&spec, &body, &event))
+    let evaluated = runtime::spawn_blocking(move || evaluate_trigger(&spec, &body, &event))
         .await
         .map_err(ArchiveError::Task)?;
-    let scope = match parsed? {
+    let scope = match evaluated? {
         Ok(scope) => scope,
         Err(reason) => return Ok(DeliveryOutcome::Ignored(reason)),
     };
+
     let user = Arc::<str>::from(format!("trigger {trigger}"));
-    let delivery = DELIVERY_HEADERS
+    // A sender repeats a delivery under the same id, which thus serves as the idempotency key.
+    let delivery_id = DELIVERY_HEADERS
         .iter()
         .find_map(|name| header(head.headers, name))
         .filter(|id| (1..=255).contains(&id.len()));
-    let idempotency = delivery.map(|id| {
+    let idempotency = delivery_id.map(|id| {
         let scope = IdempotencyScope {
             caller: user.clone(),
             method: "POST".into(),
@@ -140,6 +147,7 @@ async fn handle_authenticated(
         };
         Idempotency { scope, body_hash: 0 }
     });
+
     let options = ProposeOptions { idempotency, author: None, ..ProposeOptions::client() };
     let committed = triggers::fire(api, (trigger, Cause::Webhook), &scope, user, options).await?;
     let CommandOutput::RequestCreated { id, .. } = committed.reply? else {
@@ -171,7 +179,8 @@ fn evaluate_trigger(
     }
 }
 
-/// Records a call that has started no request. The response does not depend on that.
+/// Logs a call that has started no request, and records it on the trigger. A failure to record is ignored, because the
+/// response does not depend on it.
 async fn record_delivery(api: &Context, trigger: &Arc<str>, status: StatusCode, reason: &str) {
     let cluster = &api.parts.cluster;
     let status = status.as_u16();
@@ -207,19 +216,22 @@ fn check_proof(headers: &HeaderMap, body: &[u8], secret: &[u8]) -> Result<(), &'
     let bearer = header(headers, "authorization").and_then(|value| value.split_once(' '));
     let bearer = bearer.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer")).map(|(_, token)| token);
     let tokens: Vec<&str> = header(headers, "x-gitlab-token").into_iter().chain(bearer).collect();
+
     // Gitea signs the JSON in a form, and GitHub the whole form.
     let payload = str::from_utf8(body).ok().and_then(payload);
-    let signed = [Some(body), payload.as_deref().map(str::as_bytes)];
+    let signable_bodies = [Some(body), payload.as_deref().map(str::as_bytes)];
     let proves = |secret: &[u8]| {
         let key = hmac::Key::new(hmac::HMAC_SHA256, secret);
+        // Comparing the HMACs of the token and the secret takes constant time.
         let is_secret =
             |token: &&str| hmac::verify(&key, token.as_bytes(), hmac::sign(&key, secret).as_ref()).is_ok();
         let is_signed = |bytes: &&[u8]| signatures.iter().any(|tag| hmac::verify(&key, bytes, tag).is_ok());
-        signed.iter().flatten().any(is_signed) || tokens.iter().any(is_secret)
+        signable_bodies.iter().flatten().any(is_signed) || tokens.iter().any(is_secret)
     };
+
     // A secret that was read from a file ends with a newline, which the settings form of a sender drops. Accept both.
-    let line = secret.strip_suffix(b"\n").map(|line| line.strip_suffix(b"\r").unwrap_or(line));
-    if proves(secret) || line.is_some_and(|line| !line.is_empty() && proves(line)) {
+    let trimmed = secret.strip_suffix(b"\n").map(|trimmed| trimmed.strip_suffix(b"\r").unwrap_or(trimmed));
+    if proves(secret) || trimmed.is_some_and(|trimmed| !trimmed.is_empty() && proves(trimmed)) {
         return Ok(());
     }
     Err(match (signatures.is_empty(), tokens.is_empty()) {

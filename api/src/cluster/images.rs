@@ -66,6 +66,7 @@ pub(crate) async fn declare(
     Ok(at_index(response::json(StatusCode::OK, &to_wire(view.state(), &new.id, image)), view.index()))
 }
 
+/// Stores one chunk of a blob. Responds with the range to send next, or that the blob is complete.
 pub(crate) async fn upload(
     api: &Context,
     head: &RequestHead<'_>,
@@ -76,8 +77,10 @@ pub(crate) async fn upload(
     let sha256 =
         blobs::parse_digest(&decode_segment(digest)?).ok_or(Rejection::Blobs(BlobError::NotInImage))?;
     let offset: u64 = query::parsed(head.query, "offset", "is not a number of bytes")?.unwrap_or(0);
+    let next_range =
+        api.parts.blobs.put_chunk(image, sha256, offset, chunk).await.map_err(Rejection::from)?;
     let mut progress = BlobUpload::default();
-    match api.parts.blobs.put_chunk(image, sha256, offset, chunk).await.map_err(Rejection::from)? {
+    match next_range {
         Some(next_range) => {
             progress.offset = next_range.start;
             progress.bytes = next_range.end - next_range.start;

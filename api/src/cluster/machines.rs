@@ -31,9 +31,11 @@ pub(crate) async fn get(api: &Context, head: &RequestHead<'_>, node: &str) -> Re
     Ok(at_index(response::json(StatusCode::OK, &machine), view.index()))
 }
 
+/// Asks a machine to measure its disk usage, and responds with the result.
 pub(crate) async fn disks(api: &Context, head: &RequestHead<'_>, node: &str) -> Result<Response, ApiError> {
     let view = read::view(&api.parts.cluster, head).await?;
     let node = nodes::find(view.state(), node)?;
+    // Only checks that the machine exists.
     machines::to_wire(view.state(), node).ok_or(InputError::NoSuchNode { id: node.to_string() })?;
     let measured = api.parts.other_nodes.disk_usage(node).await;
     let disks = measured.map_err(|error| OutputError::Unmeasured { node, reason: error.to_string() })?;

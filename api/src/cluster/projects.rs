@@ -73,7 +73,8 @@ pub(crate) async fn update(
     change(api, head, body, &decode_segment(name)?, action).await
 }
 
-/// `None` if nothing changes, so that the command needs no new cluster version.
+/// Extracts the changes to a project's network rules. Returns `None` if there are none, so that the command needs no
+/// new cluster version.
 fn network_change(update: &ProjectUpdate) -> Result<Option<Box<NetworkChange>>, Rejection> {
     let invalid = |()| Rejection::InvalidAuth {
         what: "mapped_ports".to_owned(),
@@ -92,6 +93,7 @@ pub(crate) async fn remove(api: &Context, head: &RequestHead<'_>, name: &str) ->
     change(api, head, b"", &decode_segment(name)?, ProjectAction::Remove).await
 }
 
+/// Applies an action to a project, and responds with its effect. With `?plan`, only shows the effect.
 async fn change(
     api: &Context,
     head: &RequestHead<'_>,
@@ -109,9 +111,11 @@ async fn change(
     let status =
         if matches!(action, ProjectAction::Create { .. }) { StatusCode::CREATED } else { StatusCode::OK };
     let change = ProjectChange { name: name.into(), action };
+    // An invalid change is reported below, by the plan or by the commit.
     if let (ProjectAction::Create { .. }, Ok(after)) = (&change.action, change.of(view.state())) {
         check_specs(&api.specs_in_use(view.state()).await?.specs, &after, name)?;
     }
+
     let command = Command::Auth(AuthCommand::ChangeProject(Box::new(change.clone())));
     let effect = busy::run_blocking(move || effect(view.state(), &change)).await?;
     if is_plan {
@@ -138,10 +142,13 @@ fn check_specs(specs: &Specs, after: &Projects, name: &str) -> Result<(), Reject
     Ok(())
 }
 
+/// Computes what a change of a project affects: the objects that change their owner, the tokens and grants with roles
+/// in the project, and warnings.
 fn effect(state: &State, change: &ProjectChange) -> Result<ProjectEffect, Rejection> {
     let before = &state.auth.policy().projects;
     let after = change.of(state)?;
     let mut effect = ProjectEffect::default();
+
     for object in existing_objects(state) {
         let from = before.owner(&object);
         let to = after.owner(&object);
@@ -154,6 +161,7 @@ fn effect(state: &State, change: &ProjectChange) -> Result<ProjectEffect, Reject
             effect.objects.push(handover);
         }
     }
+
     let suffix = format!("@{}", change.name);
     let is_project_role = |role: &str| role.ends_with(&suffix);
     effect.tokens = ops::auth::page(&state.auth, None, usize::MAX).tokens;
@@ -166,6 +174,7 @@ fn effect(state: &State, change: &ProjectChange) -> Result<ProjectEffect, Reject
             effect.grants.push(format!("{}: {} ({})", issuer.name, claims.join(","), grant.roles.join(",")));
         }
     }
+
     if matches!(change.action, ProjectAction::Create { .. }) {
         effect.warnings = capstan_model::auth::projects::name_warnings(state.auth.policy(), &change.name);
     }

@@ -64,8 +64,10 @@ pub(crate) async fn put(
             return Ok(at_index(response::json(StatusCode::OK, &kept), view.index()));
         }
     }
+
     // The idempotency key gets no hash of the body, because readers of the log could guess a short value from it.
     let idempotency = headers::idempotency(head, b"")?;
+    // The value is sealed for one key and revision, so try again if either changes before the commit.
     for _ in 0..ATTEMPTS_MAX {
         let view = api.parts.cluster.read(Consistency::Linearizable).await?;
         super::certificates::check_user_certificate(api, view.state(), &name, value).await?;
@@ -77,9 +79,9 @@ pub(crate) async fn put(
             Err(ApiError::Refused(Rejection::SecretsChanged)) => {}
             committed => {
                 let view = api.parts.cluster.read(Consistency::AtLeast(committed?)).await?;
-                // A repeat with the same idempotency key has changed nothing.
+                // A repeat with the same idempotency key has stored nothing, so the revision may be lower.
                 let stored = view.state().secrets.get(name.as_str());
-                let revision = stored.map_or(revision, |now| now.revision.min(revision));
+                let revision = stored.map_or(revision, |stored| stored.revision.min(revision));
                 let body = SecretPut { name: name.to_string(), revision };
                 return Ok(at_index(response::json(StatusCode::OK, &body), view.index()));
             }
@@ -101,8 +103,9 @@ pub(crate) async fn delete(
     Ok(at_index(response::empty(StatusCode::NO_CONTENT), index))
 }
 
-/// Makes a new key current, unless an earlier rotation is unfinished, and encrypts the secrets with it. Without
-/// any key for the old values, the new key still serves new ones.
+/// Creates a new key, or continues an unfinished rotation, and re-encrypts the secrets with it. Stops after
+/// `ROTATE_MAX`, and responds with the number of secrets that are left. If the old values cannot be decrypted, the new
+/// key still serves new ones.
 pub(crate) async fn rotate(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let started = Instant::now();
     let view = api.parts.cluster.read(Consistency::Linearizable).await?;
@@ -114,6 +117,7 @@ pub(crate) async fn rotate(api: &Context, head: &RequestHead<'_>) -> Result<Resp
         Some(current) => api.parts.secret_keys.get(current).await.map_err(SecretError::from)?,
         None => use_new_key(api, head, state).await?,
     };
+
     let outdated = with_other_key(key.id()).collect::<Vec<_>>();
     let mut resealed = 0;
     for batch in outdated.chunks(RESEALED_AT_ONCE) {
@@ -131,6 +135,7 @@ pub(crate) async fn rotate(api: &Context, head: &RequestHead<'_>) -> Result<Resp
             break;
         }
     }
+
     let index = commit(api, head, SecretsCommand::RetireKeys, None).await?;
     let count = |count: usize| u32::try_from(count).expect("secrets are bounded");
     let rotated = SecretsRotated {
@@ -141,7 +146,8 @@ pub(crate) async fn rotate(api: &Context, head: &RequestHead<'_>) -> Result<Resp
     Ok(at_index(response::json(StatusCode::OK, &rotated), index))
 }
 
-/// The current key; `None` if it had to be replaced, so that the state is out of date.
+/// Returns the current encryption key. If there is no usable one, commits a new key and returns `None`: the caller
+/// must then read the state again.
 pub(super) async fn usable_key(
     api: &Context,
     head: &RequestHead<'_>,
@@ -159,6 +165,7 @@ pub(super) async fn usable_key(
     }
 }
 
+/// Generates an encryption key, and commits it as the current one.
 async fn use_new_key(api: &Context, head: &RequestHead<'_>, state: &State) -> Result<Key, ApiError> {
     if !state.allows(V4) {
         return Err(RequestRefusal::NeedsVersion { what: "a secret".to_owned(), version: V4 }.into());

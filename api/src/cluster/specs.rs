@@ -95,6 +95,7 @@ pub(crate) async fn push(api: &Context, head: &RequestHead<'_>, body: Bytes) -> 
     replace(api, head, PushSpecs { files, expected, ..PushSpecs::default() }, None, &specs, options).await
 }
 
+/// Makes the files of an earlier version the current specs, for the caller's project or outside of projects.
 pub(crate) async fn revert(
     api: &Context,
     head: &RequestHead<'_>,
@@ -104,27 +105,30 @@ pub(crate) async fn revert(
     let expected = headers::expected_specs(head.headers)?;
     let options = auth::options(head, b"")?;
     let view = read::view(&api.parts.cluster, head).await?;
-    let to = match find(&view.state().specs, version) {
+    let target = match find(&view.state().specs, version) {
         Ok(record) => record,
         Err(error) => return Ok(refused(api, error, view.index())),
     };
-    let text_bytes = view.state().specs.files(to).map(|(_, text)| text.len()).sum();
+
+    let text_bytes = view.state().specs.files(target).map(|(_, text)| text.len()).sum();
     let _permit =
         api.memory.admit(head.account(), Work::Body, BodyFormat::Specs.work_bytes(text_bytes, true)).await?;
     // Load the older version, so that `replace` can check that its secrets still exist. Outside a project, a version
     // that cannot be loaded skips that check.
-    let all = match SpecsInUse::default().version(view.state(), Some(to.id)).await {
+    let all_specs = match SpecsInUse::default().version(view.state(), Some(target.id)).await {
         Err(error) if head.project().is_some() => return Err(InputError::SpecsUnusable(error).into()),
         loaded => loaded.unwrap_or_default(),
     };
-    let specs = all.of_project(head.project());
+    let specs = all_specs.of_project(head.project());
     let files = view
         .state()
         .specs
-        .files_of(to, head.project())
+        .files_of(target, head.project())
         .map(|(path, text)| SpecFile { path: path.into(), text: text.clone() })
         .collect();
-    let identical_version = (!to.has_projects()).then_some(to.id);
+
+    // Only a version without project files can be restored as a whole.
+    let identical_version = (!target.has_projects()).then_some(target.id);
     let push = PushSpecs { files, expected, ..PushSpecs::default() };
     replace(api, head, push, identical_version, &specs, options).await
 }
@@ -135,7 +139,8 @@ fn authorise(state: &State, head: &RequestHead<'_>, operation: Operation) -> Res
     Ok(authorise_in(state.auth.policy(), &head.caller(), operation, None, &files, head.project())?)
 }
 
-/// Stores the files of `specs`. In a revert, `identical_version` is a version that has exactly these files.
+/// Checks `specs`, and commits their files. Checks again if another push came first. In a revert, `identical_version`
+/// is a version that has exactly these files.
 async fn replace(
     api: &Context,
     head: &RequestHead<'_>,
@@ -150,7 +155,9 @@ async fn replace(
     let mut rechecks = 0;
     loop {
         let view = api.parts.cluster.view();
-        if push.project.is_some() || push.checked.is_some() || view.state().specs.has_projects() {
+        let involves_projects =
+            push.project.is_some() || push.checked.is_some() || view.state().specs.has_projects();
+        if involves_projects {
             check_against_other_projects(api, view.state(), specs, head.project()).await?;
             push.checked = Some(view.state().specs.newest());
         }
@@ -169,6 +176,7 @@ async fn replace(
     }
 }
 
+/// Responds to a committed push with its version, after a short wait for the leader to declare its triggers.
 async fn respond(
     api: &Context,
     CommittedReply { reply, index }: CommittedReply,
@@ -220,11 +228,16 @@ async fn check_runnable(api: &Context, specs: &Specs) -> Result<(), ApiError> {
     for sequence in specs.sequences() {
         sequence.check_rights(api.parts.cluster.view().state()).map_err(InputError::from)?;
     }
-    let Some(new) = specs.sequences().find(|sequence| sequence.needs_cluster_v4()) else { return Ok(()) };
+    // The remaining checks concern only features of cluster version 4 and later.
+    let Some(first_v4_sequence) = specs.sequences().find(|sequence| sequence.needs_cluster_v4()) else {
+        return Ok(());
+    };
     if !api.parts.cluster.view().state().allows(V4) {
-        return Err(
-            RequestRefusal::NeedsVersion { what: format!("the spec of {}", new.name), version: V4 }.into()
-        );
+        return Err(RequestRefusal::NeedsVersion {
+            what: format!("the spec of {}", first_v4_sequence.name),
+            version: V4,
+        }
+        .into());
     }
     for sequence in specs.sequences() {
         sequence.check_version(api.parts.cluster.view().state()).map_err(InputError::from)?;
@@ -233,7 +246,8 @@ async fn check_runnable(api: &Context, specs: &Specs) -> Result<(), ApiError> {
     secrets::require(api, specs.sequences()).await
 }
 
-/// Refuses specs that do not fit beside those that the push keeps.
+/// Refuses specs that reuse a sequence name of another project, or that together with the other projects have too many
+/// triggers.
 async fn check_against_other_projects(
     api: &Context,
     state: &State,

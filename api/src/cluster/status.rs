@@ -13,6 +13,8 @@ use crate::{
     ops::{backups, problems, status::local_cluster_status},
 };
 
+/// Responds with this node's view of the cluster. A caller who may see only some objects gets no alarms, and a
+/// redacted diagnosis.
 pub(crate) fn status(api: &Context, head: &RequestHead<'_>) -> Response {
     let mut status = local_cluster_status(api);
     // Clients need the servers, the version and the platform. Problems may name the objects of any project.

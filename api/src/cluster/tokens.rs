@@ -33,14 +33,17 @@ use crate::{
 /// The largest page, and the default.
 const PAGE_MAX: usize = 1_000;
 
+/// Creates an API token, and responds with its secret. The cluster stores only the hash, so the secret can be shown
+/// only once.
 pub(crate) async fn create(api: &Context, head: &RequestHead<'_>, body: &[u8]) -> Result<Response, ApiError> {
     let TokenCreate { name, roles, expires_in_seconds } = json_body::read(body)?;
-    if !query::bare_flag(head.query, "force")? && roles.iter().any(|role| role.contains('@')) {
-        check_spelling(
-            api.parts.cluster.read(Consistency::Linearizable).await?.state().auth.policy(),
-            &roles,
-        )?;
+    let is_forced = query::bare_flag(head.query, "force")?;
+    let has_project_role = roles.iter().any(|role| role.contains('@'));
+    if has_project_role && !is_forced {
+        let view = api.parts.cluster.read(Consistency::Linearizable).await?;
+        check_spelling(view.state().auth.policy(), &roles)?;
     }
+
     let generated = GeneratedToken::generate(&*api.parts.entropy);
     let create = CreateToken {
         id: generated.id,

@@ -54,6 +54,7 @@ pub(crate) async fn get(
     show(&read::view(&api.parts.cluster, head).await?, &name(path)?)
 }
 
+/// Pauses or resumes a trigger. A resumed schedule continues at its next due time after now.
 pub(crate) async fn pause(
     api: &Context,
     head: &RequestHead<'_>,
@@ -89,7 +90,8 @@ pub(crate) async fn run(
     requests::created(api, committed).await
 }
 
-/// Builds the request of a trigger from the current specs, and proposes it.
+/// Builds the request of a trigger from the current specs, and proposes it. Builds it again if the specs change before
+/// the commit.
 pub(super) async fn fire(
     api: &Context,
     (trigger, cause): (&Arc<str>, Cause),

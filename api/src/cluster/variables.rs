@@ -24,7 +24,8 @@ use crate::{
 /// The largest page, and the default. A larger limit counts as this one.
 const PAGE_MAX: usize = 1_000;
 
-/// The body is the value.
+/// Stores the body as the value of a variable, if the conditional headers allow it. The response has the new revision
+/// as its ETag.
 pub(crate) async fn put(
     api: &Context,
     head: &RequestHead<'_>,

@@ -69,6 +69,7 @@ pub(crate) async fn relocate(
     propose(api, head, body, command).await
 }
 
+/// Begins an export, import or move of a volume. Responds with the ids of the sessions that send and receive its data.
 pub(crate) async fn transfer(
     api: &Context,
     head: &RequestHead<'_>,
@@ -94,6 +95,7 @@ pub(crate) async fn transfer(
             return Err(InputError::Body { reason }.into());
         }
     };
+
     let command = VolumeCommand::BeginTransfer { name: name.clone(), kind, ticket, is_for_host: for_host };
     let command = Command::Volume(command);
     auth::commands::check(api, head, &command, auth::NO_ACL).await?;
@@ -101,8 +103,10 @@ pub(crate) async fn transfer(
     if let Err(rejection) = reply {
         return Ok(refused(api, rejection, index));
     }
+
     let view = cluster.read(Consistency::AtLeast(index)).await?;
     let transfer = view.state().volumes.get(name.as_str()).and_then(|volume| volume.transfer);
+    // The transfer may have ended since the commit, and another may have begun.
     let Some(transfer) = transfer.filter(|transfer| transfer.ticket == ticket) else {
         return Ok(refused(api, TransferRefusal::Ended.of(&name), index));
     };

@@ -10,6 +10,7 @@ use crate::{context::busy, http::error::ArchiveError};
 /// without a bound on its size belongs in [`Context::build`](super::Context::build).
 static READS: Semaphore = Semaphore::const_new(8);
 
+/// Runs a read of archived rows on a blocking thread, once fewer than the allowed number are running.
 pub(crate) async fn read<T: Send + 'static>(
     view: View,
     reading: impl FnOnce(&View) -> Result<T, LoadError> + Send + 'static,

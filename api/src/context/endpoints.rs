@@ -52,6 +52,7 @@ impl EndpointCache {
         after: u64,
     ) -> Result<Tables, ReadError> {
         let TableSubscription { tables, mut index } = self.subscription(cluster);
+        // Index 0 means that there is no table yet, so wait for at least 1.
         let wanted = after.max(cluster.view().index()).max(1);
         let reached = async { index.wait_for(|index| *index >= wanted).await.map(drop) };
         let reached = timeout(CLIENT_DEADLINE, reached).await;
@@ -75,10 +76,12 @@ impl EndpointCache {
     }
 }
 
+/// Updates the endpoint table whenever the node applies entries, until it stops. Publishes each changed table on
+/// `table_sender`, and then the log index that it reflects on `index_sender`.
 async fn follow(
     cluster: ClusterHandle,
-    newest: watch::Sender<Option<Arc<EndpointTable>>>,
-    reached: watch::Sender<u64>,
+    table_sender: watch::Sender<Option<Arc<EndpointTable>>>,
+    index_sender: watch::Sender<u64>,
 ) {
     if !has_caught_up(&cluster).await {
         return;
@@ -108,10 +111,10 @@ async fn follow(
             drop(view);
         }
         if has_changed {
-            newest.send_replace(Some(Arc::new(endpoints.table().clone())));
+            table_sender.send_replace(Some(Arc::new(endpoints.table().clone())));
         }
         // The index is sent after the table, so that `EndpointCache::wait_for_index` never returns an older table.
-        reached.send_replace(index);
+        index_sender.send_replace(index);
         if has_changed {
             sleep(PAUSE).await;
         }

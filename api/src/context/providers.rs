@@ -70,15 +70,18 @@ impl Context {
         self.load_provider(issuer, lacks_key).await
     }
 
+    /// Returns an issuer's provider from the cache, or fetches it. A recent failure is also served from the cache.
+    /// With `lacks_key`, fresh keys are fetched again too, at most once in [`REFETCH_PAUSE`].
     async fn load_provider(&self, issuer: &Issuer, lacks_key: bool) -> Result<Arc<Provider>, InputError> {
-        let current: Vec<_> =
+        let configured_issuers: Vec<_> =
             self.parts.cluster.view().state().auth.policy().issuers.iter().map(Issuer::trust).collect();
         let entry = {
             let mut entries = self.providers.0.lock().await;
-            entries.retain(|trust, _| current.contains(trust));
+            entries.retain(|trust, _| configured_issuers.contains(trust));
             Arc::clone(entries.entry(issuer.trust()).or_default())
         };
         let mut cached = entry.lock_owned().await;
+
         let refetches = lacks_key && cached.refetched_at.is_none_or(|at| at.elapsed() >= REFETCH_PAUSE);
         match (&cached.fetched, &cached.failed) {
             (Some((at, provider)), _) if at.elapsed() < KEYS_AGE_MAX && !refetches => {
@@ -89,6 +92,7 @@ impl Context {
             }
             _ => {}
         }
+
         if refetches {
             cached.refetched_at = Some(Instant::now());
         }
@@ -114,18 +118,21 @@ fn unreachable(issuer: &Issuer, reason: &str) -> InputError {
     InputError::IssuerUnreachable { name: issuer.name.to_string(), reason: reason.to_owned() }
 }
 
+/// Fetches an issuer's OpenID discovery document and its signing keys. Endpoints with an insecure URL count as absent.
 async fn fetch(calls: &dyn ProviderCalls, issuer: &Issuer) -> Result<Provider, String> {
     let url = format!("{}/.well-known/openid-configuration", issuer.url.trim_end_matches('/'));
     let metadata = get(calls, issuer, &url, None).await.map_err(|error| error.to_string())?;
     if metadata["issuer"] != issuer.url {
         return Err(format!("{url} names the issuer {}, not {}", metadata["issuer"], issuer.url));
     }
+
     // A provider on another machine must not direct a server to its own plain ports.
     let is_issuer_plain = issuer.url.starts_with("http:");
     let is_allowed = |url: &&str| is_secure_url(url) && (url.starts_with("https:") || is_issuer_plain);
     let [keys_url, authorization_endpoint, token_endpoint, userinfo_endpoint] =
         ["jwks_uri", "authorization_endpoint", "token_endpoint", "userinfo_endpoint"]
             .map(|name| metadata[name].as_str().filter(is_allowed).map(str::to_owned));
+
     let keys_url = keys_url.ok_or_else(|| format!("{url} has no jwks_uri with HTTPS"))?;
     let key_set = get(calls, issuer, &keys_url, None).await.map_err(|error| error.to_string())?;
     let keys = key_set["keys"].as_array().cloned().ok_or_else(|| format!("{keys_url} has no keys"))?;

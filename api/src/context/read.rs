@@ -32,8 +32,8 @@ impl Freshness {
     }
 }
 
-/// The newest view if a leader confirms it soon, and otherwise that of this node. It keeps a lagging node from refusing
-/// a call, in checks that must also work without a leader.
+/// Returns a linearizable view if a leader confirms one soon, and otherwise this node's local view. It is for checks
+/// that should not fail on a lagging node, but must also work without a leader.
 pub(crate) async fn newest_or_local(cluster: &ClusterHandle) -> View {
     match timeout(CATCH_UP_MAX, cluster.read(Consistency::Linearizable)).await {
         Ok(Ok(newest)) => newest,

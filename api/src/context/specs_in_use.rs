@@ -63,19 +63,23 @@ impl SpecsInUse {
         self.load(state, record.ok_or(SpecsError::Missing)?).await
     }
 
+    /// Returns the specs of a version from the cache, or parses its files on another thread and caches the result.
     async fn load(&self, state: &State, version: &VersionRecord) -> Result<Arc<Specs>, SpecsError> {
         if let Some(specs) = self.cached(version.id) {
             return Ok(specs);
         }
-        let turn = Arc::clone(&self.building).lock_owned().await;
+        let build_lock = Arc::clone(&self.building).lock_owned().await;
+        // The previous holder of the lock may have built this version.
         if let Some(specs) = self.cached(version.id) {
             return Ok(specs);
         }
+
         let files: Vec<_> =
             state.specs.files(version).map(|(path, text)| (path.clone(), text.clone())).collect();
-        let (built, _turn) = runtime::spawn_blocking(move || (capstan_formats::spec::load(files), turn))
-            .await
-            .map_err(ArchiveError::Task)?;
+        let (built, _build_lock) =
+            runtime::spawn_blocking(move || (capstan_formats::spec::load(files), build_lock))
+                .await
+                .map_err(ArchiveError::Task)?;
         let specs = Arc::new(built.map_err(|findings| {
             let first = findings.iter().find(|finding| finding.is_error());
             let reason = first.map(ToString::to_string).unwrap_or_default();

@@ -81,15 +81,16 @@ struct StreamCounts {
 struct StreamSlot(StreamSlots, Holder);
 
 impl StreamSlots {
+    /// Takes a slot for a stream. Only a holder with few open streams may use the reserve above `SHARED_STREAMS_MAX`.
     fn take(&self, holder: Holder) -> Result<StreamSlot, InputError> {
-        let mut taken = self.lock();
-        let held = taken.by_holder.get(&holder).copied().unwrap_or_default();
+        let mut counts = self.lock();
+        let held = counts.by_holder.get(&holder).copied().unwrap_or_default();
         let streams_max = if held < RESERVED_STREAMS_MAX { STREAMS_MAX } else { SHARED_STREAMS_MAX };
-        if taken.all >= streams_max {
+        if counts.all >= streams_max {
             return Err(InputError::TooManyStreams { streams_max });
         }
-        taken.all += 1;
-        taken.by_holder.insert(holder, held + 1);
+        counts.all += 1;
+        counts.by_holder.insert(holder, held + 1);
         Ok(StreamSlot(self.clone(), holder))
     }
 
@@ -140,6 +141,8 @@ impl StreamRegistry {
 }
 
 impl Context {
+    /// Registers a streaming response, which holds one of the node's stream slots until it is dropped.
+    ///
     /// # Errors
     /// [`InputError::TooManyStreams`].
     pub(crate) fn open_stream(&self, head: &RequestHead<'_>) -> Result<OpenStream, InputError> {
@@ -225,12 +228,8 @@ impl OpenStream {
     /// # Errors
     /// [`StreamError::Draining`] and [`StreamError::Denied`].
     pub(crate) fn recheck_role_and_shutdown(&self, operation: Operation) -> Result<(), StreamError> {
-        permission::may_continue(
-            self.cluster.view().state(),
-            &self.author,
-            operation,
-            self.scoped_policy_at_start.is_some(),
-        )?;
+        let accepts_scoped = self.scoped_policy_at_start.is_some();
+        permission::may_continue(self.cluster.view().state(), &self.author, operation, accepts_scoped)?;
         if *self.stopping.borrow() { Err(StreamError::Draining) } else { Ok(()) }
     }
 

@@ -52,7 +52,8 @@ impl<'a> BodyLease<'a> {
         Self { memory, buffer: memory.reservation(account.clone()), account, format, permit: None }
     }
 
-    /// Waits until the body may have `bytes`, on its way to at most `bytes_max`.
+    /// Reserves `bytes` for a body that is still arriving. If there is no room, waits instead for a work permit that
+    /// covers a body of `bytes_max`.
     pub(super) async fn grow(&mut self, bytes: usize, bytes_max: usize) -> Result<(), MemoryFull> {
         if self.permit.is_none() && self.buffer.resize(bytes).is_err() {
             self.admit(self.format.work_bytes(bytes_max, true)).await?;
@@ -68,6 +69,7 @@ impl<'a> BodyLease<'a> {
         encoding: Encoding,
         bytes_max: usize,
     ) -> Result<Bytes, InputError> {
+        // A small body is decompressed without a permit. A larger one first needs a permit for the worst case.
         let body = match encoding.unpack(body.clone(), SMALL_BYTES_MAX.min(bytes_max)) {
             Err(InputError::BodyTooLarge { .. }) => {
                 self.admit(self.format.work_bytes(bytes_max, true)).await?;
@@ -83,6 +85,7 @@ impl<'a> BodyLease<'a> {
         Ok(memory::guarded(body, (self.buffer, self.permit)))
     }
 
+    /// Exchanges the buffer's reservation for a work permit of `bytes`, unless the lease has one already.
     async fn admit(&mut self, bytes: usize) -> Result<(), MemoryFull> {
         if self.permit.is_none() {
             let work = if self.account == Account::Open { Work::OpenBody } else { Work::Body };

@@ -82,12 +82,15 @@ pub(crate) fn check<'n>(
         headers.get(name).map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned())
     };
     let host = text(&HOST).unwrap_or_default();
+    // An unknown host name may be a case of DNS rebinding.
     if let Some(names) = names_if_no_auth()
         && !host.is_empty()
         && !names.has(&host)
     {
         return Err(BrowserRefusal::UnknownHost { host: quote(&host) });
     }
+
+    // Any page may send a read, but only pages of this node may send a write.
     if matches!(*method, Method::GET | Method::HEAD | Method::OPTIONS) {
         return Ok(());
     }

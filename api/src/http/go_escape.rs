@@ -3,6 +3,7 @@
 /// Escapes characters that could end a script element or a line of JavaScript. In JSON they occur only inside
 /// strings.
 pub(crate) fn escape(text: Vec<u8>) -> Vec<u8> {
+    // 0xe2 is the first byte of U+2028 and U+2029 in UTF-8.
     if !text.iter().any(|b| matches!(b, b'<' | b'>' | b'&' | 0xe2)) {
         return text;
     }

@@ -120,6 +120,7 @@ fn revision(tag: &str) -> Result<u64, InputError> {
     let quoted =
         tag.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')).filter(|inner| !inner.contains('"'));
     match quoted {
+        // `parse` would accept a plus sign, which no entity tag has.
         Some(digits) if digits.starts_with('+') => Ok(0),
         Some(digits) => Ok(digits.parse().unwrap_or(0)),
         None => Err(refused("If-Match", "it must be one revision in quotes, such as \"7\"")),
@@ -144,6 +145,7 @@ pub(crate) fn idempotency(head: &RequestHead<'_>, body: &[u8]) -> Result<Option<
         key: key.into(),
     };
     capstan_model::mutant!("key-scope-without-path", scope.path = "".into());
+    // The project counts as a part of the body, so a key cannot be reused for another project.
     let project_hash = head.project().map_or(0, |project| xxh3_128(project.as_bytes()));
     Ok(Some(Idempotency { scope, body_hash: xxh3_128(body) ^ project_hash }))
 }

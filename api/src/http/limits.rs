@@ -84,6 +84,7 @@ where
     }
 }
 
+/// Reads a body of at most `bytes_max` bytes into one buffer, and charges it to `lease` as it arrives.
 async fn collect<S, B, E>(
     mut body: S,
     bytes_max: usize,
@@ -94,30 +95,30 @@ where
     B: Buf,
 {
     // Small bodies arrive in one piece, which needs no copy.
-    let mut first = Bytes::new();
-    let mut more = BytesMut::new();
+    let mut first_chunk = Bytes::new();
+    let mut later_chunks = BytesMut::new();
     let to_bytes = |chunk: Result<B, E>| chunk.ok().map(|mut chunk| chunk.copy_to_bytes(chunk.remaining()));
     while let Some(chunk) = body.next().await.map(to_bytes) {
         let chunk = chunk.ok_or(InputError::BodyBroken)?;
-        let bytes = first.len() + more.len() + chunk.len();
-        if bytes > bytes_max {
+        let total_bytes = first_chunk.len() + later_chunks.len() + chunk.len();
+        if total_bytes > bytes_max {
             return Err(InputError::BodyTooLarge { bytes_max });
         }
         if let Some(lease) = &mut lease {
-            Box::pin(lease.grow(bytes, bytes_max)).await?;
+            Box::pin(lease.grow(total_bytes, bytes_max)).await?;
         }
-        if first.is_empty() {
-            first = chunk;
+        if first_chunk.is_empty() {
+            first_chunk = chunk;
         } else {
-            more.extend_from_slice(&chunk);
+            later_chunks.extend_from_slice(&chunk);
         }
     }
-    if more.is_empty() {
-        return Ok(first);
+    if later_chunks.is_empty() {
+        return Ok(first_chunk);
     }
-    let mut whole = BytesMut::with_capacity(first.len() + more.len());
-    whole.extend_from_slice(&first);
-    whole.extend_from_slice(&more);
+    let mut whole = BytesMut::with_capacity(first_chunk.len() + later_chunks.len());
+    whole.extend_from_slice(&first_chunk);
+    whole.extend_from_slice(&later_chunks);
     Ok(whole.freeze())
 }
 

@@ -115,7 +115,8 @@ impl Memory {
         Reservation { memory: self.clone(), account, bytes: 0 }
     }
 
-    /// Counts a response until its connection has sent it. A stream ends with an error if a piece finds no room.
+    /// Charges the body of a response to an account until the connection has sent it. A streamed body is charged chunk
+    /// by chunk, and ends with an error if a chunk finds no room.
     pub(crate) fn count(
         &self,
         account: impl FnOnce() -> Account,
@@ -146,7 +147,7 @@ impl Memory {
         timeout(WAIT_MAX, self.wait(account, work, bytes)).await.map_err(|_| MemoryFull)
     }
 
-    /// As [`Self::admit`] without a deadline, for a stream that has begun.
+    /// Waits without a deadline until there is room for work that takes about `bytes`, and returns its permit.
     pub(crate) async fn wait(&self, account: Account, work: Work, bytes: usize) -> WorkPermit {
         // The largest work still leaves room for another caller.
         let claim = Claim { account, work, bytes: bytes.min(MEMORY_BYTES_MAX) };
@@ -174,7 +175,7 @@ impl Memory {
                 ledger.waiting.push_back((claim, sender));
             }
         }
-        // A permit whose caller has just left is dropped here, which takes the lock.
+        // Unlock before sending: a failed send drops its permit, which takes the lock.
         drop(ledger);
         for (claim, sender) in started {
             let _ = sender.send(WorkPermit { memory: self.clone(), claim });
@@ -187,8 +188,9 @@ impl Memory {
 }
 
 impl Account {
-    /// Whether the account may get more, if it has `own` of the `total` bytes. The new bytes do not count, so an
-    /// idle node serves a call of any size.
+    /// Whether this account may reserve more, if it holds `own` of the `total` reserved bytes. The new bytes do not
+    /// count, so an idle node serves a call of any size. The reserve above `MEMORY_BYTES_MAX` is for callers that hold
+    /// nothing, and for calls without a token within their share.
     fn has_room(&self, own: usize, total: usize) -> bool {
         let may_use_reserve = match self {
             Self::Open if own >= OPEN_BYTES_MAX => return false,
@@ -230,6 +232,8 @@ impl Usage {
 }
 
 impl Reservation {
+    /// Changes the reservation to `bytes`; a small buffer counts as 0. Growing fails if the account has no room.
+    /// Shrinking starts waiting work.
     pub(crate) fn resize(&mut self, bytes: usize) -> Result<(), MemoryFull> {
         let bytes = if bytes > SMALL_BYTES_MAX { bytes } else { 0 };
         if bytes == self.bytes {

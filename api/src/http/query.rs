@@ -49,9 +49,9 @@ pub(crate) fn has(query: &str, name: &str) -> bool {
 /// [`InputError::Query`] for anything but a whole number from 1 on.
 pub(crate) fn limit(query: &str, page_max: usize) -> Result<usize, InputError> {
     let Some(text) = first(query, "limit") else { return Ok(page_max) };
-    let digits = text.bytes().all(|b| b.is_ascii_digit());
+    let has_only_digits = text.bytes().all(|b| b.is_ascii_digit());
     match text.parse::<u64>() {
-        Ok(limit) if digits && limit > 0 => {
+        Ok(limit) if has_only_digits && limit > 0 => {
             Ok(usize::try_from(limit).map_or(page_max, |limit| limit.min(page_max)))
         }
         _ => Err(refused("limit", &text, &format!("is not a whole number from 1 to {page_max}"))),

@@ -28,6 +28,8 @@ fn the_reference_of_manifests_is_current() {
     let mut task = with_short_forms::<Extended<TaskCreate>>();
     let mut types = lrp["$defs"].as_object().unwrap().clone();
     types.extend(task["$defs"].as_object().unwrap().clone());
+
+    // The table of tasks only names the fields that are the same as in an LRP.
     let mut shared = Vec::new();
     task["properties"].as_object_mut().unwrap().retain(|name, field| {
         let is_shared = lrp["properties"].get(name) == Some(&*field);
@@ -37,6 +39,7 @@ fn the_reference_of_manifests_is_current() {
         !is_shared
     });
     let shared = format!("These fields are as in an [LRP](#lrp): {}.", shared.join(", "));
+
     let mut page = format!("{HEAD}\n## LRP\n\n{}\n## Task\n\n{shared}\n\n{}", table(&lrp), table(&task));
     for (name, schema) in &types {
         write!(page, "\n## {name}\n\n{}\n\n{}", description(name, schema), table(schema)).unwrap();
@@ -62,20 +65,20 @@ fn description(name: &str, schema: &Value) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ").replace("[`", "`").replace("`]", "`")
 }
 
-/// Leaves out null, which means the same as a missing field.
+/// Describes the type of a schema in Markdown. Leaves out null, which means the same as a missing field.
 fn type_of(schema: &Value) -> String {
     if let Some(name) = schema["$ref"].as_str().and_then(|path| path.strip_prefix("#/$defs/")) {
         return format!("[{name}](#{})", name.to_lowercase());
     }
-    let named = |name: &Value| match name.as_str() {
+    let describe_type = |name: &Value| match name.as_str() {
         Some("array") => format!("list of {}", type_of(&schema["items"])),
         Some("object") => format!("map of {}", type_of(&schema["additionalProperties"])),
         name => name.unwrap_or("any JSON").to_owned(),
     };
     let (mut types, separator): (Vec<String>, _) = match (&schema["anyOf"], &schema["type"]) {
         (Value::Array(schemas), _) => (schemas.iter().map(type_of).collect(), ", or "),
-        (_, Value::Array(names)) => (names.iter().map(named).collect(), "/"),
-        (_, name) => (vec![named(name)], ""),
+        (_, Value::Array(names)) => (names.iter().map(describe_type).collect(), "/"),
+        (_, name) => (vec![describe_type(name)], ""),
     };
     types.retain(|name| !name.is_empty() && name != "null");
     types.join(separator)

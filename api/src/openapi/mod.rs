@@ -110,6 +110,7 @@ fn security(route: &Route) -> Value {
     }
 }
 
+/// Describes a route's parameters: those in its path, those common to all reads or writes, and its own.
 fn parameters(route: &Route) -> Vec<Value> {
     let in_path = route.segments().map(|name| {
         let segment = SEGMENTS.iter().find(|segment| segment.name == name);
@@ -122,12 +123,12 @@ fn parameters(route: &Route) -> Vec<Value> {
             "example": segment.map(|segment| segment.example),
         })
     });
-    let of_work: &[Parameter] = match route.work {
+    let common: &[Parameter] = match route.work {
         RouteWork::Local | RouteWork::Plain => &[],
         RouteWork::Read => OF_READS,
         RouteWork::Write => OF_WRITES,
     };
-    in_path.chain(of_work.iter().chain(route.parameters).map(parameter)).collect()
+    in_path.chain(common.iter().chain(route.parameters).map(parameter)).collect()
 }
 
 fn parameter(parameter: &Parameter) -> Value {
@@ -143,6 +144,7 @@ fn parameter(parameter: &Parameter) -> Value {
     })
 }
 
+/// Describes a route's responses by status: the refusals that it can send, and the responses that it declares.
 fn responses(route: &Route, schemas: &mut Schemas) -> Value {
     let mut responses: BTreeMap<u16, Value> = refusals(route)
         .into_iter()
@@ -162,18 +164,19 @@ fn responses(route: &Route, schemas: &mut Schemas) -> Value {
     Value::Object(named.collect())
 }
 
+/// Describes the headers of a response: the common ones, and the route's own, given by name and description.
 fn headers(of_route: &[(&str, &str)]) -> Value {
-    let index = [
+    let common = [
         (INDEX_HEADER, "The log index of the state that the response shows"),
         ("X-Request-Id", "The id of this HTTP request in the logs of the nodes"),
     ];
     let header = |(name, description): &(&str, &str)| {
         ((*name).to_owned(), json!({ "description": description, "schema": { "type": "string" } }))
     };
-    Value::Object(index.iter().chain(of_route).map(header).collect())
+    Value::Object(common.iter().chain(of_route).map(header).collect())
 }
 
-/// The statuses of refusals.
+/// Lists the error statuses that a route can send, possibly with duplicates. [`meaning`] explains each.
 fn refusals(route: &Route) -> Vec<u16> {
     // Any route can refuse a browser's call for another site, and a path that is too long.
     let mut statuses = vec![403, 414];
@@ -232,6 +235,7 @@ pub fn manifest_schema() -> Value {
     with_short_forms::<capstan_types::Extended<capstan_types::LrpManifest>>()
 }
 
+/// Builds the JSON Schema of `T`, and adds the fields of the short forms to it.
 fn with_short_forms<T: JsonSchema>() -> Value {
     let mut generator = SchemaGenerator::default();
     let short = capstan_types::short::ShortForms::json_schema(&mut generator).to_value();

@@ -71,24 +71,24 @@ impl Schemas {
         }
     }
 
-    /// Adds the schemas to the document that refers to them.
+    /// Adds the collected schemas to the document, and adapts them to generators of clients. A request schema with the
+    /// name of a response schema gets the suffix `Input`, also in references to it.
     pub(super) fn complete(mut self, document: &mut Value) {
-        let mut schemas = self.responses.take_definitions(true);
-        let shared_names: Vec<String> = schemas.keys().cloned().collect();
+        let apply_transforms = true;
+        let mut schemas = self.responses.take_definitions(apply_transforms);
+        let response_names: Vec<String> = schemas.keys().cloned().collect();
         let input_name = |name: &str| {
-            if shared_names.iter().any(|shared| shared == name) {
+            if response_names.iter().any(|taken| taken == name) {
                 format!("{name}Input")
             } else {
                 name.to_owned()
             }
         };
-        schemas.extend(
-            self.requests
-                .take_definitions(true)
-                .into_iter()
-                .map(|(type_name, schema)| (input_name(&type_name), schema)),
-        );
+        let request_schemas = self.requests.take_definitions(apply_transforms);
+        schemas
+            .extend(request_schemas.into_iter().map(|(type_name, schema)| (input_name(&type_name), schema)));
         document["components"]["schemas"] = Value::Object(schemas);
+
         each_object(document, &|object| {
             if let Some(Value::String(reference)) = object.get_mut("$ref")
                 && let Some(type_name) = reference.strip_prefix(&format!("#{REQUEST_SCHEMAS}/"))
@@ -101,6 +101,7 @@ impl Schemas {
     }
 }
 
+/// Builds OpenAPI's `content` object, which maps media types to schemas. Returns `None` for an empty body.
 fn content_object(schemas: &mut SchemaGenerator, content: Content) -> Option<Value> {
     // JSON Schema's keywords for a string that holds JSON. OpenAPI 3.1 has no keyword for a string of many JSON
     // objects.
@@ -132,6 +133,7 @@ fn content_object(schemas: &mut SchemaGenerator, content: Content) -> Option<Val
     Some(json!({ media_type: { "schema": schema } }))
 }
 
+/// Calls `change` on every object in a JSON value, parents before their children.
 fn each_object(value: &mut Value, change: &impl Fn(&mut Map<String, Value>)) {
     match value {
         Value::Object(object) => {

@@ -49,19 +49,21 @@ pub(crate) async fn detail(api: &Context, state: &State, node: NodeId, cell: &Ce
     }
 }
 
+/// Describes a cell: its state, its capacity and use, and the name and labels of its machine.
 fn status(state: &State, node: NodeId, cell: &Cell) -> CellStatus {
     let tasks = u64::from(state.tasks.count_on(cell.incarnation));
     let used = state.used(cell.incarnation);
+    let cell_state = match cell {
+        _ if state.lrps.is_away(cell.incarnation) => CellState::Away,
+        Cell { silent: true, .. } => CellState::Silent,
+        Cell { evacuating: true, .. } => CellState::Evacuating,
+        _ => CellState::Open,
+    };
     CellStatus {
         cell_id: cell_id(node),
         node: node.0,
         zone: cell.zone.to_string(),
-        state: match cell {
-            _ if state.lrps.is_away(cell.incarnation) => CellState::Away,
-            Cell { silent: true, .. } => CellState::Silent,
-            Cell { evacuating: true, .. } => CellState::Evacuating,
-            _ => CellState::Open,
-        },
+        state: cell_state,
         capacity: shapes::capacity(cell.capacity),
         used: taken(used),
         instances: used.containers - tasks,
@@ -76,7 +78,7 @@ fn status(state: &State, node: NodeId, cell: &Cell) -> CellStatus {
     }
 }
 
-/// The restart with which the present incarnation of a cell began; `None` if it began otherwise.
+/// Returns the restart with which the cell's current incarnation began, or `None` if it did not begin with one.
 fn restarted(state: &State, cell: &Cell) -> Option<CellRestart> {
     match state.lrps.restart_of(cell.incarnation.node)? {
         Restart::Over { incarnation, at, kept, lost } if *incarnation == cell.incarnation => {
@@ -106,6 +108,7 @@ pub(crate) fn to_wire(
     actual: &ActualRecord,
 ) -> HostedInstance {
     let evacuating = presence == Presence::Evacuating;
+    // The replacement of an evacuating instance is the ordinary record at the same index.
     let group = if evacuating { state.lrps.group(key) } else { None };
     let replacement = group.and_then(|group| group.get(Presence::Ordinary));
     HostedInstance {

@@ -58,8 +58,10 @@ impl ServedCertificates {
             };
             let pem = api.parts.secret_keys.decrypt(state, &host_secret(host)).await?;
             let pem = String::from_utf8_lossy(&pem);
+            // The secret holds the chain, followed by the private key.
             let Some((chain, key)) = pem.rsplit_once(END_OF_CERTIFICATE) else { continue };
             let chain = format!("{chain}{END_OF_CERTIFICATE}");
+            // An operator's own certificate may cover several hosts.
             let is_own = source.is_own();
             let listed_names = if is_own { names_in(&chain) } else { None };
             let names = listed_names.unwrap_or_else(|| [host.clone()].into());
@@ -67,7 +69,8 @@ impl ServedCertificates {
             all.push(ProxyCertificate { host: host.clone(), expires_at, chain, key: key.to_owned() });
         }
         let chosen = choice::choose(&hosts, &candidates, api.parts.clock.wall());
-        Ok(Self { all, by_host: chosen.into_iter().map(|(host, it)| (host.to_owned(), it)).collect() })
+        let by_host = chosen.into_iter().map(|(host, indices)| (host.to_owned(), indices)).collect();
+        Ok(Self { all, by_host })
     }
 
     /// Those that the proxies get.
@@ -75,16 +78,18 @@ impl ServedCertificates {
         BTreeSet::from_iter(self.by_host.values().flatten()).into_iter().map(|index| &self.all[*index])
     }
 
-    /// Adds what visitors get, which may be the certificate of another host.
+    /// Fills in the expiry and the fingerprints of the certificates that are served for `status.host`. Sets
+    /// `shared_with` if the first of them belongs to another host.
     pub(crate) fn describe(&self, status: &mut HostCertificate) {
         let served = self.by_host.get(&status.host).into_iter().flatten().map(|index| &self.all[*index]);
         let served = Vec::from_iter(served);
         let Some(first) = served.first() else { return };
-        let own_index = self.all.binary_search_by_key(&&status.host, |it| &it.host).ok();
-        let is_other = own_index.is_none_or(|own_index| self.all[own_index].chain != first.chain);
+        let own_index = self.all.binary_search_by_key(&&status.host, |certificate| &certificate.host).ok();
+        let is_of_other_host = own_index.is_none_or(|own_index| self.all[own_index].chain != first.chain);
         status.expires_at = Some(utc(first.expires_at));
-        status.shared_with = is_other.then(|| first.host.clone());
-        status.fingerprints = served.iter().filter_map(|it| fingerprint(&it.chain)).collect();
+        status.shared_with = is_of_other_host.then(|| first.host.clone());
+        status.fingerprints =
+            served.iter().filter_map(|certificate| fingerprint(&certificate.chain)).collect();
     }
 }
 
@@ -98,7 +103,8 @@ fn fingerprint(chain: &str) -> Option<String> {
     Some(format!("sha256:{}", hex(hash)))
 }
 
-/// `None` while the ingress is disabled.
+/// Describes the certificate of a host: its issuer, its expiry, and the attempts to obtain it. Returns `None` while
+/// the ingress is disabled.
 pub(crate) fn status(state: &State, host: &str) -> Option<HostCertificate> {
     let certificates = &state.certificates;
     let source = plan::source(state, host)?;
@@ -110,6 +116,7 @@ pub(crate) fn status(state: &State, host: &str) -> Option<HostCertificate> {
         CertificateOrigin::Own { .. } => CertificateIssuer::Own,
     };
     status.expires_at = certificates.issued(host).map(|issued| utc(issued.expires_at));
+    // A time of zero means at once, and is not shown.
     status.next_attempt_at =
         plan::next_attempt(state, host, &source).filter(|at| *at > Timestamp::ZERO).map(utc);
     status.error = if certificates.has_room_for(host) {

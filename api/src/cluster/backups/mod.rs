@@ -107,6 +107,7 @@ pub(crate) async fn cancel(
     commit(api, head, b"", BackupsCommand::Cancel { job, by: apply::author(api, head)? }).await
 }
 
+/// Reads a restore request from the body, resolves its target node, and adds the caller's name and roles.
 async fn restore_order(api: &Context, head: &RequestHead<'_>, body: &[u8]) -> Result<RestoreOrder, ApiError> {
     let mut request: RestoreRequest = json_body::read(body)?;
     let mut node = None;
@@ -118,6 +119,7 @@ async fn restore_order(api: &Context, head: &RequestHead<'_>, body: &[u8]) -> Re
     Ok(RestoreOrder { request, node, caller: caller.name, roles: caller.roles.to_vec() })
 }
 
+/// Commits a command that starts a backup job, and responds with 202 and that job.
 async fn start_job(
     api: &Context,
     head: &RequestHead<'_>,
@@ -126,12 +128,8 @@ async fn start_job(
 ) -> Result<Response, ApiError> {
     let CommittedReply { reply, index } = propose(api, head, body, command).await?;
     let CommandOutput::BackupJob { number } = reply? else { unreachable!("each start has a job") };
-    show_job(
-        api.parts.cluster.read(Consistency::AtLeast(index)).await?.state(),
-        head,
-        number,
-        StatusCode::ACCEPTED,
-    )
+    let view = api.parts.cluster.read(Consistency::AtLeast(index)).await?;
+    show_job(view.state(), head, number, StatusCode::ACCEPTED)
 }
 
 async fn commit(
@@ -153,7 +151,7 @@ async fn propose(
 ) -> Result<CommittedReply, ApiError> {
     let command = Command::Backups(Box::new(command));
     auth::commands::check(api, head, &command, auth::NO_ACL).await?;
-    // `frees_space` admits the command on a full disk, which is a reason to want a backup or a restore elsewhere.
+    // Backups and restores must work on a full disk, and `frees_space` admits the command there.
     let options = ProposeOptions { frees_space: true, ..auth::options(head, body)? };
     Ok(api.parts.cluster.propose(command, options).await?)
 }

@@ -23,6 +23,8 @@ use crate::{
     },
 };
 
+/// Opens or creates the backup repository, and stores its settings and encrypted credentials. Settings that the body
+/// omits keep their current values.
 pub(crate) async fn enable(api: &Context, head: &RequestHead<'_>, body: &[u8]) -> Result<Response, ApiError> {
     let setup: BackupSetup = json_body::read(body)?;
     let state = api.parts.cluster.read(Consistency::Linearizable).await?.state().clone();
@@ -33,27 +35,33 @@ pub(crate) async fn enable(api: &Context, head: &RequestHead<'_>, body: &[u8]) -
         }
         .into());
     }
+
     let current = state.backups.repository();
-    let every_secs =
-        setup.every_seconds.or(current.map(|it| it.every_secs)).unwrap_or(INTERVAL_DEFAULT.as_secs());
+    let every_secs = setup
+        .every_seconds
+        .or(current.map(|repository| repository.every_secs))
+        .unwrap_or(INTERVAL_DEFAULT.as_secs());
     check_interval(every_secs).map_err(Rejection::from)?;
-    let allows_pauses = setup.allow_pauses.or(current.map(|it| it.allows_pauses)).unwrap_or_default();
+    let allows_pauses =
+        setup.allow_pauses.or(current.map(|repository| repository.allows_pauses)).unwrap_or_default();
+
     let access = merge_access(api, &state, &setup).await?;
     let may_create = setup.repository.is_some();
     let (id, created) = open_or_create(api, &access, may_create).await.map_err(refusal)?;
 
-    let name = RepositoryAccess::secret_name();
-    let value = serde_json::to_vec(&access).expect("it has only strings");
+    let secret_name = RepositoryAccess::secret_name();
+    let secret_value = serde_json::to_vec(&access).expect("it has only strings");
+    // The value is sealed for one key and revision, so try again if either changes before the commit.
     for _ in 0..secrets::ATTEMPTS_MAX {
         let view = api.parts.cluster.read(Consistency::Linearizable).await?;
         let Some(key) = secrets::usable_key(api, head, view.state()).await? else { continue };
-        let revision = view.state().secrets.stored(&name).map_or(0, |old| old.revision) + 1;
+        let revision = view.state().secrets.stored(&secret_name).map_or(0, |old| old.revision) + 1;
         let enable = Enable {
             id: id.as_str().into(),
             address: access.public_address().into(),
             every_secs,
             allows_pauses,
-            sealed: secrets::seal(api, &key, (&name, revision), &value),
+            sealed: secrets::seal(api, &key, (&secret_name, revision), &secret_value),
             key: key.id(),
             revision,
         };

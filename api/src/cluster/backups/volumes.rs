@@ -39,6 +39,8 @@ pub(crate) async fn coverage(api: &Context, head: &RequestHead<'_>) -> Result<Re
     let is_shown = |subject: &BackupSubject| {
         is_visible(subject) && wanted.as_ref().is_none_or(|wanted| wanted == subject)
     };
+
+    // Add the volumes that backups skip: those that belong to one instance, and those whose policy is `off`.
     let mut volumes_by_subject = subjects::all(state);
     let mut without_backup = Vec::new();
     for (name, volume) in state.volumes.iter() {
@@ -56,10 +58,12 @@ pub(crate) async fn coverage(api: &Context, head: &RequestHead<'_>) -> Result<Re
             volumes_by_subject.insert(BackupSubject::Volume(name.to_string()), vec![name.clone()]);
         }
     }
+
     let mut surveys = Vec::new();
     for (subject, names) in volumes_by_subject.iter().filter(|(subject, _)| is_shown(subject)) {
         surveys.extend(names.iter().map(|name| volume_coverage(api, state, subject, name)));
     }
+
     let mut list = VolumeCoverageList::default();
     list.volumes = stream::iter(surveys).buffered(SURVEYS_AT_ONCE).collect().await;
     list.volumes.extend(without_backup);
@@ -67,6 +71,7 @@ pub(crate) async fn coverage(api: &Context, head: &RequestHead<'_>) -> Result<Re
     Ok(at_index(response::json(StatusCode::OK, &list), state.index()))
 }
 
+/// Describes how a volume is backed up, or why it cannot be. Surveys the volume if no method is configured.
 async fn volume_coverage(
     api: &Context,
     state: &State,
@@ -83,17 +88,21 @@ async fn volume_coverage(
                 .await
                 .map(|facts| method::method_from_facts(state, name, facts, allows_pauses)),
         };
-    let mut shown = VolumeCoverage::default();
-    shown.volume = name.to_string();
-    shown.subject = subject.clone();
-    (shown.method, shown.detail) = match method {
-        Ok(Ok(method)) => (Some(method.kind()), method.detail()),
-        Ok(Err(reason)) => (None, reason.reason().to_owned()),
-        Err(reason) => (None, reason),
-    };
-    shown.every_seconds = subjects::interval_of(state, name).as_secs();
-    shown.policy = state.backups.policy(name.as_str()).cloned().unwrap_or_default();
-    shown
+
+    let mut coverage = VolumeCoverage::default();
+    coverage.volume = name.to_string();
+    coverage.subject = subject.clone();
+    match method {
+        Ok(Ok(method)) => {
+            coverage.method = Some(method.kind());
+            coverage.detail = method.detail();
+        }
+        Ok(Err(no_safe_method)) => coverage.detail = no_safe_method.reason().to_owned(),
+        Err(survey_error) => coverage.detail = survey_error,
+    }
+    coverage.every_seconds = subjects::interval_of(state, name).as_secs();
+    coverage.policy = state.backups.policy(name.as_str()).cloned().unwrap_or_default();
+    coverage
 }
 
 async fn survey_volume(

@@ -54,6 +54,7 @@ pub(crate) async fn unlock(api: &Context, call: HttpRequest<'_>) -> Result<Respo
     commit(api, &call, StackAction::Unlock { ticket: ticket(&call)? }).await.map(done)
 }
 
+/// Validates the manifest of a service, stores it in the locked stack, and responds with its id.
 pub(crate) async fn upload(api: &Context, call: HttpRequest<'_>) -> Result<Response, ApiError> {
     let ticket = ticket(&call)?;
     let mut sent = manifest::read_unnamed(&call.body)?;
@@ -61,6 +62,7 @@ pub(crate) async fn upload(api: &Context, call: HttpRequest<'_>) -> Result<Respo
     let manifest = Manifest::from(validate::extended_manifest(&sent, &sent.extras).map_err(LrpRefusal::Lrp)?);
     let mut receipt = ManifestReceipt::default();
     receipt.id = manifest.id();
+
     // Skip the commit if the stack has this manifest already, as for most manifests of a release. That is safe while
     // the caller holds the lock, because only the holder can drop manifests.
     let name = decode_segment(call.params[0])?;
@@ -83,6 +85,7 @@ pub(crate) async fn manifest(api: &Context, call: HttpRequest<'_>) -> Result<Res
     Ok(at_index(response::json(StatusCode::OK, &stored.to_wire()), view.index()))
 }
 
+/// Begins a release with the plan that the client has made under the stack's lock.
 pub(crate) async fn submit(api: &Context, call: HttpRequest<'_>) -> Result<Response, ApiError> {
     let submission: ReleaseSubmission = json_body::read(&call.body)?;
     let name = decode_segment(call.params[0])?;
@@ -101,7 +104,7 @@ pub(crate) async fn submit(api: &Context, call: HttpRequest<'_>) -> Result<Respo
     self::begin(api, &call, begin).await
 }
 
-/// Takes the lock, and leaves the plan to the leader.
+/// Starts a rollback to an earlier release: locks the stack, and begins a release that the leader will plan.
 pub(crate) async fn roll_back(api: &Context, call: HttpRequest<'_>) -> Result<Response, ApiError> {
     let rollback: ComposeRollback = json_body::read(&call.body)?;
     let name = decode_segment(call.params[0])?;
@@ -141,6 +144,7 @@ pub(crate) async fn abandon(api: &Context, call: HttpRequest<'_>) -> Result<Resp
     commit(api, &call, StackAction::Abandon { release: release_number(&call)? }).await.map(done)
 }
 
+/// Builds the command that locks a stack, including the failure to record on a release that it supersedes.
 fn lock_command(
     api: &Context,
     call: &HttpRequest<'_>,
@@ -173,6 +177,7 @@ fn begin_command(api: &Context, head: &RequestHead<'_>, ticket: Arc<str>) -> Res
     })
 }
 
+/// Commits the start of a release, and responds with 202 and its progress.
 async fn begin(api: &Context, call: &HttpRequest<'_>, begin: Begin) -> Result<Response, ApiError> {
     let name = decode_segment(call.params[0])?;
     let ticket = Arc::clone(&begin.ticket);

@@ -90,8 +90,8 @@ pub(crate) async fn get(api: &Context, head: &RequestHead<'_>, name: &str) -> Re
     Ok(at_index(response, table.index()))
 }
 
-/// The newest table, and its age as in [`staleness_secs`]. If the caller has its version already, waits for the next
-/// one.
+/// Returns the newest endpoint table, and the result of [`staleness_secs`]. If the caller already has the current
+/// version of the list `name` (`None` means all lists), first waits for the next one.
 async fn long_poll(
     api: &Context,
     head: &RequestHead<'_>,
@@ -144,7 +144,7 @@ impl KnownVersion<'_> {
     }
 }
 
-/// The seconds since this node last heard from a leader, if it has none now.
+/// Returns the seconds since this node last heard from a leader, or `None` if it has a leader.
 ///
 /// # Errors
 /// [`InputError::TooStale`] if the caller does not accept that.

@@ -30,7 +30,8 @@ pub(super) fn plain_transport() -> Value {
 }
 
 impl Services {
-    /// The HTTP service with this name, and all that it needs.
+    /// Builds the HTTP service `name` with its transports. If no backend has TLS, one load balancer with the shared
+    /// plain transport suffices.
     pub(super) fn http(name: &str, groups: &BackendGroups, is_managed: bool) -> Self {
         let url = |backend: &Backend, is_http2| match (&backend.tls, is_http2) {
             (Some(_), _) => format!("https://{}", backend.address),
@@ -53,7 +54,7 @@ impl Services {
         })
     }
 
-    /// The same for a TCP service.
+    /// Builds the TCP service `name`, with a load balancer and a transport for each group of backends.
     pub(super) fn tcp(name: &str, groups: &BackendGroups) -> Self {
         Self::weighted(name, groups, |name, (port, _), backends| {
             // Otherwise Traefik would close a connection 100 ms after one side has ended its stream.
@@ -61,11 +62,12 @@ impl Services {
             if backends.iter().any(|backend| backend.tls.is_some()) {
                 add_tls(&mut transport["tls"], port, backends);
             }
-            let servers = backends.iter().map(|it| json!({ "address": it.address, "tls": it.tls.is_some() }));
-            (
-                json!({ "loadBalancer": { "servers": Vec::from_iter(servers), "serversTransport": name } }),
-                transport,
-            )
+            let servers = backends
+                .iter()
+                .map(|backend| json!({ "address": backend.address, "tls": backend.tls.is_some() }));
+            let service =
+                json!({ "loadBalancer": { "servers": Vec::from_iter(servers), "serversTransport": name } });
+            (service, transport)
         })
     }
 
@@ -99,6 +101,8 @@ impl Services {
     }
 }
 
+/// Configures mutual TLS on a transport: it trusts the backends' certificates, and presents them as its client
+/// certificates. Does nothing if no backend has TLS.
 fn add_tls(transport: &mut Value, port: Option<u16>, backends: &[Backend]) {
     let credentials = || backends.iter().filter_map(|backend| backend.tls.as_deref());
     if credentials().next().is_none() {
@@ -126,12 +130,12 @@ pub(super) fn balancer(urls: &BTreeSet<String>, transport: &str, is_managed: boo
         let servers = Vec::from_iter(urls.iter().map(|url| json!({ "url": url })));
         return json!({ "loadBalancer": { "servers": servers, "serversTransport": transport } });
     }
-    let both = |url: &String| {
+    let weighted_entries = |url: &String| {
         let last_resort = url[..1].to_uppercase() + &url[1..];
         [json!({ "url": url, "weight": 1_000 }), json!({ "url": last_resort, "weight": 1 })]
     };
     json!({ "loadBalancer": {
-        "servers": Vec::from_iter(urls.iter().flat_map(both)),
+        "servers": Vec::from_iter(urls.iter().flat_map(weighted_entries)),
         "serversTransport": transport,
         "passiveHealthCheck": { "maxFailedAttempts": 2, "failureWindow": "30s" },
     } })

@@ -37,9 +37,9 @@ const MAJORITY_WAIT: Duration = Duration::from_secs(1);
 /// is better than an old or partial one.
 pub(crate) async fn configuration(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let cluster = &api.parts.cluster;
-    let index = query::index(head.query)?;
+    let proxy_index = query::index(head.query)?;
     // The proxies that Capstan runs itself send the index of their instance.
-    let is_managed = index.is_some();
+    let is_managed = proxy_index.is_some();
     let view = if is_managed && head.headers.contains_key(HAS_ROUTES) {
         // These proxies ask the servers in turn, and must never get an older configuration than they have.
         cluster.read(Consistency::Linearizable).await?
@@ -48,25 +48,30 @@ pub(crate) async fn configuration(api: &Context, head: &RequestHead<'_>) -> Resu
     {
         view
     } else {
+        // Use the local state, once this node has caught up after its start.
         api.endpoints.wait_for_index(cluster, 0).await?;
         cluster.view()
     };
+
     let served = ServedCertificates::read(api, view.state()).await?;
     let (body, shown_index) = shared_configuration(api, view.index(), &served, is_managed).await?;
+
+    // Note the poll only if it comes from an existing instance of the managed proxy.
     let lrps = &view.state().lrps;
-    if let Some(index) = index
+    if let Some(proxy_index) = proxy_index
         && let Some(proxy) = lrps.desired(PROXY)
-        && lrps.group(&ActualKey::new(&proxy.guid, index)).is_some()
+        && lrps.group(&ActualKey::new(&proxy.guid, proxy_index)).is_some()
     {
-        api.proxy_polls.note(index);
+        api.proxy_polls.note(proxy_index);
     }
+
     let mut response = at_index(response::with_body(StatusCode::OK, response::JSON, body), shown_index);
     response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     Ok(response)
 }
 
-/// A configuration from a state with at least the index `read_index`, and the index of that state. Polls share it, and
-/// only one of them builds at a time.
+/// Returns Traefik's configuration for a state at `read_index` or later, and the index of that state. The result is
+/// cached, and only one caller builds at a time.
 async fn shared_configuration(
     api: &Context,
     read_index: u64,
@@ -77,25 +82,30 @@ async fn shared_configuration(
     // The newest state, so that one build also serves all polls that have waited meanwhile.
     let view = api.parts.cluster.view();
     let Some(inputs) = traefik::inputs(view.state(), served) else {
+        // The ingress is disabled.
         *configs = Default::default();
         return Ok((Bytes::from_static(b"{}\n"), view.index()));
     };
+
+    // Managed and other proxies each have their own cached configuration.
     let slot = usize::from(is_managed);
-    if let Some(last) = &configs[slot] {
-        if last.inputs.is_same(&inputs) {
-            return Ok((last.body(), view.index()));
+    if let Some(cached) = &configs[slot] {
+        if cached.inputs.is_same(&inputs) {
+            return Ok((cached.body(), view.index()));
         }
-        if last.inputs.index >= read_index && last.inputs.certificates == inputs.certificates {
-            return Ok((last.body(), last.inputs.index));
+        if cached.inputs.index >= read_index && cached.inputs.certificates == inputs.certificates {
+            return Ok((cached.body(), cached.inputs.index));
         }
     }
+
     // Drops the outdated configuration of the other slot too. It would keep old LRPs in memory if nobody polls it.
     for stored in configs.iter_mut() {
-        if let Some(outdated) = stored.as_ref().filter(|last| !last.inputs.is_same(&inputs)) {
+        if let Some(outdated) = stored.as_ref().filter(|cached| !cached.inputs.is_same(&inputs)) {
             outdated.retire(&api.memory)?;
             *stored = None;
         }
     }
+
     let bytes = bytes_to_show(view.state(), StatePart::Lrps);
     let permit = api.memory.wait(ProxyConfig::account(), Work::Ingress, bytes).await;
     // The work stores its result, because a proxy may give up before the end.
@@ -108,12 +118,14 @@ async fn shared_configuration(
     Ok(configuration?)
 }
 
-/// The largest configuration. Sites with different lists of networks still repeat the trusted proxies.
+/// Returns the size limit of a configuration: the state's budget, but at least `MEMORY_BYTES_MAX`. A limit is needed
+/// because each distinct allow list repeats the trusted proxies.
 fn bytes_max(state: &State) -> usize {
     let budget = state.budget().and_then(|budget| usize::try_from(budget.bytes).ok());
     budget.unwrap_or(0).max(MEMORY_BYTES_MAX)
 }
 
+/// Lists the HTTP and TCP routes of the LRPs that the caller may see, sorted by LRP.
 pub(crate) async fn list_routes(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let view = read::view(&api.parts.cluster, head).await?;
     let visible = VisibleObjects::objects(&view, head);

@@ -112,7 +112,7 @@ struct ByteCounter {
     bytes_max: usize,
 }
 
-/// `None` while the ingress is disabled.
+/// Collects the data from which the proxies' configuration is built. Returns `None` while the ingress is disabled.
 pub(super) fn inputs(state: &State, certificates: &ServedCertificates) -> Option<ProxyInputs> {
     let servers = state.nodes.values().filter(|node| !node.lost);
     Some(ProxyInputs {
@@ -121,7 +121,10 @@ pub(super) fn inputs(state: &State, certificates: &ServedCertificates) -> Option
         lrps: state.lrps.clone(),
         projects: state.auth.policy().projects.clone(),
         server_urls: servers.map(|node| format!("https://{}", node.http_address)).collect(),
-        certificates: certificates.chosen().map(|it| (it.chain.clone(), it.key.clone())).collect(),
+        certificates: certificates
+            .chosen()
+            .map(|certificate| (certificate.chain.clone(), certificate.key.clone()))
+            .collect(),
     })
 }
 
@@ -136,6 +139,8 @@ pub(super) fn configuration(
     let tls = (!inputs.certificates.is_empty()).then(|| json!({ "certificates": Vec::from_iter(pairs) }));
     let sites = Sites::of(state);
     let document = Document { http: http(inputs, &sites, is_managed), tcp: tcp(state), tls };
+
+    // Measure the JSON first, so that an oversized one is never allocated.
     let mut counter = ByteCounter { bytes: 0, bytes_max };
     if serde_json::to_writer(&mut counter, &document).is_err() {
         tracing::warn!(
@@ -150,14 +155,17 @@ pub(super) fn configuration(
     Ok(json.into())
 }
 
+/// Builds the section `http`. Each site gets a router to its backends or its redirect, and one that redirects to
+/// HTTPS.
 fn http<'a>(inputs: &'a ProxyInputs, sites: &'a Sites, is_managed: bool) -> Http<'a> {
     let config = &inputs.config;
     let mut http = common_entries(inputs);
     if is_managed {
         add_own_routers(&mut http, inputs);
     }
+
     let restricted = sites.iter().filter(|(site, target)| !site.path.is_empty() && !target.allow.is_empty());
-    let with_restricted_path = BTreeSet::from_iter(restricted.map(|(site, _)| &site.host));
+    let hosts_with_restricted_path = BTreeSet::from_iter(restricted.map(|(site, _)| &site.host));
     for (site, target) in sites.iter() {
         let name = format!("site-{site}");
         let (middleware, service) = if let Some(host) = &target.redirect {
@@ -174,13 +182,14 @@ fn http<'a>(inputs: &'a ProxyInputs, sites: &'a Sites, is_managed: bool) -> Http
             http.servers_transports.extend(transports);
             ("retry".to_owned(), name.clone())
         };
+
         let rank = site.path.len();
         let allow = sites.allow_lists(site);
         let mut middlewares = vec![middleware];
         if is_managed {
             middlewares.insert(0, "no-forwarded".to_owned());
         }
-        if with_restricted_path.contains(&site.host) {
+        if hosts_with_restricted_path.contains(&site.host) {
             http.middlewares.set("plain-slashes", reject_encoded_slashes());
             middlewares.insert(0, "plain-slashes".to_owned());
         }
@@ -262,6 +271,7 @@ impl<'a> Router<'a> {
         if is_behind_proxy && !self.allow.is_empty() {
             callers.push(("forwarded-", " && HeaderRegexp(`X-Forwarded-For`, `.`)"));
         }
+
         for (caller, caller_condition) in callers {
             let is_forwarded = !caller.is_empty();
             let mut middlewares = Vec::new();
@@ -280,6 +290,7 @@ impl<'a> Router<'a> {
                 middlewares.push("as-https".to_owned());
             }
             middlewares.extend(self.middlewares.iter().cloned());
+
             for &(entry, prefix, entry_condition) in &entries {
                 let rule = format!("{}{entry_condition}{caller_condition}", self.rule);
                 let mut router = json!({ "entryPoints": [entry], "rule": rule, "middlewares": middlewares, "service": self.service });
@@ -306,6 +317,8 @@ fn https_redirect_router(rule: &str, config: &Config) -> Value {
     router
 }
 
+/// Adds the routers that only managed proxies have: for health checks, for polls of the configuration, and for the
+/// hosts of webhooks and of the web UI.
 fn add_own_routers<'a>(http: &mut Http<'a>, inputs: &'a ProxyInputs) {
     let config = &inputs.config;
     // The health check of a proxy needs this router, so it passes only once the proxy has its routes.
@@ -325,16 +338,20 @@ fn add_own_routers<'a>(http: &mut Http<'a>, inputs: &'a ProxyInputs) {
     http.middlewares.set("no-forwarded", set_header_middleware("Forwarded", ""));
     http.middlewares.set("has-routes", set_header_middleware(super::HAS_ROUTES, "true"));
 
-    let hooks = " && Method(`POST`) && PathRegexp(`^/cluster/v1/hooks/[^/]+/[^/]+$`)";
-    for (name, host, paths) in [("hooks", &config.hooks_host, hooks), ("ui", &config.ui_host, "")] {
+    let hooks_condition = " && Method(`POST`) && PathRegexp(`^/cluster/v1/hooks/[^/]+/[^/]+$`)";
+    for (name, host, condition) in
+        [("hooks", &config.hooks_host, hooks_condition), ("ui", &config.ui_host, "")]
+    {
         if !host.is_empty() {
-            let rule = format!("Host(`{host}`){paths}");
+            let rule = format!("Host(`{host}`){condition}");
             let middlewares = ["via-ingress", "retry"].map(String::from).into();
-            http.services
-                .set("api", balancer(&inputs.server_urls.iter().cloned().collect(), "api@file", true));
+            let server_urls = inputs.server_urls.iter().cloned().collect();
+            let is_managed = true;
+            http.services.set("api", balancer(&server_urls, "api@file", is_managed));
             http.middlewares.set("via-ingress", set_header_middleware(VIA_INGRESS.as_str(), "true"));
             http.routers.set(format!("{name}-to-https"), https_redirect_router(&rule, config));
-            let rank = OWN_PRIORITY / 4 + paths.len();
+            // `add` doubles the rank, which keeps the priority below `OWN_PRIORITY`. The more specific rule wins.
+            let rank = OWN_PRIORITY / 4 + condition.len();
             Router { name: name.into(), rule, rank, allow: Vec::new(), middlewares, service: "api".into() }
                 .add(http, config);
         }
@@ -345,7 +362,8 @@ fn set_header_middleware(name: &str, value: &str) -> Value {
     json!({ "headers": { "customRequestHeaders": { name: value } } })
 }
 
-/// All that belongs to no site.
+/// Builds the entries that belong to no site: the forwarding of ACME challenges to the servers, and the shared
+/// middlewares and transports.
 fn common_entries(inputs: &ProxyInputs) -> Http<'_> {
     let config = &inputs.config;
     let mut http = Http::default();

@@ -55,7 +55,10 @@ pub(crate) async fn apply(
     // Check the caller's rights now: a plan never reaches `propose`, and the next step already reads the image.
     auth::commands::check(api, head, &Command::Lrp(LrpCommand::Apply(Arc::new(apply.clone()))), auth::NO_ACL)
         .await?;
-    let resolved = async {
+
+    // Complete the command with the image's digest and defaults. An error is held back, because a repeated call
+    // may still get its earlier response.
+    let resolve_image = async {
         images::add_digest(api, &mut apply).await?;
         manifest.lrp.rootfs = apply.definition.rootfs.to_string();
         let image = images::add_volumes(api, &mut manifest, is_plan).await?;
@@ -65,16 +68,17 @@ pub(crate) async fn apply(
         }
         Ok::<_, InputError>(image)
     };
-    let resolved = resolved.await;
+    let resolved = resolve_image.await;
     if is_plan {
         return plan::plan(api, head, apply, resolved?).await;
     }
+
     let guid = apply.guid.clone();
     let unenforced = enforcement::of_manifest(api.parts.cluster.view().state(), &apply);
-    let key = apply::job_idempotency_key(api, head).await?.or(headers::idempotency(head, body)?);
+    let idempotency = apply::job_idempotency_key(api, head).await?.or(headers::idempotency(head, body)?);
     let response = match resolved {
-        Ok(_) => propose(api, head, &guid, key, LrpCommand::Apply(Arc::new(apply))).await?,
-        Err(error) => replayed_response(api, &guid, key).await?.ok_or(error)?,
+        Ok(_) => propose(api, head, &guid, idempotency, LrpCommand::Apply(Arc::new(apply))).await?,
+        Err(error) => replayed_response(api, &guid, idempotency).await?.ok_or(error)?,
     };
     if !response.status().is_success() {
         return Ok(response);
@@ -145,6 +149,7 @@ async fn replayed_response(
     Ok(view.state().idempotency.earlier_reply(&call).map(|reply| respond(api, guid, reply, view.index())))
 }
 
+/// Turns the reply to a change into a response: the refusal, or 202 with the target version, which is also the ETag.
 fn respond(api: &Context, guid: &ProcessGuid, reply: Reply, index: u64) -> Response {
     let (version, created) = match reply {
         Err(rejection) => return refused(api, rejection, index),

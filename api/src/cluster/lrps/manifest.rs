@@ -38,28 +38,30 @@ const GROUPS: [(&str, Names); 3] = [
 /// [`InputError::Body`], which names the field.
 pub(super) fn read(guid: &str, body: &[u8]) -> Result<Extended<LrpManifest>, InputError> {
     let mut manifest = read_unnamed(body)?;
-    let named = &mut manifest.lrp.process_guid;
-    if named.is_empty() {
-        guid.clone_into(named);
-    } else if *named != guid {
-        let named = quoted(&excerpt(named));
+    let manifest_guid = &mut manifest.lrp.process_guid;
+    if manifest_guid.is_empty() {
+        guid.clone_into(manifest_guid);
+    } else if *manifest_guid != guid {
+        let manifest_guid = quoted(&excerpt(manifest_guid));
         let guid = quoted(&excerpt(guid));
-        let reason = format!("the manifest has the process_guid {named}, but the path names {guid}");
+        let reason = format!("the manifest has the process_guid {manifest_guid}, but the path names {guid}");
         return Err(InputError::Body { reason });
     }
     Ok(manifest)
 }
 
-/// The same for a path that names no LRP.
+/// Reads a manifest, rejects unknown fields, and expands its short forms. Unlike [`read`], it does not compare the
+/// `process_guid` with the path.
 pub(crate) fn read_unnamed(body: &[u8]) -> Result<Extended<LrpManifest>, InputError> {
+    // The short forms, the manifest, its field names and its extras are each parsed from the same body.
     let short: ShortForms = json_body::read(body)?;
     let mut manifest: LrpManifest = json_body::read(&without_env_map(json_body::text(body)?))?;
-    let members: Members = json_body::read(body)?;
+    let fields: Members = json_body::read(body)?;
     let known: Vec<&str> = BTreeSet::from_iter(lrp_fields()).into_iter().collect();
-    check("the manifest", &members, &known)?;
+    check("the manifest", &fields, &known)?;
     for (name, known) in GROUPS {
-        let inner = members.get(name).and_then(|inner| serde_json::from_str::<Members>(inner.get()).ok());
-        check(name, &inner.unwrap_or_default(), known())?;
+        let group = fields.get(name).and_then(|group| serde_json::from_str::<Members>(group.get()).ok());
+        check(name, &group.unwrap_or_default(), known())?;
     }
     short.expand_lrp(&mut manifest.lrp).map_err(|error| InputError::Body { reason: error.to_string() })?;
     Ok(Extended::new(manifest, json_body::read(body)?))

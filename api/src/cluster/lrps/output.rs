@@ -88,6 +88,7 @@ struct MergedReader {
 }
 
 impl MergedReader {
+    /// Returns the next chunk of the response: merged lines, a cursor or a heartbeat. Returns `None` at the end.
     async fn piece(mut self) -> Result<Option<(Bytes, Self)>, StreamError> {
         let heartbeat = self.open.next_heartbeat();
         loop {
@@ -98,6 +99,7 @@ impl MergedReader {
             } else {
                 self.open.recheck_role_and_shutdown(Operation::Read)?;
             }
+
             let mut records = self.merge.next().await;
             self.memory.resize(self.merge.held_bytes())?;
             let cursor = self.merge.cursor();
@@ -106,6 +108,7 @@ impl MergedReader {
             if !is_due {
                 continue;
             }
+
             let has_progress = !records.is_empty() || self.cursor.as_ref() != Some(&cursor);
             if self.follow && has_progress {
                 records.push(LrpOutputRecord::Cursor { cursor: cursor.to_string() });
@@ -115,6 +118,7 @@ impl MergedReader {
             if !records.is_empty() {
                 return Ok(Some((response::json_lines(&records), self)));
             }
+            // The first round is due only to send the cursor, and needs no heartbeat.
             if !is_first {
                 return Ok(Some((HEARTBEAT, self)));
             }

@@ -27,11 +27,12 @@ pub(super) async fn plan(
     image: Option<ImageDefaults>,
 ) -> Result<Response, ApiError> {
     let view = read::view(&api.parts.cluster, head).await?;
-    let version = view.state().version();
+    let cluster_version = view.state().version();
     let index = view.index();
-    let since = if apply.definition.sandbox.extras.is_some() { versions::V5 } else { versions::UPDATES };
-    if version < since {
-        return Err(ProposeError::NotYet { since, version }.into());
+    let required_version =
+        if apply.definition.sandbox.extras.is_some() { versions::V5 } else { versions::UPDATES };
+    if cluster_version < required_version {
+        return Err(ProposeError::NotYet { since: required_version, version: cluster_version }.into());
     }
     // An LRP may have thousands of instances, and the plan simulates the replacement of each.
     let bytes = bytes_to_show(view.state(), StatePart::Lrps);
@@ -44,10 +45,11 @@ pub(super) async fn plan(
     })
 }
 
+/// Simulates the rollout of `apply`, and returns its plan together with the manifests before and after it.
 fn planned(state: &State, apply: &Apply, image: Option<ImageDefaults>) -> Result<LrpPlan, Rejection> {
     let plan = rollout::plan(state, state.log_time(), apply)?;
-    let (unplaced, placement_error) =
-        plan.unplaced.as_ref().map(|(index, error, _)| (*index, error.to_string())).unzip();
+    let unplaced_index = plan.unplaced.as_ref().map(|(index, ..)| *index);
+    let placement_error = plan.unplaced.as_ref().map(|(_, error, _)| error.to_string());
     let before = plan.replaces.and_then(|version| rollout::manifest(state, &apply.guid, version));
     let (before, before_extras) = before.map(|before| (before.base, before.extras)).unzip();
     let after = rollout::manifest_after(state, apply);
@@ -65,7 +67,7 @@ fn planned(state: &State, apply: &Apply, image: Option<ImageDefaults>) -> Result
         cells: plan.cells.into_iter().map(|cell| cell_id(cell.node)).collect(),
         placement_error: placement_error.unwrap_or_default(),
         placement_cause: plan.unplaced.map(|(.., cause)| cause),
-        unplaced,
+        unplaced: unplaced_index,
         waits_for_promotion: plan.waits_for_promotion,
         lasts_secs: plan.lasts.as_secs(),
         not_enforced: enforcement::of_manifest(state, apply),

@@ -25,7 +25,8 @@ use crate::{
     ops::lrps::{generate, shapes::cell_id},
 };
 
-/// Responds as soon as the moves are committed.
+/// Plans and commits the moves that rebalance one LRP, or all. Responds with the moves that have begun, without
+/// waiting for their end.
 pub(crate) async fn rebalance(
     api: &Context,
     head: &RequestHead<'_>,
@@ -43,11 +44,13 @@ pub(crate) async fn rebalance(
     };
     let only_guid = process_guid.map(find_guid).transpose()?;
     let index = view.index();
+
     // The plan compares every instance with the cells.
     let planned = busy::run_blocking(move || auction::rebalance(view.state(), only_guid.as_ref())).await?;
     if planned.is_empty() {
         return Ok(at_index(response::json(StatusCode::ACCEPTED, &Rebalanced::default()), index));
     }
+
     let random = || generate(&*api.parts.entropy);
     let placement = |Move { key, tag, to, .. }: &Move| {
         let instance = InstanceKey { instance_guid: as_uuid_v4(random()), cell: *to };
@@ -58,6 +61,7 @@ pub(crate) async fn rebalance(
     if let Err(rejection) = reply {
         return Ok(refused(api, rejection, index));
     }
+
     // Apply leaves out the moves that are no longer possible.
     let view = api.parts.cluster.view();
     let has_begun = |planned: &&Move| {

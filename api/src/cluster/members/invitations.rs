@@ -34,6 +34,8 @@ const LIFETIME_SECS: u64 = 3_600;
 /// The most addresses in a token.
 const ADDRESSES_MAX: usize = 3;
 
+/// Creates an invitation, and responds with its join token. The cluster stores only the token's hash, so it can be
+/// shown only once.
 pub(crate) async fn create(api: &Context, head: &RequestHead<'_>, body: &[u8]) -> Result<Response, ApiError> {
     let create: InvitationCreate = json_body::read_or_default(body)?;
     let cluster = &api.parts.cluster;
@@ -56,6 +58,7 @@ pub(crate) async fn create(api: &Context, head: &RequestHead<'_>, body: &[u8]) -
     Ok(at_index(response::json(StatusCode::CREATED, &created), index))
 }
 
+/// Builds the command that invites workers or servers. Refuses fields that apply only to the other kind.
 fn command(state: &State, create: InvitationCreate, token: &JoinToken) -> Result<Command, ApiError> {
     let InvitationCreate { uses, expires_in_seconds, learner, replaces, worker, labels, reserved } = create;
     let id = token.id;

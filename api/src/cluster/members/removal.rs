@@ -29,46 +29,52 @@ use crate::{
     ops::nodes::resolve,
 };
 
+/// Removes a worker or a server. A running server is only marked as leaving; with `?lost` it is removed at once.
+/// `?now` revokes a worker's key at once.
 pub(crate) async fn remove(api: &Context, head: &RequestHead<'_>, id: &str) -> Result<Response, ApiError> {
     let node = resolve(api, id).await?;
-    let lost = query::flag(head.query, "lost")?;
-    let now = query::flag(head.query, "now")?;
+    let is_lost = query::flag(head.query, "lost")?;
+    let is_immediate = query::flag(head.query, "now")?;
     let lose_volumes = query::flag(head.query, "lose_volumes")?;
-    let seen = headers::seen_members(head.headers)?;
+    let seen_revision = headers::seen_members(head.headers)?;
     let cluster = &api.parts.cluster;
     let view = cluster.read(Consistency::Linearizable).await?;
     let state = view.state();
     check_version(state)?;
+
     if state.is_worker(node) || state.is_forgotten(node) {
-        if lost && !now && state.record(node).is_some_and(|record| !record.lost) {
+        if is_lost && !is_immediate && state.record(node).is_some_and(|record| !record.lost) {
             return Err(MemberRefusal::NodeActive { node: state.names().node(node) }.into());
         }
-        let command = Command::Workers(WorkersCommand::Remove { node, revoke: now || lost, lose_volumes });
+        let command =
+            Command::Workers(WorkersCommand::Remove { node, revoke: is_immediate || is_lost, lose_volumes });
         return propose(api, head, command, NodeRemoval { id: node.0, removed: state.is_gone(node) }).await;
     }
+
     let member = state.members.get(node).ok_or_else(|| InputError::NoSuchNode { id: node.to_string() })?;
-    if now {
+    if is_immediate {
         return Err(MemberRefusal::NotAWorker { node: state.names().node(node) }.into());
     }
     // A repeated call, and one from a caller who has not seen the newest members, skip the check: apply decides.
     let is_repeated = match member {
-        Member::Present(present) => present.role == Role::Leaving && !lost,
+        Member::Present(present) => present.role == Role::Leaving && !is_lost,
         Member::Removed(_) => true,
     };
-    let has_seen_newest = seen.is_none_or(|seen| seen == state.members.revision());
+    let has_seen_newest = seen_revision.is_none_or(|seen| seen == state.members.revision());
     if !is_repeated && has_seen_newest {
         // During a joint consensus Raft has two sets of voters. The last one is the new set.
         let voters: Vec<NodeId> = cluster.raft_members().voters.pop().into_iter().flatten().collect();
-        check_removal(state, &voters, node, lost)?;
+        check_removal(state, &voters, node, is_lost)?;
     }
+
     // An older cluster has no volumes, and would refuse a command with this field.
     let lose_volumes = lose_volumes && state.allows(V4);
-    let command = if lost {
-        MembersCommand::Remove { node, seen, by: head.caller().name, lose_volumes }
+    let command = if is_lost {
+        MembersCommand::Remove { node, seen: seen_revision, by: head.caller().name, lose_volumes }
     } else {
-        MembersCommand::SetRole { node, role: Role::Leaving, seen, lose_volumes }
+        MembersCommand::SetRole { node, role: Role::Leaving, seen: seen_revision, lose_volumes }
     };
-    propose(api, head, Command::Members(command), NodeRemoval { id: node.0, removed: lost }).await
+    propose(api, head, Command::Members(command), NodeRemoval { id: node.0, removed: is_lost }).await
 }
 
 async fn propose(
@@ -89,7 +95,7 @@ async fn propose(
     })
 }
 
-/// Refuses to remove a node as lost while it is active, and to take a vote that the others need.
+/// Refuses to remove an active node as `lost`, and to remove a voter without which the cluster would have no quorum.
 fn check_removal(state: &State, voters: &[NodeId], node: NodeId, lost: bool) -> Result<(), MemberRefusal> {
     let is_lost = |node: &NodeId| state.nodes.get(node).is_none_or(|record| record.lost);
     if lost && !is_lost(&node) {
@@ -98,17 +104,19 @@ fn check_removal(state: &State, voters: &[NodeId], node: NodeId, lost: bool) -> 
     if !voters.contains(&node) {
         return Ok(());
     }
+
     let stays = |other: &NodeId| {
         let member = state.members.get(*other);
         *other != node && matches!(member, Some(Member::Present(present)) if present.role != Role::Leaving)
     };
     let remaining: Vec<NodeId> = voters.iter().copied().filter(stays).collect();
-    let silent = remaining.iter().copied().filter(is_lost).map(|node| state.names().node(node)).collect();
+    let unreachable_voters =
+        remaining.iter().copied().filter(is_lost).map(|node| state.names().node(node)).collect();
     let has_successor = state.members.present().any(|(other, member)| {
         let is_available = state.nodes.get(&other).is_some_and(|record| record.is_available());
         member.role == Role::Any && is_available && !voters.contains(&other)
     });
-    check_votes(state.names().node(node), remaining.len(), silent, has_successor)
+    check_votes(state.names().node(node), remaining.len(), unreachable_voters, has_successor)
 }
 
 /// Refuses a removal after which no majority of the voters would respond. A successor gets the node's vote.

@@ -21,7 +21,8 @@ use crate::{
     },
 };
 
-/// Stores the choice at this node. The leader learns of it within a second, and then changes the version.
+/// Finalizes or holds the upgrade of the cluster version. The choice is stored at this node, and the leader learns of
+/// it within a second.
 pub(crate) async fn change(api: &Context, body: &[u8]) -> Result<Response, ApiError> {
     let VersionChange { finalize, hold, without } = json_body::read(body)?;
     let choice = match (finalize, hold) {
@@ -32,6 +33,7 @@ pub(crate) async fn change(api: &Context, body: &[u8]) -> Result<Response, ApiEr
             return Err(InputError::Body { reason }.into());
         }
     };
+
     let cluster = api.parts.cluster.clone();
     let view = cluster.view();
     let version = view.state().version();
@@ -39,13 +41,14 @@ pub(crate) async fn change(api: &Context, body: &[u8]) -> Result<Response, ApiEr
     if version < versions::NEWEST {
         check_lost(view.state(), &without)?;
     }
-    let to = next(version, cluster.upgrade().as_ref(), choice, &without, &api.names())?;
-    if to > version {
+    let next_version = next(version, cluster.upgrade().as_ref(), choice, &without, &api.names())?;
+    if next_version > version {
         cluster.leave_out(without);
         let stored = runtime::spawn_blocking(move || cluster.set_choice(choice)).await.flatten();
         stored.map_err(MemberRefusal::ChoiceNotStored)?;
     }
-    let changed = VersionChanged { version, to, held: choice == UpgradeChoice::Hold && to > version };
+    let held = choice == UpgradeChoice::Hold && next_version > version;
+    let changed = VersionChanged { version, to: next_version, held };
     Ok(response::json(StatusCode::ACCEPTED, &changed))
 }
 

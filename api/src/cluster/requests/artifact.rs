@@ -28,9 +28,9 @@ pub(crate) async fn download(
     let artifacts =
         read_archive(view.clone(), move |view| archive::artifacts(view.state(), view, request)).await?;
     let artifacts = artifacts.ok_or_else(|| no_such_request(id))?;
-    let found = artifacts.into_iter().find(|artifact| artifact.name == name);
+    let artifact = artifacts.into_iter().find(|artifact| artifact.name == name);
     let missing = || InputError::from(RequestRefusal::NoSuchArtifact { request, name: excerpt(name) });
-    let blob = found.ok_or_else(missing)?.blob;
+    let blob = artifact.ok_or_else(missing)?.blob;
     let gone = |cause| InputError::from(RequestRefusal::ArtifactGone { name: excerpt(name), cause });
     view.state().blobs.stored(blob).map_err(gone)?;
 

@@ -99,7 +99,7 @@ async fn change(
     }
 }
 
-/// Why a request is not live: it has ended, or there is none.
+/// Returns the error for a request that is not live: it has either ended, or does not exist.
 async fn not_live(view: View, request: RequestId) -> Result<InputError, ApiError> {
     let finished = read_archive(view, move |view| archive::finished_request(view, request)).await?;
     Ok(match finished {

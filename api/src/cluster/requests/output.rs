@@ -80,8 +80,8 @@ async fn respond_without_follow(
     if reader.poll_fresh(view, &mut lines).await? == PollOutcome::Behind {
         wanted.reserve().map_err(InputError::from)?;
         let has_caught_up = false;
-        let first = wanted.select(lines, has_caught_up).await?;
-        let follower = Follower::new(open_stream(api, head)?, reader, wanted, first);
+        let first_chunk = wanted.select(lines, has_caught_up).await?;
+        let follower = Follower::new(open_stream(api, head)?, reader, wanted, first_chunk);
         return Ok(response::in_pieces(content_type, follower.pieces()));
     }
     reader.finish(&mut lines);

@@ -29,7 +29,7 @@ use crate::{
     ops::requests::create::{self, Rebuilds},
 };
 
-/// Stores the new request, or responds with its plan.
+/// Starts a new request that continues a finished one. With `preview`, only responds with its plan.
 pub(crate) async fn retry(
     api: &Context,
     head: &RequestHead<'_>,
@@ -48,6 +48,8 @@ pub(crate) async fn retry(
     if let Some(parent) = finished.policy.parent {
         return Err(RequestRefusal::Child { request, root: parent.root }.into());
     }
+
+    // Plan and propose again if the specs change before the commit. The new request keeps its id.
     let given = create::args_of(&args);
     let mut new_id = None;
     let mut rebuilds = Rebuilds::default();
@@ -71,6 +73,7 @@ pub(crate) async fn retry(
             break committed;
         }
     };
+
     if let Err(Rejection::NotFinished { request: running }) = committed.reply {
         let refusal = if running == request {
             RequestRefusal::NotEnded { request }
@@ -101,7 +104,7 @@ async fn plan_retry(
 ) -> Result<(RequestRetry, Option<Acl>), ApiError> {
     let (planned, acl) = if finished.has_args(given) || finished.policy.frame.is_some() {
         let acl = auth::requests::may_change(api, head, Operation::Start, finished.detail.summary.id).await?;
-        // A request in the steps format cannot be retried with other args.
+        // A request in the steps format, which has a frame, cannot be retried with other args.
         let refusal = RetryRefusal::ArgsOfSteps(finished.detail.summary.id);
         let planned = if finished.has_args(given) { finished.retry() } else { Err(refusal) };
         (planned, acl)

@@ -39,6 +39,7 @@ use crate::{
 /// Marks the types of such requests in lists.
 const PREFIX: &str = "run:";
 
+/// Lints the spec files in the body, and starts the request that they define, without storing the specs.
 pub(crate) async fn run(api: &Context, head: &RequestHead<'_>, body: Bytes) -> Result<Response, ApiError> {
     create::check_accepts_requests(api).map_err(InputError::from)?;
     let RunFile { spec, files, args } = json_body::read(&body)?;
@@ -47,6 +48,7 @@ pub(crate) async fn run(api: &Context, head: &RequestHead<'_>, body: Bytes) -> R
     if files.iter().all(|file| *file.path != spec) {
         return Err(InputError::Body { reason: "spec is not the path of one of the files".to_owned() }.into());
     }
+
     let project = head
         .project()
         .map(Arc::from)
@@ -59,6 +61,7 @@ pub(crate) async fn run(api: &Context, head: &RequestHead<'_>, body: Bytes) -> R
     auth::requests::decide(api, head, Operation::WriteLrps, None, (&sequence.name, project.as_deref()))?;
     sequence.check_rights(api.parts.cluster.view().state()).map_err(InputError::from)?;
     secrets::require(api, [sequence].into_iter()).await?;
+
     let started = Instant::now();
     let args = create::args_of(&args);
     let built = create::build_in_time(
@@ -72,7 +75,9 @@ pub(crate) async fn run(api: &Context, head: &RequestHead<'_>, body: Bytes) -> R
     if let Some(frame) = &mut built.policy.frame {
         Arc::make_mut(frame).is_ad_hoc = true;
     }
+
     let id = create::generate_request_id(&*api.parts.clock, &*api.parts.entropy);
+    // Authorise and propose again if the cluster's specs change before the commit.
     let mut rebuilds = Rebuilds::default();
     loop {
         authorise_children(api, head, &mut built).await?;
@@ -113,7 +118,8 @@ async fn lint(
     Ok(runtime::spawn_blocking(lint).await.map_err(ArchiveError::Task)?)
 }
 
-/// Checks that the caller may start the request types of the steps, and pins the specs that allow it.
+/// Checks that the caller may run the `request` and `compose` steps of a request. Records the version of the specs
+/// that was used for the check in `built`.
 async fn authorise_children(
     api: &Context,
     head: &RequestHead<'_>,
@@ -125,9 +131,8 @@ async fn authorise_children(
     };
     let in_use = api.specs_in_use(read::newest_or_local(&api.parts.cluster).await.state()).await?;
     let parent_type = (&*built.request_type, built.policy.project.as_deref());
-    if let Some((step, request_type)) =
-        auth::requests::may_start_children(api, head, &in_use.specs, frame, parent_type)?
-    {
+    let unknown_child = auth::requests::may_start_children(api, head, &in_use.specs, frame, parent_type)?;
+    if let Some((step, request_type)) = unknown_child {
         let reason =
             format!("step {step}: the cluster has no request type {request_type}; push its spec first");
         return Err(InputError::from(BuildError::Invalid(reason)).into());

@@ -21,6 +21,8 @@ const AHEAD_MAX: Duration = Duration::from_secs(10 * 366 * 24 * 3_600);
 /// The earliest start. The clock of a caller may be behind.
 const AGO_MAX: Duration = Duration::from_secs(60);
 
+/// Creates a request that stays pending until the time `at`. Refuses a future time while the log time is ahead of the
+/// wall clock.
 pub(crate) async fn create(api: &Context, head: &RequestHead<'_>, body: &[u8]) -> Result<Response, ApiError> {
     create::check_accepts_requests(api).map_err(InputError::from)?;
     let ScheduleRequest { kind, args, at } = json_body::read(body)?;

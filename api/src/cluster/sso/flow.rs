@@ -27,7 +27,8 @@ use crate::{
 
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
 
-/// The names of the issuers for browsers. One that is down stays in the list, so that its users get the reason.
+/// Lists the names of the issuers that offer sign-in with a browser. An unreachable issuer stays in the list, so that
+/// its users get the reason.
 pub(crate) async fn list(api: &Context) -> Result<Response, ApiError> {
     let mut issuers = api.parts.cluster.view().state().auth.policy().issuers.clone();
     issuers.retain(|issuer| issuer.browser);
@@ -40,6 +41,8 @@ pub(crate) async fn list(api: &Context) -> Result<Response, ApiError> {
     Ok(response::json(StatusCode::OK, &names))
 }
 
+/// Starts an OAuth authorization code flow. Responds with the provider's URL and the PKCE verifier, which only the
+/// client keeps.
 pub(crate) async fn start(api: &Context, body: &[u8]) -> Result<Response, ApiError> {
     let start: SsoStart = json_body::read(body)?;
     let issuer = issuer_of(api, &start).await?;
@@ -83,6 +86,7 @@ pub(super) async fn redeem(
     if !api.rates.redemptions.try_acquire("", Instant::now()) {
         return Err(InputError::TooManySignIns.into());
     }
+
     let mut form = form(&[
         ("grant_type", "authorization_code"),
         ("client_id", issuer.audience.as_str()),
@@ -90,26 +94,29 @@ pub(super) async fn redeem(
         ("code", code.as_str()),
         ("code_verifier", flow.verifier.as_str()),
     ]);
-    let mut login = None;
+    let mut authorization_header = None;
     match client_secret(api, issuer).await? {
         Some(secret) if provider.needs_posted_secret => {
             form = format!("{form}&client_secret={}", escaped(&secret));
         }
         Some(secret) => {
             let credentials = format!("{}:{}", escaped(&issuer.audience), escaped(&secret));
-            login = Some(format!("Basic {}", BASE64_STANDARD.encode(credentials)));
+            authorization_header = Some(format!("Basic {}", BASE64_STANDARD.encode(credentials)));
         }
         None => {}
     }
+
     // The code may be used up, so the client must not send it again.
     let failed = |reason: String| {
         rejected(format!("the issuer {} has failed: {endpoint}: {reason}; sign in again", issuer.name))
     };
-    let called = api.parts.providers.call(endpoint, &issuer.ca, login, Some(form)).await;
-    let body: Value = match called.map_err(|error| failed(error.to_string()))? {
-        (..500, body) => serde_json::from_slice(&body).unwrap_or_default(),
-        (status, _) => return Err(failed(format!("status {status}"))),
-    };
+    let called = api.parts.providers.call(endpoint, &issuer.ca, authorization_header, Some(form)).await;
+    let (status, body) = called.map_err(|error| failed(error.to_string()))?;
+    if status >= 500 {
+        return Err(failed(format!("status {status}")));
+    }
+    // The body of a 4xx response has the provider's reason, which `refused` reports.
+    let body: Value = serde_json::from_slice(&body).unwrap_or_default();
     let field = |name: &'static str| body[name].as_str().map(str::to_owned);
     let id_token = field("id_token").ok_or_else(|| refused("ID token", field))?;
     Ok((id_token, field("access_token")))
@@ -123,7 +130,7 @@ async fn client_secret(api: &Context, issuer: &Issuer) -> Result<Option<String>,
     Ok(Some(String::from_utf8_lossy(&secret).trim().to_owned()))
 }
 
-/// `None` if the provider has no such endpoint.
+/// Fetches the user's claims from the provider's UserInfo endpoint. Returns `None` if it has no such endpoint.
 pub(super) async fn user_info(
     api: &Context,
     issuer: &Issuer,

@@ -65,6 +65,7 @@ async fn check_secrets(api: &Context, issuers: &[Issuer]) -> Result<(), ApiError
     Ok(())
 }
 
+/// Validates the configuration of the issuer `name`, and fills in its defaults.
 fn from_wire((name, config): (String, IssuerConfig)) -> Result<Issuer, InputError> {
     let lifetime = humantime::parse_duration(config.expires.as_deref().unwrap_or("8h")).map_err(|_| {
         InputError::Body { reason: format!("{name}.expires: it must be a duration such as 30m") }

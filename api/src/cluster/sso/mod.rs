@@ -33,6 +33,8 @@ use crate::{
     },
 };
 
+/// Signs a user in with an issuer's ID token. A rejected sign-in is recorded in the audit log, if the cluster has
+/// issuers.
 pub(crate) async fn exchange(api: &Context, body: &[u8]) -> Result<Response, ApiError> {
     let sent: TokenExchange = json_body::read(body)?;
     let mut caller = Arc::from("");
@@ -48,19 +50,25 @@ pub(crate) async fn exchange(api: &Context, body: &[u8]) -> Result<Response, Api
 /// Verifies an ID token, and responds with a new token of the cluster. Sets `caller` once the ID token has
 /// proved the name, for the audit record of a later failure.
 async fn sign_in(api: &Context, sent: TokenExchange, caller: &mut Arc<str>) -> Result<Response, ApiError> {
-    let ((text, access_token), issuers, nonce) = match (sent.id_token, sent.flow, sent.callback) {
-        (Some(text), None, None) => ((text, None), current_issuers(api).await?, None),
+    // The client sends either an ID token of any issuer, or the callback of a browser flow, whose code yields one.
+    let mut access_token = None;
+    let mut nonce = None;
+    let (jwt, issuers) = match (sent.id_token, sent.flow, sent.callback) {
+        (Some(jwt), None, None) => (jwt, current_issuers(api).await?),
         (None, Some(flow), Some(callback)) => {
             let issuer = flow::issuer_of(api, &flow.start).await?;
-            let tokens = flow::redeem(api, &issuer, &flow, &callback).await?;
-            (tokens, vec![issuer], Some(flow::hash_verifier("nonce", &flow)))
+            let (jwt, redeemed_access_token) = flow::redeem(api, &issuer, &flow, &callback).await?;
+            access_token = redeemed_access_token;
+            nonce = Some(flow::hash_verifier("nonce", &flow));
+            (jwt, vec![issuer])
         }
         _ => {
             let reason = "the body needs either id_token, or flow and callback".to_owned();
             return Err(InputError::Body { reason }.into());
         }
     };
-    let mut id_token = IdToken::parse(&text).map_err(rejected)?;
+
+    let mut id_token = IdToken::parse(&jwt).map_err(rejected)?;
     let issuer = id_token.issuer(&issuers).map_err(|error| with_claims(&id_token, error))?;
     let now = api.parts.clock.wall();
     let mut claims = id_token.verify(&api.provider(issuer).await?.keys, nonce.as_deref(), now);
@@ -69,6 +77,7 @@ async fn sign_in(api: &Context, sent: TokenExchange, caller: &mut Arc<str>) -> R
         claims = id_token.verify(&api.refetch_provider(issuer).await?.keys, nonce.as_deref(), now);
     }
     let mut claims = claims.map_err(|error| with_claims(&id_token, error))?;
+
     // Read the caller's name before UserInfo adds its claims, so that an email address from there cannot rename it.
     let name_in_id_token = id_token.caller(issuer);
     let mut user_info_failure = String::new();

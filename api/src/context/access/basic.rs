@@ -30,7 +30,8 @@ impl fmt::Debug for Credentials {
 }
 
 impl Credentials {
-    /// Whether an HTTP request has them. The cookie takes precedence, even when it is empty.
+    /// Whether the headers carry these credentials, in Diego's cookie or in `Authorization`. The cookie takes
+    /// precedence, even when it is empty.
     pub(super) fn are_in(&self, headers: &HeaderMap) -> bool {
         let header = || headers.get(AUTHORIZATION).map(|value| value.as_bytes().to_vec());
         let given = cookie_of(headers).or_else(header).unwrap_or_default();

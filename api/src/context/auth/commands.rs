@@ -26,9 +26,10 @@ pub(crate) async fn check(
     acl: Option<&Acl>,
 ) -> Result<(), ApiError> {
     let cluster = &api.parts.cluster;
-    let scoped = head.by.filter(|by| cluster.view().state().auth.policy().has_scoped_role(&by.caller));
-    let (Some(by), Some(operation)) = (scoped, Operation::of(command)) else { return Ok(()) };
-    let decide = |view: View| authorise_command(view.state(), &by.caller, operation, acl, command);
+    let scoped_identity =
+        head.by.filter(|identity| cluster.view().state().auth.policy().has_scoped_role(&identity.caller));
+    let (Some(identity), Some(operation)) = (scoped_identity, Operation::of(command)) else { return Ok(()) };
+    let decide = |view: View| authorise_command(view.state(), &identity.caller, operation, acl, command);
     if decide(cluster.view()).is_err() {
         // This node may not have applied a change of the project yet.
         let newest = cluster.read(Consistency::Linearizable).await?;

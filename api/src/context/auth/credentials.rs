@@ -22,18 +22,19 @@ pub(super) enum Credentials {
     Unknown,
 }
 
-/// Reads the header. Under `/v1` Diego's cookie takes precedence, even when it is empty.
+/// Parses the credentials in the header `Authorization`. With `with_cookie`, Diego's cookie takes precedence, even
+/// when it is empty.
 ///
 /// # Errors
 /// [`InputError::Credentials`] for another scheme, and for a header that is given twice.
 pub(super) fn read(headers: &HeaderMap, with_cookie: bool) -> Result<Credentials, InputError> {
     let cookie = if with_cookie { cookie_of(headers) } else { None };
-    let mut given = headers.get_all(AUTHORIZATION).iter();
-    let value = match (cookie, given.next(), given.next()) {
-        (Some(cookie), _, _) => Cow::Owned(cookie),
-        (None, None, _) => return Ok(Credentials::Nothing),
-        (None, Some(_), Some(_)) => return Err(malformed("it must be given once")),
-        (None, Some(value), None) => Cow::Borrowed(value.as_bytes()),
+    let is_repeated = headers.get_all(AUTHORIZATION).iter().count() > 1;
+    let value = match (cookie, headers.get(AUTHORIZATION)) {
+        (Some(cookie), _) => Cow::Owned(cookie),
+        (None, None) => return Ok(Credentials::Nothing),
+        (None, Some(_)) if is_repeated => return Err(malformed("it must be given once")),
+        (None, Some(value)) => Cow::Borrowed(value.as_bytes()),
     };
     let text = std::str::from_utf8(&value).map_err(|_| malformed("it must be visible ASCII"))?;
     let (scheme, rest) = text.split_once(' ').unwrap_or((text, ""));

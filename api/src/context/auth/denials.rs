@@ -17,7 +17,8 @@ use crate::{
     },
 };
 
-/// The record, if the error denies a write to a token with scoped or narrowed roles.
+/// Builds an audit record if `error` denies a write to a valid token that has scoped roles, or is narrowed to a
+/// project. Returns `None` for all other errors.
 pub(crate) fn record_for_denied_write(
     state: &State,
     head: &RequestHead<'_>,
@@ -28,7 +29,9 @@ pub(crate) fn record_for_denied_write(
     else {
         return None;
     };
-    let sent = credentials::read(head.headers, ApiFamily::of(head.path) == ApiFamily::Receptor);
+
+    let accepts_cookie = ApiFamily::of(head.path) == ApiFamily::Receptor;
+    let sent = credentials::read(head.headers, accepts_cookie);
     let Ok(Credentials::Token { id, hash }) = sent else { return None };
     let caller = state.auth.token(id).filter(|token| token.hash.is(&hash))?.caller();
     let is_scoped =

@@ -45,8 +45,10 @@ pub(crate) fn identify(
     api_family: ApiFamily,
     head: &RequestHead<'_>,
 ) -> Result<Identity, InputError> {
+    // Only Diego's password comes with a name. For other credentials, the state knows the caller.
+    let identity_of = |credential| identity_for(state, head, "", credential);
     if let Some(ReleaseAttempt(attempt)) = head.release {
-        return identity_for(state, head, "", Credential::Release(attempt));
+        return identity_of(Credential::Release(attempt));
     }
     let is_receptor = api_family == ApiFamily::Receptor;
     if is_receptor && let Some(name) = access.configured_caller(head) {
@@ -56,14 +58,14 @@ pub(crate) fn identify(
     let is_public = head.headers.contains_key(headers::VIA_INGRESS);
     match credentials::read(head.headers, is_receptor) {
         Ok(Credentials::Nothing) if is_public => Err(NotAuthenticated::Nothing.into()),
-        Ok(Credentials::Nothing) => identity_for(state, head, "", Credential::None),
+        Ok(Credentials::Nothing) => identity_of(Credential::None),
         Ok(Credentials::Token { id, hash }) => match state.auth.token(id) {
-            Some(token) if token.hash.is(&hash) => identity_for(state, head, "", Credential::Token(id)),
+            Some(token) if token.hash.is(&hash) => identity_of(Credential::Token(id)),
             _ => Err(NotAuthenticated::NoSuchToken.into()),
         },
         // Without auth Diego ignores credentials that are not its own.
         Ok(Credentials::Unknown) | Err(_) if is_receptor && !is_public && !state.auth.policy().required => {
-            identity_for(state, head, "", Credential::None)
+            identity_of(Credential::None)
         }
         Ok(Credentials::Unknown) => Err(NotAuthenticated::NoSuchToken.into()),
         Err(error) => Err(error),

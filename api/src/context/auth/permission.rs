@@ -53,6 +53,7 @@ pub(crate) fn check(
         Permission::Granted(operation) if accepts_scoped => {
             Ok(authorise_somewhere(policy, caller, operation)?)
         }
+        // This route is closed to scoped roles, so a scoped caller needs the right to read the whole cluster.
         Permission::Known | Permission::BySpec(_) if !accepts_scoped && policy.is_scoped(caller) => {
             Ok(authorise(policy, caller, Operation::Read, None)?)
         }

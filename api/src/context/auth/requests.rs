@@ -73,7 +73,8 @@ pub(crate) fn may_start_children<'a>(
     Ok(unknown)
 }
 
-/// Checks that the caller may change an existing request. Skips the lookup where every caller may.
+/// Checks that the caller may do `operation` on an existing request. Returns the request's ACL, so that apply can
+/// check it again. Returns `None` without a lookup if the caller may change any request.
 ///
 /// # Errors
 /// A denial; [`InputError::NoSuchRequest`] where the ACL depends on its type; a failed read.
@@ -93,6 +94,7 @@ pub(crate) async fn may_change(
     if allows_everyone && specs.sequences().all(|spec| spec.acl.is_empty()) {
         return Ok(None);
     }
+
     let found = match type_and_policy(view.clone(), request).await? {
         Some(known) => Some(known),
         // This node may not have applied the request yet.
@@ -101,11 +103,13 @@ pub(crate) async fn may_change(
     let (request_type, request_policy) =
         found.ok_or_else(|| InputError::NoSuchRequest { id: request.to_string() })?;
     let type_in_project = (&*request_type, request_policy.project.as_deref());
-    let ad_hoc = request_policy.frame.as_ref().filter(|frame| frame.is_ad_hoc);
-    let acl = if ad_hoc.is_some() { Acl::of_ad_hoc(policy) } else { acl_of(&specs, &request_type, policy) };
+    let ad_hoc_frame = request_policy.frame.as_ref().filter(|frame| frame.is_ad_hoc);
+    let acl =
+        if ad_hoc_frame.is_some() { Acl::of_ad_hoc(policy) } else { acl_of(&specs, &request_type, policy) };
     let acl = decide(api, head, operation, acl, type_in_project)?;
+    // An ad hoc file has no ACL that covers its steps, so the caller needs the rights for them too.
     if operation == Operation::Start
-        && let Some(frame) = ad_hoc
+        && let Some(frame) = ad_hoc_frame
     {
         may_start_children(api, head, &specs, frame, type_in_project)?;
     }
@@ -154,7 +158,8 @@ pub(crate) fn acl_of(specs: &Specs, request_type: &str, policy: &AuthPolicy) -> 
     spec.map(|spec| Acl::of_request(spec, policy))
 }
 
-/// The type and the policy of a request. A child has the rights of its root.
+/// Looks up the type and the policy of a live or finished request. For a live child it returns those of its root,
+/// whose rights apply.
 async fn type_and_policy(
     view: View,
     request: RequestId,
@@ -165,8 +170,8 @@ async fn type_and_policy(
     }
     let find = move |view: &View| {
         let policy = capstan_model::requests::archive::policy(view.state(), view, request)?;
-        Ok(capstan_model::requests::archive::finished_request(view, request)?
-            .map(|detail| (detail.summary.request_type, policy)))
+        let finished = capstan_model::requests::archive::finished_request(view, request)?;
+        Ok(finished.map(|detail| (detail.summary.request_type, policy)))
     };
     Ok(archive::read(view, find).await?)
 }

@@ -47,7 +47,8 @@ impl fmt::Display for ProjectAccess {
     }
 }
 
-/// Checks the object of a route with [`ProjectAccess::Path`].
+/// Checks that the caller may do `operation` on the object that the path names, for a route with
+/// [`ProjectAccess::Path`].
 pub(crate) async fn check_path(
     api: &Context,
     caller: &Caller,
@@ -57,6 +58,7 @@ pub(crate) async fn check_path(
 ) -> Result<(), ApiError> {
     let first = decode_segment(first)?;
     let name = match kind {
+        // These names may span two segments.
         ObjectKind::Secret | ObjectKind::Trigger if !second.is_empty() => {
             format!("{first}/{}", decode_segment(second)?)
         }
@@ -96,7 +98,8 @@ pub(crate) async fn check_object(
                 let exists = project.is_some() || model::request(view.state(), view, id)?.is_some();
                 Ok(exists.then_some(project))
             };
-            Some(archive::read(view.clone(), find).await?.ok_or_else(|| no_such_request(name))?)
+            let project = archive::read(view.clone(), find).await?.ok_or_else(|| no_such_request(name))?;
+            Some(project)
         }
         ObjectKind::Trigger => {
             let specs = api.specs_in_use(view.state()).await?.specs;
@@ -104,7 +107,9 @@ pub(crate) async fn check_object(
         }
         _ => None,
     };
-    let project =
-        recorded_project.as_ref().map_or(policy.projects.owner(&object), |project| project.as_deref());
+    let project = match &recorded_project {
+        Some(project) => project.as_deref(),
+        None => policy.projects.owner(&object),
+    };
     Ok(authorise_in(policy, caller, operation, None, &object, project).map_err(InputError::from)?)
 }

@@ -39,15 +39,16 @@ pub trait SecretKeys: Send + Sync + 'static {
 }
 
 impl dyn SecretKeys {
-    /// The keys for a backup, if it is `wanted` with keys. A lost key is left out, so that backups continue.
-    pub async fn for_backup(&self, cluster: &ClusterHandle, wanted: bool) -> Vec<Key> {
-        let mut gets = Vec::new();
-        if wanted {
+    /// Fetches the keys that a backup needs, or none unless `with_keys`. A lost key is left out with a warning, so
+    /// that backups continue.
+    pub async fn for_backup(&self, cluster: &ClusterHandle, with_keys: bool) -> Vec<Key> {
+        let mut fetches = Vec::new();
+        if with_keys {
             let view = cluster.view();
-            gets.extend(view.state().secrets.needed_keys(view.state().log_time()).map(|id| self.get(id)));
+            fetches.extend(view.state().secrets.needed_keys(view.state().log_time()).map(|id| self.get(id)));
         }
         let warn = |reason: &KeyError| tracing::warn!(%reason, "a backup lacks a key of the secrets");
-        join_all(gets).await.into_iter().filter_map(|key| key.inspect_err(warn).ok()).collect()
+        join_all(fetches).await.into_iter().filter_map(|key| key.inspect_err(warn).ok()).collect()
     }
 
     /// The value of a secret. Only processes and the check of a webhook may get it.

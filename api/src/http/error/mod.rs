@@ -118,7 +118,8 @@ impl ApiError {
         )
     }
 
-    /// The response of an API, with a body that `write` makes of the status, the code and the message.
+    /// Builds the error response with the headers that its status needs. `write` builds the body from the status, the
+    /// code and the message. APIs that have no status 403 get 401, with the code in a header.
     pub(crate) fn render(
         &self,
         api_family: ApiFamily,
@@ -132,8 +133,10 @@ impl ApiError {
         if sends_401_for_403 {
             status = StatusCode::UNAUTHORIZED;
         }
+
         let message = self.public_message(status, names);
         let mut response = write(status, code, message);
+
         let status = response.status();
         let headers = response.headers_mut();
         if sends_401_for_403 {
@@ -176,7 +179,8 @@ impl ApiError {
         }
     }
 
-    /// The message for the caller. A 5xx also goes to the log, and the details of a bug only there.
+    /// Returns the message for the caller. A 5xx error is also logged, and its message gets the request id. The
+    /// details of a 500 go only to the log.
     fn public_message(&self, status: StatusCode, names: &MachineNames) -> String {
         if !status.is_server_error() {
             return self.message(names);
@@ -187,7 +191,7 @@ impl ApiError {
             tracing::error!(parent: &request_id::span(), error = %self, cause, "failed because of a bug or damaged data");
             "internal error: see the node's log".to_owned()
         } else {
-            // An open page of the web UI repeats its error at every poll.
+            // Log only within an HTTP request: an open page of the web UI repeats its error at every poll.
             if id.is_some() {
                 tracing::info!(parent: &request_id::span(), status = status.as_u16(), error = %self, "failed");
             }

@@ -56,7 +56,9 @@ where
         Pieces::unfold(self, Self::piece)
     }
 
+    /// Waits for the next selected events, and returns them encoded. Returns a heartbeat if none come in time.
     async fn piece(mut self) -> Result<Option<(Bytes, Self)>, StreamError> {
+        // Only the mutant, a bug that tests inject, ever sets this to false.
         let mut may_read = true;
         mutant!("event-wakeup-lost", may_read = false);
         loop {
@@ -74,8 +76,8 @@ where
                 }
             };
             may_read = true;
-            let is_due = self.heartbeat_at <= Instant::now();
-            let piece = if piece.is_empty() && is_due { HEARTBEAT.to_vec() } else { piece };
+            let is_heartbeat_due = self.heartbeat_at <= Instant::now();
+            let piece = if piece.is_empty() && is_heartbeat_due { HEARTBEAT.to_vec() } else { piece };
             if !piece.is_empty() {
                 self.heartbeat_at = self.open.next_heartbeat();
                 return Ok(Some((piece.into(), self)));
@@ -112,6 +114,7 @@ where
             let rows = events_from(view, from, limit)?;
             let is_full = rows.len() == limit;
             for recorded in rows {
+                // A gap in the numbers means that events were deleted.
                 if recorded.number != next || piece.len() >= PIECE_BYTES {
                     break;
                 }

@@ -75,6 +75,7 @@ impl Default for Kinds {
 }
 
 impl Kinds {
+    /// Reads all `kind` parameters, each a list with commas. Without any, all kinds are accepted.
     fn of(query: &str) -> Result<Self, InputError> {
         let mut wanted = [false; ALL_EVENT_KINDS.len()];
         for (_, list) in query::parameters(query).filter(|(name, _)| name == "kind") {
@@ -110,7 +111,8 @@ pub(crate) fn is_visible(view: &View, visible: &VisibleObjects, event: &PublicEv
             request_of(event).is_some_and(|request| visible.has_request(view, request))
         }
         PublicEvent::Trigger(TriggerNews::Missed { trigger, .. }) => {
-            let is_of_cluster = view.state().triggers.get(trigger).is_some_and(|it| it.is_of_cluster);
+            // A trigger from the cluster's own specs belongs to no project, whatever its name.
+            let is_of_cluster = view.state().triggers.get(trigger).is_some_and(|record| record.is_of_cluster);
             !is_of_cluster && visible.has(ObjectKind::Trigger, trigger)
         }
         PublicEvent::VolumeLeft(_) | PublicEvent::Lrp(_) => {

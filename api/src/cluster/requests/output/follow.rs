@@ -36,6 +36,7 @@ impl Follower {
         Pieces::unfold(self, |follower| follower.piece().boxed())
     }
 
+    /// Polls until there are lines to send, and returns them, or a heartbeat if one is due. Returns `None` at the end.
     async fn piece(mut self) -> Result<Option<(Bytes, Self)>, StreamError> {
         let heartbeat_at = self.open.next_heartbeat();
         while self.unsent.is_empty() {
@@ -54,7 +55,8 @@ impl Follower {
         Ok(Some((mem::take(&mut self.unsent), self)))
     }
 
-    /// The next lines that the client wants.
+    /// Reads more output, and returns the selected lines, encoded. Also schedules the next poll, moves on to the next
+    /// try, or ends the stream.
     async fn poll(&mut self) -> Result<Bytes, StreamError> {
         let view = self.open.cluster().view();
         if self.wanted.follow {
@@ -62,10 +64,12 @@ impl Follower {
         } else {
             self.open.recheck_role_and_shutdown(Operation::ReadRequests)?;
         }
+
         let mut lines = Vec::new();
         let begun = Instant::now();
         let outcome = self.reader.poll::<StreamError>(&view, &mut lines).await?;
         match outcome {
+            // More lines are ready, so the next poll follows at once.
             PollOutcome::Behind => {}
             _ if !self.wanted.follow => {
                 self.reader.finish(&mut lines);
@@ -77,6 +81,7 @@ impl Follower {
             PollOutcome::Ended if self.wanted.try_no.is_none() => self.reader.go_to_next_try(),
             PollOutcome::Ended | PollOutcome::Never => self.is_over = true,
         }
+
         let has_caught_up = matches!(outcome, PollOutcome::Open | PollOutcome::Ended | PollOutcome::Never);
         let selected = self.wanted.select(lines, has_caught_up).await?;
         self.wanted.reserve()?;
