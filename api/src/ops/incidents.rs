@@ -56,12 +56,15 @@ pub(crate) async fn all(api: &Context) -> Problems {
 
     let mut candidates = of_lrps(state, wall);
     candidates.extend(of_cluster(state, &views, wall, has_alerts_held));
+
+    // Each node that is away is a problem, and the cause of the problems that wait for it.
     let mut problems = Problems::new();
-    let known = state.records().map(|record| record.incarnation.node).filter(|node| state.is_known(*node));
-    for node in known.filter(|node| is_away(state, *node)) {
+    let known_nodes =
+        state.records().map(|record| record.incarnation.node).filter(|node| state.is_known(*node));
+    for node in known_nodes.filter(|node| is_away(state, *node)) {
         let name: Arc<str> = format!("node/{}", state.name(node)).into();
         let mut consequences =
-            Vec::from_iter(candidates.iter_mut().filter(|it| it.blocking_node == Some(node)));
+            Vec::from_iter(candidates.iter_mut().filter(|candidate| candidate.blocking_node == Some(node)));
         for consequence in &mut consequences {
             consequence.reason.cause = Some(name.clone());
         }
@@ -69,6 +72,8 @@ pub(crate) async fn all(api: &Context) -> Problems {
             problems.insert(name, of_node(state, node, &consequences));
         }
     }
+
+    // Holding the alerts of a node suppresses new incidents, but does not close open ones.
     for Candidate { name, mut reason, blocking_node, .. } in candidates {
         if blocking_node.is_some_and(has_alerts_held) && !has_open_incident(state, &name) {
             continue;
@@ -82,10 +87,11 @@ pub(crate) async fn all(api: &Context) -> Problems {
     // An unreachable machine cannot report its problems, so the open incidents of the cluster stay open.
     if may_hide_problems(state, &views, wall) {
         for (name, reason) in state.triggers.incidents().filter(|(name, _)| name.starts_with("cluster/")) {
-            let present = problems.entry(name.clone()).or_insert_with(|| reason.clone());
-            present.facts.extend(&reason.facts);
+            let problem = problems.entry(name.clone()).or_insert_with(|| reason.clone());
+            problem.facts.extend(&reason.facts);
         }
     }
+    // Before cluster version 7, a reason has only a summary and a description.
     if !state.allows(versions::V7) {
         for reason in problems.values_mut() {
             *reason = IncidentReason::new(&reason.summary, &reason.description);
@@ -107,6 +113,7 @@ fn may_hide_problems(state: &State, views: &[NodeView], wall: Timestamp) -> bool
         || state.records().any(|record| record.is_impaired && record.lost && is_recent(record))
 }
 
+/// Returns a problem for each LRP that is down.
 fn of_lrps(state: &State, wall: Timestamp) -> Vec<Candidate> {
     let candidates = possibly_down(state).filter_map(|desired| {
         let outage = outage(state, desired, |_| true, wall)?;
@@ -125,24 +132,34 @@ fn of_lrps(state: &State, wall: Timestamp) -> Vec<Candidate> {
     candidates.collect()
 }
 
+/// Describes the outage of a node, with the problems that it causes and the LRPs that are pinned to it.
 fn of_node(state: &State, node: NodeId, consequences: &[&mut Candidate]) -> IncidentReason {
     let summary = format!("node {} is {}", state.name(node), machines::machine_state(state, node).name());
     let headline = occasions::mention(&summary, occasions::of_node(state, node));
     let mut lines = vec![format!("{headline}; next: start it, or see capstan node remove --help")];
-    lines.extend(consequences.iter().take(CONSEQUENCES_NAMED).map(|it| format!("so {}", it.headline)));
+    lines.extend(
+        consequences
+            .iter()
+            .take(CONSEQUENCES_NAMED)
+            .map(|consequence| format!("so {}", consequence.headline)),
+    );
     if consequences.len() > CONSEQUENCES_NAMED {
         lines.push(format!(
             "and {} more; capstan cluster doctor lists them",
             consequences.len() - CONSEQUENCES_NAMED
         ));
     }
+
     // Pinned instances count as running until the node is declared lost. List them already now, so that the incident
     // does not gain a fact and fire again then.
     let mut pinned = volumes::pinned_to(state, node);
-    pinned.retain(|guid| consequences.iter().all(|it| it.name.strip_prefix("lrp/") != Some(guid)));
+    pinned.retain(|guid| {
+        consequences.iter().all(|consequence| consequence.name.strip_prefix("lrp/") != Some(guid))
+    });
     if !pinned.is_empty() {
         lines.push(format!("it has instances of {} that cannot move", pinned.join(", ")));
     }
+
     let mut reason = IncidentReason::new(&summary, &lines.join("\n"));
     reason.nodes = vec![node];
     reason.add_fact(EXISTS);
@@ -155,6 +172,8 @@ fn of_node(state: &State, node: NodeId, consequences: &[&mut Candidate]) -> Inci
     reason
 }
 
+/// Groups the doctor's findings into at most one problem for each entry of [`CLUSTER_PROBLEMS`]. Skips findings whose
+/// nodes all have their alerts held, unless the incident is already open.
 fn of_cluster(
     state: &State,
     views: &[NodeView],
@@ -172,7 +191,7 @@ fn of_cluster(
         let mut relevant: Vec<&Finding> = match name {
             LOGS_PROBLEM => log_outage.iter().collect(),
             LOST_LOGS_PROBLEM => log_losses.iter().collect(),
-            _ => findings.iter().filter(|it| codes.contains(&it.code)).collect(),
+            _ => findings.iter().filter(|finding| codes.contains(&finding.code)).collect(),
         };
         relevant.retain(|finding| has_open_incident(state, name) || !are_all_alerts_held(finding));
         of_findings(state, name, &relevant)
@@ -185,10 +204,10 @@ fn of_findings(state: &State, name: &str, findings: &[&Finding]) -> Option<Candi
     let first_cause = &findings.first()?.caused_by;
     let has_one_cause = findings.iter().all(|finding| finding.caused_by == *first_cause);
     let common_cause = if has_one_cause { first_cause.as_ref() } else { None };
-    let machines = findings.iter().flat_map(|it| &it.nodes).filter_map(|name| state.named(name));
+    let machines = findings.iter().flat_map(|finding| &finding.nodes).filter_map(|name| state.named(name));
     let nodes: Vec<NodeId> = machines.take(NODES_MAX).collect();
-    let problems: Vec<&str> = findings.iter().map(|it| &*it.problem).collect();
-    let mut lines: Vec<String> = findings.iter().map(|it| describe(it)).collect();
+    let problems: Vec<&str> = findings.iter().map(|finding| &*finding.problem).collect();
+    let mut lines: Vec<String> = findings.iter().map(|finding| describe(finding)).collect();
     if let Some(occasion) = occasions::of_cluster(state, &nodes) {
         lines[0].insert_str(0, &format!("during {occasion}: "));
     }
@@ -196,7 +215,7 @@ fn of_findings(state: &State, name: &str, findings: &[&Finding]) -> Option<Candi
     let mut reason = IncidentReason::new(&problems.join("\n"), &lines.join("\n"));
     reason.nodes = nodes;
     reason.add_fact(EXISTS);
-    for fact in findings.iter().flat_map(|it| &it.facts) {
+    for fact in findings.iter().flat_map(|finding| &finding.facts) {
         reason.add_fact(fact);
     }
     let blocking_node = common_cause.and_then(|name| state.named(name));

@@ -56,31 +56,36 @@ fn count_instances(state: &State, desired: &DesiredRecord, port: Option<u16>, sh
     }
 }
 
+/// Converts an HTTP route for the API. If the ingress cannot serve it, the result holds only the GUID and the problem.
 pub(crate) fn to_wire(
     state: &State,
     desired: &DesiredRecord,
     route: Result<Route, RouteError>,
 ) -> IngressRoute {
-    let mut shown = IngressRoute::default();
-    shown.process_guid = desired.guid.to_string();
+    let mut wire_route = IngressRoute::default();
+    wire_route.process_guid = desired.guid.to_string();
     match (route, state.certificates.config()) {
-        (Err(error), _) => shown.problem = Some(error.to_string()),
-        (Ok(route), None) => shown.problem = Some(format!("{} needs capstan ingress enable", route.site)),
+        (Err(error), _) => wire_route.problem = Some(error.to_string()),
+        (Ok(route), None) => {
+            wire_route.problem = Some(format!("{} needs capstan ingress enable", route.site));
+        }
         (Ok(route), Some(config)) if config.ui_host == *route.site.host => {
-            shown.problem = Some(RouteError::OfUi(route.site.host).to_string());
+            wire_route.problem = Some(RouteError::OfUi(route.site.host).to_string());
         }
         (Ok(route), Some(config)) => {
             let Site { host, path } = &route.site;
-            shown.host = Some(host.to_string());
-            shown.url = Some(config.origin(host) + path);
-            shown.redirect = route.redirect.as_deref().map(str::to_owned);
-            shown.allow = route.allow.iter().map(ToString::to_string).collect();
-            count_instances(state, desired, route.port, &mut shown);
+            wire_route.host = Some(host.to_string());
+            wire_route.url = Some(config.origin(host) + path);
+            wire_route.redirect = route.redirect.as_deref().map(str::to_owned);
+            wire_route.allow = route.allow.iter().map(ToString::to_string).collect();
+            count_instances(state, desired, route.port, &mut wire_route);
         }
     }
-    shown
+    wire_route
 }
 
+/// Returns why the ingress cannot serve: the proxy's LRP is missing, its token was revoked, or no instance is healthy.
+/// `None` also if the ingress is disabled or the cluster is on hold.
 pub(crate) fn proxy_problem(state: &State) -> Option<String> {
     if state.certificates.config().is_none() || state.is_held() {
         return None;
@@ -88,7 +93,9 @@ pub(crate) fn proxy_problem(state: &State) -> Option<String> {
     let Some(proxy) = state.lrps.desired(PROXY) else { return Some(format!("there is no LRP {PROXY}")) };
     let tokens = state.auth.tokens().filter(|token| &*token.caller == PROXY);
     let mut secrets = tokens.map(|token| token_secret(&token.id.to_string()));
-    if !secrets.any(|secret| proxy.definition.secrets.values().any(|name| name.as_str() == secret)) {
+    let has_valid_token =
+        secrets.any(|secret| proxy.definition.secrets.values().any(|name| name.as_str() == secret));
+    if !has_valid_token {
         return Some(format!("the token of {PROXY} was revoked"));
     }
     let mut records = state.lrps.groups_of(&proxy.guid).flat_map(|(_, group)| group.records());
@@ -109,25 +116,28 @@ pub(crate) fn are_proxies_relayed(state: &State) -> bool {
 pub(crate) fn dead_proxies(state: &State) -> BTreeMap<String, String> {
     let proxy = state.lrps.desired(PROXY).filter(|proxy| is_proxy(state, &proxy.guid) && !state.is_held());
     let Some(proxy) = proxy else { return BTreeMap::new() };
-    let if_dead = |node: NodeId| {
+    let name_and_address_if_dead = |node: NodeId| {
         if !state.is_known(node) {
             return None;
         }
         let record = state.record(node)?;
         // The index of a proxy is the id of its node.
         let group = state.lrps.group(&ActualKey::new(&proxy.guid, u32::try_from(node.0).ok()?));
-        let is_stuck =
-            group.and_then(|group| group.instance.as_ref()).is_none_or(|actual| match &actual.phase {
-                InstancePhase::Crashed => true,
-                InstancePhase::Unclaimed { placement_error } => !placement_error.is_empty(),
-                InstancePhase::Claimed { .. } | InstancePhase::Running { .. } => false,
-            });
-        let is_dead = state.lrps.cell_on(node).map_or(record.lost, |cell| cell.silent || is_stuck);
+        let instance = group.and_then(|group| group.instance.as_ref());
+        let is_stuck = instance.is_none_or(|actual| match &actual.phase {
+            InstancePhase::Crashed => true,
+            InstancePhase::Unclaimed { placement_error } => !placement_error.is_empty(),
+            InstancePhase::Claimed { .. } | InstancePhase::Running { .. } => false,
+        });
+        let is_dead = match state.lrps.cell_on(node) {
+            Some(cell) => cell.silent || is_stuck,
+            None => record.lost,
+        };
         // The address of a worker has no port.
         let address = record.http_address.rsplit_once(':').map_or(&*record.peer_address, |(host, _)| host);
         is_dead.then(|| (state.name(node).to_string(), address.trim_matches(['[', ']']).to_owned()))
     };
-    state.matching(proxy.definition.selector()).filter_map(if_dead).collect()
+    state.matching(proxy.definition.selector()).filter_map(name_and_address_if_dead).collect()
 }
 
 /// The machines whose running proxies this node has not served lately.

@@ -30,9 +30,10 @@ use crate::{
 /// The most searches through the events for one response. Each reads at most 10,000 events of the cluster.
 const SEARCHES_MAX: u32 = 20;
 
-/// The node with the output, and the first page. The state has no cell for an index that waits, nor for a
-/// removed task. Workers are too many to ask them all, and a server that is down cannot say whether it has output.
-/// So for these the events must name the last cell.
+/// Finds the node that has the output of an instance or task, and returns it with the first page. The state names no
+/// node for an index that waits, nor for a removed task, so then all servers are asked. That misses workers, which are
+/// too many to ask, and servers that are down. If the cluster has either, the events are searched for the last node
+/// first.
 pub(crate) async fn first_page(
     api: &Context,
     view: &View,
@@ -46,8 +47,8 @@ pub(crate) async fn first_page(
     let needs_events = || !state.workers.is_empty() || state.nodes.keys().copied().any(is_down);
     if node.is_none() && needs_events() {
         let selection = selection.clone();
-        let last = archive::read(view.clone(), move |view| last_cell(view, &selection)).await?;
-        node = last.filter(|node| state.is_worker(*node) || is_down(*node));
+        let last_node = archive::read(view.clone(), move |view| last_cell(view, &selection)).await?;
+        node = last_node.filter(|node| state.is_worker(*node) || is_down(*node));
     }
     match node {
         Some(node) => Ok((node, api.parts.output.read(node, selection.clone()).await?)),
@@ -68,7 +69,8 @@ pub(crate) async fn last_lines(
     Ok(lines)
 }
 
-/// As [`last_lines`], of the lines that match `grep`, and with their node.
+/// Returns the last `lines_max` lines of an index that match `grep`, oldest first, and the node that has them. With a
+/// `version`, reads the last run of that version, and returns no lines if there was none.
 pub(crate) async fn last_matches(
     api: &Context,
     view: &View,
@@ -95,6 +97,7 @@ pub(crate) async fn last_matches(
             (run.node, output.read(run.node, selection.clone()).await?)
         }
     };
+
     let mut lines = Vec::new();
     let mut end = OutputEnd::After(tail);
     loop {
@@ -134,9 +137,9 @@ async fn first_page_from_any_server(
     Ok((me, local_page))
 }
 
-/// The cell in the newest event about the index or the task.
+/// Searches the events, newest first, for the node that last ran the selected index or task.
 fn last_cell(view: &View, selection: &ReadOutput) -> Result<Option<NodeId>, LoadError> {
-    let host = |event: &PublicEvent| match event {
+    let node_in_event = |event: &PublicEvent| match event {
         PublicEvent::Task(TaskNews::Changed { task, cell, .. }) if selection.task() == Some(&task.guid) => {
             *cell
         }
@@ -152,11 +155,13 @@ fn last_cell(view: &View, selection: &ReadOutput) -> Result<Option<NodeId>, Load
     }
     let mut place = EventPlace::Newest;
     for _ in 0..SEARCHES_MAX {
-        let found = history::find_events(view, range.clone(), place, 1, |event| host(event).is_some())?;
-        match (found.events.first(), found.older) {
-            (None, Some(older)) => place = EventPlace::Before(older),
-            (newest, _) => return Ok(newest.and_then(|recorded| host(&recorded.event))),
+        let page =
+            history::find_events(view, range.clone(), place, 1, |event| node_in_event(event).is_some())?;
+        if let Some(newest) = page.events.first() {
+            return Ok(node_in_event(&newest.event));
         }
+        let Some(older) = page.older else { break };
+        place = EventPlace::Before(older);
     }
     Ok(None)
 }

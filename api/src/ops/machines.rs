@@ -67,7 +67,8 @@ impl MachineFilter {
         Ok(filter)
     }
 
-    /// The first `limit` selected nodes that are wanted, by id, and the value of `after` for the next page.
+    /// Returns the first `limit` nodes, by id, that this filter and `is_wanted` select. Also returns the value of
+    /// `after` for the next page, if there is one.
     pub(crate) fn page(
         &self,
         state: &State,
@@ -84,6 +85,7 @@ impl MachineFilter {
         };
         let mut nodes: Vec<NodeId> = if self.nodes.is_empty() {
             let workers = state.workers.iter_from(self.after.unwrap_or(NodeId(0))).map(|(node, _)| node);
+            // One more than the limit shows whether another page follows.
             let workers = workers.filter(&is_listed).take(limit.saturating_add(1));
             servers(state).into_iter().filter(&is_listed).chain(workers).collect()
         } else {
@@ -116,17 +118,15 @@ pub(crate) fn list(state: &State, filter: &MachineFilter, limit: usize) -> Machi
     }
 }
 
-/// `None` unless the node belongs to the cluster.
+/// Describes a machine and counts its work. `None` unless the node belongs to the cluster.
 pub(crate) fn to_wire(state: &State, node: NodeId) -> Option<Machine> {
     let incarnation = state.record(node).map(|record| record.incarnation);
     let cell = state.lrps.cell_on(node).map(|cell| cell.incarnation);
     let tasks = cell.map_or(0, |cell| state.tasks.count_on(cell).into());
+    let worker_version = state.workers.get(node).map(|worker| worker.newest);
+    let outdated_worker_version = worker_version.filter(|version| *version < versions::NEWEST);
     state.is_known(node).then(|| Machine {
-        known_version: state
-            .workers
-            .get(node)
-            .map(|worker| worker.newest)
-            .filter(|newest| *newest < versions::NEWEST),
+        known_version: outdated_worker_version,
         id: node.0,
         name: state.name(node).to_string(),
         kind: kind(state, node),
@@ -135,6 +135,7 @@ pub(crate) fn to_wire(state: &State, node: NodeId) -> Option<Machine> {
         labels: labels(state, node),
         requests: incarnation.map_or(0, |owner| state.requests.owned_count(owner).into()),
         jobs: incarnation.map_or(0, |host| jobs(state, host)),
+        // The containers of a cell include its tasks.
         instances: cell.map_or(0, |cell| state.used(cell).containers - tasks),
         tasks,
         wait: waits::of_node(state, node),

@@ -79,41 +79,48 @@ pub(crate) fn outage(
     is_visible: impl Fn(&str) -> bool,
     wall: Timestamp,
 ) -> Option<Outage> {
-    let counted = summary::to_wire(state, desired, &state.lrps.summary(desired, state.log_time().max(wall)));
-    let exited = state.lrps.exited_of_site(desired);
-    let is_scaled_to_zero = counted.wanted == 0 && !is_proxy(state, &desired.guid);
+    let lrp_summary =
+        summary::to_wire(state, desired, &state.lrps.summary(desired, state.log_time().max(wall)));
+    let exited_count = state.lrps.exited_of_site(desired);
+    let is_scaled_to_zero = lrp_summary.wanted == 0 && !is_proxy(state, &desired.guid);
     // Instances of a site that have exited with 0 count as running, but serve nothing.
-    if counted.running > exited || is_scaled_to_zero {
+    if lrp_summary.running > exited_count || is_scaled_to_zero {
         return None;
     }
     let rollout = state.lrps.rollout(desired.guid.as_str());
-    let name = incident_name(desired);
-    let is_starting =
-        counted.problem.is_empty() && exited == 0 && rollout.is_none_or(|rollout| rollout.good.is_none());
-    if is_starting && state.triggers.incidents().all(|(open, _)| **open != *name) {
+    let incident = incident_name(desired);
+    let is_starting = lrp_summary.problem.is_empty()
+        && exited_count == 0
+        && rollout.is_none_or(|rollout| rollout.good.is_none());
+    let has_open_incident = || state.triggers.incidents().any(|(open, _)| **open == *incident);
+    if is_starting && !has_open_incident() {
         return None;
     }
+
     let mut outage = Outage::default();
-    outage.process_guid = counted.process_guid;
-    outage.reason = counted.problem;
-    if counted.wanted == 0 {
+    outage.process_guid = lrp_summary.process_guid;
+    outage.reason = lrp_summary.problem;
+    if lrp_summary.wanted == 0 {
+        // Only the proxy gets here without wanted instances.
         outage.reason = why_no_proxy(state);
-    } else if exited == counted.wanted {
+    } else if exited_count == lrp_summary.wanted {
         outage.reason = "its program has exited with status 0, and is not restarted after that".to_owned();
         outage.has_exited = true;
     }
     if let Some(service) = service_of(desired) {
-        outage.stack = counted.domain;
+        outage.stack = lrp_summary.domain;
         outage.service = service;
     }
     outage.sites = hosts(state, desired, is_visible).into_iter().take(HOSTS_MAX).collect();
-    outage.is_updating =
-        rollout.is_some_and(|it| it.is_active() && it.good.is_some_and(|good| good != it.wanted));
+    outage.is_updating = rollout.is_some_and(|rollout| {
+        rollout.is_active() && rollout.good.is_some_and(|good| good != rollout.wanted)
+    });
     outage.during = occasions::of_lrp(state, desired, blocking_node(state, desired));
     Some(outage)
 }
 
-/// The node that takes no work, and without which an instance of the LRP cannot run.
+/// Returns a node that takes no work and so keeps an instance of the LRP from running. That is the node with the
+/// instance's volumes, or else the first node that matches the selector, if none of those takes work.
 pub(crate) fn blocking_node(state: &State, desired: &DesiredRecord) -> Option<NodeId> {
     let takes_no_work = |node: &NodeId| machines::machine_state(state, *node) != MachineState::Up;
     let groups = state.lrps.desired_groups(desired);
@@ -131,6 +138,7 @@ pub(crate) fn blocking_node(state: &State, desired: &DesiredRecord) -> Option<No
     if pinned.is_some() {
         return pinned;
     }
+
     let matching = || state.matching(desired.definition.selector());
     let none_takes_work = matching().all(|node| takes_no_work(&node));
     if none_takes_work { matching().next() } else { None }
@@ -140,7 +148,7 @@ pub(crate) fn is_away(state: &State, node: NodeId) -> bool {
     matches!(machines::machine_state(state, node), MachineState::Unreachable | MachineState::Lost)
 }
 
-/// The name of the node that keeps each `lrp/GUID` and `backup/SUBJECT` from running.
+/// Maps each `lrp/GUID` and `backup/SUBJECT` that cannot run to the name of the node that it waits for.
 pub(crate) fn blocked(state: &State) -> BTreeMap<String, String> {
     let mut blocked = BTreeMap::new();
     for desired in possibly_down(state).take(BLOCKED_MAX) {
@@ -151,11 +159,14 @@ pub(crate) fn blocked(state: &State) -> BTreeMap<String, String> {
             );
         }
     }
+
     let has_away_node = || state.records().any(|record| is_away(state, record.incarnation.node));
     if state.backups.enabled().is_some() && has_away_node() {
-        for (subject, names) in subjects::all(state) {
-            let mut nodes =
-                names.iter().filter_map(|name| state.volumes.get(name.as_str())).map(|it| it.node);
+        for (subject, volume_names) in subjects::all(state) {
+            let mut nodes = volume_names
+                .iter()
+                .filter_map(|name| state.volumes.get(name.as_str()))
+                .map(|volume| volume.node);
             if let Some(node) = nodes.find(|node| is_away(state, *node)) {
                 blocked.insert(format!("backup/{subject}"), state.name(node).to_string());
             }

@@ -25,6 +25,8 @@ use crate::{
 /// The most users that are named for one secret.
 const USERS_MAX: usize = 100;
 
+/// Lists the visible secrets that Capstan does not manage itself, each with its users and the instances that still have
+/// an older value.
 pub(crate) fn list(state: &State, specs: &Specs, visible: &VisibleObjects) -> SecretList {
     let users = users::all(state, specs);
     let mut outdated = outdated_instances(state);
@@ -91,13 +93,13 @@ pub(crate) async fn require<'a>(
     let view = api.parts.cluster.read(Consistency::Linearizable).await?;
     let mut missing = references.iter().filter(|(name, _)| view.state().secrets.get(name.as_str()).is_none());
     let Some((name, sequence)) = missing.next() else { return Ok(()) };
-    let others: BTreeSet<_> =
+    let other_missing: BTreeSet<_> =
         missing.filter(|(other, _)| other != name).map(|(other, _)| other.to_string()).collect();
-    let others = others.into_iter().take(MISSING_NAMED).collect();
+    let other_missing = other_missing.into_iter().take(MISSING_NAMED).collect();
     Err(InputError::SecretMissing {
         name: name.to_string(),
         user: SecretUser::of_sequence(sequence).to_string(),
-        others,
+        others: other_missing,
     }
     .into())
 }

@@ -128,35 +128,36 @@ fn recent_hosts(view: &View, workload: &Workload) -> Result<BTreeSet<NodeId>, Lo
     Ok(distinct)
 }
 
-/// Asks a node for the units that it runs although the state has no record of them there. `only` limits them to one
-/// workload. `None` if the node has never started, or was removed.
+/// Asks a node for the units that it runs although the state has no record of them there. `only_workload` limits them
+/// to one workload. `None` if the node has never started, or was removed.
 async fn fetch_stopping_work(
     api: &Context,
     state: &State,
     node: NodeId,
-    only: Option<&Workload>,
+    only_workload: Option<&Workload>,
 ) -> Option<StoppingWork> {
     if state.record(node).is_none() || state.is_gone(node) {
         return None;
     }
-    let work =
+    let report =
         |contact, stopping| Some(StoppingWork::new(node.0, state.name(node).to_string(), contact, stopping));
     if is_down(state, node) {
-        return work(NodeContact::Down, Vec::new());
+        return report(NodeContact::Down, Vec::new());
     }
     if !state.allows_on(node, versions::V7) {
-        return work(NodeContact::Unsupported, Vec::new());
+        return report(NodeContact::Unsupported, Vec::new());
     }
     let Ok(units) = api.parts.instance_usage.running(node).await else {
         // A node closes its connections when it is removed.
-        let newest = api.parts.cluster.read(Consistency::Linearizable).await;
-        let is_removed = newest.is_ok_and(|view| view.state().is_gone(node));
-        return if is_removed { None } else { work(NodeContact::Unreachable, Vec::new()) };
+        let newest_view = api.parts.cluster.read(Consistency::Linearizable).await;
+        let is_removed = newest_view.is_ok_and(|view| view.state().is_gone(node));
+        return if is_removed { None } else { report(NodeContact::Unreachable, Vec::new()) };
     };
+
     let recorded = recorded_guids(state, node);
-    let is_wanted = |unit: &RunningUnit| only.is_none_or(|workload| workload.may_own(&unit.name));
+    let is_wanted = |unit: &RunningUnit| only_workload.is_none_or(|workload| workload.may_own(&unit.name));
     let stopping = units.iter().filter(|unit| !recorded.contains(&unit.guid) && is_wanted(unit));
-    work(NodeContact::Responded, stopping.map(|unit| unit.name.to_string()).collect())
+    report(NodeContact::Responded, stopping.map(|unit| unit.name.to_string()).collect())
 }
 
 /// Whether the cluster no longer expects a response of the node.

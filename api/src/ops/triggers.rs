@@ -36,9 +36,24 @@ pub(crate) fn to_wire(state: &State, name: &str, trigger: &Trigger, times: usize
     };
     let schedule = if trigger.paused.is_none() { trigger.when.schedule() } else { None };
     let next = schedule.map(|schedule| {
+        // `successors` computes one element ahead, which is wasted if only the stored time is wanted.
         let due = iter::successors(trigger.next, |at| if times > 1 { schedule.after(*at) } else { None });
         due.take(times).map(|at| DueTime { at: utc(at), local: schedule.show(at) }).collect()
     });
+    let last_run = trigger.last.map(|last| {
+        let run_state = match last.ended {
+            Some((final_state, _)) => Some(final_state),
+            None => state.requests.get(&last.request).map(LiveRequest::state),
+        };
+        TriggerRun {
+            id: last.request.to_string(),
+            state: run_state.map_or("UNKNOWN", |state| state.name()).to_owned(),
+            created_at: utc(last.at),
+            finished_at: last.ended.map(|(_, at)| utc(at)),
+        }
+    });
+
+    // The full name of a trigger is `REQUEST/NAME`.
     let request = triggers::request_type(name);
     TriggerEntry {
         request: request.to_owned(),
@@ -50,18 +65,7 @@ pub(crate) fn to_wire(state: &State, name: &str, trigger: &Trigger, times: usize
             .paused
             .as_ref()
             .map(|pause| RequestPause { by: pause.by.to_string(), since: utc(pause.since) }),
-        last: trigger.last.map(|last| {
-            let run_state = match last.ended {
-                Some((final_state, _)) => Some(final_state),
-                None => state.requests.get(&last.request).map(LiveRequest::state),
-            };
-            TriggerRun {
-                id: last.request.to_string(),
-                state: run_state.map_or("UNKNOWN", |state| state.name()).to_owned(),
-                created_at: utc(last.at),
-                finished_at: last.ended.map(|(_, at)| utc(at)),
-            }
-        }),
+        last: last_run,
         missed: trigger.missed.as_ref().map(|missed| TriggerMiss {
             at: utc(missed.at),
             count: missed.count,

@@ -14,8 +14,8 @@ pub(crate) async fn of_machine(api: &Context, state: &State, node: NodeId) -> Us
     fetch(api, state, node, instance).await
 }
 
-/// Fetches the usage of an instance. If the index has two instances, the running one counts. `None` if there is no
-/// such index.
+/// Fetches the usage of an instance, and adds its memory limit if its cell enforces one. If the index has two
+/// instances, the running one counts. `None` if there is no such index.
 pub(crate) async fn of_instance(api: &Context, state: &State, key: &ActualKey) -> Option<UsageHistory> {
     let any_domain = None;
     let (_, actual) = state.lrps.group(key)?.resolved(any_domain)?;
@@ -24,10 +24,13 @@ pub(crate) async fn of_instance(api: &Context, state: &State, key: &ActualKey) -
         _ => return Some(unavailable("the instance does not run".to_owned())),
     };
     let history = fetch(api, state, instance.cell.node, Some(instance.instance_guid)).await;
+
     let cell = state.lrps.cell_of(instance.cell);
-    let is_enforced =
-        cell.is_some_and(|cell| cell.isolation.unlimited.iter().all(|it| it.limit != Limit::Memory));
-    let memory_mb = state.lrps.program(&key.guid, actual.version).map_or(0, |it| it.definition.memory_mb);
+    let is_enforced = cell.is_some_and(|cell| {
+        cell.isolation.unlimited.iter().all(|unlimited| unlimited.limit != Limit::Memory)
+    });
+    let memory_mb =
+        state.lrps.program(&key.guid, actual.version).map_or(0, |program| program.definition.memory_mb);
     let has_limit = is_enforced && memory_mb > 0;
     let memory_limit_bytes = has_limit.then(|| u64::from(memory_mb) << 20);
     Some(UsageHistory { memory_limit_bytes, ..history })

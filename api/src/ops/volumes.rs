@@ -35,7 +35,8 @@ pub(crate) fn to_wire(state: &State, name: &VolumeName, volume: &Volume) -> Volu
     }
 }
 
-/// The guids of the LRPs whose instances stay on a node when it is drained, in order.
+/// Returns the sorted guids of the LRPs whose instances stay on a node when it is drained: those that are pinned to it,
+/// and the ingress proxy.
 pub(crate) fn pinned_to(state: &State, node: NodeId) -> Vec<String> {
     let mut guids: Vec<String> =
         state.lrps.pinned_to(node).map(|record| record.key.guid.to_string()).collect();
@@ -48,7 +49,8 @@ pub(crate) fn pinned_to(state: &State, node: NodeId) -> Vec<String> {
     guids
 }
 
-/// The volumes of the instances that a drain moves.
+/// Returns the attached volumes that a drain leaves behind on a node: each belongs to a single instance that is still
+/// desired and will move.
 pub(crate) fn volumes_left_by_drain(state: &State, node: NodeId) -> Vec<String> {
     let pinned = pinned_to(state, node);
     let owner_moves = |name: &&VolumeName| {

@@ -53,18 +53,18 @@ fn replacement_wait(state: &State, node: NodeId) -> Option<ClusterWait> {
     let successor_name = state.name(successor);
     let operation = format!("the replacement of node {name} by {successor_name}");
     let volumes: Vec<String> = state.volumes.would_be_lost_with(node).map(ToString::to_string).collect();
-    let Some(first) = volumes.first() else {
+    let Some(first_volume) = volumes.first() else {
         let reason = format!("{successor_name} must have all data before {name} leaves");
         return Some(wait(operation, reason, "capstan node ls".to_owned()));
     };
     // Volumes cannot be copied from a node that is unreachable or lost. Their data comes back from a backup.
-    let next = match is_away(state, node) {
+    let next_command = match is_away(state, node) {
         true => format!("capstan node remove {name} --lost"),
-        false => format!("capstan volume move {first} --node {successor_name} --copy"),
+        false => format!("capstan volume move {first_volume} --node {successor_name} --copy"),
     };
     let reason =
         format!("{name} still has {}: {}", count(volumes.len() as u64, "volume"), abbreviated_list(&volumes));
-    let mut replacement = wait(operation, reason, next);
+    let mut replacement = wait(operation, reason, next_command);
     replacement.needs_operator = true;
     Some(replacement)
 }
@@ -72,8 +72,9 @@ fn replacement_wait(state: &State, node: NodeId) -> Option<ClusterWait> {
 /// Describes the work that has yet to leave a node. `None` if the node has only work that stays there.
 fn remaining_work(state: &State, node: NodeId) -> Option<String> {
     let incarnation = state.record(node)?.incarnation;
+    // Pinned instances stay during a drain, but not when the node is removed.
     let pinned = if state.is_leaving(node) { Vec::new() } else { super::volumes::pinned_to(state, node) };
-    let mut parts = Vec::new();
+    let mut reasons = Vec::new();
     let instances =
         state.lrps.on_cell(incarnation).filter(|record| !pinned.contains(&record.key.guid.to_string()));
     let mut moving = Vec::new();
@@ -82,28 +83,31 @@ fn remaining_work(state: &State, node: NodeId) -> Option<String> {
         let error = replacement.map(|actual| placement_error(&actual.phase));
         match error.filter(|error| !error.is_empty()) {
             // Only the first instance that cannot be placed is named with its error.
-            Some(error) if parts.is_empty() => {
-                parts.push(format!("{} finds no other node: {error}", record.key.guid));
+            Some(error) if reasons.is_empty() => {
+                reasons.push(format!("{} finds no other node: {error}", record.key.guid));
             }
             _ => moving.push(record.key.guid.to_string()),
         }
     }
     moving.dedup();
     if !moving.is_empty() {
-        parts.push(format!("instances of {} have yet to move", abbreviated_list(&moving)));
+        reasons.push(format!("instances of {} have yet to move", abbreviated_list(&moving)));
     }
+
     let running = [
         (state.tasks.count_on(incarnation).into(), "task"),
         (machines::jobs(state, incarnation), "job"),
         (state.requests.owned_count(incarnation).into(), "request"),
     ];
     let running = running.into_iter().filter(|(amount, _)| *amount > 0);
-    parts.extend(running.map(|(amount, noun)| format!("it still has {}", count(amount, noun))));
-    let others = state.members.present().map(|(member, _)| member).filter(|member| *member != node).collect();
-    if state.members.is_leaving(node) && state.blobs.awaits_copy_from(node, &others) {
-        parts.push("other servers still copy its images and artifacts".to_owned());
+    reasons.extend(running.map(|(amount, noun)| format!("it still has {}", count(amount, noun))));
+
+    let other_servers =
+        state.members.present().map(|(member, _)| member).filter(|member| *member != node).collect();
+    if state.members.is_leaving(node) && state.blobs.awaits_copy_from(node, &other_servers) {
+        reasons.push("other servers still copy its images and artifacts".to_owned());
     }
-    (!parts.is_empty()).then(|| parts.join("; "))
+    (!reasons.is_empty()).then(|| reasons.join("; "))
 }
 
 /// The waits for nodes whose drain holds back their alerts.
@@ -111,8 +115,8 @@ fn alert_hold_waits(state: &State, now: Timestamp) -> impl Iterator<Item = Clust
     let now = state.log_time().max(now);
     state.triggers.held_nodes(now).filter(|(node, _)| state.is_known(*node)).map(move |(node, until)| {
         let name = state.name(node);
-        let left = duration(Duration::from_secs(until.since(now).as_secs()));
-        let reason = format!("its drain holds them back for another {left}");
+        let time_left = duration(Duration::from_secs(until.since(now).as_secs()));
+        let reason = format!("its drain holds them back for another {time_left}");
         wait(
             format!("the sending of alerts about node {name}"),
             reason,
@@ -121,23 +125,24 @@ fn alert_hold_waits(state: &State, now: Timestamp) -> impl Iterator<Item = Clust
     })
 }
 
+/// Returns a wait for each compose stack with a release in progress, with the reason why it has not finished.
 fn release_waits(state: &State) -> impl Iterator<Item = ClusterWait> {
     state.compose.iter().filter_map(|(stack, stored)| {
         let run = stored.run()?;
-        let next = format!("capstan compose -p {stack} ps");
+        let next_command = format!("capstan compose -p {stack} ps");
         let is_unfinished = |guid: &&String| {
             let runs_task = state.tasks.get(guid).is_some_and(|task| task.completed().is_none());
             runs_task || state.lrps.rollout(guid).is_some_and(|rollout| rollout.is_active())
         };
         let unfinished = run.plan.steps.iter().filter(|step| is_unfinished(&&step.guid));
-        let services: Vec<String> = unfinished.map(|step| step.service.clone()).collect();
+        let unfinished_services: Vec<String> = unfinished.map(|step| step.service.clone()).collect();
         let reason = match run.stage {
             _ if state.is_held() => "the restored cluster is not released yet".to_owned(),
             ReleaseStage::Undoing => "it goes back to the release before it".to_owned(),
-            _ if services.is_empty() => "its next step has not begun".to_owned(),
-            _ => format!("{} must become healthy or complete", abbreviated_list(&services)),
+            _ if unfinished_services.is_empty() => "its next step has not begun".to_owned(),
+            _ => format!("{} must become healthy or complete", abbreviated_list(&unfinished_services)),
         };
-        Some(wait(format!("release {} of {stack}", run.number), reason, next))
+        Some(wait(format!("release {} of {stack}", run.number), reason, next_command))
     })
 }
 

@@ -35,10 +35,14 @@ use crate::{
     receptor::response,
 };
 
+/// Validates the body and creates the LRP. A header of the response lists the fields that Capstan accepts but does not
+/// enforce.
 pub(crate) async fn create(api: &Context, head: &RequestHead<'_>, body: &[u8]) -> Result<Response, ApiError> {
     let mut lrp: DesiredLrpCreate = go_json::from_body(body)?;
     ops::nodes::resolve_cell(api, &mut lrp.cell).await?;
+    // An LRP that runs everywhere has its selector in `everywhere`.
     placement_tags::add_to(lrp.everywhere.as_mut().unwrap_or(&mut lrp.selector), body)?;
+
     let view = api.parts.cluster.view();
     let mut later_fields = LaterFields::read(body, view.state(), &lrp.process_guid);
     let is_lrp = true;
@@ -48,18 +52,21 @@ pub(crate) async fn create(api: &Context, head: &RequestHead<'_>, body: &[u8]) -
     later_fields.apply_to("setup", definition.setup.as_mut())?;
     later_fields.apply_to("action", Some(&mut definition.action))?;
     later_fields.apply_to("monitor", definition.monitor.as_mut())?;
+
     let unenforced =
         enforcement::unenforced(view.state(), guid.as_str(), &definition, &later_fields.dropped());
+    // The state can store the dropped fields only from cluster version 7 on.
     if view.state().allows(versions::V7) {
         changeable.dropped_fields = later_fields.dropped();
     }
     drop(view);
-    let created = enforcement::add_unenforced_header(empty(StatusCode::CREATED), &unenforced);
+
+    let success_response = enforcement::add_unenforced_header(empty(StatusCode::CREATED), &unenforced);
     let location = format!("/v1/desired_lrps/{guid}");
     let draw = generate(&*api.parts.entropy);
     let desire = Desire { guid, definition: Arc::new(definition), changeable, draw };
     let command = Command::Lrp(LrpCommand::Desire(Arc::new(desire)));
-    let proposed = propose(api, head, body, command, created).await;
+    let proposed = propose(api, head, body, command, success_response).await;
     proposed.map_err(|error| CreateError::locate(error, location))
 }
 
@@ -72,6 +79,7 @@ pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Respon
         .await?
 }
 
+/// Responds with one page of the LRPs that the caller may see, limited to the domain in the query, if any.
 fn page(
     view: &View,
     page_query: &PageQuery,

@@ -17,7 +17,8 @@ pub(crate) fn response(error: &ApiError, names: &MachineNames) -> Response {
     error.render(ApiFamily::Receptor, names, |status, _, message| write(error, status, message))
 }
 
-/// `message` is used for errors that Diego does not have.
+/// Renders an error as Diego's Receptor would, with its error name and wording. `message` is used for errors for which
+/// Diego has no wording.
 fn write(error: &ApiError, status: StatusCode, message: String) -> Response {
     match error {
         ApiError::Input(InputError::UnknownRoute) => response::no_route(),
@@ -70,6 +71,7 @@ fn name(refusal: &LrpRefusal) -> &'static str {
     }
 }
 
+/// Returns Diego's error name and the message for a rejection. `None` if it has no counterpart in Diego.
 fn in_diegos_words(rejection: &Rejection) -> Option<(&'static str, String)> {
     Some(match rejection {
         Rejection::LrpExists { guid } => {

@@ -13,7 +13,9 @@ use super::{
 /// Fields of Capstan with names so common that clients of earlier releases may send them with another meaning.
 const COMMON_NAMES: [&str; 7] = ["devices", "dns", "egress", "internal", "max_restarts", "networks", "paths"];
 
-/// Returns the extras. Adds the fields that it ignores to `later_fields`.
+/// Parses the fields of a body that the Receptor of 2015 does not have. A field of later Diego is ignored unless it is
+/// enabled and applies. One of [`COMMON_NAMES`] is ignored if it does not parse, or is set without an image. The names
+/// of ignored fields are added to `later_fields.dropped`.
 pub(super) fn read(
     body: &[u8],
     rootfs: &str,
@@ -38,6 +40,7 @@ pub(super) fn read(
             let content = if value.is_object() { &value["checks"] } else { &value };
             return is_used && is_set(content);
         }
+
         let Some(name) = COMMON_NAMES.into_iter().find(|known| known.eq_ignore_ascii_case(name)) else {
             return true;
         };
@@ -52,6 +55,7 @@ pub(super) fn read(
         }
         is_used
     });
+
     let kept_fields = serde_json::to_vec(&fields).expect("it has only JSON");
     let has_kept_all = fields.len() == sent_count;
     go_json::from_body(if has_kept_all { body } else { &kept_fields })

@@ -27,6 +27,8 @@ pub(super) struct LaterFields {
 }
 
 impl LaterFields {
+    /// Parses the body of the LRP or task `guid`, and marks `volume_mounts` and `readiness_checks` as dropped, because
+    /// Capstan does not apply them. A malformed body counts as empty.
     pub(super) fn read(body: &[u8], state: &State, guid: &str) -> Self {
         let body = go_json::from_body(body).unwrap_or_default();
         let is_on = enforcement::is_on(state, guid);
@@ -109,6 +111,7 @@ impl LaterFields {
         if !download.checksum.is_empty() && *download.checksum != checksum {
             return Err(InvalidJson(format!("{place} must have either checksum or checksum_value")));
         }
+        // Older cluster versions do not support the algorithm, so the checksum is dropped there.
         let required_version = if algorithm == "sha256" { versions::V4 } else { versions::V7 };
         self.mark_dropped_if(self.version < required_version, "checksum_value");
         if self.version >= required_version {

@@ -46,6 +46,8 @@ pub(crate) async fn get(
     Ok(response)
 }
 
+/// Responds with the output lines of one index of an LRP, streamed from the node that has them. With `version` in the
+/// query it reads the last run of that version, in one piece if that run has ended.
 async fn instance_logs(
     api: &Context,
     head: &RequestHead<'_>,
@@ -54,19 +56,20 @@ async fn instance_logs(
     grep: Option<String>,
 ) -> Result<Response, ApiError> {
     let InstancePath { guid, index, key } = InstancePath::of(guid, index)?;
-    let wanted = LogQuery::of(head.query)?;
+    let log_query = LogQuery::of(head.query)?;
     let open = api.open_stream(head)?;
-    if wanted.follow {
+    if log_query.follow {
         open.may_begin()?;
     }
     let view = read::view(&api.parts.cluster, head).await?;
     let existing_key = key.filter(|key| view.state().lrps.group(key).is_some());
     let Some(key) = existing_key else { return Err(LrpRefusal::NoSuchIndex { guid, index }.into()) };
+
     let output = api.parts.output.clone();
     let mut selection =
-        ReadOutput { key, from: wanted.from, stream: wanted.stream, grep, version: wanted.version };
+        ReadOutput { key, from: log_query.from, stream: log_query.stream, grep, version: log_query.version };
     let log_index = view.index();
-    let (node, page) = match wanted.version {
+    let (node, page) = match log_query.version {
         None => first_page(api, &view, &selection).await?,
         Some(version) => {
             let key = selection.key.clone();
@@ -84,7 +87,8 @@ async fn instance_logs(
         }
     };
     drop(view);
-    let end = if wanted.follow { OutputEnd::Open } else { end_of(&*output, node, &selection, &page).await? };
+    let end =
+        if log_query.follow { OutputEnd::Open } else { end_of(&*output, node, &selection, &page).await? };
     let reader = Reader { open, output, node, selection, end };
     Ok(at_index(response::in_pieces(response::LINES, reader.pieces(page)), log_index))
 }
@@ -93,15 +97,15 @@ async fn instance_logs(
 /// response continues until the task ends.
 pub(crate) async fn of_task(api: &Context, head: &RequestHead<'_>, guid: &str) -> Result<Response, ApiError> {
     let guid = task_guid(guid)?;
-    let wanted = LogQuery::of(head.query)?;
+    let log_query = LogQuery::of(head.query)?;
     let open = api.open_stream(head)?;
-    if wanted.follow {
+    if log_query.follow {
         open.may_begin()?;
     }
     let view = read::view(&api.parts.cluster, head).await?;
     let key = ActualKey::new(&guid, ReadOutput::TASK_INDEX);
     let mut selection =
-        ReadOutput { key, from: wanted.from, stream: wanted.stream, grep: None, version: None };
+        ReadOutput { key, from: log_query.from, stream: log_query.stream, grep: None, version: None };
     let output = api.parts.output.clone();
     let log_index = view.index();
     let (node, page) = match view.state().tasks.get(guid.as_str()) {
@@ -113,15 +117,18 @@ pub(crate) async fn of_task(api: &Context, head: &RequestHead<'_>, guid: &str) -
             };
             (cell.node, output.read(cell.node, selection.clone()).await?)
         }
-        None => match first_page(api, &view, &selection).await? {
-            (_, page) if !page.is_known => {
+        None => {
+            // The task may have been removed, while a node still has its output.
+            let (node, page) = first_page(api, &view, &selection).await?;
+            if !page.is_known {
                 return Err(LrpRefusal::NoSuchTask { guid: guid.to_string() }.into());
             }
-            found => found,
-        },
+            (node, page)
+        }
     };
     drop(view);
-    let end = if wanted.follow { OutputEnd::Open } else { end_of(&*output, node, &selection, &page).await? };
+    let end =
+        if log_query.follow { OutputEnd::Open } else { end_of(&*output, node, &selection, &page).await? };
     let reader = Reader { open, output, node, selection, end };
     Ok(at_index(response::in_pieces(response::LINES, reader.pieces(page)), log_index))
 }
@@ -171,11 +178,13 @@ impl Reader {
                 NextPage::Page(page) => {
                     let OutputPage { mut lines, next: place, is_last, .. } = page;
                     let is_end = self.end.cut(&mut lines, place);
-                    next = match (is_last, self.end) {
-                        _ if is_end => NextPage::Nothing,
-                        (false, _) => NextPage::From(place),
-                        (true, OutputEnd::Open) => NextPage::After(place),
-                        (true, _) => NextPage::Nothing,
+                    let is_following = self.end == OutputEnd::Open;
+                    next = if is_end || (is_last && !is_following) {
+                        NextPage::Nothing
+                    } else if is_last {
+                        NextPage::After(place)
+                    } else {
+                        NextPage::From(place)
                     };
                     if !lines.is_empty() {
                         return Ok(Some((encode(&lines), (self, next))));

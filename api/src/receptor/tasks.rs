@@ -32,10 +32,13 @@ use crate::{
     receptor::response,
 };
 
+/// Validates the body and creates the task. A header of the response lists the fields that Capstan accepts but does not
+/// enforce.
 pub(crate) async fn create(api: &Context, head: &RequestHead<'_>, body: &[u8]) -> Result<Response, ApiError> {
     let mut task: TaskCreate = go_json::from_body(body)?;
     ops::nodes::resolve_cell(api, &mut task.cell).await?;
     placement_tags::add_to(&mut task.selector, body)?;
+
     let view = api.parts.cluster.view();
     let mut later_fields = LaterFields::read(body, view.state(), &task.task_guid);
     let is_lrp = false;
@@ -45,11 +48,12 @@ pub(crate) async fn create(api: &Context, head: &RequestHead<'_>, body: &[u8]) -
     let unenforced =
         enforcement::unenforced(view.state(), guid.as_str(), &definition, &later_fields.dropped());
     drop(view);
+
     let location = format!("/v1/tasks/{guid}");
-    let created = enforcement::add_unenforced_header(empty(StatusCode::CREATED), &unenforced);
+    let success_response = enforcement::add_unenforced_header(empty(StatusCode::CREATED), &unenforced);
     let desire = DesireTask { guid, definition: Arc::new(definition) };
     let command = Command::Task(TaskCommand::Desire(Arc::new(desire)));
-    let proposed = propose(api, head, body, command, created).await;
+    let proposed = propose(api, head, body, command, success_response).await;
     proposed.map_err(|error| CreateError::locate(error, location))
 }
 

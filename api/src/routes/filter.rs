@@ -55,7 +55,8 @@ pub(crate) fn filter() -> impl Filter<Extract = (RoutingResult,), Error = Infall
     tree(&all().collect::<Vec<_>>(), 0).or(unknown).unify()
 }
 
-/// Matches the rest of a path. The routes share their first `depth` segments.
+/// Builds the filter that matches the rest of a path, for routes that share their first `depth` segments. It groups
+/// them by their next segment, and tries one group after the other.
 fn tree(routes: &[&'static Route], depth: usize) -> Matcher {
     let next_segment = |route: &Route| match route.path.split_terminator('/').nth(depth + 1) {
         Some(segment) if segment.starts_with('{') => NextSegment::Parameter,
@@ -69,6 +70,7 @@ fn tree(routes: &[&'static Route], depth: usize) -> Matcher {
             None => branches.push((next_segment(route), vec![route])),
         }
     }
+
     // A fixed segment takes precedence over a parameter. Among fixed ones, branches with only local routes (such as
     // `/health` and `/metrics`) come last, because they are called rarely.
     branches.sort_by_key(|(segment, routes)| match segment {
@@ -76,11 +78,15 @@ fn tree(routes: &[&'static Route], depth: usize) -> Matcher {
         NextSegment::Parameter => (1, Reverse(false)),
         NextSegment::End => (2, Reverse(false)),
     });
-    let matcher = branches.into_iter().rev().fold(None, |others, (segment, routes)| {
+
+    // Chain the branches from the back, so that the first one is tried first.
+    let matcher = branches.into_iter().rev().fold(None, |later_branches, (segment, routes)| {
         Some(match segment {
-            NextSegment::Fixed(name) => or_else(warp::path(name).and(tree(&routes, depth + 1)), others),
-            NextSegment::Parameter => or_else(parameter(&routes, depth), others),
-            NextSegment::End => or_else(end(routes), others),
+            NextSegment::Fixed(name) => {
+                or_else(warp::path(name).and(tree(&routes, depth + 1)), later_branches)
+            }
+            NextSegment::Parameter => or_else(parameter(&routes, depth), later_branches),
+            NextSegment::End => or_else(end(routes), later_branches),
         })
     });
     matcher.expect("a branch has routes")

@@ -300,7 +300,8 @@ impl Route {
         self.path.split('/').filter_map(|segment| segment.strip_prefix('{')?.strip_suffix('}'))
     }
 
-    /// A path of this route, with example names. Only the names of objects that always exist belong to one.
+    /// Returns the path with each `{name}` replaced by its example from [`SEGMENTS`]. Most examples name objects that
+    /// do not exist.
     pub fn example_path(&self) -> String {
         self.segments().fold(self.path.to_owned(), |path, name| {
             let segment = SEGMENTS.iter().find(|segment| segment.name == name);

@@ -250,6 +250,8 @@ impl<S: AsyncRead + AsyncWrite + ResetOnClose + Unpin> AsyncWrite for WatchedStr
         Poll::Ready(Ok(()))
     }
 
+    /// Shuts down the write side. If a request body is still unread, it then drains that body, so that closing does not
+    /// reset the connection. The phase `Closing` tells later polls that only the draining is left.
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if self.activity.phase() != ConnectionPhase::Closing {
             self.update_reset_on_close();
@@ -328,12 +330,14 @@ impl<B: Body + Unpin> Body for WatchedBody<B> {
 }
 
 impl<B: Body> Drop for WatchedBody<B> {
+    /// Records how the body ended. For a request, that is the number of unread bytes, or `u64::MAX` if unknown. For a
+    /// response, only a complete body lets the connection close without a reset.
     fn drop(&mut self) {
         let has_ended = self.has_ended || self.body.is_end_stream();
         match self.sender {
             Sender::Client => {
-                let rest = if has_ended { Some(0) } else { self.body.size_hint().exact() };
-                self.activity.unread_bytes.store(rest.unwrap_or(u64::MAX), Ordering::Relaxed);
+                let unread_bytes = if has_ended { Some(0) } else { self.body.size_hint().exact() };
+                self.activity.unread_bytes.store(unread_bytes.unwrap_or(u64::MAX), Ordering::Relaxed);
             }
             Sender::Node => {
                 if has_ended {

@@ -83,6 +83,8 @@ pub fn serve(
     Box::pin(accept_all(listener, api, options, stop))
 }
 
+/// Spawns a task for each connection until `stop` turns true, and responds with 503 above the limit. Then ends the
+/// streams, and waits up to `drain_max` for the connections to close.
 async fn accept_all(listener: TcpListener, api: Api, options: Options, mut stop: watch::Receiver<bool>) {
     let permits = Arc::new(Semaphore::new(options.connections_max));
     loop {
@@ -103,6 +105,7 @@ async fn accept_all(listener: TcpListener, api: Api, options: Options, mut stop:
             Err(error) => back_off_after(&error).await,
         }
     }
+
     drop(listener);
     api.end_streams();
     // Each connection holds a permit, so all are free once the last one has ended.
@@ -143,7 +146,9 @@ async fn connection(
     }
 }
 
-/// Serves the HTTP requests of one connection. `exposed_at` is its local address, if others can read it.
+/// Serves the HTTP requests of one connection until it ends or exceeds the time limit of its phase. After `stop`, it
+/// lets the current request finish. `exposed_at` is the local address if the connection is plain HTTP from another
+/// machine, which the cluster may refuse.
 async fn serve_calls<S>(
     stream: S,
     api: &Api,
@@ -160,8 +165,8 @@ async fn serve_calls<S>(
         // HTTP/1.0 has no chunks, so the end of the connection is the end of the response.
         let has_chunks = request.version() != Version::HTTP_10 || *request.method() == Method::HEAD;
         let request = request.map(|body| WatchedBody::received(body, Arc::clone(&activity)));
-        let refusal = exposed_at.and_then(|called| {
-            let refusal = opening::refusal(called, api.plain_http());
+        let refusal = exposed_at.and_then(|local_address| {
+            let refusal = opening::refusal(local_address, api.plain_http());
             if refusal.is_none() {
                 api.note_plain_call(client.ip());
             }
@@ -175,6 +180,7 @@ async fn serve_calls<S>(
             if activity.has_large_unread_body() || response.status() == StatusCode::SERVICE_UNAVAILABLE {
                 response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }
+            // A body of unknown size is a stream, whose end must be watched.
             Ok::<_, Infallible>(response.map(|body| match body.size_hint().exact() {
                 Some(_) => {
                     activity.enter(ConnectionPhase::Answering);
@@ -184,12 +190,14 @@ async fn serve_calls<S>(
             }))
         }
     });
+
     let mut builder = http1::Builder::new();
     // `WatchedStream` bounds the time of the head, because hyper's timeout would also close idle
     // connections.
     builder.header_read_timeout(None).max_buf_size(HEAD_BYTES_MAX).title_case_headers(true);
     let mut connection = pin!(builder.serve_connection(io, service));
-    let mut check = interval(CHECK_EVERY);
+
+    let mut timeout_check = interval(CHECK_EVERY);
     let mut stopping = false;
     loop {
         tokio::select! {
@@ -201,12 +209,13 @@ async fn serve_calls<S>(
             }
             _ = stop.wait_for(|stop| *stop), if !stopping => {
                 stopping = true;
+                // An idle client has sent its whole body, so the shutdown has nothing to drain.
                 if activity.phase() == ConnectionPhase::Idle {
                     activity.clear_unread_body();
                 }
                 connection.as_mut().graceful_shutdown();
             }
-            _ = check.tick() => {
+            _ = timeout_check.tick() => {
                 let delays_stop = stopping && activity.phase() == ConnectionPhase::Closing;
                 if activity.is_overdue() || delays_stop {
                     tracing::debug!(phase = ?activity.phase(), "a slow connection was closed");

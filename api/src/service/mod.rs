@@ -125,7 +125,8 @@ impl Api {
         self.context.parts.cluster.view().state().settings.plain_http()
     }
 
-    /// Responds with the filter, or with `refusal` if the connection may not carry requests.
+    /// Runs a request through the warp filter, or returns `refusal` if the connection may not carry requests. Either
+    /// way it writes the access log and adds the request id header.
     pub(crate) async fn respond<B>(
         &self,
         mut request: Request<B>,
@@ -149,6 +150,7 @@ impl Api {
             let is_quiet = request.method().is_safe() && !tracing::enabled!(Level::DEBUG);
             let span = if is_quiet { Span::none() } else { request_id::span() };
             let service = TowerToHyperService::new(warp::service(self.filter.clone()));
+            // warp's service is infallible.
             let Ok(response) = match refusal {
                 Some(refusal) => Ok(refusal),
                 None => service.call(request).instrument(span).await,

@@ -74,6 +74,8 @@ impl Pipeline {
         &self.handlers.context.parts.cluster
     }
 
+    /// Serves one HTTP request: checks the browser and the caller, runs the handler, records a denied write, renders
+    /// any error, adds the headers of its API, and records the metrics.
     pub(super) async fn serve<S, B, E>(
         &self,
         matched: RoutingResult,
@@ -89,6 +91,7 @@ impl Pipeline {
         let route_match = limits::check_uri(head).and_then(|()| matched.map_err(|error| *error));
         let operation =
             route_match.as_ref().map_or(calls::UNKNOWN, |route_match| route_match.route.counted_as);
+
         let mut caller = None;
         let outcome = match (self.preflight(api_family, head), self.check_browser(api_family, head)) {
             (Some(response), _) => Ok(response),
@@ -100,12 +103,14 @@ impl Pipeline {
                 Err(refusal.into())
             }
         };
+
         let denial = outcome.as_ref().err().and_then(|error| {
             auth::denials::record_for_denied_write(self.cluster().view().state(), head, error)
         });
         if let Some(denial) = denial {
             Box::pin(auth::denials::record(&self.handlers.context, denial)).await;
         }
+
         let mut response =
             outcome.unwrap_or_else(|e| error_response(&e, api_family, &self.handlers.context.names()));
         if api_family == ApiFamily::Receptor {
@@ -121,13 +126,14 @@ impl Pipeline {
         {
             challenge.insert(ApiFamily::Ui.challenge());
         }
-        let index = || HeaderValue::from(self.cluster().view().index());
-        response.headers_mut().entry(headers::INDEX).or_insert_with(index);
+        let current_index = || HeaderValue::from(self.cluster().view().index());
+        response.headers_mut().entry(headers::INDEX).or_insert_with(current_index);
         if api_family == ApiFamily::SpinCycle {
             response
                 .headers_mut()
                 .insert(headers::SPINCYCLE_VERSION, HeaderValue::from_static(spin_cycle::VERSION));
         }
+
         if let Some(caller) = caller
             && is_access_logged()
         {
@@ -178,10 +184,11 @@ impl Pipeline {
         if permission == Permission::Open {
             return self.run_handler(route_match?, head, body).await;
         }
-        let scoped =
+
+        let project_access =
             route_match.as_ref().map_or(ProjectAccess::Shared, |route_match| route_match.route.scoped);
-        let check = |view: &View| self.check_caller(view, api_family, permission, scoped, head);
-        let (checked, checked_at) = {
+        let check = |view: &View| self.check_caller(view, api_family, permission, project_access, head);
+        let (checked, checked_index) = {
             let view = self.cluster().view();
             (check(&view), view.index())
         };
@@ -190,7 +197,8 @@ impl Pipeline {
             Err(error) if error.may_be_out_of_date() && route_match.is_ok() => {
                 let is_local =
                     route_match.as_ref().is_ok_and(|route_match| route_match.route.work == RouteWork::Local);
-                let newest = if is_local {
+                // Local routes must respond even without a leader.
+                let newest_view = if is_local {
                     read::newest_or_local(self.cluster()).await
                 } else {
                     self.cluster().read(Consistency::Linearizable).await?
@@ -198,8 +206,8 @@ impl Pipeline {
                 sometimes!("a denied caller is checked against the newest state");
                 let permission = route_match
                     .as_ref()
-                    .map_or(permission, |route_match| route_match.permission(newest.state()));
-                match self.check_caller(&newest, api_family, permission, scoped, head) {
+                    .map_or(permission, |route_match| route_match.permission(newest_view.state()));
+                match self.check_caller(&newest_view, api_family, permission, project_access, head) {
                     // A node that has not joined may have an empty disk. A 401 would make the caller give up a
                     // good token.
                     Err(ApiError::Input(InputError::NotAuthenticated(NotAuthenticated::NoSuchToken)))
@@ -217,14 +225,16 @@ impl Pipeline {
                 tracing::info!(parent: &request_id::span(), %denied, "denied");
             }
         })?;
+
         *caller = Some(Arc::clone(&identity.caller.name));
         let response =
             self.run_handler(route_match?, &RequestHead { by: Some(&identity), ..*head }, body).await;
+
         // Check the caller of a read again: the read may have brought this node a revocation that was acknowledged
         // before the call. Apply checks writes.
         if head.method.is_safe() {
             let view = self.cluster().view();
-            if view.index() != checked_at {
+            if view.index() != checked_index {
                 check(&view)?;
             }
         }
@@ -249,6 +259,8 @@ impl Pipeline {
         Ok(identity)
     }
 
+    /// Admits the call, checks a project-scoped caller against the object in the path, reads the body within its
+    /// limits, and runs the route's handler.
     async fn run_handler<S, B, E>(
         &self,
         route_match: RouteMatch,
@@ -270,6 +282,7 @@ impl Pipeline {
         {
             Box::pin(check_path(&self.handlers.context, &by.caller, operation, kind, params)).await?;
         }
+
         let body = match route.body_bytes_max() {
             Some(bytes_max) => {
                 limits::read_body(head.headers, body, bytes_max, self.lease(route, head, bytes_max)).await?
@@ -279,6 +292,7 @@ impl Pipeline {
         if buggify!("buggify: a call is taken up late") {
             tokio::time::sleep(SIMULATED_DELAY).await;
         }
+
         // A large body owns its memory lease. This clone holds the lease until the handler returns, so that it also
         // covers the data that the handler has parsed from the body.
         let has_lease = body.len() > SMALL_BYTES_MAX || route.body_format == BodyFormat::Specs;

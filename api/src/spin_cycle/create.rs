@@ -22,6 +22,7 @@ use crate::{
     },
 };
 
+/// Creates a request from the type and args in the body, and responds with 201 and the stored request.
 pub(crate) async fn create(api: &Context, head: &RequestHead<'_>, body: &[u8]) -> Result<Response, ApiError> {
     ops::requests::create::check_accepts_requests(api).map_err(InputError::from)?;
     let (kind, args) = type_and_args(head, body)?;
@@ -33,6 +34,8 @@ pub(crate) async fn create(api: &Context, head: &RequestHead<'_>, body: &[u8]) -
         unreachable!("a creation is answered as one")
     };
     capstan_model::mutant!("answered-own-id", id = generated_id);
+
+    // Read the request back from a state that includes its creation.
     let view = api.parts.cluster.read(Consistency::AtLeast(index)).await?;
     let found = archive::request(view.clone(), id).await?;
     let detail = found.ok_or_else(|| InputError::NoSuchRequest { id: id.to_string() })?;

@@ -29,23 +29,29 @@ use crate::{
 
 const PIECE_REQUESTS: usize = 1_000;
 
+/// Lists the requests that match the query. Up to [`PIECE_REQUESTS`] are sent in one body, and a longer list is
+/// streamed. A full page in one body gets a header with the start of the next page.
 pub(crate) async fn list(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
     let filters::RequestQuery { filter, page } = filters::read(head.query)?;
     let view = read::view(&api.parts.cluster, head).await?;
+    // Without a filter, no request can match.
     let Some(filter) = filter else { return Ok(unstreamed_response(head, &view, &[])) };
     let filter = VisibleObjects::requests(&view, head).narrow(filter);
-    let limit = page.limit.map_or(PIECE_REQUESTS, |limit| limit.min(PIECE_REQUESTS));
-    let summaries = find(&view, &filter, Page { limit: Some(limit), ..page }).await?;
+
+    let first_piece_limit = page.limit.map_or(PIECE_REQUESTS, |limit| limit.min(PIECE_REQUESTS));
+    let summaries = find(&view, &filter, Page { limit: Some(first_piece_limit), ..page }).await?;
     let last = match summaries.last() {
-        Some(last) if summaries.len() == limit => last,
+        Some(last) if summaries.len() == first_piece_limit => last,
         _ => return Ok(unstreamed_response(head, &view, &summaries)),
     };
-    if page.limit == Some(limit) {
+    let is_page_full = page.limit == Some(first_piece_limit);
+    if is_page_full {
         let next = to_wire(last.place());
         let mut response = unstreamed_response(head, &view, &summaries);
         response.headers_mut().insert(headers::NEXT, next);
         return Ok(response);
     }
+
     // The caller wants more than one piece, so the rest is streamed.
     let open = api.open_stream(head)?;
     let left = page.limit.map(|limit| limit - summaries.len());

@@ -30,15 +30,16 @@ pub(crate) async fn of_request(
     let layout = JsonLayout::of(head);
     let build = move || -> Result<Option<Response>, ArchiveError> {
         let logs = model::job_logs(&view, request)?;
+        // A request may exist without logs, so only an unknown one gives `None`.
         if logs.is_empty() && model::request(view.state(), &view, request)?.is_none() {
             return Ok(None);
         }
         let body: Vec<_> = logs.into_iter().map(|log| shapes::log(&log)).collect();
         Ok(Some(at_index(json::response(StatusCode::OK, &body, layout), view.index())))
     };
-    let built = api.build(head, LOGS_BYTES, build).await?;
-    let found = built?;
-    Ok(found.ok_or_else(|| no_such_request(id))?)
+    let build_result = api.build(head, LOGS_BYTES, build).await?;
+    let response = build_result?;
+    Ok(response.ok_or_else(|| no_such_request(id))?)
 }
 
 /// The log of a job's last finished try.

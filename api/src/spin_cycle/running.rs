@@ -45,25 +45,30 @@ impl<'a> UnmatchedReasons<'a> {
     }
 }
 
+/// Responds with the active jobs of all visible running requests, oldest first, and with the summaries of those
+/// requests. `requestId` limits both to one request and its children.
 pub(crate) async fn running(api: &Context, head: &RequestHead<'_>) -> Result<Response, ApiError> {
-    let only = query::non_empty(head.query, "requestId");
+    let requested_id = query::non_empty(head.query, "requestId");
     let view = read::view(&api.parts.cluster, head).await?;
     let state = view.state();
     let visible = VisibleObjects::requests(&view, head);
-    let wanted: Vec<&LiveRequest> = state
+    let running_requests: Vec<&LiveRequest> = state
         .requests
         .in_state(RequestState::Running)
         .filter(|live| visible.has_project(live.policy.project.as_deref()))
-        .filter(|live| only.as_ref().is_none_or(|only| live.root().to_string() == **only))
+        .filter(|live| {
+            requested_id.as_ref().is_none_or(|requested_id| live.root().to_string() == **requested_id)
+        })
         .collect();
-    let only_one = only.is_some() && wanted.len() == 1;
-    let statuses = statuses(api, &wanted, only_one).await;
+    let is_single_request = requested_id.is_some() && running_requests.len() == 1;
+    let statuses = statuses(api, &running_requests, is_single_request).await;
+
     let mut status = RunningStatus { jobs: Vec::new(), requests: BTreeMap::new() };
     let mut unmatched = UnmatchedReasons { state, reasons: BTreeMap::new() };
-    for live in wanted {
+    for live in running_requests {
         let jobs = live.chain().places().zip(live.jobs());
-        let shown = jobs.filter(|(_, (spec, job))| job.phase.is_active() && !is_child(&spec.job_type));
-        status.jobs.extend(shown.map(|(place, (spec, job))| {
+        let active_jobs = jobs.filter(|(_, (spec, job))| job.phase.is_active() && !is_child(&spec.job_type));
+        status.jobs.extend(active_jobs.map(|(place, (spec, job))| {
             let listed = job_status(live, place, spec, job, &statuses);
             JobStatus { status: unmatched.status(live, place).unwrap_or(listed.status), ..listed }
         }));
@@ -89,6 +94,8 @@ async fn statuses(api: &Context, wanted: &[&LiveRequest], only_one: bool) -> Sta
     reported.into_iter().map(|job| ((job.request, job.job), job.status)).collect()
 }
 
+/// Describes an active job. A running one shows the status that it has reported. Any other shows why it waits, and the
+/// request's start time if its phase has no time of its own.
 fn job_status(
     live: &LiveRequest,
     place: JobPlace,
@@ -96,17 +103,17 @@ fn job_status(
     job: &Job,
     statuses: &Statuses,
 ) -> JobStatus {
-    let begun = live.progress.started_at.unwrap_or(live.progress.created_at);
+    let request_started_at = live.progress.started_at.unwrap_or(live.progress.created_at);
     let (started_at, status) = match job.phase {
         JobPhase::Running { since } => {
             (since, statuses.get(&(live.id(), spec.id)).map_or("", String::as_str))
         }
         JobPhase::Overdue { since } => (since, "(out of time, being stopped)"),
         JobPhase::Awaiting { since } => (since, "(waiting for approval)"),
-        _ if live.control.paused.is_some() => (begun, "(paused)"),
-        JobPhase::RetryWait { .. } => (begun, "(retry sleep) "),
-        _ if live.policy.lock(place).is_some() => (begun, "(waiting for a lock)"),
-        _ => (begun, "(waiting for a slot)"),
+        _ if live.control.paused.is_some() => (request_started_at, "(paused)"),
+        JobPhase::RetryWait { .. } => (request_started_at, "(retry sleep) "),
+        _ if live.policy.lock(place).is_some() => (request_started_at, "(waiting for a lock)"),
+        _ => (request_started_at, "(waiting for a slot)"),
     };
     JobStatus {
         request_id: live.root().to_string(),

@@ -25,7 +25,8 @@ use crate::{
 /// The longest time until the response. The command `spinc` waits five seconds for it.
 const STOP_WAIT_MAX: Duration = Duration::from_secs(3);
 
-/// Stops a request. A finished one stays as it is.
+/// Stops a request, and waits up to [`STOP_WAIT_MAX`] for it to end. Stopping a finished request succeeds and changes
+/// nothing.
 pub(crate) async fn stop(api: &Context, head: &RequestHead<'_>, id: &str) -> Result<Response, ApiError> {
     let respond_by = Instant::now() + STOP_WAIT_MAX;
     let cluster = &api.parts.cluster;
@@ -43,6 +44,7 @@ pub(crate) async fn stop(api: &Context, head: &RequestHead<'_>, id: &str) -> Res
             let _ = timeout_at(respond_by, ended).await;
         }
         Err(Rejection::NotLive { .. }) => {
+            // The request is finished or unknown. Only an unknown one is an error.
             let view = cluster.read(Consistency::AtLeast(index)).await?;
             archive::request(view, request).await?.ok_or_else(|| no_such_request(id))?;
         }

@@ -53,12 +53,13 @@ fn right(input: &PageInput, operation: Operation) -> Right {
     Right { operation: operation.name().to_owned(), refused, projects }
 }
 
+/// Reads a page of tokens, and fills the form for a new token from the query.
 fn tokens(input: &PageInput) -> Result<Tokens, InputError> {
     let after = parameter(input, "after");
     let is_later = !after.is_empty();
     let after = if is_later { Some(after.parse::<TokenId>().map_err(InputError::Name)?) } else { None };
-    let given = query::parameters(&input.query).filter(|(name, _)| name == "role");
-    let roles: BTreeSet<String> = given
+    let role_parameters = query::parameters(&input.query).filter(|(name, _)| name == "role");
+    let roles: BTreeSet<String> = role_parameters
         .flat_map(|(_, roles)| roles.split(',').map(|role| role.trim().to_owned()).collect::<Vec<_>>())
         .filter(|role| !role.is_empty())
         .collect();
@@ -87,7 +88,8 @@ fn parse_audit_query(query: &str) -> Result<(model::AuditFilter, Option<u64>), I
     Ok((audit::wanted(query)?, query::parsed(query, "first", "is not the number of a record")?))
 }
 
-/// Reads a page of the audit log. The first page keeps beginning at record `first`, and only counts newer ones.
+/// Reads a page of the audit log, newest first. `first` is the top record that an open first page already shows. The
+/// page keeps starting there, and newer records are only counted.
 fn records(view: &View, wanted: &model::AuditFilter, first: Option<u64>) -> Result<Records, LoadError> {
     let is_first = wanted.after.is_none();
     let mut found = model::page(view, wanted, ROWS_MAX)?;

@@ -57,20 +57,22 @@ impl Watch {
         }))
     }
 
+    /// Returns the cluster's health for a page. Also records when this node lost its leader, and clears that once it
+    /// has one.
     pub(super) fn condition(&self, api: &Context) -> ClusterCondition {
         let cluster = &api.parts.cluster;
         let status = cluster.status();
         let behind = behind(status.committed, status.applied);
         let mut watched = self.lock();
-        watched.leaderless_since = match watched.leaderless_since {
-            _ if cluster.is_acknowledged() => None,
-            None => Some(lease_end(api)),
-            since => since,
-        };
+        if cluster.is_acknowledged() {
+            watched.leaderless_since = None;
+        } else if watched.leaderless_since.is_none() {
+            watched.leaderless_since = Some(lease_end(api));
+        }
         ClusterCondition { leaderless_since: watched.leaderless_since, behind, findings: watched.lasting }
     }
 
-    /// Looks for problems in the background, if that is due.
+    /// If a poll is due, spawns a task that asks all servers for their status, and stores the doctor's findings.
     pub(super) fn poll(&self, ui: &Arc<Ui>) {
         let mut watched = self.lock();
         if watched.poll_at > Instant::now() {
@@ -97,7 +99,8 @@ impl Watch {
     }
 }
 
-/// The facts that the document shows around a page.
+/// Collects what the layout shows around every page: the user, this node and links to the others, the cluster's health,
+/// and the navigation entries that the user may not open.
 pub(super) fn around(input: &PageInput, condition: ClusterCondition, version: String) -> PageContext {
     let state = input.view.state();
     let ClusterCondition { leaderless_since, behind, findings } = condition;
@@ -105,14 +108,12 @@ pub(super) fn around(input: &PageInput, condition: ClusterCondition, version: St
     let is_denied = |address: &&str| {
         Screen::at(address.trim_start_matches("/ui/")).is_ok_and(|screen| screen.check_access(input).is_err())
     };
+    let other_nodes = others(input, state).into_iter().map(|(id, url)| (state.names().node(NodeId(id)), url));
     PageContext {
         version,
         user: (!caller.is_empty()).then(|| caller.to_string()),
         node: state.names().node(input.api.parts.cluster.node_id()),
-        others: others(input, state)
-            .into_iter()
-            .map(|(id, url)| (state.names().node(NodeId(id)), url))
-            .collect(),
+        others: other_nodes.collect(),
         leaderless_since,
         state_at: utc(state.log_time()),
         behind,

@@ -37,31 +37,35 @@ use crate::{
     },
 };
 
+/// Builds the cluster page: the servers, the selected machines, the doctor's findings, and the drains in progress. With
+/// `?drain=NODE` it also previews the drain of that node.
 pub(super) async fn page(input: &PageInput) -> Result<Page, ApiError> {
     let state = input.view.state();
-    let planned = query::non_empty(&input.query, "drain");
-    let planned = planned.map(|id| nodes::find(state, &id)).transpose()?;
+    let node_to_preview = query::non_empty(&input.query, "drain");
+    let node_to_preview = node_to_preview.map(|id| nodes::find(state, &id)).transpose()?;
+
     let servers = nodes::servers(state);
     let machines = selected(state, &input.query);
     let listed = machines.list.machines.iter().map(|machine| NodeId(machine.id));
-    let named: BTreeSet<NodeId> = servers.iter().copied().chain(listed).collect();
-    let hosts = input.ui.hosts.of(&input.api, state, named.clone());
+    let shown_nodes: BTreeSet<NodeId> = servers.iter().copied().chain(listed).collect();
+    let hosts = input.ui.hosts.of(&input.api, state, shown_nodes.clone());
     let (views, hosts) = join(nodes::views(&input.api), hosts).await;
     let statuses: Vec<&ClusterStatus> = views.iter().filter_map(|view| view.status.as_ref()).collect();
     let findings = doctor::fold(doctor::findings(&statuses, input.now));
+
     // Drained workers may be many, so the page shows only the one that the reader asks for.
-    let planned_worker = planned.filter(|node| state.is_worker(*node));
+    let worker_to_preview = node_to_preview.filter(|node| state.is_worker(*node));
     let mut drains = Vec::new();
-    for node in servers.iter().copied().chain(planned_worker) {
+    for node in servers.iter().copied().chain(worker_to_preview) {
         let Some(record) = state.record(node) else { continue };
-        let has_drain = record.draining || planned == Some(node);
+        let has_drain = record.draining || node_to_preview == Some(node);
         if has_drain && !record.lost {
             drains.push(drain(state, node, record));
         }
     }
     Ok(ui::page(&Cluster {
         views,
-        cells: cells::statuses(state, named),
+        cells: cells::statuses(state, shown_nodes),
         hosts,
         machines,
         findings,
@@ -86,17 +90,18 @@ fn selected(state: &State, query: &str) -> Machines {
     }
 }
 
-/// The work of a drained node, or the plan of its drain.
+/// Describes the drain of a node, in progress or only planned: how many instances move to each cell, which cannot move
+/// and why, and the other work on the node.
 fn drain(state: &State, node: NodeId, record: &NodeRecord) -> Drain {
     let cell = record.incarnation;
     let is_draining = record.draining;
-    let places =
+    let destinations =
         if is_draining { current_destinations(state, record) } else { planned_destinations(state, record) };
     let mut moves = BTreeMap::<String, u64>::new();
     let mut staying = Vec::new();
-    for (key, place) in places {
-        match place {
-            Ok(cell) => *moves.entry(cell).or_default() += 1,
+    for (key, destination) in destinations {
+        match destination {
+            Ok(new_cell) => *moves.entry(new_cell).or_default() += 1,
             Err(reason) => {
                 staying.push(StuckInstance { process_guid: key.guid.to_string(), index: key.index, reason });
             }
@@ -142,7 +147,8 @@ fn planned_destinations(state: &State, record: &NodeRecord) -> Vec<(ActualKey, P
     places.collect()
 }
 
-/// The places of the instances that a drained node still runs, and that may leave it.
+/// Returns the destination of each movable instance that a draining node still runs. It is an empty string while the
+/// replacement has no cell.
 fn current_destinations(state: &State, record: &NodeRecord) -> Vec<(ActualKey, PlannedCell)> {
     let from = record.incarnation;
     let places = state
@@ -159,7 +165,8 @@ fn current_destinations(state: &State, record: &NodeRecord) -> Vec<(ActualKey, P
     places.collect()
 }
 
-/// The place of the record that replaces an instance of the cell `from`, unless that is the instance itself.
+/// Returns the name of the cell on which `replacement` runs or starts, or why it cannot. The name is empty while it
+/// waits for a cell, or is still the old instance on `from`.
 fn replacement_cell(state: &State, replacement: &ActualRecord, from: Incarnation) -> PlannedCell {
     match &replacement.phase {
         InstancePhase::Claimed { instance, .. } | InstancePhase::Running { instance, .. }

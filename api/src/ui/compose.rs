@@ -43,6 +43,7 @@ pub(super) fn list(input: &PageInput) -> Page {
     ui::list(&named::select(input, rows, |(project, _)| &project.name))
 }
 
+/// Builds the page of one stack, with its URLs, volumes, task output, backups, health, graphs and logs.
 pub(super) async fn one(input: &PageInput, name: &str) -> Result<Page, ApiError> {
     let state = input.view.state();
     let project = releases::project(state, name).map_err(Rejection::from)?.detail();
@@ -63,11 +64,13 @@ pub(super) async fn one(input: &PageInput, name: &str) -> Result<Page, ApiError>
         belongs_to_stack && input.objects.has(ObjectKind::Volume, name.as_str())
     });
     let volumes = volumes.map(|(name, volume)| ops::volumes::to_wire(state, name, volume)).collect();
+
     let mut outputs = Vec::new();
     for (service, task) in project.record.tasks.iter().take(TASKS_SHOWN) {
         outputs.push(task_output(input, name, service, task));
     }
     let tasks = join_all(outputs).await;
+
     let refused = input.missing_role(Operation::WriteLrps, None, input.owner(ObjectKind::Domain, name));
     let backups = backups(state, name, input.api.parts.clock.wall());
     let health = activity::health(input, &project, !urls.is_empty());
@@ -99,23 +102,26 @@ fn backups(state: &State, stack: &str, now: Timestamp) -> Option<StackBackups> {
     })
 }
 
+/// Reads the newest output of a stack's task. There are no lines if the task has no `output_since`, or the reader may
+/// not see it.
 async fn task_output(input: &PageInput, project: &str, service: &str, task: &ComposeTask) -> TaskOutput {
     let guid = capstan_model::processes::compose::guid_of(project, service);
     let since = task.output_since.and_then(|at| at.unix_nanos().try_into().ok()).map(Timestamp);
     let read = async {
-        let (Ok(parsed), Some(since)) = (guid.parse(), since) else { return Ok(Vec::new()) };
+        let (Ok(parsed_guid), Some(since)) = (guid.parse(), since) else { return Ok(Vec::new()) };
         if !input.objects.has(ObjectKind::Task, &guid) {
             return Ok(Vec::new());
         }
-        let key = ActualKey::new(&parsed, ReadOutput::TASK_INDEX);
+        let key = ActualKey::new(&parsed_guid, ReadOutput::TASK_INDEX);
         let from = OutputFrom::Lines { since: None, tail: Some(1) };
-        let last = ReadOutput { key: key.clone(), from, stream: None, grep: None, version: None };
+        let last_line_query = ReadOutput { key: key.clone(), from, stream: None, grep: None, version: None };
         let state = input.view.state();
         // The record lacks the cell if the task ended before its client saw it. Then search for its output.
-        let node = match parse_cell_id(&task.cell_id).or_else(|| Some(state.tasks.get(&guid)?.cell()?.node)) {
+        let known_node = parse_cell_id(&task.cell_id).or_else(|| Some(state.tasks.get(&guid)?.cell()?.node));
+        let node = match known_node {
             Some(node) => node,
             None => {
-                let located = first_page(&input.api, &input.view, &last).await;
+                let located = first_page(&input.api, &input.view, &last_line_query).await;
                 let (node, _page) = located.map_err(|error| error.to_string())?;
                 node
             }
@@ -134,7 +140,7 @@ pub(super) fn stack_service(state: &State, desired: &DesiredRecord) -> Option<ui
     let releases = state.compose.get(&desired.definition.domain).map(Stack::entries).unwrap_or_default();
     let has_version = |release: &&ComposeRelease| {
         release.result == ReleaseResult::Succeeded
-            && release.services.get(&service).map(|it| it.version) == version
+            && release.services.get(&service).map(|released| released.version) == version
     };
     let release = releases.into_iter().rfind(has_version).map(|release| release.number);
     Some(ui::StackService { service, release })

@@ -82,6 +82,7 @@ impl EventsQuery {
         Ok(Self { filter, start: Start::read(query, now)? })
     }
 
+    /// Reads the page of visible events that this query selects, with the types and args of their requests.
     fn find(
         &self,
         cache: &RequestCache,
@@ -98,6 +99,7 @@ impl EventsQuery {
             Start::Newest(None) => (PagePosition::Newest { newer: 0 }, find(EventPlace::Newest, ROWS_MAX)?),
             Start::Newest(Some(first)) => {
                 let newer = find(EventPlace::After(first), ROWS_MAX + 1)?.events.len();
+                // Newer events are only counted. The page keeps `first` on top, so it reads before the next id.
                 let successor = EventId { ordinal: first.ordinal.saturating_add(1), ..first };
                 (PagePosition::Newest { newer }, find(EventPlace::Before(successor), ROWS_MAX)?)
             }

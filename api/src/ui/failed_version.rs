@@ -33,18 +33,19 @@ struct LastLines {
     stale_at: Option<Timestamp>,
 }
 
-/// Returns the last lines of the instance that made an update fail. Empty without a failure, and if the lines
-/// cannot be read.
+/// Returns the last lines of the instance that made an update fail. Empty without a failure, and if the lines cannot be
+/// read. Caches them for [`AGAIN_AFTER`], or without expiry once they are final.
 pub(super) async fn last_lines(input: &PageInput, desired: &DesiredRecord, update: &LrpUpdate) -> String {
     let Some(failed) = &update.failed else { return String::new() };
     let Some(index) = failed.index(desired.guid.as_str()) else { return String::new() };
     let now = timestamp(input.now);
     let failed_at = timestamp(failed.at);
     let cache = &input.ui.failed_versions.0;
-    let failure = (desired.tag.epoch, failed_at);
-    if let Some(known) = cache.get(failure).filter(|known| known.stale_at.is_none_or(|at| now < at)) {
-        return known.text.clone();
+    let cache_key = (desired.tag.epoch, failed_at);
+    if let Some(cached) = cache.get(cache_key).filter(|cached| cached.stale_at.is_none_or(|at| now < at)) {
+        return cached.text.clone();
     }
+
     let key = ActualKey::new(&desired.guid, index);
     let version = Some(failed.version);
     let read = instance_output::last_lines(&input.api, &input.view, &key, version, SEARCHED_LINES);
@@ -52,6 +53,6 @@ pub(super) async fn last_lines(input: &PageInput, desired: &DesiredRecord, updat
     let is_final = lines.is_some() && now.since(failed_at) > SETTLED_AFTER;
     let text = crash::last_lines(lines.iter().flatten());
     let stale_at = if is_final { None } else { Some(now.after(AGAIN_AFTER)) };
-    cache.add(failure, LastLines { text: text.clone(), stale_at });
+    cache.add(cache_key, LastLines { text: text.clone(), stale_at });
     text
 }

@@ -34,6 +34,8 @@ impl Hosts {
         join_all(hosts).await.into_iter().flatten().collect()
     }
 
+    /// Returns the id, host name and address of a node. Asks the node for its name, unless that is cached for its
+    /// current incarnation or the node cannot be called. `None` if it has never started.
     async fn host(&self, api: &Context, state: &State, node: NodeId) -> Option<(u64, Host)> {
         let record = state.record(node)?;
         let is_current = self.names().get(&node).is_some_and(|(known, _)| *known == record.incarnation);
@@ -48,6 +50,7 @@ impl Hosts {
             names.insert(node, (record.incarnation, name));
         }
         let name = self.names().get(&node).map(|(_, name)| name.clone()).unwrap_or_default();
+        // The address of a worker has no port.
         let address =
             if state.is_worker(node) { &*record.peer_address } else { host_of(&record.peer_address) };
         Some((node.0, Host { name, address: address.to_owned() }))

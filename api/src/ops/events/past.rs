@@ -30,7 +30,7 @@ pub(crate) fn past(
     select(view, filter, place, limit, |_| true)
 }
 
-/// The same for events that `is_wanted` also selects.
+/// Returns a page of at most `limit` past events, starting at `place`, that both `filter` and `is_wanted` select.
 pub(crate) fn select(
     view: &View,
     filter: &EventFilter,
@@ -45,17 +45,19 @@ pub(crate) fn select(
     if let Some(since) = filter.since {
         range.start = history::first_since(view, &range, since)?;
     }
-    let is_found = |event: &PublicEvent| filter.matches(event) && is_wanted(event);
-    let found = history::find_events(view, range, place, limit, is_found)?;
+    let is_match = |event: &PublicEvent| filter.matches(event) && is_wanted(event);
+    let page = history::find_events(view, range, place, limit, is_match)?;
     let mut causes = Causes::new(view.state(), view);
-    let events = found.events.iter().filter_map(|recorded| to_wire(view, &mut causes, recorded).transpose());
+    let events = page.events.iter().filter_map(|recorded| to_wire(view, &mut causes, recorded).transpose());
     Ok(EventPage {
         events: events.collect::<Result<_, _>>()?,
-        next: found.older.map(|id| id.to_string()),
-        newer: found.newer.map(|id| id.to_string()),
+        next: page.older.map(|id| id.to_string()),
+        newer: page.newer.map(|id| id.to_string()),
     })
 }
 
+/// Converts an event for a list, and adds who caused it and the name of its node. `None` if the API does not show such
+/// events.
 fn to_wire(
     view: &View,
     causes: &mut Causes<'_>,

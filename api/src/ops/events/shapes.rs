@@ -56,8 +56,9 @@ pub(crate) fn to_wire(recorded: &RecordedEvent) -> Option<EventFrame> {
     })
 }
 
+/// Encodes a change of a request as a server-sent event.
 fn of_request(at: UtcTime, news: &RequestNews) -> EventFrame {
-    let bare = |id: &RequestId| RequestEvent {
+    let base_event = |id: &RequestId| RequestEvent {
         at,
         id: id.to_string(),
         request_type: None,
@@ -68,33 +69,33 @@ fn of_request(at: UtcTime, news: &RequestNews) -> EventFrame {
         node: None,
         reason: None,
     };
-    let event = |id: &RequestId, state: RequestState| RequestEvent {
+    let with_state = |id: &RequestId, state: RequestState| RequestEvent {
         state: Some(state.name().to_owned()),
-        ..bare(id)
+        ..base_event(id)
     };
-    let by = |id: &RequestId, by: &str| RequestEvent { by: Some(by.to_owned()), ..bare(id) };
+    let with_actor = |id: &RequestId, by: &str| RequestEvent { by: Some(by.to_owned()), ..base_event(id) };
     match news {
         RequestNews::Created { request, request_type, user, title } => {
             let request_type = Some(request_type.to_string());
             let user = Some(user.to_string());
-            let created = event(request, RequestState::Pending);
+            let created = with_state(request, RequestState::Pending);
             let title = title.as_deref().map(str::to_owned);
             frame("request_created", &RequestEvent { request_type, title, user, ..created })
         }
         RequestNews::Owned { request, owner } => {
-            let owned = event(request, RequestState::Running);
+            let owned = with_state(request, RequestState::Running);
             frame("request_changed", &RequestEvent { node: Some(owner.0), ..owned })
         }
         RequestNews::Suspended { request } => {
-            frame("request_changed", &event(request, RequestState::Suspended))
+            frame("request_changed", &with_state(request, RequestState::Suspended))
         }
         RequestNews::Ended { request, state, error } => {
             let reason = error.as_deref().map(str::to_owned);
-            frame("request_ended", &RequestEvent { reason, ..event(request, *state) })
+            frame("request_ended", &RequestEvent { reason, ..with_state(request, *state) })
         }
-        RequestNews::Paused { request, by: who } => frame("request_paused", &by(request, who)),
-        RequestNews::Resumed { request, by: who } => frame("request_resumed", &by(request, who)),
-        RequestNews::TimedOut { request } => frame("request_timed_out", &bare(request)),
+        RequestNews::Paused { request, by } => frame("request_paused", &with_actor(request, by)),
+        RequestNews::Resumed { request, by } => frame("request_resumed", &with_actor(request, by)),
+        RequestNews::TimedOut { request } => frame("request_timed_out", &base_event(request)),
     }
 }
 
@@ -189,25 +190,34 @@ fn of_task(at: UtcTime, news: &TaskNews) -> EventFrame {
     }
 }
 
+/// Encodes a step of an LRP's update as a server-sent event.
 fn of_update(at: UtcTime, news: &UpdateNews) -> EventFrame {
-    let (step, by, reason, back_to) = match &news.step {
-        UpdateStep::Begun { by } => (LrpUpdateStep::Begun, Some(by), None, None),
-        UpdateStep::Waiting => (LrpUpdateStep::Waiting, None, None, None),
-        UpdateStep::Promoted { by } => (LrpUpdateStep::Promoted, Some(by), None, None),
-        UpdateStep::Complete => (LrpUpdateStep::Complete, None, None, None),
-        UpdateStep::Failed { reason, back_to } => (LrpUpdateStep::Failed, None, Some(reason), *back_to),
+    let step = match &news.step {
+        UpdateStep::Begun { .. } => LrpUpdateStep::Begun,
+        UpdateStep::Waiting => LrpUpdateStep::Waiting,
+        UpdateStep::Promoted { .. } => LrpUpdateStep::Promoted,
+        UpdateStep::Complete => LrpUpdateStep::Complete,
+        UpdateStep::Failed { .. } => LrpUpdateStep::Failed,
     };
-    let event = LrpUpdateEvent {
+    let mut event = LrpUpdateEvent {
         at,
         process_guid: news.guid.to_string(),
         domain: news.domain.to_string(),
         version: news.version,
         label: versions::label(&news.label),
         step,
-        by: by.map(ToString::to_string),
-        reason: reason.map(ToString::to_string),
-        back_to,
+        by: None,
+        reason: None,
+        back_to: None,
     };
+    match &news.step {
+        UpdateStep::Begun { by } | UpdateStep::Promoted { by } => event.by = Some(by.to_string()),
+        UpdateStep::Failed { reason, back_to } => {
+            event.reason = Some(reason.to_string());
+            event.back_to = *back_to;
+        }
+        UpdateStep::Waiting | UpdateStep::Complete => {}
+    }
     frame("lrp_update", &event)
 }
 

@@ -23,10 +23,10 @@ impl OutputEnd {
     pub(crate) fn cut(&mut self, lines: &mut Vec<OutputLine>, next: OutputPlace) -> bool {
         match self {
             Self::Open => false,
-            Self::After(left) => {
-                lines.truncate(usize::try_from(*left).unwrap_or(usize::MAX));
-                *left -= lines.len() as u64;
-                *left == 0
+            Self::After(lines_left) => {
+                lines.truncate(usize::try_from(*lines_left).unwrap_or(usize::MAX));
+                *lines_left -= lines.len() as u64;
+                *lines_left == 0
             }
             Self::At(end) => (next.file, next.offset) >= (end.file, end.offset),
         }

@@ -171,8 +171,8 @@ impl Merge {
             self.query.indices.end = next_index;
             self.notices.push(LrpOutputRecord::Truncated { next_index });
         }
-        let mut found = placements::find(view, &self.query, self.next_event, self.now).await?;
-        for ((index, node), _) in found.extract_if(.., |(_, node), _| !state.is_known(*node)) {
+        let mut placed = placements::find(view, &self.query, self.next_event, self.now).await?;
+        for ((index, node), _) in placed.extract_if(.., |(_, node), _| !state.is_known(*node)) {
             // A caller who asks for a period gets a notice, so that it does not conclude that nothing was written.
             if self.query.since.is_some() {
                 let message =
@@ -181,7 +181,7 @@ impl Merge {
             }
         }
         self.next_event = self.next_event.max(state.history.next());
-        Ok(found)
+        Ok(placed)
     }
 
     /// Adds new sources and prolongs known ones. Above [`SOURCES_MAX`], it drops those that end first.
@@ -195,10 +195,11 @@ impl Merge {
             source.until = source.until.max(placement.until);
         }
         if self.sources.len() > SOURCES_MAX {
-            let mut ids: Vec<_> = self.sources.iter().map(|(id, source)| (source.until, *id)).collect();
-            ids.sort_unstable();
-            let excess = ids.len() - SOURCES_MAX;
-            for (_, id) in &ids[..excess] {
+            let mut by_end_time: Vec<_> =
+                self.sources.iter().map(|(id, source)| (source.until, *id)).collect();
+            by_end_time.sort_unstable();
+            let excess = by_end_time.len() - SOURCES_MAX;
+            for (_, id) in &by_end_time[..excess] {
                 let removed = self.sources.remove(id);
                 if removed.is_some_and(|source| !source.is_caught_up()) {
                     let (index, node) = *id;
@@ -217,28 +218,31 @@ impl Merge {
         self.unreachable = self.sources.keys().map(|(_, node)| *node).filter(is_unreachable).collect();
     }
 
-    /// Divides the `tail` of each index that has moved among its cells, by the times of their last lines.
+    /// Makes `tail` count per index, not per source. For an index that has run on several cells, it finds the newest
+    /// `tail` lines of all of them, and limits each source to its share of those lines.
     async fn share_tails(&mut self) {
         let Some(tail) = self.query.tail.filter(|tail| *tail > 0) else { return };
         let ids: Vec<SourceId> = self.sources.keys().copied().collect();
-        let moved = ids
+        let moved_indices = ids
             .chunk_by(|(index, _), (next_index, _)| index == next_index)
-            .filter(|of_index| of_index.len() > 1);
-        let moved: Vec<Vec<SourceId>> = moved.map(<[SourceId]>::to_vec).collect();
+            .filter(|sources_of_index| sources_of_index.len() > 1);
+        let moved_indices: Vec<Vec<SourceId>> = moved_indices.map(<[SourceId]>::to_vec).collect();
         let from = OutputFrom::Lines { since: self.query.since, tail: Some(tail) };
-        for of_index in moved {
+        for sources_of_index in moved_indices {
             let reads: Vec<_> =
-                of_index.iter().map(|id| self.prepare_read(*id, from, source::times)).collect();
+                sources_of_index.iter().map(|id| self.prepare_read(*id, from, source::times)).collect();
             let times = in_parallel(reads).await;
-            let mut newest: Vec<(Timestamp, SourceId)> = Vec::new();
-            for (id, times) in of_index.iter().zip(&times) {
-                newest.extend(times.iter().flatten().map(|at| (*at, *id)));
+
+            let mut newest_lines: Vec<(Timestamp, SourceId)> = Vec::new();
+            for (id, times) in sources_of_index.iter().zip(&times) {
+                newest_lines.extend(times.iter().flatten().map(|at| (*at, *id)));
             }
-            newest.sort_unstable_by(|one, other| other.cmp(one));
-            newest.truncate(usize::try_from(tail).unwrap_or(usize::MAX));
+            newest_lines.sort_unstable_by(|one, other| other.cmp(one));
+            newest_lines.truncate(usize::try_from(tail).unwrap_or(usize::MAX));
+
             // A source that has failed keeps the whole tail, and the first round reports it.
-            for (id, _) in of_index.iter().zip(&times).filter(|(_, times)| times.is_ok()) {
-                let share = newest.iter().filter(|(_, source_id)| source_id == id).count() as u64;
+            for (id, _) in sources_of_index.iter().zip(&times).filter(|(_, times)| times.is_ok()) {
+                let share = newest_lines.iter().filter(|(_, source_id)| source_id == id).count() as u64;
                 if let Some(source) = self.sources.get_mut(id) {
                     let from = OutputFrom::Lines { since: self.query.since, tail: Some(share) };
                     *source = MergeSource::new(from, source.until);
@@ -261,11 +265,14 @@ impl Merge {
                 }));
             }
         }
+
         let mut records = std::mem::take(&mut self.notices);
         for (id, read) in ids.into_iter().zip(in_parallel(reads).await) {
             let Some(source) = self.sources.get_mut(&id) else { continue };
             records.extend(source.accept_page(id, read, self.now, &self.names));
         }
+
+        // Release the lines up to the horizon, before which no source has an unread line.
         // `None` sorts first, so one source without a horizon holds back all lines.
         let horizon = self.sources.values().map(MergeSource::horizon).min().flatten();
         let mut lines = Vec::new();

@@ -63,24 +63,26 @@ pub(crate) fn find(view: &View, key: &ActualKey, version: u32) -> Result<Option<
     {
         range.start = history::first_since(view, &range, created.at)?;
     }
+
+    // The newest sign of the version gives the node. Older events move the start back, until one names another node.
     let mut run = holder(state, key, version).map(|node| Run { node, from: None, end: None });
     let mut place = EventPlace::Newest;
     for _ in 0..SEARCHES_MAX {
         let is_wanted = |event: &PublicEvent| host(event, key, version).is_some();
-        let found = history::find_events(view, range.clone(), place, EVENTS_MAX, is_wanted)?;
-        for recorded in &found.events {
+        let page = history::find_events(view, range.clone(), place, EVENTS_MAX, is_wanted)?;
+        for recorded in &page.events {
             let Some(node) = host(&recorded.event, key, version) else { continue };
             let end = RunEnd {
                 earliest: recorded.at.before(CLOCK_SKEW),
                 latest: recorded.at.after(write_grace_period(state, key, &recorded.event)),
             };
-            let newest = run.get_or_insert(Run { node, from: None, end: Some(end) });
-            if newest.node != node {
+            let last_run = run.get_or_insert(Run { node, from: None, end: Some(end) });
+            if last_run.node != node {
                 return Ok(run);
             }
-            newest.from = Some(recorded.at);
+            last_run.from = Some(recorded.at);
         }
-        let Some(older) = found.older else { break };
+        let Some(older) = page.older else { break };
         place = EventPlace::Before(older);
     }
     Ok(run)

@@ -26,27 +26,33 @@ impl Excerpts {
         *self = Self::new(self.context);
     }
 
-    /// Takes the next line, and adds those that it selects.
-    pub(super) fn take(&mut self, mut line: JobOutputLine, is_match: bool, to: &mut Vec<JobOutputLine>) {
+    /// Processes the next line of a search, as `grep -C` does. Appends it to `selected` if it is a note, a match or
+    /// context after a match. Otherwise buffers it as context for the next match.
+    pub(super) fn take(
+        &mut self,
+        mut line: JobOutputLine,
+        is_match: bool,
+        selected: &mut Vec<JobOutputLine>,
+    ) {
         // The next selected line may not be the rest of this one.
         line.is_partial = false;
         if line.is_note {
             self.restart();
-            to.push(line);
+            selected.push(line);
         } else if is_match {
             let has_skipped = mem::take(&mut self.has_skipped);
             let follows_a_match = self.after.is_some();
             if has_skipped && follows_a_match {
                 let separator = JobOutputLine::new(line.stream, "--".to_owned());
-                to.push(JobOutputLine { context: Some(SearchContext::Separator), ..separator });
+                selected.push(JobOutputLine { context: Some(SearchContext::Separator), ..separator });
             }
-            to.extend(self.before.drain(..).chain([line]));
+            selected.extend(self.before.drain(..).chain([line]));
             self.after = Some(self.context);
         } else if self.context > 0 {
             line.context = Some(SearchContext::Near);
-            if let Some(left @ 1..) = self.after {
-                self.after = Some(left - 1);
-                to.push(line);
+            if let Some(context_lines_left @ 1..) = self.after {
+                self.after = Some(context_lines_left - 1);
+                selected.push(line);
             } else {
                 if self.before.len() == self.context {
                     self.before.pop_front();

@@ -90,25 +90,29 @@ impl LineFilter {
         }
         let Some(pattern) = self.pattern.clone() else { return Ok(lines) };
         let Some(spent) = self.spent else { return Ok(Vec::new()) };
-        let allowed = SEARCH_TIME_MAX + self.begun.elapsed() / 10;
+
+        // A search that follows a job for long gets more time: a tenth of its age.
+        let time_limit = SEARCH_TIME_MAX + self.begun.elapsed() / 10;
         let permit = SEARCHES.acquire().await;
         let mut excerpts = mem::take(&mut self.excerpts);
         let search = move || {
             let _permit = permit;
-            let mut found = Vec::new();
+            let mut selected = Vec::new();
             let begun = Instant::now();
             for line in lines {
-                if spent + begun.elapsed() > allowed {
-                    found.push(JobOutputLine::note(line.stream, TOO_LONG.to_owned()));
-                    return (excerpts, None, found);
+                if spent + begun.elapsed() > time_limit {
+                    selected.push(JobOutputLine::note(line.stream, TOO_LONG.to_owned()));
+                    // `None` in place of the time spent marks the search as exhausted.
+                    return (excerpts, None, selected);
                 }
                 let is_match = pattern.is_match(&line.text);
-                excerpts.take(line, is_match, &mut found);
+                excerpts.take(line, is_match, &mut selected);
             }
-            (excerpts, Some(spent + begun.elapsed()), found)
+            (excerpts, Some(spent + begun.elapsed()), selected)
         };
-        let found;
-        (self.excerpts, self.spent, found) = busy::run_blocking(search).await?;
-        Ok(found)
+        let (excerpts, total_spent, selected) = busy::run_blocking(search).await?;
+        self.excerpts = excerpts;
+        self.spent = total_spent;
+        Ok(selected)
     }
 }

@@ -95,7 +95,8 @@ impl StreamLines {
         Self { stream, place: 0, at: None, line: Vec::new(), is_after_cr: false }
     }
 
-    /// Takes the bytes after the first `start` ones. A mark stands for bytes that were dropped before them.
+    /// Splits `bytes`, which begin at offset `start` of the stream, and appends the complete lines to `to`. If bytes
+    /// are missing before `start`, it first appends a note with their number.
     fn take(&mut self, start: u64, bytes: &[u8], at: Option<UtcTime>, to: &mut Vec<JobOutputLine>) {
         // The tail overlaps the log, so skip the bytes that were read before.
         let mut already_read = usize::try_from(self.place.saturating_sub(start)).unwrap_or(usize::MAX);
@@ -103,33 +104,35 @@ impl StreamLines {
         let Some(mut rest) = bytes.get(already_read..) else { return };
         if start > self.place {
             self.finish(to);
-            let cut = cut_character_bytes(bytes);
-            rest = &bytes[cut..];
+            let broken_character_bytes = cut_character_bytes(bytes);
+            rest = &bytes[broken_character_bytes..];
             self.at = at;
-            to.push(JobOutputLine {
-                is_note: true,
-                ..self.line_from_text(cut_mark(start + cut as u64 - self.place))
-            });
+            let missing_bytes = start + broken_character_bytes as u64 - self.place;
+            to.push(JobOutputLine { is_note: true, ..self.line_from_text(cut_mark(missing_bytes)) });
         }
         self.place = start + bytes.len() as u64;
         self.at = at;
-        for part in rest.split_inclusive(ends_line) {
+
+        for segment in rest.split_inclusive(ends_line) {
             let was_after_cr = mem::take(&mut self.is_after_cr);
-            if was_after_cr && part == b"\n" {
+            // CRLF is one line ending, and the CR has already ended the line.
+            if was_after_cr && segment == b"\n" {
                 continue;
             }
-            match part.split_last().filter(|(last, _)| ends_line(last)) {
-                Some((end, text)) => {
+            match segment.split_last().filter(|(last, _)| ends_line(last)) {
+                Some((line_ending, text)) => {
                     self.extend(text, to);
                     let line = mem::take(&mut self.line);
                     to.push(self.line_from_bytes(&line));
-                    self.is_after_cr = *end == b'\r';
+                    self.is_after_cr = *line_ending == b'\r';
                 }
-                None => self.extend(part, to),
+                None => self.extend(segment, to),
             }
         }
     }
 
+    /// Appends `text` to the unfinished line. While that exceeds [`LINE_BYTES_MAX`], it moves the front to `to` as a
+    /// partial line, cut at a character boundary.
     fn extend(&mut self, text: &[u8], to: &mut Vec<JobOutputLine>) {
         self.line.extend_from_slice(text);
         while self.line.len() > LINE_BYTES_MAX {
@@ -170,23 +173,24 @@ fn whole_characters(bytes: &[u8]) -> usize {
     }
 }
 
-/// The part of the kept output after the first `place` bytes of the stream, and the number of bytes before
-/// it.
+/// Skips the first `place` bytes of the stream in the kept output. Returns the stream offset at which the rest begins,
+/// and the rest. It walks by character, because the text is longer than the stream where that was not UTF-8.
 fn rest_of(kept: &OutputTail, place: u64) -> (u64, &[u8]) {
     let text = kept.text.as_bytes();
-    let mut start = kept.dropped;
-    if place <= start {
-        return (start, text);
+    let mut stream_offset = kept.dropped;
+    if place <= stream_offset {
+        return (stream_offset, text);
     }
-    for (at, character) in kept.text.char_indices() {
+    for (text_offset, character) in kept.text.char_indices() {
         // This character stands for a byte that was not UTF-8.
         let is_replaced = character == char::REPLACEMENT_CHARACTER;
-        let end = start + if is_replaced { 1 } else { character.len_utf8() as u64 };
+        let end = stream_offset + if is_replaced { 1 } else { character.len_utf8() as u64 };
         if end > place {
-            let inside = usize::try_from(place - start).expect("a character has at most four bytes");
-            return (place, &text[at + inside..]);
+            let offset_in_character =
+                usize::try_from(place - stream_offset).expect("a character has at most four bytes");
+            return (place, &text[text_offset + offset_in_character..]);
         }
-        start = end;
+        stream_offset = end;
     }
     (place, &[])
 }

@@ -106,7 +106,8 @@ impl TryReader {
         self.has_sent_placeholder = false;
     }
 
-    /// Adds the next lines.
+    /// Appends the next lines of the try to `to`: from its node while it runs, and from the archive once it has ended.
+    /// Continues an unfinished read of the log first.
     pub(crate) async fn poll<E>(&mut self, view: &View, to: &mut Vec<JobOutputLine>) -> Result<PollOutcome, E>
     where
         E: From<ArchiveError> + From<OutputError>,
@@ -125,12 +126,12 @@ impl TryReader {
             }
             TryStage::Running { node, holder } => Ok(self.poll_node((node, holder), view, to).await?),
             TryStage::Ended => {
-                let found = archive::read(view.clone(), move |view| {
+                let archived_tail = archive::read(view.clone(), move |view| {
                     let origin = model::origin_of_try(view, request, job, try_no)?;
                     Ok(model::log_of_try(view, request, job, try_no)?
                         .map(|log| TryTail::of_ended(view.state(), origin, log)))
                 });
-                let Some(tail) = found.await? else { return Ok(PollOutcome::Never) };
+                let Some(tail) = archived_tail.await? else { return Ok(PollOutcome::Never) };
                 Ok(self.catch_up(tail, Instant::now(), view, to).await)
             }
             TryStage::Never => Ok(PollOutcome::Never),
@@ -154,6 +155,8 @@ impl TryReader {
         }
     }
 
+    /// Reads new output from the node that runs the try. `holder` is the request that contains the job. If the cluster
+    /// version does not let nodes read from each other, it appends a placeholder line once instead.
     async fn poll_node(
         &mut self,
         (node, holder): (NodeId, RequestId),
@@ -185,7 +188,9 @@ impl TryReader {
         }
     }
 
-    /// Adds a page of the log, or the tail if the log has nothing more to add.
+    /// Appends the next page of the log that precedes `tail`, and keeps `tail` for the next poll. Once the log has no
+    /// more, it appends a note about any gap, and then `tail` itself. `read_at` is the time of the last successful
+    /// read.
     async fn catch_up(
         &mut self,
         tail: TryTail,
@@ -193,22 +198,25 @@ impl TryReader {
         view: &View,
         to: &mut Vec<JobOutputLine>,
     ) -> PollOutcome {
-        let has_logs = |node| node == self.cluster.node_id() || view.state().allows_on(node, versions::V5);
-        let origin = tail.origin.filter(|(node, _)| self.range != ReadRange::Tail && has_logs(*node));
+        let can_read_logs_of =
+            |node| node == self.cluster.node_id() || view.state().allows_on(node, versions::V5);
+        let log_origin =
+            tail.origin.filter(|(node, _)| self.range != ReadRange::Tail && can_read_logs_of(*node));
         let line_limit = self.take_line_limit();
         if let Some(count) = line_limit
-            && origin.is_some()
+            && log_origin.is_some()
         {
             self.lines.skip_to_last(count, tail.start);
         }
+
         let after = self.lines.place();
-        if let Some((node, request)) = origin
+        if let Some((node, request)) = log_origin
             && tail.needs_log(after)
         {
             let may_wait =
                 self.tolerates_unreachable && tail.is_beyond(after) && read_at.elapsed() < LOG_WAIT_MAX;
             let selection = ReadJobLog { request, job: self.job, try_no: self.try_no, after };
-            let reason = match self.output.read_log(node, selection).await {
+            let gap_reason = match self.output.read_log(node, selection).await {
                 Ok(page) if !page.is_empty() => {
                     self.lines.take(&page, to);
                     self.backlog = Some((tail, Instant::now()));
@@ -224,8 +232,9 @@ impl TryReader {
                 }
                 Err(error) => error.message(&view.state().names()),
             };
-            self.lines.explain_gap(tail.start, &reason, to);
+            self.lines.explain_gap(tail.start, &gap_reason, to);
         }
+
         tail.add_to(&mut self.lines, to);
         if tail.has_ended() { PollOutcome::Ended } else { PollOutcome::Open }
     }

@@ -33,6 +33,8 @@ impl TryTail {
         Self { origin: Some(origin), start, content: Content::Running(pieces) }
     }
 
+    /// Builds the tail of a try that has ended from its archived output. Keeps `origin` only if the machine's log can
+    /// add something to that output.
     pub(super) fn of_ended(state: &State, origin: Option<(NodeId, RequestId)>, log: JobLog) -> Self {
         let kept = [log.stdout.kept(), log.stderr.kept()];
         let start = JobOutputPlace { stdout: kept[0].dropped, stderr: kept[1].dropped };

@@ -35,6 +35,8 @@ pub(crate) enum TryStage {
     Never,
 }
 
+/// Finds the stage of try `try_no` by comparing it with the job's current try. If no live request holds the job, the
+/// try counts as ended.
 pub(crate) fn stage(state: &State, request: RequestId, job: JobId, try_no: TryNo) -> TryStage {
     let Some(live) = state.requests.holder(request, job) else { return TryStage::Ended };
     let Some(place) = live.chain().place(job) else { return TryStage::Never };
@@ -60,19 +62,19 @@ pub(crate) async fn find_job(view: &View, request: RequestId, text: &str) -> Res
     if let Ok(id) = text.parse::<JobId>() {
         match newest(view, request, id).await {
             Err(ApiError::Input(InputError::NoSuchJobLog { .. })) => {}
-            found => return found.map(|_| id),
+            result => return result.map(|_| id),
         }
     }
     let outline = archive::read(view.clone(), move |view| outline(view, request)).await?.unwrap_or_default();
-    let named = outline.jobs().filter(|job| job.name == text).collect::<Vec<_>>();
+    let jobs_with_name = outline.jobs().filter(|job| job.name == text).collect::<Vec<_>>();
     let job = excerpt(text);
-    let error = match named[..] {
+    let error = match jobs_with_name[..] {
         [] => InputError::NoSuchJobLog { id: request.to_string(), job },
-        [only] => match only.id.parse::<JobId>() {
-            Ok(id) if only.try_no > 0 => return Ok(id),
+        [only_match] => match only_match.id.parse::<JobId>() {
+            Ok(id) if only_match.try_no > 0 => return Ok(id),
             _ => RequestRefusal::NotStarted { request, job }.into(),
         },
-        _ => RequestRefusal::AmbiguousJob { request, job, count: named.len() }.into(),
+        _ => RequestRefusal::AmbiguousJob { request, job, count: jobs_with_name.len() }.into(),
     };
     Err(error.into())
 }
@@ -96,12 +98,13 @@ pub(crate) async fn find(
     }
 }
 
+/// Returns the number of a job's newest try, from the live request or else from the archive. Zero if it has not run.
 async fn newest(view: &View, request: RequestId, job: JobId) -> Result<TryNo, ApiError> {
     let no_such_job = move || InputError::NoSuchJobLog { id: request.to_string(), job: job.to_string() };
     if let Some((_, current)) = view.state().requests.holder(request, job).and_then(|live| live.job(job)) {
         return Ok(current.try_no);
     }
-    let found = archive::read(view.clone(), move |view| {
+    let lookup = archive::read(view.clone(), move |view| {
         if let Some(log) = model::newest_job_log(view, request, job)? {
             return Ok(Ok(log.try_no));
         }
@@ -114,6 +117,7 @@ async fn newest(view: &View, request: RequestId, job: JobId) -> Result<TryNo, Ap
             None => Err(no_such_request(&request.to_string())),
         })
     });
-    let try_no = found.await?;
+    // The outer error is a failed read, the inner one an unknown job or request.
+    let try_no = lookup.await?;
     Ok(try_no?)
 }

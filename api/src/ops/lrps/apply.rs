@@ -55,8 +55,8 @@ pub(crate) fn command(
     })
 }
 
-/// The author of a version. A job names its request. The caller stays in the string, because any caller can
-/// name any request.
+/// Returns the author to record for a version: the caller's name, or `request ID of USER via CALLER` if the call names
+/// a request. The caller stays in the string, because any caller can name any request.
 pub(crate) fn author(api: &Context, head: &RequestHead<'_>) -> Result<Arc<str>, InputError> {
     let caller = head.caller().name;
     let Some(request) = request_of(head)? else { return Ok(caller) };
@@ -64,10 +64,12 @@ pub(crate) fn author(api: &Context, head: &RequestHead<'_>) -> Result<Arc<str>, 
     let user = view.state().requests.get(&request).map(|live| live.summary().user);
     let node = view.state().nodes.keys().find(|node| caller_of(**node) == caller);
     let caller = node.map_or(caller, |node| format!("node {}", view.state().names().node(*node)).into());
-    let named = |word, name: &str| if name.is_empty() { String::new() } else { format!(" {word} {name}") };
-    let of = named("of", user.as_deref().unwrap_or(""));
-    let via = named("via", &caller);
-    Ok(format!("request {request}{of}{via}").into())
+    let clause = |preposition, name: &str| {
+        if name.is_empty() { String::new() } else { format!(" {preposition} {name}") }
+    };
+    let of_user = clause("of", user.as_deref().unwrap_or(""));
+    let via_caller = clause("via", &caller);
+    Ok(format!("request {request}{of_user}{via_caller}").into())
 }
 
 /// The idempotency key of the job that makes this call. A try that continues a lost one has the same key, so it
@@ -85,10 +87,12 @@ pub(crate) async fn job_idempotency_key(
     }
     let Some(live) = view.state().requests.get(&request) else { return Ok(None) };
     let Some(place) = live.chain().place(job) else { return Ok(None) };
+
     let retries = live.retries_used(place);
-    // The key of a header has no spaces, so it never equals this one.
+    // An `Idempotency-Key` header has no spaces, so it never collides with this key.
     let key = retries.fold(format!("{request} {job}"), |key, used| format!("{key} {used}"));
-    // Another node has another token, and may render `request.url` differently. So caller and body do not count.
+    // Another node has another token, and may render `request.url` differently. So the caller and the body hash
+    // are constants.
     let method = head.method.as_str().into();
     let path = head.path.into();
     let scope = IdempotencyScope { caller: "lrp/apply".into(), method, path, key: key.into() };

@@ -50,13 +50,16 @@ pub(crate) async fn add_usage_and_pulls(
     indices: Range<u32>,
 ) {
     // Applying the same manifest resets the count of a crashed instance, and keeps the reason.
-    let has_crashed = explanation.records.iter().any(|it| it.crash_count > 0 || !it.crash_reason.is_empty());
+    let has_crashed =
+        explanation.records.iter().any(|record| record.crash_count > 0 || !record.crash_reason.is_empty());
+    // The current time is only sent along with a crash.
     explanation.now = has_crashed.then(|| utc(api.parts.clock.wall()));
+
     let guid = &explanation.process_guid;
     let records = explanation.records.iter().filter(|record| indices.contains(&record.index));
     let nodes = machines::called(records.filter_map(|record| parse_cell_id(record.cell_id.as_ref()?)));
     let (mut uses, mut pulls) = join(usage::uses(api, guid, &nodes), pulls::awaited(api, guid, &nodes)).await;
-    // If an index has two records, the running instance is the last one.
+    // If an index has two records, the running instance is the last one. Going backwards gives it the usage.
     for record in explanation.records.iter_mut().rev() {
         record.usage = uses.remove(&record.index);
         if record.state == ActualLrpState::Claimed {
@@ -95,6 +98,8 @@ fn not_enforced(state: &State, desired: &DesiredRecord) -> Vec<UnenforcedField> 
     super::enforcement::unenforced(state, desired.guid.as_str(), &*desired.definition, dropped)
 }
 
+/// Describes what the LRP asks for, with the cell that its volumes pin it to, and the reason if no machine matches its
+/// selector.
 fn desire(state: &State, desired: &DesiredRecord) -> ExplainedDesire {
     let definition = &desired.definition;
     let DesiredLrpCreate { rootfs, volumes: mounts, publish, network, .. } = desired.manifest();
@@ -150,23 +155,26 @@ fn record(state: &State, key: &ActualKey, presence: Presence, actual: &ActualRec
     }
 }
 
-/// Plans one more instance. Its index has no record yet, so no existing instance moves.
+/// Simulates an auction for one more instance, and returns the winning cell or the error, with a verdict for each cell.
+/// The new index has no record yet, so no existing instance moves.
 fn one_more(state: &State, desired: &DesiredRecord) -> OneMore {
     let definition = &desired.definition;
     let key = ActualKey::new(&desired.guid, desired.instances());
     let work = AuctionWork::of(state, &key, ModificationTag { epoch: 0, index: 0 }, definition);
     let mut auction = Auction::about(state, std::slice::from_ref(&work));
+
     // No cell takes a second instance with a volume. So the verdicts use the pin of the first instance, and still show
     // which cell could run that.
     let mut as_first_instance = work.clone();
     as_first_instance.constraints.pin = Constraints::of(state, definition.bindings().as_deref()).pin;
     let mut verdicts = auction::explain(&auction, &as_first_instance);
     let outcome = auction::plan(&mut auction, vec![work]).pop().expect("one piece of work, one outcome");
+
     let more_cells = verdicts.len().saturating_sub(VERDICTS_MAX) as u64;
     if more_cells > 0 {
         // The winner sorts first, so that it is never cut off.
-        verdicts
-            .sort_by_key(|rating| (outcome.result.as_ref().ok() != Some(&rating.incarnation), rank(rating)));
+        let winner = outcome.result.as_ref().ok();
+        verdicts.sort_by_key(|rating| (winner != Some(&rating.incarnation), rank(rating)));
         verdicts.truncate(VERDICTS_MAX);
     }
     let cells = verdicts.into_iter().map(|rating| verdict(state, rating)).collect();
@@ -187,20 +195,26 @@ fn rank(rating: &auction::CellRating) -> (u8, u32, u64) {
     }
 }
 
+/// Converts the auction's rating of a cell for the API: whether the instance fits there, and what the cell lacks.
 fn verdict(state: &State, rating: auction::CellRating) -> CellVerdict {
-    let (verdict, score, lacks) = match rating.reason {
-        Reason::Fits { score } => (Verdict::Fits, Some(score), Vec::new()),
-        Reason::Silent => (Verdict::Silent, None, Vec::new()),
-        Reason::Evacuating => (Verdict::Evacuating, None, Vec::new()),
-        Reason::Rootfs => (Verdict::Rootfs, None, Vec::new()),
-        Reason::Labels => (Verdict::Labels, None, Vec::new()),
-        Reason::PerCell => (Verdict::PerCell, None, Vec::new()),
-        Reason::Pinned => (Verdict::Pinned, None, Vec::new()),
-        Reason::Port(port) => (Verdict::Port, None, vec![format!("port {}", port.host_side())]),
-        Reason::Lacks(lacks) => {
-            let names = lacks.into_iter().map(|resource| resource.name().to_owned());
-            (Verdict::Full, None, names.collect())
+    let verdict = match rating.reason {
+        Reason::Fits { .. } => Verdict::Fits,
+        Reason::Silent => Verdict::Silent,
+        Reason::Evacuating => Verdict::Evacuating,
+        Reason::Rootfs => Verdict::Rootfs,
+        Reason::Labels => Verdict::Labels,
+        Reason::PerCell => Verdict::PerCell,
+        Reason::Pinned => Verdict::Pinned,
+        Reason::Port(_) => Verdict::Port,
+        Reason::Lacks(_) => Verdict::Full,
+    };
+    let score = if let Reason::Fits { score } = rating.reason { Some(score) } else { None };
+    let lacks = match rating.reason {
+        Reason::Port(port) => vec![format!("port {}", port.host_side())],
+        Reason::Lacks(resources) => {
+            resources.into_iter().map(|resource| resource.name().to_owned()).collect()
         }
+        _ => Vec::new(),
     };
     let cell =
         state.lrps.cell_of(rating.incarnation).expect("the cells of an auction are those of its state");

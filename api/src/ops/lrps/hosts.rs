@@ -22,28 +22,33 @@ pub(crate) async fn add_defaults(
     if !is_for_ingress || !defaults::are_missing(&manifest.base) {
         return Ok(false);
     }
+
     let image = match (known, Image::from_rootfs(&lrp.rootfs)) {
         (None, Some(Ok(image))) => match images::inspect(api, &image).await {
             // A plan is made before its image is pushed to the cluster's store.
             Err(InputError::NoSuchImage { .. }) if is_plan && image.is_stored() => return Ok(false),
-            read => read,
+            inspected => inspected,
         },
         _ => Ok(known.cloned().unwrap_or_default()),
     };
-    let (exposed, has_check) = match image {
+
+    let (exposed_ports, has_check) = match image {
         Ok(image) => (image.ports, image.has_healthcheck),
         Err(error) => {
             // If the image is unchanged, the stored manifest provides the defaults without the registry.
-            let desired =
-                state.lrps.desired(&lrp.process_guid).filter(|it| *it.definition.rootfs == *lrp.rootfs);
-            let stored = desired.zip(state.lrps.rollout(&lrp.process_guid));
-            let stored =
-                stored.and_then(|(desired, update)| rollout::manifest(state, &desired.guid, update.wanted));
-            let stored = stored.ok_or(error)?;
+            let with_same_image = state
+                .lrps
+                .desired(&lrp.process_guid)
+                .filter(|desired| *desired.definition.rootfs == *lrp.rootfs);
+            let stored = with_same_image
+                .zip(state.lrps.rollout(&lrp.process_guid))
+                .and_then(|(desired, update)| rollout::manifest(state, &desired.guid, update.wanted))
+                .ok_or(error)?;
+            // If the stored manifest got no default health check, the image is taken to have its own.
             (stored.lrp.ports.clone(), stored.own.health.is_none())
         }
     };
     let has_check = has_check || manifest.extras.check_definition.is_some();
-    defaults::add(&mut manifest.base, exposed, has_check).map_err(InputError::AmbiguousPort)?;
+    defaults::add(&mut manifest.base, exposed_ports, has_check).map_err(InputError::AmbiguousPort)?;
     Ok(true)
 }

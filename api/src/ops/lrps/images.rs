@@ -30,16 +30,19 @@ pub(crate) async fn add_digest(api: &Context, apply: &mut Apply) -> Result<(), I
     }
     let resolved = timeout(RESOLVE_TIME_MAX, api.parts.image_tags.resolve(image.clone())).await;
     let mut resolved = resolved.map_err(timed_out).flatten();
+
     // If the registry is unreachable, use the image that a cell already has, as Docker does. That must not replace a
     // stored digest, which may be newer.
     if matches!(resolved, Err(ResolveError::Unreachable(_)))
         && apply.definition.sandbox.extras.as_ref().is_some_and(|extras| extras.like_docker)
         && api.parts.cluster.view().state().allows(versions::V5)
         && !has_digest(api, apply)
-        && let Ok(Ok(present)) = timeout(RESOLVE_TIME_MAX, api.parts.image_tags.inspect(image.clone())).await
+        && let Ok(Ok(cached_image)) =
+            timeout(RESOLVE_TIME_MAX, api.parts.image_tags.inspect(image.clone())).await
     {
-        resolved = Ok(present.digest);
+        resolved = Ok(cached_image.digest);
     }
+
     match resolved {
         Ok(digest) => {
             let rootfs = Image { digest: Some(digest), ..tagged }.rootfs();
@@ -52,7 +55,8 @@ pub(crate) async fn add_digest(api: &Context, apply: &mut Apply) -> Result<(), I
     }
 }
 
-/// Sets the default of `image_volumes`. Returns the configuration of the image, if it had to be read.
+/// Fills in `image_volumes` of a `like_docker` manifest with the `VOLUME` paths of its image, unless it has them.
+/// Returns the configuration of the image, if it had to be read.
 pub(crate) async fn add_volumes(
     api: &Context,
     manifest: &mut Extended<LrpManifest>,
@@ -66,20 +70,23 @@ pub(crate) async fn add_volumes(
         return Ok(None);
     }
     let Some(Ok(image)) = Image::from_rootfs(&lrp.rootfs) else { return Ok(None) };
+
     // An unchanged image needs no registry.
-    let stored =
-        view.state().lrps.desired(&lrp.process_guid).filter(|it| *it.definition.rootfs == *lrp.rootfs);
-    extras.image_volumes = stored.and_then(|it| it.definition.sandbox.to_extras().image_volumes);
+    let with_same_image = view
+        .state()
+        .lrps
+        .desired(&lrp.process_guid)
+        .filter(|desired| *desired.definition.rootfs == *lrp.rootfs);
+    extras.image_volumes =
+        with_same_image.and_then(|desired| desired.definition.sandbox.to_extras().image_volumes);
     if extras.image_volumes.is_some() {
         return Ok(None);
     }
+
     let is_stored = image.is_stored();
     let image = image.to_string();
-    match timeout(RESOLVE_TIME_MAX, api.parts.image_tags.inspect(image.clone()))
-        .await
-        .map_err(timed_out)
-        .flatten()
-    {
+    let inspected = timeout(RESOLVE_TIME_MAX, api.parts.image_tags.inspect(image.clone())).await;
+    match inspected.map_err(timed_out).flatten() {
         Ok(defaults) => {
             extras.image_volumes = Some(defaults.volumes.clone());
             Ok(Some(defaults))

@@ -19,10 +19,10 @@ pub(super) async fn awaited(api: &Context, guid: &str, nodes: &BTreeSet<NodeId>)
     let starting = starting(api.parts.cluster.view().state(), &guid);
     let nodes: BTreeSet<NodeId> =
         starting.iter().map(|(_, node, _)| *node).filter(|node| nodes.contains(node)).collect();
-    let asked = nodes.into_iter().map(|node| async move { (node, pulls_of(api, node).await) });
-    let by_node: BTreeMap<NodeId, Vec<ImagePull>> = join_all(asked).await.into_iter().collect();
+    let responses = nodes.into_iter().map(|node| async move { (node, pulls_of(api, node).await) });
+    let pulls_by_node: BTreeMap<NodeId, Vec<ImagePull>> = join_all(responses).await.into_iter().collect();
     let awaited = starting.into_iter().filter_map(|(index, node, image)| {
-        let pull = by_node.get(&node)?.iter().find(|pull| pull.image == image)?;
+        let pull = pulls_by_node.get(&node)?.iter().find(|pull| pull.image == image)?;
         Some((index, pull.clone()))
     });
     awaited.collect()

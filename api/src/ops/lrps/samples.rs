@@ -51,21 +51,24 @@ pub(crate) async fn take(api: &Context) -> Vec<LrpSample> {
     let view = api.parts.cluster.view();
     let state = view.state();
     let is_of_stack = |lrp: &DesiredRecord| state.compose.get(&lrp.definition.domain).is_some();
-    let of_stacks = state.lrps.desired_after(None).filter(|lrp| is_of_stack(lrp));
+    let stack_services = state.lrps.desired_after(None).filter(|lrp| is_of_stack(lrp));
     let others = state.lrps.desired_after(None).filter(|lrp| !is_of_stack(lrp));
-    let mut room = SAMPLED_INSTANCES_MAX;
+    let mut instances_left = SAMPLED_INSTANCES_MAX;
     let mut samples = Vec::new();
-    for lrp in of_stacks.chain(others).take(SAMPLED_LRPS_MAX) {
+    for lrp in stack_services.chain(others).take(SAMPLED_LRPS_MAX) {
         let mut sample = without_instances(api, state, lrp);
         let count = lrp.instances() as usize;
-        if count <= room {
-            room -= count;
+        if count <= instances_left {
+            instances_left -= count;
             sample.instances = instances(state, lrp);
         }
         samples.push(sample);
     }
 
-    let placed = samples.iter().flat_map(|sample| sample.instances.values()).filter_map(|it| it.instance);
+    let placed = samples
+        .iter()
+        .flat_map(|sample| sample.instances.values())
+        .filter_map(|instance_sample| instance_sample.instance);
     let measured = usage::measure(api, state, placed.collect()).await;
     for sample in samples.iter_mut().flat_map(|sample| sample.instances.values_mut()) {
         sample.usage = sample.instance.and_then(|instance| measured.get(&instance.instance_guid)).copied();
@@ -73,9 +76,11 @@ pub(crate) async fn take(api: &Context) -> Vec<LrpSample> {
     samples
 }
 
+/// Samples the summary and the outage of an LRP, and leaves `instances` empty.
 fn without_instances(api: &Context, state: &State, lrp: &DesiredRecord) -> LrpSample {
     let wall = api.parts.clock.wall();
     let summary = summary::to_wire(state, lrp, &state.lrps.summary(lrp, state.log_time().max(wall)));
+    // The sample has no use for the sites of the outage, so no other LRP needs to be visible.
     let outage = if summary.running == 0 { problems::outage(state, lrp, |_| false, wall) } else { None };
     let outage = outage.map(|outage| {
         let during = if outage.reason.is_empty() { None } else { outage.during };

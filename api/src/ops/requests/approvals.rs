@@ -25,6 +25,7 @@ pub(crate) fn pending(
     let page: Vec<_> = rest.by_ref().take(limit).collect();
     let has_more = rest.peek().is_some();
     let next = if has_more { page.last().map(|(place, ..)| place.to_string()) } else { None };
+    // An approval of a child request is listed under the root request.
     let approvals = page
         .iter()
         .map(|(_, live, awaited)| to_wire(state.requests.get(&live.root()).unwrap_or(live), awaited))

@@ -58,6 +58,7 @@ pub(crate) fn check_accepts_requests(api: &Context) -> Result<(), ClosedReason> 
         Some(record) if record.leaving && record.incarnation == cluster.incarnation() => {
             Err(ClosedReason::Stopping)
         }
+        // The record is still that of this node's previous incarnation.
         Some(record) if record.leaving => Err(ClosedReason::Starting),
         _ => Ok(()),
     }
@@ -87,16 +88,21 @@ pub(crate) async fn build_and_store(
         let in_use = api.specs_in_use(api.parts.cluster.view().state()).await?;
         let version = in_use.version;
         let allowed = auth::requests::may_start(api, head, &in_use.specs, kind);
-        let built = async {
-            Ok::<_, ApiError>((allowed?, build_in_time(&api.parts, in_use, (kind, args), started).await?))
+        let authorize_and_build = async {
+            let acl = allowed?;
+            let built = build_in_time(&api.parts, in_use, (kind, args), started).await?;
+            Ok::<_, ApiError>((acl, built))
         };
-        let (acl, mut built) = match built.await {
+        let (acl, mut built) = match authorize_and_build.await {
+            // The refusal may come from specs that a push has already replaced.
             Err(_) if Box::pin(rebuilds.should_rebuild_after_refusal(api, version)).await => continue,
             built => built?,
         };
         built.policy.not_before = not_before;
+
         let deadline = CLIENT_DEADLINE.saturating_sub(started.elapsed());
         let options = ProposeOptions { deadline, ..auth::options_for(head, idempotency.clone(), acl) };
+        // All attempts use the same id.
         let id = *new_id.get_or_insert_with(|| generate_request_id(&*api.parts.clock, &*api.parts.entropy));
         let committed = propose(api, head, built.into_command(id, head.caller().name), options).await;
         let committed = committed.map_err(|source| CreateError { source, location: location(id) })?;
@@ -191,6 +197,7 @@ pub async fn build(
         spec.check_version(state)?;
         spec.check_rights(state)?;
     }
+
     // Building the steps format evaluates expressions, so it goes through `compute`. Other specs take many small steps.
     let has_steps = specs.sequence(kind).is_some_and(|spec| spec.frame.is_some());
     let entropy = Arc::clone(entropy);
@@ -202,14 +209,16 @@ pub async fn build(
     if state.allows(versions::MEMBERS) {
         builder = builder.with_outline();
     }
-    let mut created = Vec::new();
+
+    // The builder runs until it needs jobs from the job types, and gets them with its next step.
+    let mut created_jobs = Vec::new();
     loop {
-        let step = move || (builder.step(created), builder);
-        let (progress, advanced) = if has_steps { runtime::compute(step).await } else { step() };
+        let step = move || (builder.step(created_jobs), builder);
+        let (progress, stepped_builder) = if has_steps { runtime::compute(step).await } else { step() };
         match progress {
             BuildProgress::Need(calls) => {
-                builder = advanced;
-                created = job_types.create(calls).await;
+                builder = stepped_builder;
+                created_jobs = job_types.create(calls).await;
             }
             BuildProgress::Done(built) => return Ok(*built),
             BuildProgress::Refused(refusal) => return Err(refusal),

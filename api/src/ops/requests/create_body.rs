@@ -31,12 +31,15 @@ pub(crate) fn read(head: &RequestHead<'_>, body: &[u8]) -> Result<NewRequest, In
         return Ok(from_form(head.query));
     }
     let content_type = head.headers.get(CONTENT_TYPE).map_or(&b""[..], |v| v.as_bytes());
-    let is = |prefix: &str| {
+    let has_content_type = |prefix: &str| {
         content_type.get(..prefix.len()).is_some_and(|start| start.eq_ignore_ascii_case(prefix.as_bytes()))
     };
-    if is("application/json") || is("text/json") || json_body::looks_like_json(body) {
+    if has_content_type("application/json")
+        || has_content_type("text/json")
+        || json_body::looks_like_json(body)
+    {
         from_json(body)
-    } else if is("application/x-www-form-urlencoded") {
+    } else if has_content_type("application/x-www-form-urlencoded") {
         let form = std::str::from_utf8(body).map_err(|_| refused("the form is not UTF-8".to_owned()))?;
         if !query::has(form, "type") {
             let reason =
@@ -54,23 +57,26 @@ fn from_form(form: &str) -> NewRequest {
     NewRequest { kind, args: Map::new() }
 }
 
+/// Reads the type and args as Go's decoder does: names match in any case, and `null` means absent. The errors name Spin
+/// Cycle's Go types.
 fn from_json(body: &[u8]) -> Result<NewRequest, InputError> {
     let value = first_value(body)?;
     match value.get().as_bytes().first() {
         Some(b'{') => {}
+        // The whole body is `null`.
         Some(b'n') => return Ok(NewRequest::default()),
         _ => return Err(type_error(body, value, "proto.CreateRequest", "")),
     }
-    let Members(members) = serde_json::from_str(value.get()).map_err(|e| syntax_error(body, &e))?;
+    let Members(fields) = serde_json::from_str(value.get()).map_err(|e| syntax_error(body, &e))?;
     let mut request = NewRequest::default();
-    for (name, member) in members {
-        if member.get() == "null" {
+    for (name, field) in fields {
+        if field.get() == "null" {
             continue;
         }
         if name.eq_ignore_ascii_case("type") {
-            request.kind = parse_field(body, member, "string", "Type")?;
+            request.kind = parse_field(body, field, "string", "Type")?;
         } else if name.eq_ignore_ascii_case("args") {
-            request.args = parse_field(body, member, "map[string]interface {}", "Args")?;
+            request.args = parse_field(body, field, "map[string]interface {}", "Args")?;
         }
     }
     Ok(request)
@@ -88,6 +94,8 @@ fn parse_field<'a, T: Deserialize<'a>>(
     })
 }
 
+/// Returns the first JSON value of the body, and rejects a second object after it. An early end of the body gets Go's
+/// error messages.
 fn first_value(body: &[u8]) -> Result<&RawValue, InputError> {
     let mut values = serde_json::Deserializer::from_slice(body).into_iter::<&RawValue>();
     match values.next() {

@@ -16,6 +16,7 @@ use capstan_types::cluster::{ApprovalDecision, AwaitedApproval, JobState, Reques
 
 use crate::{http::times::utc, ops::machines};
 
+/// Converts a request for the API. Its deadline, pause and waits exist only while it is live.
 pub(crate) fn detail(
     detail: &view::RequestDetail,
     extras: &Extras,
@@ -32,6 +33,9 @@ pub(crate) fn detail(
     // A pause ends with its request.
     let paused = if live.is_some() { extras.control.paused.as_ref() } else { None };
     let retry_of = extras.policy.retry_of.as_ref();
+    let awaited_in_family = requests.family(summary.id).flat_map(LiveRequest::awaiting);
+    let awaited_approvals = awaited_in_family.map(|awaited| awaiting(&awaited)).collect();
+    let last_trigger = extras.policy.origin.as_ref().and_then(|origin| origin.triggers.last());
     RequestDetail {
         id: summary.id.to_string(),
         kind: summary.request_type.to_string(),
@@ -53,12 +57,8 @@ pub(crate) fn detail(
         retry_of: retry_of.map(|retry_of| retry_of.request.to_string()),
         retried_by: extras.retried_by.iter().map(ToString::to_string).collect(),
         superseded_by: superseded_by.map(|id| id.to_string()),
-        awaiting: requests
-            .family(summary.id)
-            .flat_map(LiveRequest::awaiting)
-            .map(|awaited| awaiting(&awaited))
-            .collect(),
-        trigger: extras.policy.origin.as_ref().and_then(|origin| Some(origin.triggers.last()?.to_string())),
+        awaiting: awaited_approvals,
+        trigger: last_trigger.map(ToString::to_string),
         priority: extras.policy.priority,
         waits: live.and_then(wait_of).map(|wait| super::outline::of_wait(wait, None, requests)),
         closing: live.is_some_and(|live| live.control.is_closing),

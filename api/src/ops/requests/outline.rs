@@ -46,15 +46,16 @@ pub(super) fn of_chain(
     let state = view.state();
     let chain = &detail.created.chain;
     let live = state.requests.get(&request);
-    let ran_on =
+    let last_node_by_job =
         if policy.parts.is_empty() { BTreeMap::new() } else { archive::last_node_by_job(view, request)? };
-    let machine = |job: JobPlace| {
+    // A placed job shows the machine that it asks for by name, or else the one on which it runs or last ran.
+    let machine_name_of = |job: JobPlace| {
         let part = policy.part(job)?;
         let host = live.and_then(|live| live.runs_on(job));
-        let node = host.map(|host| host.node).or_else(|| *ran_on.get(&chain.job(job).id)?);
+        let node = host.map(|host| host.node).or_else(|| *last_node_by_job.get(&chain.job(job).id)?);
         part.needs.name.clone().or_else(|| node.map(|node| state.name(node)))
     };
-    Ok(Some(to_wire(chain, &detail.jobs, live, state, &machine)))
+    Ok(Some(to_wire(chain, &detail.jobs, live, state, &machine_name_of)))
 }
 
 /// The outline of a request that was not started.
@@ -68,7 +69,8 @@ pub(crate) fn outline_of_plan(built: &BuiltRequest) -> RequestOutline {
     }
 }
 
-/// `jobs` has the state of each job by its place in the chain. `machine` names the machine of a placed job.
+/// Builds the tree of a chain's steps, in which each group counts its jobs by state. `jobs` has the state of each job
+/// by its place in the chain. `machine` names the machine of a placed job.
 fn to_wire(
     chain: &ValidChain,
     jobs: &[FinishedJob],
@@ -84,21 +86,24 @@ fn to_wire(
         let depth = step.group.map_or(0, |group| depths[group] + 1);
         depths.push(depth);
     }
-    let mut items = Items { chain, jobs, outline: &outline, state, machine, unmatched: BTreeMap::new() };
+
+    let mut item_builder =
+        Items { chain, jobs, outline: &outline, state, machine, unmatched: BTreeMap::new() };
     // The steps of each group, the last one first. A group comes before its steps, so the loop runs
     // backwards.
-    let mut members = vec![RequestOutline::default(); outline.steps.len()];
-    let mut whole = RequestOutline::default();
-    for (at, step) in outline.steps.iter().enumerate().rev() {
-        let inner = std::mem::take(&mut members[at]);
-        let wait = waits[at].take();
-        let mut item = items.item(step, inner, wait);
+    let mut group_contents = vec![RequestOutline::default(); outline.steps.len()];
+    let mut root = RequestOutline::default();
+    for (position, step) in outline.steps.iter().enumerate().rev() {
+        let inner = std::mem::take(&mut group_contents[position]);
+        let wait = waits[position].take();
+        let mut item = item_builder.item(step, inner, wait);
         if let Some(reason) = live.and_then(|live| state.why_detached(live, step.first)) {
             item.waits = Some(JobWait { detail: Some(reason), ..JobWait::new(WaitReason::Machine) });
         }
+
         let parent = match step.group {
-            Some(group) => &mut members[group],
-            None => &mut whole,
+            Some(group) => &mut group_contents[group],
+            None => &mut root,
         };
         if step.kind == StepKind::Job {
             *parent.counts.entry(item.state.clone()).or_default() += 1;
@@ -106,12 +111,12 @@ fn to_wire(
         for (state, count) in &item.counts {
             *parent.counts.entry(state.clone()).or_default() += count;
         }
-        if depths[at] < DEPTH_MAX {
+        if depths[position] < DEPTH_MAX {
             parent.items.push(item);
         }
     }
-    whole.items.reverse();
-    whole
+    root.items.reverse();
+    root
 }
 
 /// Makes the items of an outline.
@@ -175,6 +180,7 @@ impl Items<'_> {
         self.chain.job(step.first).id.to_string()
     }
 
+    /// Derives the state of a group from its last job, and from `counts`, the number of its jobs in each state.
     fn group_state(&self, step: &Step, counts: &BTreeMap<String, u32>) -> &'static str {
         // The last job of a group also fails if it would pass on too much data.
         let last = self.job(step.last).state;
@@ -195,14 +201,14 @@ impl Items<'_> {
     }
 }
 
-/// `outline` has the steps that the reason names.
+/// Converts the reason why a job or a request waits for the API. `outline` supplies the names of awaited steps.
 pub(super) fn of_wait(wait: Waits, outline: Option<&Outline>, requests: &LiveRequests) -> JobWait {
     const HOLDERS_MAX: usize = 10;
-    let held = |reason, name: &str, holders: &mut dyn Iterator<Item = RequestId>| {
+    let wait_for_holders = |reason, name: &str, holders: &mut dyn Iterator<Item = RequestId>| {
         let holders = holders.take(HOLDERS_MAX).map(|id| id.to_string()).collect();
         JobWait { lock: Some(name.to_owned()), holders, ..JobWait::new(reason) }
     };
-    let memory = |memory_mb: u32| JobWait {
+    let wait_for_memory = |memory_mb: u32| JobWait {
         detail: Some(format!("it needs a slot with {memory_mb} MiB of free memory")),
         ..JobWait::new(WaitReason::Machine)
     };
@@ -211,18 +217,18 @@ pub(super) fn of_wait(wait: Waits, outline: Option<&Outline>, requests: &LiveReq
             let jobs = steps.iter().filter_map(|at| Some(outline?.steps[*at].name.to_string())).collect();
             JobWait { jobs, ..JobWait::new(WaitReason::Jobs) }
         }
-        Waits::Memory(memory_mb) => memory(memory_mb),
-        Waits::Host(needs, None) if needs.peak_mb() > 0 => memory(needs.peak_mb()),
+        Waits::Memory(memory_mb) => wait_for_memory(memory_mb),
+        Waits::Host(needs, None) if needs.peak_mb() > 0 => wait_for_memory(needs.peak_mb()),
         Waits::Slot | Waits::Host(_, None) => JobWait::new(WaitReason::Slot),
         Waits::Parallel => JobWait::new(WaitReason::Parallel),
         Waits::Retry { until } => JobWait { until: until.map(utc), ..JobWait::new(WaitReason::Retry) },
         Waits::Approval => JobWait::new(WaitReason::Approval),
         Waits::Owner => JobWait::new(WaitReason::Node),
         Waits::Pause => JobWait::new(WaitReason::Pause),
-        Waits::Lock(name) | Waits::Host(_, Some(name)) => {
-            held(WaitReason::Lock, &name, &mut requests.lock_holders(&name))
+        Waits::Lock(lock) | Waits::Host(_, Some(lock)) => {
+            wait_for_holders(WaitReason::Lock, &lock, &mut requests.lock_holders(&lock))
         }
-        Waits::Limit(name) => held(WaitReason::Limit, &name, &mut requests.limit_holders(&name)),
+        Waits::Limit(name) => wait_for_holders(WaitReason::Limit, &name, &mut requests.limit_holders(&name)),
         Waits::Start(at) => JobWait { until: Some(utc(at)), ..JobWait::new(WaitReason::Start) },
     }
 }

@@ -104,29 +104,32 @@ pub(crate) fn arg_kind(kind: ArgKind) -> wire::ArgKind {
     }
 }
 
-fn job(chain: &ValidChain, place: JobPlace, now: FinishedJob) -> wire::Job {
+/// Converts a job to Spin Cycle's format, in which only the first job of a sequence carries the sequence's retry
+/// settings.
+fn job(chain: &ValidChain, place: JobPlace, progress: FinishedJob) -> wire::Job {
     let spec = chain.job(place);
     let sequence = chain.sequence(spec.sequence);
-    let begins = sequence.begin == place;
-    let sequence_wait = if begins { sequence.retry_wait.as_ref() } else { None };
+    let begins_sequence = sequence.begin == place;
+    let sequence_wait = if begins_sequence { sequence.retry_wait.as_ref() } else { None };
     // Only Capstan uses the bytes of a `noop`.
     let bytes = if is_noop(&spec.job_type) { Vec::new() } else { spec.bytes.to_vec() };
+    let state = match progress.mark {
+        Some(Mark::Failed) => JobState::Failed,
+        Some(Mark::Stopped) => JobState::Stopped,
+        Some(Mark::Skipped) | None => progress.state,
+    };
     wire::Job {
         id: spec.id.to_string(),
         name: spec.name.to_string(),
         kind: spec.job_type.to_string(),
         bytes,
-        state: job_state(match now.mark {
-            Some(Mark::Failed) => JobState::Failed,
-            Some(Mark::Stopped) => JobState::Stopped,
-            Some(Mark::Skipped) | None => now.state,
-        }),
+        state: job_state(state),
         args: values(&spec.args),
         data: Map::new(),
         retry: spec.retry.into(),
         retry_wait: spec.retry_wait.as_ref().map(|wait| wait.text().to_string()).unwrap_or_default(),
         sequence_id: chain.sequence_id(spec).to_string(),
-        sequence_retry: if begins { sequence.retry.into() } else { 0 },
+        sequence_retry: if begins_sequence { sequence.retry.into() } else { 0 },
         sequence_retry_wait: sequence_wait.map(|wait| wait.text().to_string()).unwrap_or_default(),
     }
 }

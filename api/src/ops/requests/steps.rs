@@ -31,7 +31,7 @@ pub(super) fn outline(
     Ok(with_job_counts(items(view, request, policy, &children)?))
 }
 
-/// `outline` is that of the frame's chain.
+/// Adds the step definitions of `frame` to `outline`, the outline of its chain, for a request that was not started.
 pub(super) fn of_plan(frame: &Frame, mut outline: RequestOutline) -> RequestOutline {
     for (place, item) in (1..).map(JobPlace).zip(&mut outline.items) {
         if let Some(step) = frame.step(place) {
@@ -50,41 +50,43 @@ fn items(
 ) -> Result<Vec<OutlineItem>, LoadError> {
     let mut items = of_chain(view, request, policy)?.unwrap_or_default().items;
     let Some(frame) = &policy.frame else { return Ok(items) };
-    // The ids of the jobs that stand in the place of their parents.
-    let mut replaced = BTreeMap::new();
+    // Maps the id of a job to that of the child's only job, which takes its place. Later `after` lists must follow.
+    let mut replacement_ids = BTreeMap::new();
     for (place, item) in (1..).map(JobPlace).zip(&mut items) {
         let Some(step) = frame.step(place) else { continue };
-        let ends = policy.retry_of.as_ref().and_then(|retry_of| retry_of.ends.get(&place));
-        apply_step_definition(item, step, ends.unwrap_or(&StepEnds::new()));
+        let kept_ends = policy.retry_of.as_ref().and_then(|retry_of| retry_of.ends.get(&place));
+        apply_step_definition(item, step, kept_ends.unwrap_or(&StepEnds::new()));
+        // A step of a list shows the start of its element.
         if let (FrameShape::Each { .. }, Some(element)) = (&frame.shape, frame.item(place)) {
             let shortened: String = element.to_plain().chars().take(100).collect();
             item.element.insert("item".to_owned(), shortened.into());
         }
         for id in &mut item.after {
-            *id = replaced.get(id).unwrap_or(id).clone();
+            *id = replacement_ids.get(id).unwrap_or(id).clone();
         }
+
         let Some(child) = children.get(&item.id).filter(|child| child.try_no.0 == item.try_no) else {
             continue;
         };
-        let of_child = archive::policy(view.state(), view, child.id)?;
-        let mut inner = self::items(view, child.id, &of_child, children)?;
-        match of_child.frame.as_ref().map(|frame| &frame.shape) {
-            Some(FrameShape::Single) if !inner.is_empty() => {
-                replaced.insert(item.id.clone(), inner[0].id.clone());
+        let child_policy = archive::policy(view.state(), view, child.id)?;
+        let mut child_items = self::items(view, child.id, &child_policy, children)?;
+        match child_policy.frame.as_ref().map(|frame| &frame.shape) {
+            Some(FrameShape::Single) if !child_items.is_empty() => {
+                replacement_ids.insert(item.id.clone(), child_items[0].id.clone());
                 *item = OutlineItem {
                     after: item.after.clone(),
                     element: item.element.clone(),
-                    ..inner.remove(0)
+                    ..child_items.remove(0)
                 };
             }
             Some(FrameShape::Each { parallel, .. }) => {
                 item.kind = OutlineKind::Repeat;
                 item.parallel = *parallel;
-                item.items = inner;
+                item.items = child_items;
             }
             _ => {
                 item.kind = OutlineKind::Sequence;
-                item.items = inner;
+                item.items = child_items;
             }
         }
     }
@@ -135,19 +137,22 @@ fn flatten_guarded(frame: &Frame, mut items: Vec<OutlineItem>) -> Vec<OutlineIte
     // Such a frame has two groups: the guarded steps, and `finally`.
     let Some(mut finally_group) = items.pop() else { return items };
     let mut items = items.pop().map(|guarded| guarded.items).unwrap_or_default();
+
+    // The guarded group disappears, so `finally` waits for its last steps instead, and names up to three of them.
     let has_no_successor = |item: &&OutlineItem| items.iter().all(|other| !other.after.contains(&item.id));
     finally_group.after = items.iter().filter(has_no_successor).map(|item| item.id.clone()).collect();
-    let names: Vec<String> =
+    let last_step_names: Vec<String> =
         items.iter().filter(has_no_successor).take(3).map(|item| item.name.clone()).collect();
     let waits = finally_group.items.iter_mut().filter_map(|item| item.waits.as_mut());
     for wait in waits.filter(|wait| wait.jobs == [capstan_model::requests::steps::GUARDED]) {
-        wait.jobs.clone_from(&names);
+        wait.jobs.clone_from(&last_step_names);
     }
     items.push(finally_group);
     items
 }
 
-/// Counts the jobs of all groups again.
+/// Builds an outline from `items`. Recounts the jobs of each group by state, recursively, and clears the `waits` of
+/// groups.
 fn with_job_counts(mut items: Vec<OutlineItem>) -> RequestOutline {
     let mut counts = BTreeMap::<String, u32>::new();
     for item in &mut items {
@@ -157,8 +162,9 @@ fn with_job_counts(mut items: Vec<OutlineItem>) -> RequestOutline {
         }
         // A group of Spin Cycle's that is nested too deeply has counts, but no items.
         if !item.items.is_empty() {
-            RequestOutline { counts: item.counts, items: item.items } =
-                with_job_counts(std::mem::take(&mut item.items));
+            let group = with_job_counts(std::mem::take(&mut item.items));
+            item.counts = group.counts;
+            item.items = group.items;
         }
         item.waits = None;
         for (state, count) in &item.counts {

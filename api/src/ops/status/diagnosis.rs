@@ -38,6 +38,7 @@ const COUNTED_MAX: usize = 1_000;
 /// The most failing certificates that are listed. Each is a finding of its own.
 const CERTIFICATES_NAMED: usize = 10;
 
+/// Collects the facts from which the doctor finds problems: those of the replicated state, and those of this node.
 pub(crate) fn of(api: &Context, state: &State) -> Diagnosis {
     let cluster = &api.parts.cluster;
     let readiness = cluster.readiness();
@@ -75,13 +76,7 @@ pub(crate) fn of(api: &Context, state: &State) -> Diagnosis {
             .take(CERTIFICATES_NAMED)
             .collect(),
         unmatched_requests: counted(unmatched.into_iter()),
-        wrong_routes: state.certificates.config().and_then(|_| {
-            let sites = routes::all(&state.lrps)
-                .filter_map(|(lrp, route)| Some((&lrp.guid, route.err()?.to_string())));
-            let ports =
-                tcp::all(state).filter_map(|(lrp, route)| Some((&lrp.guid, route.err()?.to_string())));
-            counted(sites.chain(ports))
-        }),
+        wrong_routes: wrong_routes(state),
         network: network::health(state),
         proxy_problem: ingress::proxy_problem(state),
         dead_proxies: ingress::dead_proxies(state),
@@ -90,11 +85,7 @@ pub(crate) fn of(api: &Context, state: &State) -> Diagnosis {
         outages: problems::sites_down(state, |_| true, api.parts.clock.wall()),
         blocked: problems::blocked(state),
         waits: waits::all(state, api.parts.clock.wall()),
-        unenforced_memory: counted(state.lrps.cells().filter_map(|(node, cell)| {
-            let lacking = cell.isolation.unlimited.iter().find(|it| it.limit == Limit::Memory)?;
-            let uses_memory = state.lrps.used(cell.incarnation).memory_mb > 0;
-            uses_memory.then(|| (state.name(node), &lacking.reason))
-        })),
+        unenforced_memory: unenforced_memory(state),
         time_ahead_seconds: problems::log_time_ahead(api).map(|ahead| ahead.as_secs()),
         servers_max: Some(SERVERS_MAX as u64),
         blobs: (state.blobs.count() > 0).then(|| blob_store(state, &cluster.status().voters)),
@@ -107,6 +98,24 @@ pub(crate) fn of(api: &Context, state: &State) -> Diagnosis {
         plain_http: api.plain_callers.recent().iter().map(ToString::to_string).collect(),
         ..api.parts.health.machine()
     }
+}
+
+/// Counts the HTTP and TCP routes that have an error. `None` if there are none, or the ingress is disabled.
+fn wrong_routes(state: &State) -> Option<Waiting> {
+    state.certificates.config()?;
+    let sites =
+        routes::all(&state.lrps).filter_map(|(lrp, route)| Some((&lrp.guid, route.err()?.to_string())));
+    let ports = tcp::all(state).filter_map(|(lrp, route)| Some((&lrp.guid, route.err()?.to_string())));
+    counted(sites.chain(ports))
+}
+
+/// Counts the cells that cannot enforce memory limits, although their work has reserved memory.
+fn unenforced_memory(state: &State) -> Option<Waiting> {
+    counted(state.lrps.cells().filter_map(|(node, cell)| {
+        let lacking = cell.isolation.unlimited.iter().find(|unlimited| unlimited.limit == Limit::Memory)?;
+        let uses_memory = state.lrps.used(cell.incarnation).memory_mb > 0;
+        uses_memory.then(|| (state.name(node), &lacking.reason))
+    }))
 }
 
 /// Summarises the blob store, for the status and the metrics.

@@ -30,21 +30,21 @@ pub(crate) fn members(cluster: &ClusterHandle, state: &State) -> Vec<MemberStatu
     let raft = cluster.raft_members();
     // Only the leader receives the reports that the plan needs.
     let is_leader = cluster.leadership().borrow().is_some();
-    let seen = if is_leader { cluster.seen_members() } else { BTreeMap::new() };
-    let planned = is_leader.then(|| plan::plan(state, cluster.node_id(), &raft, &seen));
-    let mut stalled = cluster.stalled_peers();
+    let reports = if is_leader { cluster.seen_members() } else { BTreeMap::new() };
+    let planned = is_leader.then(|| plan::plan(state, cluster.node_id(), &raft, &reports));
+    let mut replication_errors = cluster.stalled_peers();
     let members = state.members.present();
-    let shown = members.map(|(node, member)| {
+    let statuses = members.map(|(node, member)| {
         let is_blocked =
-            planned.as_ref().is_some_and(|planned| is_vote_blocked(node, planned, seen.get(&node)));
-        let replication_error = stalled.remove(&node);
+            planned.as_ref().is_some_and(|planned| is_vote_blocked(node, planned, reports.get(&node)));
+        let replication_error = replication_errors.remove(&node);
         MemberStatus {
             is_blocked,
             replication_error,
             ..to_wire(state, node, member, &raft, planned.as_ref())
         }
     });
-    shown.collect()
+    statuses.collect()
 }
 
 /// Whether the cluster needs the vote of a node that has been unfit to vote since it started, and not only

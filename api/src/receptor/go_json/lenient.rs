@@ -233,10 +233,17 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for Object<'_, V> {
         let Self { fields, is_strict, visitor, shared } = self;
         // The field that contains an inner object was counted before its content.
         let is_inner = shared.field_count.get() > 0;
-        let last_seen = BTreeMap::new();
-        let field = 0;
-        let number = 0;
-        visitor.visit_map(FieldReader { map, is_inner, is_strict, fields, shared, last_seen, field, number })
+        // `next_key_seed` sets `field` and `number` before they are read.
+        visitor.visit_map(FieldReader {
+            map,
+            is_inner,
+            is_strict,
+            fields,
+            shared,
+            last_seen: BTreeMap::new(),
+            field: 0,
+            number: 0,
+        })
     }
 }
 
@@ -286,6 +293,8 @@ impl<'de, M: MapAccess<'de>> FieldReader<'_, 'de, M> {
 impl<'de, M: MapAccess<'de>> MapAccess<'de> for FieldReader<'_, 'de, M> {
     type Error = M::Error;
 
+    /// Returns the next known field, whose name may be in any case. serde rejects a repeated field, so the first pass
+    /// only checks a repetition and records the earlier field as replaced. The second pass skips replaced fields.
     fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, M::Error> {
         while let Some(name) = self.map.next_key::<String>()? {
             let Some(field) = self.fields.iter().position(|field| field.eq_ignore_ascii_case(&name)) else {
@@ -295,6 +304,8 @@ impl<'de, M: MapAccess<'de>> MapAccess<'de> for FieldReader<'_, 'de, M> {
                 self.map.next_value::<IgnoredAny>()?;
                 continue;
             };
+
+            // Known fields are numbered in input order, which identifies them in both passes.
             self.field = field;
             self.number = self.shared.field_count.get();
             // The second pass skips a replaced field, and the numbers of its content.
@@ -304,6 +315,7 @@ impl<'de, M: MapAccess<'de>> MapAccess<'de> for FieldReader<'_, 'de, M> {
                 self.map.next_value::<IgnoredAny>()?;
                 continue;
             }
+
             let Some(Occurrence { numbers, check }) = self.last_seen.remove(&field) else {
                 return seed.deserialize(self.fields[field].into_deserializer()).map(Some);
             };

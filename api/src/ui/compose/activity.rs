@@ -65,12 +65,13 @@ fn services<'a>(
 pub(super) fn health(input: &PageInput, project: &ComposeProject, has_sites: bool) -> StackHealth {
     let state = input.view.state();
     let now = timestamp(input.now);
-    let stack_guids: BTreeSet<&str> = project.running.values().map(|it| &*it.process_guid).collect();
+    let stack_guids: BTreeSet<&str> =
+        project.running.values().map(|service| &*service.process_guid).collect();
     let proxy = if has_sites { state.lrps.desired(PROXY) } else { None };
     let proxy = proxy.filter(|proxy| is_proxy(state, &proxy.guid)).map(|proxy| &**proxy);
-    let needed = proxy.into_iter().chain(services(input, project).map(|(_, lrp)| lrp));
+    let needed_lrps = proxy.into_iter().chain(services(input, project).map(|(_, lrp)| lrp));
     let outages =
-        needed.filter_map(|lrp| problems::outage(state, lrp, |guid| stack_guids.contains(guid), now));
+        needed_lrps.filter_map(|lrp| problems::outage(state, lrp, |guid| stack_guids.contains(guid), now));
     let summarise = |lrp| summary::to_wire(state, lrp, &state.lrps.summary(lrp, state.log_time().max(now)));
     StackHealth {
         outages: outages.map(|outage| outage.finding()).collect(),
@@ -78,6 +79,8 @@ pub(super) fn health(input: &PageInput, project: &ComposeProject, has_sites: boo
     }
 }
 
+/// Builds the graphs of a stack: the usage and incidents of each service, and the traffic of each site. They cover
+/// `focus` with a margin, or else the most recent minutes.
 pub(super) async fn history(
     input: &PageInput,
     project: &ComposeProject,
@@ -87,12 +90,12 @@ pub(super) async fn history(
     let routes = services(input, project).flat_map(|(_, lrp)| routes::of(&state.lrps, lrp).flatten());
     let routes = routes.filter(|route| route.redirect.is_none() && state.certificates.config().is_some());
     let sites: BTreeSet<String> = routes.map(|route| route.site.to_string()).collect();
-    let shown: Vec<_> = services(input, project).take(SHOWN_MAX).collect();
+    let shown_services: Vec<_> = services(input, project).take(SHOWN_MAX).collect();
     let query = TrendQuery {
         sites: sites.iter().take(SHOWN_MAX).cloned().collect(),
-        services: shown.iter().map(|(_, lrp)| lrp.guid.to_string()).collect(),
+        services: shown_services.iter().map(|(_, lrp)| lrp.guid.to_string()).collect(),
     };
-    let omitted = sites.len() + project.running.len() - query.sites.len() - shown.len();
+    let omitted = sites.len() + project.running.len() - query.sites.len() - shown_services.len();
     let mut trends = input.api.parts.instance_usage.trends(query).await;
 
     let end = minute_of(timestamp(input.now)) + 1;
@@ -116,9 +119,11 @@ pub(super) async fn history(
         omitted,
         ..StackHistory::default()
     };
-    for (name, lrp) in shown {
+
+    for (name, lrp) in shown_services {
         let usage = trends.services.remove(lrp.guid.as_str()).unwrap_or_default();
-        let usage = usage.into_iter().map(|(minute, it)| (minute, (it.cpu_millicores, it.memory_mib)));
+        let usage =
+            usage.into_iter().map(|(minute, sample)| (minute, (sample.cpu_millicores, sample.memory_mib)));
         history.services.insert(name.clone(), usage.collect());
         for trouble in trends.troubles.remove(lrp.guid.as_str()).unwrap_or_default() {
             let minutes = trouble.first..trouble.last.saturating_add(1);
@@ -139,20 +144,24 @@ pub(super) async fn history(
     Ok(history)
 }
 
-/// The minutes of the graphs. By default, that is the shortest span with all that the servers have measured.
+/// Returns how many minutes the graphs cover: the span in `?last=`, or else the shortest span that includes the oldest
+/// measurement.
 fn graph_minutes(query: &str, trends: &Trends, end: Minute) -> Result<u32, InputError> {
     if let Some(last) = query::non_empty(query, "last") {
         let chosen = SPANS.into_iter().find(|(value, ..)| *value == last).map(|(.., minutes)| minutes);
         let values = SPANS.map(|(value, ..)| value).join(", ");
         return chosen.ok_or_else(|| query::refused("last", &last, &format!("is none of {values}")));
     }
-    let of_sites = trends.sites.values().filter_map(|minutes| minutes.keys().next());
-    let of_services = trends.services.values().filter_map(|minutes| minutes.keys().next());
-    let age = of_sites.chain(of_services).min().map_or(0, |oldest| end.saturating_sub(*oldest));
+    let first_site_minutes = trends.sites.values().filter_map(|minutes| minutes.keys().next());
+    let first_service_minutes = trends.services.values().filter_map(|minutes| minutes.keys().next());
+    let age =
+        first_site_minutes.chain(first_service_minutes).min().map_or(0, |oldest| end.saturating_sub(*oldest));
     let lengths = SPANS.map(|(_value, _label, minutes)| minutes);
     Ok(lengths.into_iter().find(|minutes| age <= *minutes).unwrap_or(TREND_MINUTES))
 }
 
+/// Merges the output of a stack's services by time, or reads only that of `?service=`. Keeps the first [`LINES_MAX`]
+/// lines of the period `focus`, or else the newest ones.
 pub(super) async fn output(
     input: &PageInput,
     project: &ComposeProject,
@@ -163,39 +172,40 @@ pub(super) async fn output(
     if let Some(unknown) = service.as_ref().filter(|name| !project.running.contains_key(*name)) {
         return Err(query::refused("service", unknown, "is not a service of this stack"));
     }
-    let wanted =
+    let selected_services =
         services(input, project).filter(|(name, _)| service.as_ref().is_none_or(|service| service == *name));
-    let wanted: Vec<_> = wanted.collect();
+    let selected_services: Vec<_> = selected_services.collect();
     let mut reads = Vec::new();
-    for (_, lrp) in wanted.iter().take(SHOWN_MAX) {
+    for (_, lrp) in selected_services.iter().take(SHOWN_MAX) {
         reads.push(lines_of(input, lrp, from));
     }
 
-    let mut shown = StackOutput {
+    let mut merged = StackOutput {
         service,
-        period: focus.clone().map(|it| utc(it.start)..utc(it.end)),
+        period: focus.clone().map(|period| utc(period.start)..utc(period.end)),
         ..StackOutput::default()
     };
-    for ((name, lrp), (lines, problems)) in wanted.iter().zip(join_all(reads).await) {
+    for ((name, lrp), (lines, problems)) in selected_services.iter().zip(join_all(reads).await) {
         let label = |index| {
             if lrp.instances() == 1 && index == 0 { (*name).clone() } else { format!("{name}/{index}") }
         };
-        shown.lines.extend(lines.into_iter().map(|it| (label(it.index), it.line)));
-        shown.problems.extend(problems);
+        merged.lines.extend(lines.into_iter().map(|output| (label(output.index), output.line)));
+        merged.problems.extend(problems);
     }
-    if wanted.len() > SHOWN_MAX {
-        shown.problems.push(format!(
+    if selected_services.len() > SHOWN_MAX {
+        merged.problems.push(format!(
             "These are the lines of the first {SHOWN_MAX} services. The others have their own tabs."
         ));
     }
-    shown.lines.sort_by_key(|(_, line)| line.at);
+
+    merged.lines.sort_by_key(|(_, line)| line.at);
     if let Some(period) = focus {
-        shown.lines.retain(|(_, line)| line.at < utc(period.end));
-        shown.lines.truncate(LINES_MAX);
+        merged.lines.retain(|(_, line)| line.at < utc(period.end));
+        merged.lines.truncate(LINES_MAX);
     } else {
-        shown.lines.drain(..shown.lines.len().saturating_sub(LINES_MAX));
+        merged.lines.drain(..merged.lines.len().saturating_sub(LINES_MAX));
     }
-    Ok(shown)
+    Ok(merged)
 }
 
 /// Reads the first lines of a service since `from`, or else its newest ones. Also returns the reasons why some are

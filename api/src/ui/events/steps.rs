@@ -48,7 +48,8 @@ impl<'a> Steps<'a> {
         if !job.name.ends_with("_begin") && !job.name.ends_with("_end") {
             return true;
         }
-        self.inspect(job.request, |written| written.jobs.contains(&job.job)).unwrap_or(true)
+        // If the request cannot be read, show the event.
+        self.inspect(job.request, |authored| authored.jobs.contains(&job.job)).unwrap_or(true)
     }
 
     /// Adds their elements to the names of jobs, as in `start-agent for web-03`.

@@ -24,6 +24,7 @@ impl MergeCursor {
     }
 }
 
+/// Parses one source of a cursor: `INDEX.NODE.FILE.OFFSET` or `INDEX.NODE.NANOSECONDS`.
 fn source(text: &str) -> Option<(SourceId, OutputFrom)> {
     let numbers: Vec<u64> = text.split('.').map(|number| number.parse().ok()).collect::<Option<_>>()?;
     let (index, node, from) = match numbers[..] {

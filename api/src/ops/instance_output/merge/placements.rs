@@ -26,7 +26,8 @@ pub(super) struct Placement {
     pub(super) until: Timestamp,
 }
 
-/// The sources in the state, and in the events from the number `first_event` on.
+/// Returns the period in which each index may have written output on each node. Looks at the current instances, and at
+/// the events from the number `first_event` on.
 pub(super) async fn find(
     view: &View,
     query: &MergeQuery,
@@ -36,25 +37,28 @@ pub(super) async fn find(
     let state = view.state();
     let events = state.history.first().max(first_event)..state.history.next();
     let grace = grace_period(state, &query.guid);
-    let mut seen = Vec::new();
+    let mut sightings = Vec::new();
     if !events.is_empty() {
         let query = query.clone();
-        seen = archive::read(view.clone(), move |view| in_events(view, &query, events)).await?;
+        sightings = archive::read(view.clone(), move |view| in_events(view, &query, events)).await?;
     }
     for (key, group) in
         state.lrps.groups_of(&query.guid).filter(|(key, _)| query.indices.contains(&key.index))
     {
         for (_, actual) in group.records() {
             let Some(instance) = actual.instance() else { continue };
-            seen.extend([actual.since, now].map(|at| ((key.index, instance.cell.node), at)));
+            sightings.extend([actual.since, now].map(|at| ((key.index, instance.cell.node), at)));
         }
     }
+
     let mut placements = BTreeMap::new();
-    for (id, at) in seen {
+    for (id, at) in sightings {
         let until = at.after(grace);
         let placement = placements.entry(id).or_insert(Placement { from: at, until });
         *placement = Placement { from: placement.from.min(at), until: placement.until.max(until) };
     }
+
+    // Drop the periods that are over and ended before `since`.
     placements.retain(|_, placement| {
         query.since.is_none_or(|since| since <= placement.until || placement.until >= now)
     });
@@ -86,23 +90,25 @@ pub(super) fn add_servers_for_old_crashes(
     }
 }
 
+/// Returns each wanted source that an event in the range names, with the time of that event. Searches from the newest
+/// event backwards, and may stop before the oldest.
 fn in_events(
     view: &View,
     query: &MergeQuery,
     events: Range<u64>,
 ) -> Result<Vec<(SourceId, Timestamp)>, LoadError> {
-    let mut seen = Vec::new();
+    let mut sightings = Vec::new();
     let mut place = EventPlace::Newest;
     for _ in 0..SEARCHES_MAX {
         let is_wanted = |event: &PublicEvent| !sources(event, query).is_empty();
-        let found = history::find_events(view, events.clone(), place, EVENTS_MAX, is_wanted)?;
-        for recorded in &found.events {
-            seen.extend(sources(&recorded.event, query).into_iter().map(|id| (id, recorded.at)));
+        let page = history::find_events(view, events.clone(), place, EVENTS_MAX, is_wanted)?;
+        for recorded in &page.events {
+            sightings.extend(sources(&recorded.event, query).into_iter().map(|id| (id, recorded.at)));
         }
-        let Some(older) = found.older else { break };
+        let Some(older) = page.older else { break };
         place = EventPlace::Before(older);
     }
-    Ok(seen)
+    Ok(sightings)
 }
 
 /// The wanted sources that an event names.

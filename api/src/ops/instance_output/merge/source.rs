@@ -80,7 +80,8 @@ impl MergeSource {
         if follow { Some(OutputEnd::Open) } else { self.end }
     }
 
-    /// Expects new lines. Returns false if none can come, and all are released.
+    /// Marks the source to be read again, unless it failed less than [`RETRY_AFTER`] ago. Returns whether to keep it:
+    /// false once no more lines can come and all buffered ones are released.
     pub(super) fn poll(&mut self, now: Timestamp) -> bool {
         if matches!(self.status, SourceStatus::CaughtUp(at) if at > self.until) {
             return !self.lines.is_empty();
@@ -91,7 +92,8 @@ impl MergeSource {
         true
     }
 
-    /// Takes the result of [`page`]. Returns a notice if the source begins or ceases to fail.
+    /// Buffers the lines of a page and advances the read position, or records that the read failed. Returns a notice
+    /// for the client if the source starts or stops failing.
     pub(super) fn accept_page(
         &mut self,
         (index, node): SourceId,
@@ -116,6 +118,7 @@ impl MergeSource {
                 return if was_failing { None } else { Some(notice) };
             }
         };
+
         let is_end = end.cut(&mut page.lines, page.next);
         self.status = if is_end || page.is_last { SourceStatus::CaughtUp(now) } else { SourceStatus::Behind };
         self.lines = page.lines;
@@ -125,6 +128,7 @@ impl MergeSource {
             place => place,
         };
         self.next = OutputFrom::Place(page.next);
+
         // Only a source that has failed before needs a notice.
         self.failed_at.take()?;
         Some(if std::mem::take(&mut self.has_lost_tail) {
@@ -173,7 +177,7 @@ pub(super) async fn page(
     Ok((page, end))
 }
 
-/// The times of all selected lines.
+/// Reads all pages that `query` selects, and returns the time of each line.
 pub(super) async fn times(
     output: Arc<dyn InstanceOutput>,
     node: NodeId,
