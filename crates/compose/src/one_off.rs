@@ -65,7 +65,8 @@ pub struct OneOffContainer<'a> {
 }
 
 impl<'a> OneOffContainer<'a> {
-    /// With a file, this starts the dependencies that are missing.
+    /// Builds the container's manifest from the deployed service, or else from the compose file. With a file, this
+    /// starts the dependencies that are missing.
     pub async fn prepare(
         options: &RunOptions,
         selection: &Selection,
@@ -75,11 +76,12 @@ impl<'a> OneOffContainer<'a> {
         let suffix = format!("{:08x}", client.random() as u32);
         let wait_max = options.wait_max;
         let mut secrets = BTreeMap::new();
-        let (mut manifest, anonymous, survey) = if options.deployed || files::has_only_stack_name(selection)?
-        {
+        let uses_deployed_service = options.deployed || files::has_only_stack_name(selection)?;
+        let (mut manifest, anonymous_volumes, survey) = if uses_deployed_service {
             let project = files::project_name(selection, observer)?;
             let survey = Survey::read(client, &project, &ExistingData::default()).await?;
-            let anonymous = survey.record.volumes.iter().filter(|(_, it)| it.kind == VolumeKind::Anonymous);
+            let anonymous =
+                survey.record.volumes.iter().filter(|(_, volume)| volume.kind == VolumeKind::Anonymous);
             let anonymous: Vec<String> = anonymous.map(|(name, _)| name.clone()).collect();
             (deployed_manifest(&project, &options.service, client).await?, anonymous, survey)
         } else {
@@ -95,6 +97,7 @@ impl<'a> OneOffContainer<'a> {
             };
             let (_, project) = Box::pin(up::deploy(&up, selection, client, observer)).await?;
             let mut manifest = project.service(&options.service)?.manifest.clone();
+            // The run gets its own copies of the secrets, so those of the service stay as they are.
             for name in manifest.lrp.secret_files.values_mut() {
                 if let Some(value) = project.secrets.get(name).and_then(|secret| secret.value.clone()) {
                     *name =
@@ -102,11 +105,11 @@ impl<'a> OneOffContainer<'a> {
                     secrets.insert(name.clone(), value);
                 }
             }
-            let anonymous = project.volumes.iter().filter(|(_, it)| it.kind == VolumeKind::Anonymous);
+            let anonymous = project.volumes.iter().filter(|(_, volume)| volume.kind == VolumeKind::Anonymous);
             let anonymous = anonymous.map(|(name, _)| name.clone()).collect();
             (manifest, anonymous, Survey::read(client, &project.name, &ExistingData::default()).await?)
         };
-        let anonymous = share_data(&mut manifest, &anonymous, &survey, observer);
+        let anonymous = share_data(&mut manifest, &anonymous_volumes, &survey, observer);
         options.make_one_off(&mut manifest, &format!("-run-{suffix}"));
         Ok(Self { client, wait_max, survey, manifest, anonymous, secrets })
     }
@@ -127,26 +130,26 @@ impl<'a> OneOffContainer<'a> {
         Ok(self.client.create_extended_task(&as_task(&self.manifest)).await?)
     }
 
-    /// Passes the output of the task on, until it has ended.
+    /// Sends the task's output to the observer until the task ends. Deletes the task if it has succeeded.
     pub(crate) async fn follow(&self, service: &str, observer: &mut dyn Observer) -> Result<(), Error> {
         let client = self.client;
         let guid = self.guid();
         let mut poller = Poller::new(self.wait_max);
         // The timestamp of the last line shown, and how many lines had it. The next poll returns those lines again.
         let mut since = None;
-        let mut seen = 0;
+        let mut lines_at_since = 0;
         while poller.tick().await {
             let Some(task) = poller.read(client.task(guid)).await? else { continue };
             if deployed::has_ended(&task) {
                 output::wait_for_last_line(client, guid).await;
             }
-            let mut lines_to_skip = seen;
+            let mut lines_to_skip = lines_at_since;
             let read =
                 output::for_each(client.task_logs(guid, LogQuery { since, ..LogQuery::default() }), |line| {
                     if since == Some(line.at) && lines_to_skip > 0 {
                         lines_to_skip -= 1;
                     } else {
-                        seen = if since == Some(line.at) { seen + 1 } else { 1 };
+                        lines_at_since = if since == Some(line.at) { lines_at_since + 1 } else { 1 };
                         since = Some(line.at);
                         lines_to_skip = 0;
                         observer.event(Event::TaskOutput { service: service.to_owned(), text: line.text });
@@ -180,11 +183,14 @@ impl<'a> OneOffContainer<'a> {
         let no_origin = None;
         let (applied, _) = client.apply_extended_lrp(&self.manifest, ANY_VERSION, no_origin).await?;
         let version = applied.version;
+
         while poller.tick().await {
             let Some(deployment) = poller.read(client.deployment(guid, version)).await? else { continue };
             if let Some(text) = client.describe_failure(&deployment, guid, version).await {
                 return Err(Error::refused(text, deployment.next_step(guid, version)));
-            } else if deployment.update.updated > 0 {
+            }
+            let has_started = deployment.update.updated > 0;
+            if has_started {
                 if self.manifest.extras.one_off.is_some()
                     && let Some(line) = output::find_skipped_copy_warning(client, guid, version).await
                 {
@@ -271,6 +277,7 @@ impl<'a> OneOffContainer<'a> {
         let mut unused = self.client.secrets(ReadOptions::default()).await?.secrets;
         let prefix = secret_prefix(&self.manifest.lrp.domain) + OWN_SECRETS;
         unused.retain(|secret| secret.name.starts_with(&prefix) && secret.used_by.is_empty());
+        // Ages count from the newest secret, so both times come from the cluster's clock.
         let Some(newest) = unused.iter().map(|secret| secret.changed_at).max() else { return Ok(()) };
         for secret in
             unused.iter().filter(|secret| between(secret.changed_at, newest) > Some(ABANDONED_AFTER))
@@ -296,7 +303,7 @@ async fn deployed_manifest(
     };
     let version = versions
         .iter()
-        .find(|it| it.version == number)
+        .find(|candidate| candidate.version == number)
         .ok_or_else(|| deployed::no_service(project, service))?;
     Ok(version.extended())
 }
@@ -315,6 +322,8 @@ pub(crate) fn share_data(
     let anonymous_paths = Vec::from_iter(removed.map(|mount| mount.path));
     extras.paths.retain(|path, _| !anonymous_paths.contains(path));
     extras.image_volumes = None;
+
+    // If the service has one instance volume, mount its copies of the writable files. The volume decides the cell.
     if let [volume] = survey.instance_volumes(&lrp.process_guid)[..]
         && let Some(deployed) = survey.lrp(&lrp.process_guid)
     {
@@ -340,6 +349,8 @@ pub(crate) fn share_data(
     one_off.unmounted = anonymous_paths.iter().filter(is_below_mount).cloned().collect();
     let mut copies = data::parts(lrp, extras, survey);
     copies.retain(|part| part.has_files() && is_mounted(&part.mount.volume));
+
+    // A cell that supports one-off containers protects the data itself.
     let mounted_volume = survey.volumes.iter().find(|volume| is_mounted(&volume.name));
     let cell = mounted_volume.map_or(&lrp.cell, |volume| &volume.cell);
     if extras.like_docker && survey.runs_one_offs(cell) {
@@ -347,6 +358,8 @@ pub(crate) fn share_data(
         extras.one_off = is_needed.then_some(one_off);
         return anonymous_paths;
     }
+
+    // On any other cell, drop the local files that would be copied into a volume that is in use.
     for VolumePart { mount, files, .. } in
         copies.iter().filter(|part| survey.used_volume(&part.mount.volume).is_some())
     {
@@ -400,11 +413,13 @@ impl RunOptions {
     }
 }
 
-/// Returns what the container would run, and makes it idle instead.
+/// Returns the command that the container would run, and changes the manifest so that it runs only an idle init
+/// process, which is healthy at once and stops at once.
 async fn take_command(manifest: &mut Extended<LrpManifest>, client: &Client) -> Result<Vec<String>, Error> {
     let image = client.plan_extended_lrp(manifest, ANY_VERSION).await?.image;
-    let init = |flag| Some([INIT, flag].map(str::to_owned).to_vec());
-    manifest.own.health = Some(Health { command: init("-V"), ..Health::default() });
+    let init_with = |flag| Some([INIT, flag].map(str::to_owned).to_vec());
+    // catatonit prints its version with -V, and only waits with -P.
+    manifest.own.health = Some(Health { command: init_with("-V"), ..Health::default() });
     manifest.own.stop = Some(StopRules { after: Some("0s".to_owned()), within: Some("1s".to_owned()) });
     manifest.own.update.get_or_insert_default().healthy_for = Some("0s".to_owned());
     let container = manifest.lrp.container.get_or_insert_default();
@@ -417,6 +432,6 @@ async fn take_command(manifest: &mut Extended<LrpManifest>, client: &Client) -> 
         }
     };
     container.init = true;
-    container.entrypoint = init("-P");
+    container.entrypoint = init_with("-P");
     if command.is_empty() { Err(Error::NoCommand) } else { Ok(command) }
 }

@@ -16,6 +16,7 @@ const FOUND_LINES: usize = 64;
 /// So many lines before a crash explain it.
 const CRASH_LINES: usize = 10;
 
+/// Opens a log stream, and calls `visit` with each line. Skips lines that are not valid JSON of an `OutputLine`.
 pub(crate) async fn for_each(
     output: impl Future<Output = Result<LogStream, CallError>>,
     mut visit: impl FnMut(OutputLine),
@@ -64,10 +65,10 @@ pub(crate) async fn find_in_stderr(
 /// The lines before the last exit of an instance with an error.
 pub(crate) async fn before_crash(client: &Client, guid: &str, index: u32) -> Vec<String> {
     let mut recent = Vec::new();
-    let mut found = Vec::new();
+    let mut crash_lines = Vec::new();
     let read = for_each(client.instance_logs(guid, index, LogQuery::default()), |line| {
         match line.event_or_inferred() {
-            Some(OutputEvent::Exited { status: 1.. }) => found = std::mem::take(&mut recent),
+            Some(OutputEvent::Exited { status: 1.. }) => crash_lines = std::mem::take(&mut recent),
             Some(OutputEvent::Creating) => recent.clear(),
             Some(_) => {}
             None => {
@@ -76,8 +77,9 @@ pub(crate) async fn before_crash(client: &Client, guid: &str, index: u32) -> Vec
             }
         }
     });
+    // The lines only explain a failure, so a failed or slow read returns what has arrived.
     let _ = timeout(READ_TIME, read).await;
-    found
+    crash_lines
 }
 
 /// The launcher's warning, if the first instance of a version has started without its local files.

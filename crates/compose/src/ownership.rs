@@ -12,6 +12,7 @@ use crate::{
     image::stored_name,
 };
 
+/// Reports generated names that belong to another project, and selected services that the caller may not deploy.
 pub(crate) async fn check(
     project: &Project,
     selected: Vec<&Service>,
@@ -48,8 +49,10 @@ pub(crate) fn check_generated(project: &Project, projects: &Projects, findings: 
     let stack_owner = projects.owner(&ObjectKind::Domain.named(&project.name));
     let services =
         project.services.iter().map(|service| (ObjectKind::Lrp.named(service.guid()), &service.at));
-    let volumes =
-        project.volumes.iter().filter(|(_, it)| !matches!(it.kind, VolumeKind::Named | VolumeKind::External));
+    let volumes = project
+        .volumes
+        .iter()
+        .filter(|(_, volume)| !matches!(volume.kind, VolumeKind::Named | VolumeKind::External));
     let volumes = volumes.map(|(name, volume)| (ObjectKind::Volume.named(name), &volume.at));
     for (object, at) in services.chain(volumes) {
         if let Some(other) = projects.owner(&object).filter(|owner| Some(*owner) != stack_owner) {

@@ -26,9 +26,11 @@ pub(crate) fn pack(entries: &[LocalEntry]) -> io::Result<PackedImage> {
     image.finish(json!({ "architecture": "unknown", "os": "linux", "rootfs": rootfs }).to_string().as_bytes())
 }
 
+/// Appends a file, or a directory if the entry has no file mode, to the layer. Fails if the file shrinks meanwhile.
 fn append(entry: &LocalEntry, tar: &mut tar::Builder<impl io::Write>) -> io::Result<()> {
     let LocalEntry { path, below, file_mode, options } = entry;
     let name = format!("{}{below}", PathOptions::IMAGE_ENTRY);
+    // In an OCI layer, such a name is a whiteout, which deletes a file.
     if below.contains("/.wh.") {
         return Err(io::Error::other("images reserve the names that begin with .wh."));
     }
@@ -42,5 +44,6 @@ fn append(entry: &LocalEntry, tar: &mut tar::Builder<impl io::Write>) -> io::Res
     let mut content = File::open(path)?.take(path.metadata()?.len());
     header.set_size(content.limit());
     tar.append_data(&mut header, name, &mut content)?;
-    if content.limit() == 0 { Ok(()) } else { Err(io::Error::other("it has changed meanwhile")) }
+    let is_complete = content.limit() == 0;
+    if is_complete { Ok(()) } else { Err(io::Error::other("it has changed meanwhile")) }
 }

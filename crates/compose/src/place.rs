@@ -100,14 +100,17 @@ impl Placement {
     }
 }
 
-/// Sets `cell` in the manifests of the services that only their fixed ports or host paths pin.
+/// Chooses a cell for each volume, and pins the services that have fixed ports or data in host paths by setting `cell`
+/// in their manifests. Reports pins that cannot work.
 pub(crate) fn place(project: &mut Project, survey: &Survey, findings: &Findings) -> Placement {
+    // Replace node names with cell ids.
     let cells = project.services.iter_mut().map(|service| &mut service.manifest.lrp.cell);
     for cell in cells.chain(project.home.as_mut().map(|(cell, _)| cell)) {
         if let Some(node) = resolve(cell, |name| survey.node_by_name(name)) {
             *cell = cell_id(node);
         }
     }
+
     let mut placement = existing_volumes(project, survey, findings);
     placement.follow_services(&project.services);
     // The first named volume of a service must not take it away from the data in its image's `VOLUME`.
@@ -129,11 +132,13 @@ pub(crate) fn place(project: &mut Project, survey: &Survey, findings: &Findings)
             placement.add(name.clone(), home.clone());
         }
     }
-    let written = project.services.iter().flat_map(Service::host_paths).filter(|mount| !mount.read_only);
-    let written: Vec<String> = written.map(|mount| mount.host.clone()).collect();
-    let chosen = project.home.as_ref().map(|(cell, _)| cell);
+
+    let writable_mounts =
+        project.services.iter().flat_map(Service::host_paths).filter(|mount| !mount.read_only);
+    let written_paths: Vec<String> = writable_mounts.map(|mount| mount.host.clone()).collect();
+    let configured_home = project.home.as_ref().map(|(cell, _)| cell);
     for service in &mut project.services {
-        if let Some(cell) = implied_cell(service, &written, chosen, &home, survey) {
+        if let Some(cell) = implied_cell(service, &written_paths, configured_home, &home, survey) {
             service.manifest.lrp.cell = cell;
         }
         check_volume_cells(service, &placement, survey, findings);
@@ -189,12 +194,15 @@ fn implied_cell(
     let home = survey.instance_volumes(service.guid()).first().map_or(home, |volume| &volume.cell);
     let is_written = |path: &str| written.iter().any(|other| overlap(path, other));
     let has_data = like_docker && service.host_paths().any(|mount| is_written(&mount.host));
+    // A service with data in host paths stays on the cell that has the data.
     if has_data {
         let mut old_mounts = deployed.iter().flat_map(|old| &old.lrp.volumes);
         let had_data = old_mounts.any(|mount| !mount.host.is_empty() && is_written(&mount.host));
         let data_cell = if had_data { survey.cell_of_first_instance(service.guid()) } else { None };
         return Some(survey.pin_of(service).or(data_cell).unwrap_or(home).clone());
     }
+
+    // Otherwise only fixed ports pin it.
     if service.manifest.lrp.publish.is_empty() {
         return None;
     }
@@ -217,8 +225,8 @@ fn cell_of_writer<'a>(service: &Service, survey: &'a Survey) -> Option<&'a Strin
 /// Reports a service whose volumes are not all on its cell.
 fn check_volume_cells(service: &Service, placement: &Placement, survey: &Survey, findings: &Findings) {
     let Some(cell) = placement.cell_of(service) else { return };
-    let mut homes = service.volumes().filter_map(|name| placement.volumes.get_key_value(name));
-    if let Some((volume, other)) = homes.find(|(_, other)| *other != cell) {
+    let mut volume_cells = service.volumes().filter_map(|name| placement.volumes.get_key_value(name));
+    if let Some((volume, other)) = volume_cells.find(|(_, other)| *other != cell) {
         let cell = survey.machine_name(cell);
         let other = survey.machine_name(other);
         let text = format!("must run on {cell}, but its volume {volume} is on {other}");
@@ -226,7 +234,8 @@ fn check_volume_cells(service: &Service, placement: &Placement, survey: &Survey,
     }
 }
 
-/// Reports a pin to a cell that runs no images now.
+/// Reports a pin to a cell that runs no images now. If its node is only down, already has part of the stack and gets no
+/// new volume, that is a note and not an error.
 fn check_pin(cell: &str, at: &KeyLocation, placement: &Placement, survey: &Survey, findings: &Findings) {
     if cell.is_empty() || survey.runs_images(cell) {
         return;

@@ -45,7 +45,7 @@ impl ExistingData {
         Ok(Self::of(
             lrps.iter().map(|lrp| (&lrp.manifest, &lrp.extras)),
             &volumes,
-            projects.iter().map(|it| (&it.name, &it.record)),
+            projects.iter().map(|project| (&project.name, &project.record)),
         ))
     }
 
@@ -66,6 +66,7 @@ impl ExistingData {
         existing
     }
 
+    /// Notes the stack's claim to each recorded volume, and which existing volumes stand for its local directories.
     fn add_record(&mut self, project: &str, record: &ComposeRecord) {
         for (name, volume) in &record.volumes {
             self.claims.entry(name.clone()).or_default().insert(project.to_owned());
@@ -77,6 +78,7 @@ impl ExistingData {
         }
     }
 
+    /// Notes the local paths and files that an LRP copies, the volumes that it may write to, and those that it claims.
     fn add_lrp(&mut self, lrp: &DesiredLrpCreate, extras: &Extras) {
         let is_mounted = |path: &str| extras.paths.get(path).is_some_and(|options| !options.mount.is_empty());
         for path in extras.paths.keys() {
@@ -111,8 +113,8 @@ impl ExistingData {
 pub(crate) fn add_deployed_state(record: &mut ComposeRecord, lrps: &[DeployedLrp], existing: &ExistingData) {
     for DeployedLrp { marker, lrp, extras, .. } in lrps.iter().filter(|lrp| !lrp.marker.one_off) {
         let service = record.services.entry(marker.service.clone()).or_default();
-        let known = std::mem::replace(&mut service.mounts, data::mounts(lrp, extras));
-        for mount in service.mounts.iter().filter(|mount| !known.contains(mount)) {
+        let earlier_mounts = std::mem::replace(&mut service.mounts, data::mounts(lrp, extras));
+        for mount in service.mounts.iter().filter(|mount| !earlier_mounts.contains(mount)) {
             if mount.volume.starts_with(&format!("{}-", lrp.domain))
                 && existing.volumes.contains(&mount.volume)
             {
@@ -120,8 +122,8 @@ pub(crate) fn add_deployed_state(record: &mut ComposeRecord, lrps: &[DeployedLrp
             }
         }
         // The names that begin with the guid and a dot: `/` follows `.` in ASCII.
-        let of_instances = format!("{}.", lrp.process_guid)..format!("{}/", lrp.process_guid);
-        for name in existing.volumes.range(of_instances) {
+        let instance_volume_names = format!("{}.", lrp.process_guid)..format!("{}/", lrp.process_guid);
+        for name in existing.volumes.range(instance_volume_names) {
             if instance::owner(name).is_some() && existing.other_claimant(name, &lrp.domain).is_none() {
                 record
                     .volumes
@@ -164,9 +166,9 @@ pub(crate) fn declare_service(record: &mut ComposeRecord, service: &Service, is_
         }
         let is_known =
             |path: &str| recorded.mounts.iter().any(|known| Path::new(path).starts_with(&known.path));
-        let mut new = data::mounts(&service.manifest.lrp, &service.manifest.extras);
-        new.retain(|mount| !is_known(&mount.path));
-        recorded.mounts.extend(new);
+        let mut new_mounts = data::mounts(&service.manifest.lrp, &service.manifest.extras);
+        new_mounts.retain(|mount| !is_known(&mount.path));
+        recorded.mounts.extend(new_mounts);
     }
 }
 
@@ -195,8 +197,9 @@ pub(crate) async fn update<T>(
         let before = stack_state.record.clone();
         let result = edit(&mut stack_state);
         // The server only infers the result of a rollback without manifests, until a write stores it.
-        let is_inferred = |it: &ComposeRelease| {
-            it.rollback_to.is_some() && it.services.values().any(|it| it.manifest.is_empty())
+        let is_inferred = |release: &ComposeRelease| {
+            release.rollback_to.is_some()
+                && release.services.values().any(|service| service.manifest.is_empty())
         };
         if stack_state.record == before && before.releases.last().is_none_or(|last| !is_inferred(last)) {
             return Ok(Some(result));
@@ -206,6 +209,7 @@ pub(crate) async fn update<T>(
             release.services.retain(|_, service| service.manifest.is_empty());
         }
         match client.put_compose_record(project, &stack_state.record, request).await {
+            // Another command has changed the record, so read it and edit it again.
             Err(error) if error.code() == Some("compose_changed") => {}
             Err(error) if matches!(error.code(), Some("version_held" | "no_such_route")) => return Ok(None),
             written => return written.map(|()| Some(result)),

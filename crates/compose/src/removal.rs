@@ -40,6 +40,7 @@ pub(crate) struct Removal<'a> {
 }
 
 impl<'a> Inventory<'a> {
+    /// Chooses the LRPs and volumes to remove. A volume stays if it has another owner, or if a remaining LRP mounts it.
     pub(crate) fn removal(&self) -> Removal<'a> {
         let mut removal = Removal::default();
         let mut staying = Vec::new();
@@ -50,6 +51,7 @@ impl<'a> Inventory<'a> {
             lrp.lrp.volumes.iter().any(|mount| mount.name == volume.name)
         };
         let is_wanted = |name: &str| wanted.iter().any(|volume| volume.name == name);
+
         for lrp in self.lrps {
             let name = &lrp.marker.service;
             let has_data = data::instance_volume_paths(&lrp.lrp, &lrp.extras).next().is_some()
@@ -66,6 +68,7 @@ impl<'a> Inventory<'a> {
                 removal.lrps.push(lrp.clone());
             }
         }
+
         for volume in wanted {
             let user = staying
                 .iter()
@@ -82,6 +85,7 @@ impl<'a> Inventory<'a> {
         removal
     }
 
+    /// Whether the command applies to a service: by name, or else by the file, or else by the recorded profiles.
     fn selects(&self, service: &String) -> bool {
         if !self.options.services.is_empty() {
             return self.options.services.contains(service);
@@ -96,6 +100,8 @@ impl<'a> Inventory<'a> {
         self.file.iter().flat_map(|file| &file.services).filter(|service| self.selects(&service.name))
     }
 
+    /// Whether `down --volumes` applies to a volume. The file decides for the volumes that it declares, and the
+    /// record for the others.
     fn selects_volume(&self, VolumeEntry { name, state, .. }: &VolumeEntry) -> bool {
         if *state == VolumeState::Removing {
             return false;
@@ -144,7 +150,8 @@ impl<'a> Inventory<'a> {
             return Some(rival);
         }
         let owner = self.projects.owner(&ObjectKind::Volume.named(volume))?;
-        let is_recorded = self.record.volumes.get(volume).is_some_and(|it| it.kind == VolumeKind::Named);
+        let is_recorded =
+            self.record.volumes.get(volume).is_some_and(|recorded| recorded.kind == VolumeKind::Named);
         let is_same_project = Some(owner) == self.projects.owner(&ObjectKind::Domain.named(self.name));
         if is_recorded || is_same_project { None } else { Some(owner) }
     }
@@ -163,6 +170,7 @@ pub(crate) fn prune_record(
             record.releases.clear();
         }
     }
+    // A removed service stays in the record for as long as it has a volume.
     record.services.retain(|name, service| {
         is_deployed(name)
             || record.volumes.values().any(|volume| volume.source == *name)

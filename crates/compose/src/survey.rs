@@ -56,8 +56,8 @@ impl Survey {
         let mut survey = Self { stack_state, ..Self::of_cluster(client).await? };
         survey.lrps = deployed::named(client, project, ALL_SERVICES).await?;
         let reads = survey.lrps.iter().map(|deployed| read_instances(client, &deployed.lrp.process_guid));
-        let all: Vec<_> = stream::iter(reads).buffered(CALLS_AT_ONCE).try_collect().await?;
-        for (deployed, (records, other_versions)) in survey.lrps.iter().zip(all) {
+        let instances: Vec<_> = stream::iter(reads).buffered(CALLS_AT_ONCE).try_collect().await?;
+        for (deployed, (records, other_versions)) in survey.lrps.iter().zip(instances) {
             survey.records.insert(deployed.lrp.process_guid.clone(), records);
             survey.other_versions.insert(deployed.marker.service.clone(), other_versions);
         }
@@ -123,8 +123,12 @@ async fn read_instances(
     if numbers.is_empty() {
         return Ok((explained.records, Vec::new()));
     }
-    let versions =
-        record::ignore_not_found(client.lrp_versions(guid, DEFAULT_LIMIT).await.map(|it| it.versions))?;
-    let others = versions.into_iter().filter(|it| numbers.contains(&it.version)).map(|it| it.manifest.lrp);
+    let versions = record::ignore_not_found(
+        client.lrp_versions(guid, DEFAULT_LIMIT).await.map(|response| response.versions),
+    )?;
+    let others = versions
+        .into_iter()
+        .filter(|stored| numbers.contains(&stored.version))
+        .map(|stored| stored.manifest.lrp);
     Ok((explained.records, others.collect()))
 }

@@ -41,15 +41,17 @@ pub(crate) async fn deploy(
     let mut plan = plan_and_push(options, selection, client, observer).await?;
     let stack = &plan.project.name.clone();
     let request = options.request.as_deref();
-    let lock = match options.only_prepares && !plan.starts_anything() {
-        true => StackLock::none(client, stack),
-        false => {
-            StackLock::acquire(client, stack, StackOperation::Up, request, options.wait_max, observer).await?
-        }
+    let needs_lock = !options.only_prepares || plan.starts_anything();
+    let lock = if needs_lock {
+        StackLock::acquire(client, stack, StackOperation::Up, request, options.wait_max, observer).await?
+    } else {
+        StackLock::none(client, stack)
     };
+
     let has_backups = plan.survey.version >= versions::V7 && !plan.project.volumes.is_empty();
     let mut changed_secrets = BTreeSet::new();
     let submit = async {
+        // The plan is older than the lock, so plan again if another command may have changed the stack.
         let is_locked = lock.ticket().is_some();
         let is_stale = lock.has_waited || (is_locked && !plan.survey.is_current(client, stack).await?);
         if is_stale {
@@ -62,8 +64,10 @@ pub(crate) async fn deploy(
         let mut signals = if options.only_prepares { no_signals() } else { observer.signals() };
         let submitted = release.submit(&lock, options, &mut signals, observer).await?;
         let sites = release.manifests.values().filter(|manifest| manifest.lrp.routes.contains_key(HOSTS));
-        let report =
-            UpReport { project: stack.clone(), sites: sites.map(|it| it.lrp.process_guid.clone()).collect() };
+        let report = UpReport {
+            project: stack.clone(),
+            sites: sites.map(|site| site.lrp.process_guid.clone()).collect(),
+        };
         Ok((submitted, signals, (report, project)))
     };
     let result = match lock.hold(Box::pin(submit)).await {
@@ -72,6 +76,7 @@ pub(crate) async fn deploy(
         }
         Err(error) => Err(error),
     };
+
     if result.is_ok() && has_backups && !options.only_prepares {
         backups::show_methods(stack, client, observer).await;
     }
@@ -105,8 +110,9 @@ async fn plan_and_push(
 impl ProjectPlan {
     /// Whether a service that the plan selects does not run yet.
     fn starts_anything(&self) -> bool {
-        let mut untouched = self.survey.lrps.iter().filter(|it| self.untouched.contains(&it.marker.service));
-        untouched.any(|it| !deployed::is_running(&self.survey.records[&it.lrp.process_guid]))
+        let mut untouched =
+            self.survey.lrps.iter().filter(|lrp| self.untouched.contains(&lrp.marker.service));
+        untouched.any(|service| !deployed::is_running(&self.survey.records[&service.lrp.process_guid]))
             || self.actions().any(|(_, action)| *action != ServiceAction::Keep)
     }
 }

@@ -115,12 +115,15 @@ impl<'a> Loader<'a> {
             let text = self.read_text(path, &KeyLocation::of_file(&file, 0));
             self.findings.ok_or_record(text.and_then(|text| Node::parse(&file, &text)))
         };
-        let files: Vec<Option<Node>> = paths.iter().map(parse).collect();
-        let files: Vec<Node> = files.into_iter().collect::<Option<_>>()?;
+        // Parse all files before giving up, so that each one reports its error.
+        let parsed: Vec<Option<Node>> = paths.iter().map(parse).collect();
+        let files: Vec<Node> = parsed.into_iter().collect::<Option<_>>()?;
+
         let name = self.findings.ok_or_record(self.project_name(selection, &files))?;
         self.variables.insert(PROJECT_NAME.to_owned(), name.clone());
         let mut root = self.findings.ok_or_record(self.merged(files, &self.dir.clone(), 0))?;
         volumes_from::resolve(&mut root, self.findings);
+
         let mut profiles = selection.profiles.clone();
         if profiles.is_empty()
             && let Some(listed) = self.variable("COMPOSE_PROFILES")
@@ -138,30 +141,36 @@ impl<'a> Loader<'a> {
             &self.working_dir,
             selection.project_directory.as_deref().unwrap_or(Path::new("")),
         );
-        !selection.files.is_empty()
-            || !selection.env_files.is_empty()
-            || !self.default_files(&dir).is_empty()
-            || self.add_defaults(Vec::new(), &dir).is_err()
-            || self.variable("COMPOSE_FILE").is_some()
+        let names_a_file = !selection.files.is_empty() || !selection.env_files.is_empty();
+        if names_a_file || !self.default_files(&dir).is_empty() {
+            return true;
+        }
+
+        // `.env` may set COMPOSE_FILE. A broken one counts as a file, so that loading reports the error.
+        let has_broken_env_file = self.add_defaults(Vec::new(), &dir).is_err();
+        has_broken_env_file || self.variable("COMPOSE_FILE").is_some()
     }
 
     /// The commit that is checked out; see gitrepository-layout(5). A step has no git, so this reads its files.
     pub(crate) fn commit(&self) -> Option<String> {
         let read =
             |path: PathBuf| Some(String::from_utf8(self.disk.read(&path).ok()?).ok()?.trim().to_owned());
-        let top = self.dir.ancestors().find(|dir| self.disk.entry(&dir.join(".git")).is_ok())?;
-        let linked =
-            read(top.join(".git")).and_then(|text| Some(PathBuf::from(text.strip_prefix("gitdir: ")?)));
-        let git = join_normalized(top, linked.as_deref().unwrap_or(Path::new(".git")));
-        let head = read(git.join("HEAD"))?;
-        let common = join_normalized(&git, read(git.join("commondir")).unwrap_or_default().as_ref());
-        let packed = |name: &str| {
-            read(common.join("packed-refs"))?
+        let worktree = self.dir.ancestors().find(|dir| self.disk.entry(&dir.join(".git")).is_ok())?;
+        // In a linked worktree or a submodule, `.git` is a file that names the git directory.
+        let linked_dir =
+            read(worktree.join(".git")).and_then(|text| Some(PathBuf::from(text.strip_prefix("gitdir: ")?)));
+        let git_dir = join_normalized(worktree, linked_dir.as_deref().unwrap_or(Path::new(".git")));
+
+        let head = read(git_dir.join("HEAD"))?;
+        let common_dir =
+            join_normalized(&git_dir, read(git_dir.join("commondir")).unwrap_or_default().as_ref());
+        let read_packed_ref = |name: &str| {
+            read(common_dir.join("packed-refs"))?
                 .lines()
                 .find_map(|line| Some(line.strip_suffix(name)?.trim().to_owned()))
         };
         let commit = match head.strip_prefix("ref: ") {
-            Some(name) => read(common.join(name)).or_else(|| packed(name))?,
+            Some(name) => read(common_dir.join(name)).or_else(|| read_packed_ref(name))?,
             None => head,
         };
         let is_hash = matches!(commit.len(), 40 | 64) && commit.bytes().all(|byte| byte.is_ascii_hexdigit());
@@ -181,7 +190,10 @@ impl<'a> Loader<'a> {
             let first_dir = files.first().and_then(|first| first.parent());
             given_dir.as_deref().or(first_dir).unwrap_or(&working_dir).to_owned()
         };
-        self.add_defaults(selection.env_files.iter().map(|file| absolute(file)).collect(), &dir_of(&files))?;
+
+        // Read the variables first, because they may set COMPOSE_FILE.
+        let env_files = selection.env_files.iter().map(|file| absolute(file)).collect();
+        self.add_defaults(env_files, &dir_of(&files))?;
         if selection.files.is_empty()
             && let Some(listed) = self.variable("COMPOSE_FILE")
         {
@@ -216,6 +228,7 @@ impl<'a> Loader<'a> {
                 &mut variables,
             )?;
         }
+        // Variables that are already set override those of the files.
         variables.append(&mut self.variables);
         self.variables = variables;
         Ok(())
@@ -232,6 +245,8 @@ impl<'a> Loader<'a> {
         }
     }
 
+    /// Takes the stack's name from the flag, the variable, the last `name` key or the directory, in that order. The
+    /// first two must be valid as they are. The others are lowercased and stripped of invalid characters.
     fn project_name(&self, selection: &Selection, files: &[Node]) -> KeyResult<String> {
         let (name, at) = match (&selection.project_name, self.variable(PROJECT_NAME)) {
             (Some(name), _) => return checked_name(name, &KeyLocation::of_file("--project-name", 0)),

@@ -51,15 +51,16 @@ struct ParseState {
 }
 
 impl ParseState {
+    /// Converts a YAML tree to nodes with their locations. Removes the `!reset` and `!override` tags that it applies.
     fn node(&mut self, tree: &Tree, at: KeyLocation) -> Node {
-        let below = |key: String, line| {
+        let child_location = |key: String, line| {
             let key = key.chars().take(KEY_CHARS_MAX).collect::<String>().into();
             KeyLocation { file: at.file.clone(), line, key }
         };
         let value = match &tree.value {
             Yaml::List(items) => {
                 let item = |(index, item): (usize, &Tree)| {
-                    self.node(item, below(format!("{}[{index}]", at.key), item.at.line))
+                    self.node(item, child_location(format!("{}[{index}]", at.key), item.at.line))
                 };
                 Value::List(items.iter().enumerate().map(item).collect())
             }
@@ -67,7 +68,8 @@ impl ParseState {
                 let dot = if at.key.is_empty() { "" } else { "." };
                 let mut nodes = Vec::new();
                 for (key, tree) in entries {
-                    let node = self.node(tree, below(format!("{}{dot}{}", at.key, key.value), key.at.line));
+                    let node =
+                        self.node(tree, child_location(format!("{}{dot}{}", at.key, key.value), key.at.line));
                     let tag = self.tags.get(&key.at).map(String::as_str);
                     let is_reset = tag == Some("!reset");
                     let replaces = matches!(tag, Some("!reset" | "!override"));
@@ -97,12 +99,13 @@ pub(crate) fn malformed(file: &str, error: ParseError) -> Finding {
 }
 
 impl Node {
+    /// Parses a compose file. Fails unless it is a mapping or empty, or if it has a tag that no key consumes.
     pub(crate) fn parse(file: &str, text: &str) -> KeyResult<Self> {
         let yaml::Document { tree, tags, .. } = yaml::read(text).map_err(|error| malformed(file, error))?;
-        let mut parsed =
+        let mut state =
             ParseState { tags: tags.into_iter().map(|tag| (tag.after, tag.name.value)).collect() };
-        let root = parsed.node(&tree, KeyLocation::of_file(file, 0));
-        if let Some((at, tag)) = parsed.tags.first_key_value() {
+        let root = state.node(&tree, KeyLocation::of_file(file, 0));
+        if let Some((at, tag)) = state.tags.first_key_value() {
             let next = "quote the value; only !reset and !override may follow a key";
             return Err(KeyLocation::of_file(file, at.line).error(format!("YAML reads {tag} as a tag"), next));
         }
@@ -157,6 +160,7 @@ impl Node {
         }
     }
 
+    /// Rewrites each key of a service or a build that has several spellings to the form that `merge` expects.
     fn normalize_keys(&mut self) {
         for key in self.children_mut() {
             key.value = match mem::take(&mut key.value) {
@@ -204,8 +208,9 @@ impl Node {
                 let mut removed = Vec::new();
                 for entry in later {
                     let index = index_by_name.get(&entry.name).copied();
+                    let is_reset = entry.replaces && entry.is_null();
                     match index {
-                        _ if entry.replaces && entry.is_null() => removed.extend(index),
+                        _ if is_reset => removed.extend(index),
                         Some(index) => entries[index].merge(entry),
                         None => entries.push(entry),
                     }
@@ -219,6 +224,7 @@ impl Node {
             (Value::List(items), Value::List(later)) if !replaces && !COMMANDS.contains(&&*name) => {
                 items.extend(later);
             }
+            // A key without a value keeps the earlier collection, unless that is a command.
             (Value::Mapping(_) | Value::List(_), Value::Null) if !COMMANDS.contains(&&*name) => {}
             (_, value) => *self = Self { name, value, at, replaces },
         }

@@ -24,12 +24,13 @@ struct Interpolation<'a> {
 }
 
 impl Interpolation<'_> {
+    /// Replaces each `$NAME` and `${…}` with its value, and `$$` with `$`. `depth` counts the enclosing `${…}`.
     fn expand(&self, mut rest: &str, depth: usize) -> KeyResult<String> {
         let mut expanded = String::new();
         while let Some((before, after)) = rest.split_once('$') {
             expanded.push_str(before);
             let (name, after_name) = split_name(after);
-            let (value, after) = if let Some(braced) = after.strip_prefix('{') {
+            let (value, after_value) = if let Some(braced) = after.strip_prefix('{') {
                 let end =
                     closing_brace(braced).ok_or_else(|| self.at.error("${ is not closed", LITERAL_DOLLAR))?;
                 (self.substitute(&braced[..end], depth)?, &braced[end + 1..])
@@ -39,7 +40,7 @@ impl Interpolation<'_> {
                 (self.substitute(name, depth)?, after_name)
             };
             expanded.push_str(&value);
-            rest = after;
+            rest = after_value;
         }
         Ok(expanded + rest)
     }
@@ -52,6 +53,7 @@ impl Interpolation<'_> {
             return Err(invalid());
         }
         let value = self.variables.get(name).or_else(|| self.earlier.get(name));
+        // With a colon, as in `${NAME:-DEFAULT}`, an empty value counts as not set.
         let (operation, value) = match rest.strip_prefix(':') {
             Some(operation) => (operation, value.filter(|value| !value.is_empty())),
             None => (rest, value),
@@ -68,7 +70,9 @@ impl Interpolation<'_> {
             }
             (None, Some(value)) if rest.is_empty() => self.copy_within_budget(value),
             (Some(("-" | "?", _)), Some(value)) => self.copy_within_budget(value),
-            (Some(("-", other)), None) | (Some(("+", other)), Some(_)) => self.expand(other, depth + 1),
+            (Some(("-", replacement)), None) | (Some(("+", replacement)), Some(_)) => {
+                self.expand(replacement, depth + 1)
+            }
             (Some(("+", _)), None) => Ok(String::new()),
             (Some(("?", message)), None) => {
                 let message = self.expand(message, depth + 1)?;
@@ -98,6 +102,7 @@ fn split_name(text: &str) -> (&str, &str) {
     text.split_at(end)
 }
 
+/// Returns the index of the `}` that closes a `{` in front of `text`.
 fn closing_brace(text: &str) -> Option<usize> {
     let mut open = 1_usize;
     text.bytes().position(|byte| {
@@ -131,26 +136,32 @@ impl Loader<'_> {
     pub(crate) fn read_variables(
         &self,
         path: &Path,
-        named: &KeyLocation,
+        named_at: &KeyLocation,
         raw: bool,
         into: &mut Variables,
     ) -> KeyResult {
         let file = self.display_path(path);
-        let text = self.read_text(path, named)?.replace("\r\n", "\n");
+        let text = self.read_text(path, named_at)?.replace("\r\n", "\n");
         let mut rest = text.as_str();
         let mut line = 1;
         while !rest.is_empty() {
             let at = KeyLocation::of_file(&file, line);
             let (assignment, after) = next_assignment(rest, raw)
                 .map_err(|reason| at.error(reason, "write NAME=VALUE, and close each quote"))?;
-            line += rest[..rest.len() - after.len()].matches('\n').count() as u64;
+            let consumed = &rest[..rest.len() - after.len()];
+            line += consumed.matches('\n').count() as u64;
             rest = after;
             let Some((name, template)) = assignment else { continue };
-            let interpolation =
-                Interpolation { loader: self, variables: self.variables_at(named), earlier: into, at: &at };
+            let interpolation = Interpolation {
+                loader: self,
+                variables: self.variables_at(named_at),
+                earlier: into,
+                at: &at,
+            };
             let value = match template {
                 Some(template) => self.findings.ok_or_record(interpolation.expand(&template, 0)),
-                None => self.variables_at(named).get(name).cloned(),
+                // A name without `=` takes its value from the environment.
+                None => self.variables_at(named_at).get(name).cloned(),
             };
             if let Some(value) = value {
                 into.insert(name.to_owned(), value);
@@ -177,19 +188,22 @@ fn next_assignment(text: &str, raw: bool) -> Result<(Option<Assignment<'_>>, &st
     if name.is_empty() || !name.chars().all(|c| c.is_alphanumeric() || "_.-[]".contains(c)) {
         return Err("the line does not begin with the name of a variable");
     }
-    let (template, rest) = match value.map(|value| (value, value.trim_start())) {
+
+    let (template, rest) = match value {
         None => (None, after_line),
-        Some((value, _)) if raw => (Some(value.replace('$', "$$")), after_line),
-        Some((_, value)) if value.starts_with(['"', '\'']) => {
-            let (template, after) =
-                unquote(&text[line.len() - value.len()..]).ok_or("a quote is not closed")?;
+        // Doubling each `$` protects it from interpolation.
+        Some(value) if raw => (Some(value.replace('$', "$$")), after_line),
+        Some(value) if value.trim_start().starts_with(['"', '\'']) => {
+            let quote_start = line.len() - value.trim_start().len();
+            let (template, after) = unquote(&text[quote_start..]).ok_or("a quote is not closed")?;
             let (tail, rest) = after.split_once('\n').unwrap_or((after, ""));
             if !tail.trim().is_empty() && !tail.trim_start().starts_with('#') {
                 return Err("the value continues after its closing quote");
             }
             (Some(template), rest)
         }
-        Some((_, value)) => {
+        Some(value) => {
+            let value = value.trim_start();
             let value = value.split_once(" #").map_or(value, |(value, _)| value);
             (Some(value.trim_end().to_owned()), after_line)
         }
@@ -197,7 +211,8 @@ fn next_assignment(text: &str, raw: bool) -> Result<(Option<Assignment<'_>>, &st
     Ok((Some((name, template)), rest))
 }
 
-/// The template in the quotes that begin the string, and the rest of the string.
+/// Reads the quoted value at the start of `text`, and resolves its escapes. Returns it as a template for interpolation,
+/// in which a literal `$` is `$$`, and the text after the closing quote. Returns `None` if the quote is not closed.
 fn unquote(text: &str) -> Option<(String, &str)> {
     let mut chars = text.chars();
     let quote = chars.next()?;

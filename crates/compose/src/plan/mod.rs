@@ -68,7 +68,7 @@ pub(crate) struct ProjectPlan {
 }
 
 impl<'a> LoadedStack<'a> {
-    /// Reports all findings about the files.
+    /// Reads the compose files, selects the services, and checks that the caller may deploy them. Reports all findings.
     pub(crate) async fn load(
         options: &'a UpOptions,
         selection: &Selection,
@@ -94,7 +94,8 @@ impl<'a> LoadedStack<'a> {
         Ok(Self { options, selection, project, selected, is_before_v5 })
     }
 
-    /// Builds the images, and reports all that only the cluster can find.
+    /// Places the services, builds their images, and decides the action for each. Reports the problems that only the
+    /// cluster can find.
     pub(crate) async fn plan(
         mut self,
         client: &Client,
@@ -116,7 +117,7 @@ impl<'a> LoadedStack<'a> {
         let one_network = classic::keep_classic_network(&mut project, &classic);
         drop_unused_volumes_and_secrets(&mut project, &mut placement, &selected);
         let orphans = orphans(&project, &survey);
-        let kept = if options.remove_orphans { &[][..] } else { &orphans[..] };
+        let kept_orphans = if options.remove_orphans { &[][..] } else { &orphans[..] };
 
         let secrets = stored_secrets(&project, client).await?;
         let planner = Planner {
@@ -124,7 +125,7 @@ impl<'a> LoadedStack<'a> {
             survey: &survey,
             placement: &placement,
             new_secrets: new_secrets(&project, &secrets, &findings),
-            kept,
+            kept: kept_orphans,
             pull: options.pull,
             needs_room: true,
             digests: if options.pull { BTreeMap::new() } else { digests(&survey.lrps) },
@@ -134,11 +135,11 @@ impl<'a> LoadedStack<'a> {
         let mut services = Vec::from_iter(project.services.iter_mut().filter(is_planned));
         let uploads = options.images.prepare(&mut services, options.pull, &survey, client, observer).await?;
         let (effects, mut facts) = plan_services(planner, services, &classic, options, &findings).await?;
-        for own in facts.values_mut() {
-            own.marker.one_network = one_network;
+        for service_facts in facts.values_mut() {
+            service_facts.marker.one_network = one_network;
         }
         // Mention the orphans before any error, because the fixed ports that they still hold may have caused it.
-        for orphan in kept {
+        for orphan in kept_orphans {
             let service = escape::line(&orphan.marker.service);
             let state = if orphan.is_stopped() { "is stopped, and" } else { "still runs, but" };
             observer
@@ -241,7 +242,7 @@ impl ProjectPlan {
     pub(crate) fn lrps_to_replace(&self) -> Vec<DeployedLrp> {
         let is_replaced = |name: &String| {
             let action = self.decisions.actions.get(name);
-            action.is_some_and(|it| *it != ServiceAction::Keep)
+            action.is_some_and(|action| *action != ServiceAction::Keep)
                 || self.stops.contains(name)
                 || self.removals.contains(name)
         };
@@ -273,6 +274,7 @@ fn drop_unused_volumes_and_secrets(
     project.secrets.retain(|name, _| used_secrets.contains(name));
 }
 
+/// Returns the LRPs whose service has left the file or has become a task. Those of inactive profiles are not orphans.
 fn orphans(project: &Project, survey: &Survey) -> Vec<DeployedLrp> {
     let is_wanted = |name: &String| {
         project.inactive.contains(name) || project.service(name).is_ok_and(|service| !service.is_task)
@@ -299,6 +301,8 @@ async fn plan_services(
         let deployed = survey.lrp(service.guid());
         let demand = options.demand(&name);
         let is_run_target = demand == Demand::Prepared;
+
+        // The service may keep the manifest of 0.3.0 ("classic") if it has one, and its image is the same.
         let was_classic = deployed.map_or(classic_tasks.contains(&name), |lrp| lrp.is_classic);
         let may_stay_classic = was_classic && demand != Demand::Recreated;
         let has_same_image = |other: &Service| other.manifest.lrp.rootfs == service.manifest.lrp.rootfs;
@@ -308,6 +312,7 @@ async fn plan_services(
             }
             _ => None,
         };
+
         let planned = if is_run_target {
             planner.resolve_and_plan(service).await
         } else {
@@ -325,6 +330,8 @@ async fn plan_services(
         if changes && !service.is_task && !is_run_target && service.stored_marker.is_none() {
             note_image_volumes(service, findings);
         }
+
+        // Collect the facts from which `due::decide` chooses the action.
         let marker = deployed.map(|lrp| lrp.marker.clone()).unwrap_or_default();
         if service.manifest.extras.is_empty() {
             classic_tasks.extend(marker.tasks.keys().cloned());
@@ -343,16 +350,19 @@ async fn plan_services(
     Ok((effects, facts))
 }
 
+/// Adds a note that says when the data in the `VOLUME` paths of the service's image is lost, if it has such paths.
 fn note_image_volumes(service: &Service, findings: &Findings) {
     let lrp = &service.manifest.lrp;
     let paths = service.manifest.extras.kept_paths(&lrp.volumes, lrp.container.as_ref()).join(", ");
-    let lost = match lrp.cell.is_empty() && service.volumes().next().is_none() {
-        true => "after down, or if it moves because its node is drained, or stays away for minutes",
-        false => "after down, or if you move it to another node",
+    let can_move = lrp.cell.is_empty() && service.volumes().next().is_none();
+    let when_lost = if can_move {
+        "after down, or if it moves because its node is drained, or stays away for minutes"
+    } else {
+        "after down, or if you move it to another node"
     };
     if !paths.is_empty() {
         findings.add(service.at.note(format!(
-            "each instance keeps the image's VOLUME {paths} through crashes and updates. It starts empty {lost}; \
+            "each instance keeps the image's VOLUME {paths} through crashes and updates. It starts empty {when_lost}; \
              a named volume prevents that"
         )));
     }

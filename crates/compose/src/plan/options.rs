@@ -38,6 +38,7 @@ pub struct UpOptions {
 }
 
 impl UpOptions {
+    /// Returns what the command line asks for one service, from whether it names the service, and from its flags.
     pub(super) fn demand(&self, name: &String) -> Demand {
         let is_named = self.services.contains(name);
         if self.force_recreate && (is_named || self.services.is_empty()) {
@@ -85,10 +86,12 @@ impl UpOptions {
 
     /// Sets the numbers of instances, and returns the names of the services to plan.
     pub(crate) fn select(&self, project: &mut Project) -> Result<BTreeSet<String>, Error> {
+        // Fail if the options name an unknown service.
         for name in self.services.iter().chain(self.scale.iter().map(|(name, _)| name)) {
             project.service(name)?;
         }
         let mut selected: BTreeSet<String> = self.services.iter().cloned().collect();
+        // Dependants come first, so one pass also selects the indirect dependencies.
         for service in project.services.iter_mut().rev() {
             if self.services.is_empty() {
                 selected.insert(service.name.clone());

@@ -107,14 +107,15 @@ impl Planner<'_> {
         if self.pull && !self.digests.contains_key(&tag) {
             self.digests.insert(tag.clone(), read_tag(self.client, service).await?);
         }
-        let kept = match self.survey.lrp(service.guid()) {
+        // Without a pull, a deployed service keeps the digest that it has for this tag.
+        let deployed_rootfs = match self.survey.lrp(service.guid()) {
             Some(old) if !self.pull => {
                 let mut candidates = old.marker.pulled.iter().chain([&old.lrp.rootfs]);
                 candidates.find(|rootfs| without_digest(rootfs).as_ref() == Some(&tag))
             }
             _ => None,
         };
-        let resolved = kept.or_else(|| self.digests.get(&tag));
+        let resolved = deployed_rootfs.or_else(|| self.digests.get(&tag));
         service.manifest.lrp.rootfs.clone_from(resolved.unwrap_or(&tag));
 
         let effect = self.ask_cluster(service).await?;
@@ -144,12 +145,15 @@ impl Planner<'_> {
             let text = format!("the LRP {} exists in the domain {}", service.guid(), other.lrp.domain);
             return Err(Error::refused(text, "rename the service, or the stack with -p"));
         }
+
+        // Put back what the probe has left out.
         if is_partial {
             plan.after_extras.paths.clone_from(&service.manifest.extras.paths);
             let after = &mut plan.after.lrp;
             after.volumes = real.volumes.clone();
             after.secret_files = real.secret_files.clone();
             after.cell = real.cell.clone();
+            // The probe changes nothing, but the new volumes or secrets need a new version.
             if plan.replaces == Some(plan.version) {
                 plan.version += 1;
             }
@@ -164,7 +168,7 @@ impl Planner<'_> {
         };
         let others =
             self.survey.lrps.iter().map(|deployed| &deployed.lrp).filter(|lrp| !stays(&lrp.process_guid));
-        let mut held = others.flat_map(fixed_ports);
-        held.any(|held| fixed_ports(&service.manifest.lrp).any(|port| port.collides_with(&held)))
+        let mut held_ports = others.flat_map(fixed_ports);
+        held_ports.any(|held| fixed_ports(&service.manifest.lrp).any(|port| port.collides_with(&held)))
     }
 }

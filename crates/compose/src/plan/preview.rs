@@ -50,19 +50,15 @@ pub async fn preview(
         effect: if service.is_task { None } else { effects.get(&service.name).cloned() },
         action: action.clone(),
     });
+    let new_volumes = placement
+        .new_volumes
+        .iter()
+        .map(|(name, cell)| (name.clone(), (cell.clone(), survey.machine_name(cell))));
+    let secrets_with_values = project.secrets.iter().filter(|(_, secret)| secret.value.is_some());
     Ok(Preview {
         project: project.name.clone(),
-        new_volumes: placement
-            .new_volumes
-            .iter()
-            .map(|(name, cell)| (name.clone(), (cell.clone(), survey.machine_name(cell))))
-            .collect(),
-        secrets: project
-            .secrets
-            .iter()
-            .filter(|(_, secret)| secret.value.is_some())
-            .map(|(name, _)| name.clone())
-            .collect(),
+        new_volumes: new_volumes.collect(),
+        secrets: secrets_with_values.map(|(name, _)| name.clone()).collect(),
         services: services.collect(),
         orphans: orphans.iter().map(|orphan| orphan.lrp.process_guid.clone()).collect(),
     })

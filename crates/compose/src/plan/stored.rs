@@ -32,15 +32,17 @@ impl ProjectPlan {
         client: &Client,
         observer: &mut dyn Observer,
     ) -> Result<Self, Error> {
-        let is_needed =
-            |it: &&ReleasedService| it.instances != Some(0) || survey.lrp(&it.process_guid).is_some();
+        let is_needed = |service: &&ReleasedService| {
+            service.instances != Some(0) || survey.lrp(&service.process_guid).is_some()
+        };
         let reads =
             release.services.values().filter(is_needed).map(|service| read_manifest(stack, service, client));
         let manifests: Vec<_> = stream::iter(reads).buffered(CALLS_AT_ONCE).try_collect().await?;
         let mut services = deployed::in_start_order(manifests);
         for (marker, manifest) in &mut services {
             replace_removed_pin(&marker.service, manifest, &survey, observer);
-            marker.copy_runtime_state_from(survey.lrp(&manifest.lrp.process_guid).map(|it| &it.marker));
+            let present_marker = survey.lrp(&manifest.lrp.process_guid).map(|lrp| &lrp.marker);
+            marker.copy_runtime_state_from(present_marker);
         }
         let project = project_of(stack, &format!("release {}", release.number), services, &[], &survey);
         Self::of_stored(project, survey, client, observer).await
@@ -60,6 +62,7 @@ impl ProjectPlan {
         Self::of_stored(project, survey, client, observer).await
     }
 
+    /// Plans the deployment of stored manifests. Deployed services that they omit or scale to zero are stopped.
     async fn of_stored(
         mut project: Project,
         survey: Survey,
@@ -83,7 +86,8 @@ impl ProjectPlan {
             plan_services(planner, services, &Project::default(), &UpOptions::default(), &findings).await?;
         findings.report(observer)?;
 
-        let stays = |name| project.service(name).is_ok_and(|it| it.manifest.own.instances != Some(0));
+        let stays =
+            |name| project.service(name).is_ok_and(|service| service.manifest.own.instances != Some(0));
         let outgoing_lrps =
             survey.lrps.iter().filter(|lrp| !stays(&lrp.marker.service) && !lrp.is_scaled_to_zero());
         let outgoing_lrps = Vec::from_iter(outgoing_lrps.cloned());
@@ -115,6 +119,7 @@ fn replace_removed_pin(
     };
 }
 
+/// Returns the manifest that a service had in a release: the stored one, or else the LRP version with its fingerprint.
 async fn read_manifest(
     stack: &str,
     service: &ReleasedService,
@@ -126,7 +131,9 @@ async fn read_manifest(
     // A client has executed this release, so only the versions of the LRP have its manifest.
     let is_wanted = |manifest: &Extended<LrpManifest>| {
         let valid = validate::extended_manifest(manifest, &manifest.extras);
-        valid.is_ok_and(|it| fingerprint(&it.definition, it.health.as_ref()) == service.fingerprint)
+        valid.is_ok_and(|parsed| {
+            fingerprint(&parsed.definition, parsed.health.as_ref()) == service.fingerprint
+        })
     };
     let guid = &service.process_guid;
     let versions = client.lrp_versions(guid, DEFAULT_LIMIT).await?.versions;
@@ -136,6 +143,8 @@ async fn read_manifest(
             "capstan compose up with the old files",
         )
     })?;
+
+    // The release records the instance count and the hosts separately.
     manifest.own.instances = service.instances.map(i64::from);
     manifest.lrp.routes.remove(HOSTS);
     if let Some(json) = &service.hosts
@@ -161,7 +170,7 @@ fn project_of(
         // its current state: running with the count from before the stop, or stopped.
         let count_before_stop = marker.stopped.take();
         let stopped = if manifest.own.instances == Some(0) { count_before_stop } else { None };
-        let is_running = present.is_some_and(|it| !it.is_stopped());
+        let is_running = present.is_some_and(|lrp| !lrp.is_stopped());
         if is_running || interrupted.contains(&manifest.lrp.process_guid) {
             manifest.own.instances = stopped.or(manifest.own.instances);
         } else {
@@ -170,8 +179,12 @@ fn project_of(
 
         let at = KeyLocation { key: marker.service.as_str().into(), ..KeyLocation::of_file(origin, 0) };
         let mut service = Service::of_stored(marker, manifest, at);
-        service.profiles =
-            survey.record.services.get(&service.name).map(|it| it.profiles.clone()).unwrap_or_default();
+        service.profiles = survey
+            .record
+            .services
+            .get(&service.name)
+            .map(|recorded| recorded.profiles.clone())
+            .unwrap_or_default();
         for name in service.volumes() {
             let known = survey.record.volumes.get(name).cloned().unwrap_or_default();
             project.volumes.insert(

@@ -72,6 +72,7 @@ impl Attempt {
         self.run.number
     }
 
+    /// Starts the journal of this attempt. It knows the lines of earlier attempts, so that it does not repeat them.
     pub fn journal(&self) -> Journal {
         // An undo repeats many lines of the deployment, which must not be dropped as duplicates.
         let is_new_stage = self.run.stage == ReleaseStage::Undoing && !self.run.progress.has_begun;
@@ -132,6 +133,7 @@ impl Attempt {
             .collect()
     }
 
+    /// Returns the version and the manifest that each service had before the release, which an undo returns to.
     fn before(&self) -> BTreeMap<String, EarlierService> {
         let earlier = self.run.before.iter().filter_map(|(name, service)| {
             let manifest = self.stack.manifest(&service.manifest)?.to_wire();
@@ -150,33 +152,33 @@ impl Journal {
 
     /// The new lines and the status; `None` if nothing is new, unless `is_forced`.
     pub fn take_news(&self, is_forced: bool) -> Option<(Vec<ReleaseLine>, ReleaseStatus)> {
-        let news = &mut *self.0.borrow_mut();
-        let has_news = mem::take(&mut news.has_new_status) || !news.lines.is_empty();
+        let state = &mut *self.0.borrow_mut();
+        let has_news = mem::take(&mut state.has_new_status) || !state.lines.is_empty();
         if !has_news && !is_forced {
             return None;
         }
-        Some((mem::take(&mut news.lines), news.status.clone()))
+        Some((mem::take(&mut state.lines), state.status.clone()))
     }
 
     /// Appends a line, unless it repeats a recent one. Excerpts of output may repeat.
     fn write(&self, mut line: ReleaseLine) {
-        let news = &mut *self.0.borrow_mut();
+        let state = &mut *self.0.borrow_mut();
         line.text = line.text.chars().take(LINE_CHARS_MAX).collect();
-        if line.kind != ReleaseLineKind::Excerpt && news.recent.contains(&line) {
+        if line.kind != ReleaseLineKind::Excerpt && state.recent.contains(&line) {
             return;
         }
-        news.recent.drain(..news.recent.len().saturating_sub(Self::RECENT_MAX));
-        news.recent.push(line.clone());
-        news.lines.push(line);
+        state.recent.drain(..state.recent.len().saturating_sub(Self::RECENT_MAX));
+        state.recent.push(line.clone());
+        state.lines.push(line);
     }
 }
 
 impl Observer for JournalObserver<'_> {
     fn event(&mut self, event: Event) {
         if let Event::Steps(status) = event {
-            let news = &mut *self.journal.0.borrow_mut();
-            news.has_new_status |= news.status != status;
-            news.status = status;
+            let state = &mut *self.journal.0.borrow_mut();
+            state.has_new_status |= state.status != status;
+            state.status = status;
         } else if let Some(line) = event.into_release_line() {
             self.journal.write(line);
         }

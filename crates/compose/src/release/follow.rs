@@ -70,6 +70,7 @@ pub async fn cancel(
     let ReleaseProgress { result, undo, .. } = &follower.progress;
     let is_undone = undo.as_ref().is_none_or(|undo| undo.failure.is_none());
     match follower.to_result(&stop, wait_max, observer) {
+        // A cancelled release ends as a failure, which is what this command wants.
         Err(_) if stop == StopReason::Ended && is_undone => Ok(()),
         Ok(()) if *result == ReleaseResult::Succeeded => Err(Error::refused(
             format!("release {number} had succeeded before it could be cancelled"),
@@ -127,6 +128,7 @@ impl<'a> Follower<'a> {
         Ok(self.client.cancel_release(self.stack, self.progress.number, &cancellation).await?)
     }
 
+    /// Shows the release until it ends, a signal arrives or `wait_max` passes, and returns which of these came first.
     async fn follow(
         &mut self,
         wait_max: Duration,
@@ -143,6 +145,7 @@ impl<'a> Follower<'a> {
         stop
     }
 
+    /// Polls the release and shows its progress until it ends. Keeps polling while the cluster is unavailable.
     async fn until_end(&mut self, observer: &mut dyn Observer) -> Result<(), Error> {
         let mut pace = Pace::new();
         loop {
@@ -165,6 +168,7 @@ impl<'a> Follower<'a> {
         }
     }
 
+    /// Stores the result of a poll, and reports its log lines, a new failure and the status of the steps.
     async fn show(&mut self, progress: ReleaseProgress, observer: &mut dyn Observer) {
         let had_failed = self.progress.failure.is_some();
         self.progress = progress;
@@ -187,7 +191,7 @@ impl<'a> Follower<'a> {
         let run = record::read(self.client, self.stack)
             .await
             .ok()
-            .and_then(|mut it| it.record.tasks.remove(service));
+            .and_then(|mut stack_state| stack_state.record.tasks.remove(service));
         let query = LogQuery { since: run.and_then(|run| run.output_since), ..LogQuery::default() };
         let read = output::for_each(self.client.task_logs(&guid, query), |line| {
             observer.event(Event::TaskOutput { service: service.to_owned(), text: line.text });
@@ -228,6 +232,7 @@ impl<'a> Follower<'a> {
             ),
         };
         let text = format!("{reason}\n  the cluster {verb} release {}", progress.number);
+        // `Error::of_timeout` gives a failure, and not a timeout, if a service keeps crashing.
         let keeps_crashing =
             *stop == StopReason::TimedOut && matches!(self.timeout(wait_max), Error::Release(_));
         Err(if keeps_crashing { Error::refused(text, next_step) } else { Error::timed_out(text, next_step) })

@@ -32,6 +32,8 @@ struct Entry<'a> {
 }
 
 impl PreparedRelease {
+    /// Executes the plan in this process, records it in the history if it is a release, and undoes it if it is atomic
+    /// and fails.
     pub(super) async fn execute_locally(
         &self,
         options: &UpOptions,
@@ -47,11 +49,11 @@ impl PreparedRelease {
             request: options.request.as_deref(),
             wait_max: options.wait_max,
         };
-        let mut entry = ComposeRelease::default();
-        entry.describe(&options.message, &self.commit);
-        entry.rollback_to = self.rollback_to;
+        let mut release = ComposeRelease::default();
+        release.describe(&options.message, &self.commit);
+        release.rollback_to = self.rollback_to;
         let entry =
-            if self.is_release { Entry::begin(execution, entry, options.atomic).await? } else { None };
+            if self.is_release { Entry::begin(execution, release, options.atomic).await? } else { None };
         let before = match &entry {
             Some(entry) if options.atomic => entry.read_manifests().await?,
             _ => BTreeMap::new(),
@@ -67,9 +69,10 @@ impl PreparedRelease {
         };
         let mut progress = match entry.end(&deployed, result.as_ref().err()).await {
             Ok(progress) => progress,
-            Err(unstored) if result.is_ok() => return Err(unstored),
-            Err(unstored) => {
-                observer.warn(format!("cannot record the failure, so nothing was rolled back: {unstored}"));
+            Err(record_error) if result.is_ok() => return Err(record_error),
+            Err(record_error) => {
+                observer
+                    .warn(format!("cannot record the failure, so nothing was rolled back: {record_error}"));
                 return result;
             }
         };
@@ -96,6 +99,7 @@ impl<'a> Entry<'a> {
         is_atomic: bool,
     ) -> Result<Option<Self>, Error> {
         let begun = record::update(execution.client, execution.stack, execution.request, |stack_state| {
+            // If the services run something that no release describes, record that first as a release of its own.
             if entry.rollback_to.is_none() && stack_state.has_unknown_release(is_atomic) {
                 let mut found_running = ComposeRelease::default();
                 found_running.describe(ComposeRelease::FOUND_RUNNING, "");
@@ -111,12 +115,13 @@ impl<'a> Entry<'a> {
         Ok(begun.await?)
     }
 
+    /// Reads the manifest that each service ran before this release, for an undo. Skips versions that are gone.
     async fn read_manifests(&self) -> Result<BTreeMap<String, EarlierService>, Error> {
         let mut earlier_services = BTreeMap::new();
         for (name, service) in &self.before.running {
             let guid = service.process_guid.clone();
             let versions = self.execution.client.lrp_versions(&guid, DEFAULT_LIMIT).await?.versions;
-            if let Some(version) = versions.iter().find(|it| it.version == service.version) {
+            if let Some(version) = versions.iter().find(|candidate| candidate.version == service.version) {
                 earlier_services.insert(
                     name.clone(),
                     EarlierService { guid, version: service.version, manifest: version.extended() },
@@ -135,13 +140,14 @@ impl<'a> Entry<'a> {
         progress.failure = error.map(Error::to_failure);
         progress.previous = self.before.record.good_before(self.number).map(|good| good.number);
         let ended = record::update(client, stack, request, |stack_state| {
-            let is_old = |name: &String| {
+            let is_unchanged = |name: &String| {
                 self.before
                     .running
                     .get(name)
                     .is_some_and(|old| old.fingerprint == stack_state.running[name].fingerprint)
             };
-            (progress.unchanged, progress.changed) = stack_state.running.keys().cloned().partition(is_old);
+            (progress.unchanged, progress.changed) =
+                stack_state.running.keys().cloned().partition(is_unchanged);
             for entry in stack_state.record.releases.iter_mut().filter(|entry| entry.number == self.number) {
                 progress.rollback_to = entry.rollback_to;
                 entry.result = progress.result;
@@ -165,8 +171,9 @@ impl<'a> Entry<'a> {
         observer: &mut dyn Observer,
     ) -> Result<ReleaseUndo, Error> {
         let ComposeProject { record, running, .. } = &self.before;
-        let ran_before =
-            |it: &&ComposeRelease| it.result == ReleaseResult::Succeeded && it.has_versions(running);
+        let ran_before = |release: &&ComposeRelease| {
+            release.result == ReleaseResult::Succeeded && release.has_versions(running)
+        };
         let mut undo = ReleaseUndo::default();
         let mut recorded = None;
         if !running.is_empty()

@@ -58,13 +58,14 @@ impl<'a> StackLock<'a> {
         observer: &mut dyn Observer,
     ) -> Result<Self, Error> {
         let mut lock = Self { operation, ..Self::none(client, stack) };
-        let mut wanted = cluster::StackLock::default();
-        wanted.operation = operation;
+        let mut lock_request = cluster::StackLock::default();
+        lock_request.operation = operation;
         let mut poller = Poller::new(wait_max);
         let mut holder = String::new();
         while poller.tick().await {
-            match client.lock_stack(stack, &ticket, &wanted, request).await {
+            match client.lock_stack(stack, &ticket, &lock_request, request).await {
                 Ok(()) => return Ok(Self { ticket: Some(ticket), ..lock }),
+                // The cluster has no locks yet, so the command continues without one.
                 Err(error) if error.is_not_found() || error.code() == Some("version_held") => {
                     return Ok(lock);
                 }
@@ -76,7 +77,7 @@ impl<'a> StackLock<'a> {
             lock.has_waited = true;
             observer.event(Event::Waiting(format!("{stack}: waiting, because {holder}")));
             if operation == StackOperation::Up {
-                wanted.supersedes = abandoned_release(client, stack).await?;
+                lock_request.supersedes = abandoned_release(client, stack).await?;
             }
         }
         let text = format!(
@@ -126,6 +127,7 @@ impl<'a> StackLock<'a> {
         loop {
             let interval = if only_stops { STOP_POLL } else { LOCK_LIFETIME / 4 };
             sleep(interval).await;
+            // Other errors may be transient, and the next renewal tries again.
             if let Err(lost @ Error::Refused { .. }) = self.renew().await
                 && (!only_stops || self.newest_release().await > newest)
             {
@@ -159,8 +161,8 @@ async fn abandoned_release(client: &Client, stack: &str) -> Result<Option<u32>, 
         return Ok(None);
     }
     let lrps = deployed::named(client, stack, ALL_SERVICES).await?;
-    let mut starting = lrps.iter().filter(|it| stack_state.unready.contains(&it.marker.service));
-    let has_starting_writer = starting.any(|it| handover::keeps_data(&it.lrp, &it.extras));
+    let mut starting = lrps.iter().filter(|deployed| stack_state.unready.contains(&deployed.marker.service));
+    let has_starting_writer = starting.any(|deployed| handover::keeps_data(&deployed.lrp, &deployed.extras));
     let has_running_task =
         deployed::tasks(client, stack).await?.iter().any(|(_, task)| !deployed::has_ended(task));
     let may_convert_data = has_starting_writer || has_running_task;

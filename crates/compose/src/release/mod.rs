@@ -33,7 +33,8 @@ impl PreparedRelease {
         signals: &mut Signals,
         observer: &mut dyn Observer,
     ) -> Result<Submitted, Error> {
-        if signals.next().now_or_never().is_some() {
+        let is_interrupted = signals.next().now_or_never().is_some();
+        if is_interrupted {
             return Err(Error::refused(
                 "the command was interrupted before it had changed a service",
                 "run it again",

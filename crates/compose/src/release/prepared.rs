@@ -80,21 +80,23 @@ impl ApprovedPlan {
         for risk in conflicts {
             let service = plan
                 .actions()
-                .find(|(it, _)| it.guid() == risk.lrp.process_guid)
-                .map(|(it, _)| it.name.clone());
+                .find(|(service, _)| service.guid() == risk.lrp.process_guid)
+                .map(|(service, _)| service.name.clone());
             release_plan.replaced_data.entry(service.unwrap_or_default()).or_default().push(risk.part.mount);
         }
-        let deployed = plan.actions().filter(|(it, action)| !it.is_task || **action != ServiceAction::Keep);
+        let deployed =
+            plan.actions().filter(|(service, action)| !service.is_task || **action != ServiceAction::Keep);
+        let manifests =
+            deployed.map(|(service, _)| (service.name.clone(), service.manifest.clone())).collect();
+        let is_release =
+            !options.only_prepares && (!changed_secrets.is_empty() || plan.needs_new_release(options));
         let release = PreparedRelease {
             stack: plan.project.name.clone(),
             plan: release_plan,
-            manifests: deployed
-                .map(|(service, _)| (service.name.clone(), service.manifest.clone()))
-                .collect(),
+            manifests,
             commit: plan.project.commit.clone(),
             rollback_to: None,
-            is_release: !options.only_prepares
-                && (!changed_secrets.is_empty() || plan.needs_new_release(options)),
+            is_release,
             changed_secrets,
         };
         Ok((release, plan.project))
@@ -132,13 +134,15 @@ impl ProjectPlan {
         let confirmed = self.lrps_to_replace();
         let stored = plan::stored_secrets(&self.project, client).await?;
         for (name, secret) in &self.project.secrets {
-            let stays = options.no_recreate && stored.iter().any(|it| it.name == *name);
+            let stays = options.no_recreate && stored.iter().any(|entry| entry.name == *name);
             if !stays && let Some(value) = &secret.value {
                 client.put_secret_if_changed(name, value.clone()).await?;
             }
         }
-        let now = plan::stored_secrets(&self.project, client).await?;
-        self.decide(&now);
+
+        // Ask about data loss only for the services that the new values add to those already confirmed.
+        let updated = plan::stored_secrets(&self.project, client).await?;
+        self.decide(&updated);
         let mut unconfirmed = self.lrps_to_replace();
         let is_confirmed = |service: &str| confirmed.iter().any(|lrp| lrp.marker.service == service);
         unconfirmed.retain(|lrp| !is_confirmed(&lrp.marker.service));
@@ -146,7 +150,8 @@ impl ProjectPlan {
 
         let mut changed = BTreeSet::new();
         for old in stored {
-            let has_new_revision = now.iter().any(|new| new.name == old.name && new.revision != old.revision);
+            let has_new_revision =
+                updated.iter().any(|new| new.name == old.name && new.revision != old.revision);
             if has_new_revision && self.project.secrets.contains_key(&old.name) {
                 changed.insert(old.name);
             }
@@ -154,6 +159,7 @@ impl ProjectPlan {
         Ok(changed)
     }
 
+    /// Prints the services that are pinned to each node, and the tasks that do not run again.
     fn announce(&self, observer: &mut dyn Observer) {
         let mut pinned = BTreeMap::<&str, Vec<&str>>::new();
         for (service, _) in self.actions() {
@@ -169,15 +175,19 @@ impl ProjectPlan {
                 services.join(", ")
             ));
         }
-        for task in self.untouched.iter().filter(|name| self.project.service(name).is_ok_and(|it| it.is_task))
+        for task in self
+            .untouched
+            .iter()
+            .filter(|name| self.project.service(name).is_ok_and(|service| service.is_task))
         {
             observer.note(format!("{task} does not run again; only up repeats a task"));
         }
     }
 
+    /// Builds a release step, in start order, for each service that has an action or that `no_recreate` leaves alone.
     fn steps(&self, options: &UpOptions) -> Result<Vec<ReleaseStep>, Error> {
         let givers = self.services_giving_up_volumes();
-        let step = |service: &Service, action| {
+        let new_step = |service: &Service, action| {
             let mut step = execute::step(&service.name, action, &service.manifest, options.wait_max);
             step.after = service.conditions();
             if !service.is_task {
@@ -198,7 +208,7 @@ impl ProjectPlan {
                 None if service.is_task => ReleaseAction::Skip,
                 None => ReleaseAction::Start,
             };
-            let mut step = step(service, action);
+            let mut step = new_step(service, action);
             if self.untouched.contains(&service.name)
                 && let Some(deployed) = self.survey.lrp(service.guid())
             {
@@ -211,7 +221,7 @@ impl ProjectPlan {
         // `run` does not start its service, but waits for that service's dependencies.
         if options.only_prepares {
             for name in &options.services {
-                steps.push(step(self.project.service(name)?, ReleaseAction::Await));
+                steps.push(new_step(self.project.service(name)?, ReleaseAction::Await));
             }
         }
         Ok(steps)
@@ -227,6 +237,7 @@ impl ProjectPlan {
             *action == ServiceAction::Renew || self.has_new_rules(service)
         };
 
+        // Predict the instance counts and hosts after this plan, to compare them with the newest release.
         let mut running = stack_state.running.clone();
         for (name, service) in &mut running {
             if self.untouched.contains(name)

@@ -32,6 +32,7 @@ struct PlannedRollback {
     effect: RollbackPlan,
 }
 
+/// `compose rollback`: plans the return to an earlier release, asks about its risks, submits it, and follows it.
 pub async fn rollback(
     stack: &str,
     options: &RollbackOptions,
@@ -84,6 +85,8 @@ pub(super) async fn plan_on_leader(
 }
 
 impl PlannedRollback {
+    /// Plans the return to release `to`, or to the default target. Fails if that release is not kept, has not
+    /// succeeded, or has an obstacle.
     async fn new(
         stack: &str,
         to: Option<u32>,
@@ -117,6 +120,7 @@ impl PlannedRollback {
         Ok(Self { plan, effect })
     }
 
+    /// Prints what the rollback changes, and warns of what it neither undoes nor waits for.
     async fn announce(&self, client: &Client, observer: &mut dyn Observer) -> Result<(), Error> {
         let stack = &self.plan.project.name;
         let RollbackPlan { to, changes, stops, migrations, secrets, .. } = &self.effect;
@@ -161,11 +165,12 @@ impl PlannedRollback {
 
     /// Asks about the risks beyond those that the user has `accepted`.
     fn confirm(&self, accepted: &[String], observer: &mut dyn Observer) -> Result<(), Error> {
-        let new = Vec::from_iter(self.effect.warnings.iter().filter(|warning| !accepted.contains(warning)));
-        for warning in &new {
+        let new_warnings =
+            Vec::from_iter(self.effect.warnings.iter().filter(|warning| !accepted.contains(warning)));
+        for warning in &new_warnings {
             observer.warn(*warning);
         }
-        if new.is_empty() {
+        if new_warnings.is_empty() {
             Ok(())
         } else {
             observer.confirm(&format!("Roll back to release {}?", self.effect.to))

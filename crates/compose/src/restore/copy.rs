@@ -69,6 +69,8 @@ impl StackBackup {
     }
 }
 
+/// Moves a manifest from the stack `source` to `target`: renames its guids, domain, volumes, networks and secrets, and
+/// marks it as a rehearsal.
 fn rename(manifest: &mut Extended<LrpManifest>, source: &str, target: &str) {
     let mut marker = Marker::of(&manifest.lrp.annotation).unwrap_or_default();
     marker.rehearsal = true;

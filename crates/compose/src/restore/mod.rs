@@ -123,7 +123,7 @@ impl StackBackup {
         }
         let claimed = record::update(client, stack, NO_REQUEST, |stack_state| {
             for (name, volume) in
-                self.record.volumes.iter().filter(|(_, it)| it.kind != ComposeVolumeKind::Instance)
+                self.record.volumes.iter().filter(|(_, volume)| volume.kind != ComposeVolumeKind::Instance)
             {
                 stack_state.record.volumes.entry(name.clone()).or_insert_with(|| volume.clone());
             }

@@ -35,6 +35,8 @@ pub async fn place(
         let has_pin = survey.machine(&manifest.lrp.cell).is_some();
         has_pin.then(|| manifest.lrp.cell.clone())
     };
+
+    // Put each new volume on the cell of a service that mounts it. That may decide the cell of further services.
     loop {
         let next = manifests.iter().find_map(|manifest| {
             let volume =
@@ -45,11 +47,13 @@ pub async fn place(
         cells.insert(volume, cell);
     }
 
+    // All other volumes go to the home cell.
     let needs_fixed_cell = |manifest: &&Extended<LrpManifest>| {
-        !manifest.lrp.cell.is_empty() || volumes_of(manifest).any(|it| wanted.contains_key(it))
+        !manifest.lrp.cell.is_empty() || volumes_of(manifest).any(|name| wanted.contains_key(name))
     };
-    let unplaced =
-        Vec::from_iter(manifests.iter().filter(needs_fixed_cell).filter(|it| cell_of(it, &cells).is_none()));
+    let unplaced = Vec::from_iter(
+        manifests.iter().filter(needs_fixed_cell).filter(|manifest| cell_of(manifest, &cells).is_none()),
+    );
     let needs_home = !unplaced.is_empty() || wanted.keys().any(|name| !cells.contains_key(name));
     let earlier = wanted.values().flatten().next().cloned();
     let home = match chosen.or(earlier) {
@@ -61,6 +65,8 @@ pub async fn place(
             cells.entry(name.clone()).or_insert_with(|| home.clone());
         }
     }
+
+    // Pinned services follow their volumes, or move to the home cell if their node is gone.
     for manifest in manifests.iter_mut().filter(|manifest| !manifest.lrp.cell.is_empty()) {
         let cell = cell_of(manifest, &cells).or(home.clone()).unwrap_or_default();
         if cell != manifest.lrp.cell {

@@ -47,17 +47,21 @@ impl ComposeStep {
         Ok(runtime()?.block_on(run)?)
     }
 
+    /// Rolls the stack back to the release that the step names, or to the default target.
+    ///
     /// # Errors
     /// Those of `rollback`.
     pub fn roll_back(&self, client: &Client, log: &mut dyn Write) -> Result<(), ComposeStepError> {
         let UpOptions { replace_data, wait_max, request, .. } = self.options();
-        let named = self.rollback_target()?;
+        let named_target = self.rollback_target()?;
         let observer = &mut StepLog::new(log, self.hide_data).with_signals(client);
         let run = async {
             // An earlier try may have begun, and this one must not go back a second time.
             let newest = client.compose_project(&self.project).await?.record.releases.pop();
-            let begun = newest.filter(|release| release.request == request).and_then(|it| it.rollback_to);
-            let options = RollbackOptions { to: named.or(begun), replace_data, wait_max, request };
+            let earlier_target =
+                newest.filter(|release| release.request == request).and_then(|release| release.rollback_to);
+            let options =
+                RollbackOptions { to: named_target.or(earlier_target), replace_data, wait_max, request };
             rollback(&self.project, &options, client, observer).await
         };
         Ok(runtime()?.block_on(run)?)

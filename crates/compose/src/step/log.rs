@@ -65,6 +65,7 @@ impl Observer for StepLog<'_> {
 
 /// Whether the node of a step is drained or shuts down. A step calls that node first.
 async fn is_handing_over(client: &Client) -> bool {
+    // A node that does not respond counts as shutting down.
     let Ok(status) = client.cluster_status().await else { return true };
     let is_draining = status.nodes.iter().any(|node| node.id == status.node_id && node.draining);
     is_draining || !client.ready().await.is_ok_and(|ready| ready.ready)

@@ -88,6 +88,8 @@ pub enum StepCommand {
 pub struct ComposeStepError(String);
 
 impl ComposeStep {
+    /// Parses and validates the args of a step.
+    ///
     /// # Errors
     /// An expression has given a wrong value.
     pub fn parse(json: &str) -> Result<Self, ComposeStepError> {
@@ -134,6 +136,7 @@ impl ComposeStep {
         let findings = Findings::default();
         let selection = self.selection(&files);
         let is_classic = false;
+        // Converting the stack makes `files` note each path that it reads. The result is not needed.
         files::converted(files::local_loader(&selection, &findings)?, &selection, is_classic);
         // Report only if there are errors. Otherwise the server prints the notes when it deploys.
         if findings.has_errors() {
@@ -170,6 +173,8 @@ impl ComposeStep {
                 certified = certificates::wait(&sites, options.wait_max, client, observer) => certified?,
                 _ = signals.next() => return Err(Error::refused("the step was stopped after its release", "capstan ingress ls")),
             }
+
+            // Tasks are listed too, without URLs.
             let tasks = deployed::tasks(client, &self.project).await?;
             let mut urls = BTreeMap::from_iter(tasks.into_iter().map(|(name, _)| (name, Vec::new())));
             for DeployedLrp { marker, lrp, .. } in
@@ -224,6 +229,7 @@ impl ComposeStep {
         options
     }
 
+    /// Builds the files, variables and images that the stack sees below `top`. Fails if the step's `dir` is unreadable.
     fn files(&self, top: &Path) -> Result<Arc<StepFiles>, ComposeStepError> {
         let top = top.canonicalize()?;
         let dir = join_normalized(&top, &self.dir);
@@ -253,7 +259,8 @@ fn runtime() -> io::Result<Runtime> {
     tokio::runtime::Builder::new_current_thread().enable_all().build()
 }
 
-/// Gives each image to its service, and to those that share the build of that service.
+/// Gives each image to its service, and to those that share the build of that service. A step builds nothing, so it
+/// is an error if a selected service still needs a build.
 pub(crate) fn replace_builds(
     project: &mut Project,
     images: &BTreeMap<String, Image>,
@@ -268,6 +275,7 @@ pub(crate) fn replace_builds(
                     by_tag.insert(build.tag.clone(), image);
                 }
             }
+            // An earlier error may be the reason why the service is missing.
             Err(_) if findings.has_errors() => {}
             Err(_) => findings.add(
                 KeyLocation::of_file("images", 0)
@@ -278,8 +286,10 @@ pub(crate) fn replace_builds(
     for service in &mut project.services {
         let name = &service.name;
         let build = service.build.take();
-        let shared = build.as_ref().and_then(|build| by_tag.get(&build.tag).copied());
-        match (images.get(name).or(shared), build.filter(|build| !build.is_optional)) {
+        let shared_image = build.as_ref().and_then(|build| by_tag.get(&build.tag).copied());
+        let image = images.get(name).or(shared_image);
+        let required_build = build.filter(|build| !build.is_optional);
+        match (image, required_build) {
             (Some(image), _) => service.manifest.lrp.rootfs = image.rootfs(),
             (None, Some(build)) if named.is_empty() || named.contains(name) => {
                 let given = format!("images: {{{name}: \"${{{{ steps.STEP.image }}}}\"}}");
