@@ -49,6 +49,8 @@ struct RecordHead {
     edns: Edns,
 }
 
+/// Validates a DNS message, and returns its single question with its flags and EDNS options.
+///
 /// # Errors
 /// The message is malformed, or is not a plain query.
 pub fn read(message: &[u8]) -> Result<ValidQuery, InvalidQuery> {
@@ -59,14 +61,17 @@ pub fn read(message: &[u8]) -> Result<ValidQuery, InvalidQuery> {
     if is_response {
         return Err(InvalidQuery::Ignored);
     }
+
     let number = |at: usize| u16::from_be_bytes([header[at], header[at + 1]]);
     let [id, questions, answers, authorities, additionals] = [0, 4, 6, 8, 10].map(number);
+    // A question is a name, and 4 bytes of type and class.
     let questions_end = (0..questions).try_fold(HEADER, |at, _| Some(end_of_name(message, at)? + 4));
     let record_count = [answers, authorities, additionals].into_iter().map(usize::from).sum();
     let records = questions_end.and_then(|end| record_heads(message, end, record_count));
     let opt_records: Vec<&RecordHead> =
         records.iter().flatten().filter(|record| record.kind == OPT).collect();
     let edns = opt_records.first().map(|record| record.edns);
+
     let refused = |code| InvalidQuery::Refused(refusal(header, code, edns));
     if opcode != 0 {
         return Err(refused(ResponseCode::NotImp));
@@ -79,6 +84,7 @@ pub fn read(message: &[u8]) -> Result<ValidQuery, InvalidQuery> {
     if !is_well_formed {
         return Err(refused(ResponseCode::FormErr));
     }
+
     let question_only = questions_end.and_then(|end| message.get(..end));
     let mut question_only = question_only.ok_or_else(|| refused(ResponseCode::FormErr))?.to_vec();
     // Sets ARCOUNT to 0, because the copy has no additional records.
@@ -94,13 +100,15 @@ pub fn read(message: &[u8]) -> Result<ValidQuery, InvalidQuery> {
     })
 }
 
-/// `None` if the name is cut short, or is the first one and has a compression pointer.
+/// Returns the offset after the domain name at `start`. `None` if the name is cut short, or is the first one and has a
+/// compression pointer.
 fn end_of_name(message: &[u8], start: usize) -> Option<usize> {
     let mut at = start;
     loop {
         match *message.get(at)? {
             0 => return Some(at + 1),
-            label @ 1..=63 => at += 1 + usize::from(label),
+            label_length @ 1..=63 => at += 1 + usize::from(label_length),
+            // A compression pointer has two bytes, and ends the name.
             0xc0.. if start > HEADER => return Some(at + 2),
             _ => return None,
         }
@@ -113,6 +121,7 @@ fn record_heads(message: &[u8], mut at: usize, count: usize) -> Option<Vec<Recor
     for _ in 0..count {
         let name_end = end_of_name(message, at)?;
         let has_root_name = name_end == at + 1;
+        // TYPE (2 bytes), CLASS (2), TTL (4) and RDLENGTH (2). OPT keeps its fields in CLASS and TTL.
         let fixed: &[u8; 10] = message.get(name_end..)?.first_chunk()?;
         let number = |at: usize| u16::from_be_bytes([fixed[at], fixed[at + 1]]);
         let data_bytes = usize::from(number(8));
@@ -135,6 +144,7 @@ fn refusal(header: &[u8; HEADER], code: ResponseCode, edns: Option<Edns>) -> Vec
     if let Some(edns) = edns {
         let [_, kind] = OPT.to_be_bytes();
         let [high, low] = UDP_MAX.to_be_bytes();
+        // An OPT record: root name, type, payload size, extended code, version, flags with the DO bit, and no data.
         refusal.extend([0, 0, kind, high, low, 0, 0, u8::from(edns.dnssec_ok) << 7, 0, 0, 0]);
     }
     refusal

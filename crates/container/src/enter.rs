@@ -96,7 +96,7 @@ pub(crate) fn listen(dir: &Path) -> io::Result<UnixListener> {
     listening().cannot(format_args!("create {}", dir.display()))
 }
 
-/// Returns once the container runs.
+/// Connects to the launcher in `dir`, and waits for its first reply, which says that the container runs.
 fn connect(dir: &Path) -> io::Result<UnixStream> {
     let deadline = Instant::now() + SOCKET_WAIT;
     loop {
@@ -122,7 +122,8 @@ fn not_running() -> io::Error {
     io::Error::other("the container is not running")
 }
 
-/// Returns the exit code.
+/// Runs a command in the container with this process's streams, terminal and signals, and returns its exit code.
+/// Without a command, it only waits until the container runs.
 pub(crate) fn run(enter: Enter) -> io::Result<u8> {
     let socket = connect(&enter.dir)?;
     if enter.command.is_empty() {
@@ -147,6 +148,8 @@ pub(crate) fn run(enter: Enter) -> io::Result<u8> {
             drop(streams);
             return Ok(code);
         }
+
+        // The reply is `Started`.
         let terminal = if size.is_some() { Some(receive_fd(&socket)?) } else { None };
         if let Some(terminal) = &terminal {
             _raw_mode = Some(RawMode::enter()?);

@@ -33,13 +33,14 @@ pub(crate) fn with_remedy(error: impl Display, remedy: impl Display) -> io::Erro
     io::Error::other(format!("{error}\nnext: {remedy}"))
 }
 
-/// Ubuntu lets a program without a profile create a user namespace, and denies it all capabilities there. So any
-/// later call can be the first that fails.
+/// Adds a remedy to an error if AppArmor may have caused it. Ubuntu lets a program without a profile create a user
+/// namespace, and denies it all capabilities there. So any later call can be the first that fails.
 pub(crate) fn with_apparmor_remedy(error: io::Error) -> io::Error {
     let begins = |file: &str, start: &str| fs::read_to_string(file).is_ok_and(|text| text.starts_with(start));
     let is_denied = error.kind() == io::ErrorKind::PermissionDenied
         && begins("/proc/sys/kernel/apparmor_restrict_unprivileged_userns", "1");
-    if !is_denied && !begins("/proc/self/attr/current", "unprivileged_userns") {
+    let is_confined = || begins("/proc/self/attr/current", "unprivileged_userns");
+    if !is_denied && !is_confined() {
         return error;
     }
     with_remedy(

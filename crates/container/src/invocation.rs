@@ -88,6 +88,7 @@ pub fn run_process(argument: &str) -> Option<ExitCode> {
     }))
 }
 
+/// Builds the invocation of a hidden command, with the request as JSON in numbered environment variables.
 fn encode(argument: &str, request: &impl Serialize) -> Invocation {
     // Only a path that is not UTF-8 fails. The process then reports that it has no request.
     let json = serde_json::to_string(request).unwrap_or_default();

@@ -39,6 +39,8 @@ impl<R: BufRead> Archive<R> {
         Self { input: input.take(0), padding: 0 }
     }
 
+    /// Reads the headers of the next entry, with the GNU long names and pax records in front of it. Returns `None` at
+    /// the end of the archive.
     pub(crate) fn next_entry(&mut self) -> io::Result<Option<Entry>> {
         let header = Header::new_old();
         let mut entry = Entry { header, records: Vec::new(), header_bytes: 0, size: 0, extents: Vec::new() };
@@ -63,7 +65,7 @@ impl<R: BufRead> Archive<R> {
         Ok(None)
     }
 
-    /// Returns false at the end of the archive.
+    /// Reads the next header block into `entry`, and verifies its checksum. Returns false at the end of the archive.
     fn read_header(&mut self, entry: &mut Entry) -> io::Result<bool> {
         // Skips what is left of the previous entry.
         copy_exactly(self.input.limit(), &mut self.input, &mut io::sink())?;
@@ -97,7 +99,9 @@ impl<R: BufRead> Archive<R> {
             entry.size = entry.record("size").map_or_else(|| header.entry_size(), number)?;
         }
         self.begin_content(entry.size);
+
         if let (GNUSparse, Some(gnu)) = (header.entry_type(), header.as_gnu()) {
+            // The old GNU format has the extents in the header, and in extension blocks after it.
             entry.size = gnu.real_size()?;
             entry.add_extents(&gnu.sparse)?;
             let mut next = GnuExtSparseHeader::new();
@@ -109,7 +113,7 @@ impl<R: BufRead> Archive<R> {
             }
         } else if let Some(size) = entry.record("GNU.sparse.realsize") {
             entry.size = number(size)?;
-            // The content begins with the number of extents, and two lines for each.
+            // In pax format 1.0, the content begins with the number of extents, and two lines for each.
             let is_complete = |numbers: &[u64]| match numbers {
                 [count, pairs @ ..] => pairs.len() as u64 / 2 >= *count,
                 [] => false,
@@ -123,9 +127,11 @@ impl<R: BufRead> Archive<R> {
                     }
                 }
             }
+            // The first number is the count, and not part of an extent.
             entry.extents.remove(0);
         } else if let Some(size) = entry.record("GNU.sparse.size") {
             entry.size = number(size)?;
+            // The pax formats 0.0 and 0.1 have the extents in records.
             let lists = entry.records.iter().filter(|(key, _)| {
                 matches!(key.strip_prefix(b"GNU.sparse."), Some(b"map" | b"offset" | b"numbytes"))
             });
@@ -177,7 +183,8 @@ impl Entry {
         [user.unwrap_or(0), group.unwrap_or(0)]
     }
 
-    /// A time before 1970 is 0.
+    /// Returns the modification time from the pax record `SECONDS.FRACTION`, or else from the header. A time before
+    /// 1970 is 0.
     pub(crate) fn modified(&self) -> Timespec {
         let mut parts = self.record("mtime").into_iter().flat_map(|time| time.split(|byte| *byte == b'.'));
         let seconds = parts.next().map_or_else(|| self.header.mtime(), number).unwrap_or(0);
@@ -209,7 +216,8 @@ impl Entry {
     }
 }
 
-/// Each is `LENGTH KEY=VALUE\n`. One without a value has no effect, unless it is a `user.*` extended attribute.
+/// Parses pax records of the form `LENGTH KEY=VALUE\n`, or returns `None` if one is malformed. Drops those without a
+/// value, except `user.*` extended attributes.
 fn parse_pax_records(mut data: &[u8]) -> Option<Vec<(Vec<u8>, Vec<u8>)>> {
     let mut records = Vec::new();
     while let Some(space) = data.iter().position(|byte| *byte == b' ') {

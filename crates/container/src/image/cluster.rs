@@ -34,7 +34,8 @@ pub(super) fn download(
     Ok(manifest.to_owned())
 }
 
-/// Resumes the partial download of an earlier attempt.
+/// Downloads a blob into `blobs` unless it is there, and verifies that `name` is its SHA-256. Resumes the partial
+/// download of an earlier attempt.
 fn download_blob(
     store: &Store,
     image: &Image,
@@ -67,6 +68,8 @@ fn download_blob(
     Ok(fs::rename(part, path)?)
 }
 
+/// Asks the node for one chunk of a blob over its Unix socket. The response is a line of JSON, followed by the bytes.
+/// An IO error counts as temporary.
 fn read_chunk(store: &Store, request: &ChunkRequest) -> Result<Vec<u8>, ImageError> {
     let socket = store.socket.as_ref().ok_or_else(|| ImageError::Refused("there is no cluster".into()))?;
     let exchange = || -> io::Result<Result<Vec<u8>, ImageError>> {

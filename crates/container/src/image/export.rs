@@ -15,8 +15,8 @@ use super::{
 };
 use crate::{failure::report, request::Store};
 
-/// Keeps the image in `dir`, unless that has its present digest. Returns the digest, and a directory for the transport
-/// `dir:` of containers-transports(5).
+/// Downloads the image into `dir`, unless that already has its current digest. Returns the digest, and a directory for
+/// the transport `dir:` of containers-transports(5).
 pub(crate) fn export(store: &Store, reference: &str, dir: &Path) -> Result<(String, PathBuf), ImageError> {
     let image = parse(reference)?;
     let blobs = dir.join("blobs/sha256");
@@ -45,7 +45,7 @@ pub(crate) fn export(store: &Store, reference: &str, dir: &Path) -> Result<(Stri
     Ok((digest, blobs))
 }
 
-/// Outlasts a restart of the node or the registry.
+/// Downloads the image, and retries temporary errors for a minute, to outlast a restart of the node or the registry.
 fn download_with_retries(mut pull: Pull<'_>, digest: &str, dir: &Path) -> Result<String, ImageError> {
     for seconds in [1, 4, 15, 40] {
         match pull.download(digest, dir) {

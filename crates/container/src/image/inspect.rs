@@ -13,7 +13,8 @@ use crate::request::Store;
 /// An HTTP request of a user waits for the result.
 const TIME_MAX: Duration = Duration::from_secs(15);
 
-/// A present image needs no registry. A bare tag means the image that it had last on this cell.
+/// Prints the defaults of an image as JSON. It asks the registry only if the store lacks the image. A tag without a
+/// digest means the image that it had last on this cell.
 pub(super) fn print(store: &Store, reference: &str) -> Result<(), ImageError> {
     let image = parse(reference)?;
     let digest = match image.digest.clone() {

@@ -117,6 +117,7 @@ pub fn acquire(store: &Store, reference: &str) -> Result<LocalImage, ImageError>
     }
 }
 
+/// Pulls an image in a child process, and passes its progress on to standard error.
 fn pull_in_child(store: &Store, image: &Image) -> Result<PulledImage, ImageError> {
     let request = ImageRequest::Pull { store: store.clone(), image: image.to_string(), progress: None };
     let invocation = request.invocation();
@@ -125,6 +126,8 @@ fn pull_in_child(store: &Store, image: &Image) -> Result<PulledImage, ImageError
     command.env_clear().envs(skopeo::environment()).envs(invocation.env);
     command.args(invocation.args).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn()?;
+
+    // The message of a failure comes last, and may have several lines. All lines before it are progress.
     let mut failure: Option<String> = None;
     for line in child.stderr.take().into_iter().flat_map(|stderr| BufReader::new(stderr).lines()) {
         match (line?, &mut failure) {
@@ -149,12 +152,14 @@ fn parse(reference: &str) -> Result<Image, ImageError> {
     Ok(image)
 }
 
+/// Prints the digest of an image, and asks the registry if the reference has none.
 fn resolve(store: &Store, reference: &str) -> Result<(), ImageError> {
     let image = parse(reference)?;
     if let Some(digest) = &image.digest {
         return Ok(writeln!(io::stdout(), "{digest}")?);
     }
-    let digest = match (tag::resolve(store, &image, false), store.cached_image(&image)?) {
+    let has_fallback = false;
+    let digest = match (tag::resolve(store, &image, has_fallback), store.cached_image(&image)?) {
         // The error only names the cached digest, and the caller decides whether to use it. Other cells may run a
         // newer image, which the cached one would replace.
         (Err(error), Some(last)) if !matches!(error, ImageError::Refused(_)) => {
@@ -170,6 +175,7 @@ fn resolve(store: &Store, reference: &str) -> Result<(), ImageError> {
     Ok(writeln!(io::stdout(), "{digest}")?)
 }
 
+/// Pulls an image, and prints its digest and health check as JSON. Progress goes to the file, or to standard error.
 fn pull(store: &Store, reference: &str, progress: Option<&Path>) -> Result<(), ImageError> {
     // If the cluster lacks blobs of the image, an instance waits until it is pushed again. A step, which has no
     // progress file, fails instead of hanging.

@@ -50,7 +50,8 @@ impl<'a> Pull<'a> {
         }
     }
 
-    /// Ends only with an image or a refusal.
+    /// Pulls the image, and retries temporary failures without limit. Falls back to the last image of the tag if the
+    /// store has it. With `awaits_push`, blobs that the cluster lacks are a temporary failure too.
     pub(super) fn run(mut self, awaits_push: bool) -> Result<LocalImage, ImageError> {
         let mut wait = Duration::from_secs(1);
         loop {
@@ -72,6 +73,7 @@ impl<'a> Pull<'a> {
                 return Err(error);
             }
             if matches!(error, ImageError::DiskFull) && self.is_in_user_namespace {
+                // Make room: drop the partial download, and delete all unused layers.
                 self.scratch = None;
                 if let Err(error) = self.store.shrink(0) {
                     log_progress(&mut self.progress, format!("unused layers were not deleted: {error}"));
@@ -86,6 +88,7 @@ impl<'a> Pull<'a> {
         }
     }
 
+    /// Tries the pull once: resolves the tag, fetches the image unless the store has it, and caches the tag's digest.
     fn attempt(&mut self) -> Result<LocalImage, ImageError> {
         let digest = match self.digest.clone() {
             Some(digest) => digest,
@@ -121,6 +124,7 @@ impl<'a> Pull<'a> {
         Ok(())
     }
 
+    /// Downloads and unpacks the image into the store, and then shrinks the store to its size limit.
     fn fetch(&mut self, digest: &str) -> Result<LocalImage, ImageError> {
         self.enter_namespace()?;
         self.store.create()?;
@@ -135,6 +139,7 @@ impl<'a> Pull<'a> {
                 self.scratch.insert(self.store.scratch(&name, waiting)?).dir.clone()
             }
         };
+        // Another pull may have finished while this one waited for the scratch directory.
         if let Some(local) = self.store.open(digest)? {
             return Ok(local);
         }
@@ -159,7 +164,8 @@ impl<'a> Pull<'a> {
         Ok(local)
     }
 
-    /// Returns the hash of the manifest for this machine, in hex.
+    /// Downloads the missing blobs into `dir` from the cluster or the registry, and reports the progress. Returns the
+    /// hash of the manifest for this machine, in hex.
     pub(super) fn download(&mut self, digest: &str, dir: &Path) -> Result<String, ImageError> {
         let store = self.store;
         let image = &self.image;
@@ -194,7 +200,7 @@ impl<'a> Pull<'a> {
     fn add_layers(&self, layers: &[String], dir: &Path) -> Result<Vec<Layer>, ImageError> {
         let store = self.store;
         let mut in_use = Vec::new();
-        let mut new = Vec::new();
+        let mut new_layers = Vec::new();
         let mut total = 0_u64;
         for (index, hex) in layers.iter().enumerate() {
             let is_repeated = layers[..index].contains(hex);
@@ -213,7 +219,7 @@ impl<'a> Pull<'a> {
             if download_was_skipped {
                 return Err(deleted_meanwhile());
             }
-            let before = total;
+            let total_before = total;
             let mut charge = |bytes| {
                 total = total.saturating_add(bytes);
                 check_size(store, total).and_then(|()| store.check_free_space(bytes))
@@ -222,13 +228,16 @@ impl<'a> Pull<'a> {
             let unpacked =
                 File::open(&blob).and_then(|blob| unpack_file(blob, &layer.join("fs"), &mut charge));
             unpacked.map_err(at(Path::new(&name)))?;
+            // A sparse file of the archive's size keeps skopeo from downloading the layer again.
             File::create(layer.join("blob"))?.set_len(blob.metadata()?.len())?;
-            fs::write(layer.join("bytes"), (total - before).to_string())?;
+            fs::write(layer.join("bytes"), (total - total_before).to_string())?;
             in_use.extend(Layer::open(&layer)?);
-            new.push((layer, store.layer_dir(hex)));
+            new_layers.push((layer, store.layer_dir(hex)));
         }
+
+        // The layers must be durable before the renames make them visible.
         rustix::fs::syncfs(File::open(dir)?).map_err(io::Error::from)?;
-        for (from, to) in new {
+        for (from, to) in new_layers {
             match fs::rename(from, to) {
                 // The pull of another image has added this layer meanwhile.
                 Err(error)

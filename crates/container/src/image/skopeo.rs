@@ -168,6 +168,7 @@ fn run(
     let stderr = buffer()?;
     command.stdout(stdout.try_clone()?).stderr(stderr.try_clone()?);
     let mut child = command.spawn().map_err(at(Path::new("skopeo")))?;
+
     let mut bytes = 0;
     let mut progress_at = Instant::now();
     let status = loop {
@@ -177,8 +178,8 @@ fn run(
         thread::sleep(POLL);
         let is_rate_limited = || last_line(&stderr).is_some_and(|line| line.contains(RATE_LIMITED));
         let error = match progress() {
-            Ok(now) if now != bytes => {
-                bytes = now;
+            Ok(new_bytes) if new_bytes != bytes => {
+                bytes = new_bytes;
                 progress_at = Instant::now();
                 continue;
             }
@@ -213,7 +214,7 @@ fn last_line(log: &File) -> Option<String> {
     String::from_utf8_lossy(&read_whole_file(log).ok()?).lines().next_back().map(str::to_owned)
 }
 
-/// Reads the last line of skopeo: `time="…" level=fatal msg="REASON"`.
+/// Turns the last log line of skopeo, `time="…" level=fatal msg="REASON"`, into an error of the matching kind.
 fn classify(line: &str) -> ImageError {
     let quoted = line.split_once(" msg=").map_or(line, |(_, message)| message);
     let message: String = serde_json::from_str(quoted).unwrap_or_else(|_| quoted.to_owned());

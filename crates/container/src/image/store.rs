@@ -108,7 +108,7 @@ impl Store {
         self.dir.join("tags").join(sha256(image.to_string().as_bytes()))
     }
 
-    /// `None` unless the whole image is present.
+    /// Opens an image, and locks its layers against deletion. Returns `None` unless the whole image is present.
     pub(super) fn open(&self, digest: &str) -> io::Result<Option<LocalImage>> {
         let Some(record) = read_record(&self.record_file(digest))? else { return Ok(None) };
         let mut layers = Vec::new();
@@ -199,6 +199,7 @@ impl Store {
             Some(digest) => self.open(digest),
             None => self.cached_image(&image),
         };
+        // Open images lock their layers, which protects them from the deletion.
         let _in_use: Vec<_> =
             needed.iter().filter_map(|reference| super::parse(reference).ok()).map(open).collect();
         self.delete_layers(|_, used_at| {
@@ -229,7 +230,8 @@ impl Store {
         Ok(())
     }
 
-    /// `should_delete` gets the size of all layers, and the last use of the next one.
+    /// Deletes garbage, and then the unused layers that `should_delete` selects, least recently used first. It gets the
+    /// size of all remaining layers, and the last use of the next one.
     fn delete_layers(&self, should_delete: impl Fn(u64, Option<SystemTime>) -> bool) -> io::Result<()> {
         self.delete_garbage()?;
         let mut layers = Vec::new();
@@ -243,6 +245,7 @@ impl Store {
             if should_delete(total, used_at)
                 && let Some(_lock) = lock_if_unused(&dir)?
             {
+                // Move the layer away first, so that a partly deleted one is never visible.
                 let garbage = self.dir.join("scratch").join(format!("layer-{}", dir.metadata()?.ino()));
                 fs::rename(&dir, &garbage).map_err(at(&dir))?;
                 remove_all(&garbage)?;
@@ -252,6 +255,7 @@ impl Store {
         self.delete_dangling_records()
     }
 
+    /// Deletes the records of images that lack a layer, and then the tags whose image has no record.
     fn delete_dangling_records(&self) -> io::Result<()> {
         for file in list(&self.dir.join("images"))? {
             let is_whole = |record: ImageRecord| record.layers.iter().all(|hex| self.layer_dir(hex).exists());

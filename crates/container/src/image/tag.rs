@@ -28,6 +28,9 @@ const MANIFESTS: &str = "application/vnd.oci.image.index.v1+json, application/vn
 const HUB: &str = "docker.io";
 const HUB_API: &str = "registry-1.docker.io";
 
+/// Returns the digest of a tag. It tries a `HEAD` request, and leaves unusual cases and refusals to skopeo. With
+/// `has_fallback` the caller has a cached image, so it gives up sooner.
+///
 /// This starts threads, so the process can enter no user namespace afterwards.
 pub(super) fn resolve(store: &Store, image: &Image, has_fallback: bool) -> Result<String, ImageError> {
     let begun = Instant::now();
@@ -75,6 +78,8 @@ struct TagLookup<'a> {
 }
 
 impl TagLookup<'_> {
+    /// Sends `HEAD` for the manifest of the tag. If the registry demands authentication, repeats it with the login or
+    /// with a bearer token. An insecure registry may use plain HTTP.
     fn head(&self) -> Result<Response<Body>, ureq::Error> {
         let name = full_name(self.image);
         let (registry, repository) = name.split_once('/').unwrap_or_default();
@@ -90,11 +95,14 @@ impl TagLookup<'_> {
             Err(error) if is_insecure && !is_timeout(&error) => ("http", head("http", None)?),
             response => ("https", response?),
         };
+
         let Some(challenge) = header(&response, "www-authenticate") else { return Ok(response) };
         let login = self.login(registry, &name).map(|login| format!("Basic {login}"));
         if !challenge.to_ascii_lowercase().starts_with("bearer ") {
             return head(scheme, login);
         }
+
+        // Exchange the login for a token at the URL that the challenge names.
         let parameter = |key: &str| {
             let (_, rest) = challenge.split_once(&format!("{key}=\""))?;
             rest.split('"').next()
@@ -120,11 +128,12 @@ impl TagLookup<'_> {
         request.config().timeout_global(Some(self.deadline - Instant::now())).build().call()
     }
 
-    /// `USER:PASSWORD` in base64.
+    /// Returns `USER:PASSWORD` in base64, from the registry's credential helper, or else from the auth file.
     fn login(&self, registry: &str, name: &str) -> Option<String> {
         let Some(helper) = self.logins["credHelpers"][registry].as_str() else {
             return stored_login(&self.logins, name).map(str::to_owned);
         };
+        // The helper reads the name of the registry from its standard input.
         let (input, mut writer) = io::pipe().ok()?;
         writer.write_all(registry.as_bytes()).ok()?;
         drop(writer);

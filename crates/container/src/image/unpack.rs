@@ -101,6 +101,7 @@ struct LayerWriter<'a> {
 }
 
 impl LayerWriter<'_> {
+    /// Applies one entry of the archive, which is a file or a whiteout. Keeps the modification time of its directory.
     fn add(&mut self, path: &Path, entry: &Entry, archive: &mut Archive<impl BufRead>) -> io::Result<()> {
         // The root of a container does not get its attributes from a layer.
         let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else { return Ok(()) };
@@ -121,6 +122,8 @@ impl LayerWriter<'_> {
         Ok(futimens(&dir, &times)?)
     }
 
+    /// Creates the file, directory or link of an entry as `name` in `dir`, in place of what is there. Then sets its
+    /// owner, mode, extended attributes and modification time.
     fn create(
         &self,
         dir: &OwnedFd,
@@ -187,7 +190,7 @@ impl LayerWriter<'_> {
         }
     }
 
-    /// Opens a directory. An archive need not have entries for it and its parents.
+    /// Opens a directory, and first creates it and its parents if they are missing. An archive need not list them.
     fn make_parents(&mut self, path: &Path) -> io::Result<OwnedFd> {
         match (self.open(path), path.parent().zip(path.file_name())) {
             (Err(Errno::NOENT | Errno::NOTDIR), Some((parent, name))) => {
@@ -224,7 +227,7 @@ fn open_directory(dir: &OwnedFd, name: &OsStr) -> Result<OwnedFd, Errno> {
     openat(dir, name, OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())
 }
 
-/// Keeps a directory that exists, and replaces anything else. Only whiteouts are devices.
+/// Creates and opens a directory. Keeps one that exists, and replaces anything else.
 fn make_directory(dir: &OwnedFd, name: &OsStr) -> io::Result<OwnedFd> {
     let existing = file_type(dir, name);
     if existing != Some(FileType::Directory) {
@@ -233,6 +236,7 @@ fn make_directory(dir: &OwnedFd, name: &OsStr) -> io::Result<OwnedFd> {
         }
         mkdirat(dir, name, Mode::RWXU)?;
     }
+    // A device here is always a whiteout, so the directory must still hide the content of the lower layers.
     if existing == Some(FileType::CharacterDevice) {
         make_opaque(dir, name)?;
     }

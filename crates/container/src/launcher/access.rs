@@ -28,7 +28,8 @@ const UNMAPPED: u32 = 65_534;
 /// The warning suggests no chown or setfacl for these, because that would damage the machine.
 const SYSTEM_PATHS: &str = "/ /boot /dev /etc /home /proc /root /run /sys /usr /var /var/lib /var/log";
 
-/// With `create_missing`, missing directories are created, and passed to `set_owner_and_mode`.
+/// Opens a host path as an `O_PATH` descriptor, without following symlinks. With `create_missing`, missing directories
+/// are created, and passed to `set_owner_and_mode`.
 pub(super) fn open(
     path: &Path,
     create_missing: bool,
@@ -37,7 +38,7 @@ pub(super) fn open(
     // A container may have put a symlink on the way since the node checked the path.
     let opened = openat2(CWD, path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty(), ResolveFlags::NO_SYMLINKS);
     let must_create = create_missing && matches!(opened, Err(Errno::NOENT));
-    let (true, Some(parent), Some(name)) = (must_create, path.parent(), path.file_name()) else {
+    let Some((parent, name)) = path.parent().zip(path.file_name()).filter(|_| must_create) else {
         return opened.cannot(format_args!("open {} without symlinks", path.display()));
     };
     let open_existing = || open(path, false, set_owner_and_mode);

@@ -67,6 +67,8 @@ pub(super) fn prepare(plan: &Plan, user: &Identity) -> io::Result<Vec<StagedMoun
             bundle.conflicts.join(", ")
         ));
     }
+
+    // The files that the runtime provides belong to root. Later ones default to the container's user.
     for (path, text) in network::files(launch) {
         bundle.write(path, text.as_bytes(), 0o644, launch.container.read_only)?;
     }
@@ -77,6 +79,7 @@ pub(super) fn prepare(plan: &Plan, user: &Identity) -> io::Result<Vec<StagedMoun
         // Entrypoints test for it.
         bundle.write("/.dockerenv", io::empty(), 0o755, launch.container.read_only)?;
     }
+
     bundle.owner = (user.uid + CONTAINER_ROOT, user.gid + CONTAINER_ROOT);
     for path in launch.tmpfs_paths().filter(|path| launch.options(path).mount == "ro") {
         bundle.stage_read_only_dir(path).cannot(format_args!("create the directory {path}"))?;
@@ -86,14 +89,15 @@ pub(super) fn prepare(plan: &Plan, user: &Identity) -> io::Result<Vec<StagedMoun
     }
     for path in launch.unmounted_paths() {
         bundle.create_dirs_in_rootfs(Path::new(path))?;
-        if let Some(of_image) = open_in_root(&File::open(ROOT)?, path, OFlags::PATH)? {
-            bundle.bind(&path_of(&of_image), path, false)?;
+        if let Some(image_entry) = open_in_root(&File::open(ROOT)?, path, OFlags::PATH)? {
+            bundle.bind(&path_of(&image_entry), path, false)?;
         }
     }
     for (path, device) in &launch.extras.devices {
         let staged = bundle.bind(Path::new(device), path, false)?;
         access::warn_if_inaccessible(&staged, Path::new(device), bundle.owner, false);
     }
+
     for file in launch.files.iter().filter(|file| launch.volume_of(file).is_none()) {
         let mount = launch.options(&file.path).mount;
         let read_only = if mount.is_empty() { launch.container.read_only } else { mount == "ro" };
@@ -167,6 +171,7 @@ fn path_in_image(path: &str) -> io::Result<Option<PathBuf>> {
 }
 
 impl<'a> Bundle<'a> {
+    /// Prepares the source of a mount according to its kind, and stages it in the bundle.
     fn mount(&mut self, mount: &Bind) -> io::Result<()> {
         let Bind { source, path, read_only } = mount;
         match source {
@@ -190,6 +195,7 @@ impl<'a> Bundle<'a> {
                 }
                 self.bind(dir, path, *read_only)?;
             }
+            // `prepare` writes these files from `Plan::copies`.
             BindSource::CopyOf(_) => {}
         }
         Ok(())
@@ -211,6 +217,8 @@ impl<'a> Bundle<'a> {
         Ok(())
     }
 
+    /// Seeds the volume in `dir` from the image, copies the manifest's files into it, and stages it or its subpath.
+    /// If the mount is writable, also seeds the image's `VOLUME` paths inside it.
     fn stage_volume(&mut self, dir: &Path, mount: &Bind) -> io::Result<()> {
         let launch = self.launch;
         let options = self.launch.options(&mount.path);
@@ -234,6 +242,7 @@ impl<'a> Bundle<'a> {
         } else {
             Seed { source: None, read_only, options: &root_options, ..seed }
         };
+
         let fill = || {
             root_seed.apply(dir, dir)?;
             if let Some(offer) = launch.offer(mount) {
@@ -282,6 +291,8 @@ impl<'a> Bundle<'a> {
         fs::remove_dir(staged)
     }
 
+    /// Copies the manifest's files and directories into a volume. With `like_docker`, a conflict in any volume skips
+    /// the copy, and files that a program has written are kept.
     fn copy_into_volume(&self, offer: &Offer) -> io::Result<()> {
         if !self.launch.extras.like_docker || offer.files.is_empty() {
             if self.conflicts.is_empty() {
@@ -327,7 +338,7 @@ impl<'a> Bundle<'a> {
     }
 
     /// Creates the mount points of nested mounts, which crun cannot do in a read-only mount.
-    /// If this fails too, it reports the path.
+    /// Errors are ignored, because crun then fails too, and reports the path.
     fn create_mount_points(&self) {
         let staged = self.staged.iter().map(|staged| (&*staged.path, staged.source.is_dir()));
         for (path, is_dir) in staged.chain(self.launch.tmpfs_paths().map(|path| (path, true))) {
@@ -366,6 +377,8 @@ impl<'a> Bundle<'a> {
         self.bind(&source, path, read_only)
     }
 
+    /// Writes a file that appears at `path` in the container: into the read-only directory that encloses it, or else
+    /// as a mount of its own.
     fn write(&mut self, path: &str, mut content: impl Read, mode: u32, read_only: bool) -> io::Result<()> {
         let options = self.launch.options(path);
         let may_be_in_read_only_dir = options.mount != "rw" && options.image.is_empty();

@@ -94,6 +94,8 @@ pub(super) fn exec(
     Ok((spawned, Some(terminal.cannot("get the terminal")?)))
 }
 
+/// Runs a crun command through `run`, and returns the pid of the new process. After a failure, derives the exit code
+/// or the error from crun's log.
 fn spawn(
     crun: &mut Command,
     [stdin, stdout, stderr]: [OwnedFd; 3],

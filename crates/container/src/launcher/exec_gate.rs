@@ -32,6 +32,8 @@ pub(super) fn run(crun: &mut Command, prepare: impl FnOnce(Pid) + Send) -> io::R
     })
 }
 
+/// Runs crun under ptrace until it has ended, and one of its descendants has stopped at an exec. Calls `prepare` with
+/// that process, and lets it go. Returns the status of crun.
 #[expect(unsafe_code, reason = "the trace has to begin between fork and exec")]
 fn trace_until_exec(crun: &mut Command, prepare: impl FnOnce(Pid)) -> io::Result<ExitStatus> {
     // SAFETY: none of these requests takes a pointer. They fail only if tracing is forbidden, or the process has ended.
@@ -50,6 +52,7 @@ fn trace_until_exec(crun: &mut Command, prepare: impl FnOnce(Pid)) -> io::Result
     let mut traced = BTreeSet::new();
     while crun_status.is_none() || (crun_status == Some(0) && program.is_none()) {
         match waitpid(None, Some(WaitPidFlag::__WALL | WaitPidFlag::__WNOTHREAD)) {
+            // A raw wait status has the exit code in its second byte, and the signal in its first.
             Ok(WaitStatus::Exited(pid, code)) if pid == crun_pid => crun_status = Some(code << 8),
             Ok(WaitStatus::Signaled(pid, signal, _)) if pid == crun_pid => crun_status = Some(signal as i32),
             Ok(WaitStatus::PtraceEvent(pid, _, libc::PTRACE_EVENT_EXEC)) if pid != crun_pid => {

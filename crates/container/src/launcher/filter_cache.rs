@@ -21,7 +21,8 @@ pub(super) struct MissingFilter {
     name: String,
 }
 
-/// Adds the compiled form of its profile to a container's configuration, if the cache has it.
+/// Adds the compiled form of its profile to a container's configuration, if the cache has it. Otherwise
+/// returns the place at which to store the filter once crun has compiled it.
 pub(super) fn add_cached_filter(config: &mut Value, directory: &Path) -> io::Result<Option<MissingFilter>> {
     // A filter depends on the kernel too. And no file needs a sync, since none is read after a power cut.
     let boot = boot_id()?;
@@ -34,6 +35,7 @@ pub(super) fn add_cached_filter(config: &mut Value, directory: &Path) -> io::Res
 }
 
 impl MissingFilter {
+    /// Copies the compiled filter into the cache, under a lock. Empties the cache first if it is full.
     pub(super) fn store(self, compiled: &Path) -> io::Result<()> {
         let Self { directory, name } = self;
         fs::create_dir_all(&directory)?;

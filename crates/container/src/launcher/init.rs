@@ -76,7 +76,8 @@ fn die_with_parent(mut first_stage: PipeWriter) -> io::Result<()> {
     first_stage.write_all(b"!")
 }
 
-/// Returns the exit code.
+/// Mounts the container's file systems, creates it with crun, starts its network, and supervises it until it ends.
+/// Returns its exit code.
 fn run(SecondStage { plan, enter_listener, listeners, bridges }: SecondStage<'_>) -> io::Result<u8> {
     // The container inherits the raised limit.
     let connections_max = relay::allow_connections()?;
@@ -97,6 +98,7 @@ fn run(SecondStage { plan, enter_listener, listeners, bridges }: SecondStage<'_>
     fs::write("config.json", config.to_string())?;
 
     let mut streams = OutputCopiers::new()?;
+    // With `stdin`, the program gets an input that stays open and empty.
     let (empty_stdin, _kept_open) = io::pipe()?;
     let pipes =
         if plan.launch.container.stdin { streams.pipes(empty_stdin) } else { streams.pipes(io::stdin()) }?;

@@ -78,7 +78,7 @@ struct Plan {
     runs_nested_containers: bool,
 }
 
-/// Returns the exit code.
+/// Acquires the images of a container, warns of settings that have no effect, and runs it. Returns its exit code.
 pub(crate) fn launch(launch: Launch) -> io::Result<u8> {
     // This signal restarts a node. `pkill -USR1 capstan` sends it here too.
     SigSet::from(Signal::SIGUSR1).thread_block()?;
@@ -168,6 +168,7 @@ pub(crate) fn trial((dir, uses_slirp): (PathBuf, bool)) -> io::Result<u8> {
 }
 
 impl Plan {
+    /// Completes a launch with the defaults of its image and the inherited variables, and reads the files to copy.
     fn new(mut launch: Launch, image: &ImageConfig, layers: Vec<PathBuf>) -> io::Result<Self> {
         let container = &mut launch.container;
         for (field, default) in [
@@ -216,11 +217,12 @@ impl Plan {
 
 /// Combines the command as Docker does.
 fn command(container: &Container, image: &ImageConfig) -> io::Result<Vec<String>> {
-    let (entrypoint, args) = match &container.entrypoint {
+    let (entrypoint, default_args) = match &container.entrypoint {
+        // A new entrypoint also discards the image's CMD.
         Some(entrypoint) => (entrypoint, &[][..]),
         None => (&image.entrypoint, &*image.cmd),
     };
-    let mut command = [entrypoint, container.args.as_deref().unwrap_or(args)].concat();
+    let mut command = [entrypoint, container.args.as_deref().unwrap_or(default_args)].concat();
     if command.is_empty() {
         return Err(io::Error::other("the image has no command: set container.entrypoint or container.args"));
     }
@@ -245,6 +247,7 @@ fn run(plan: &Plan, enter_listener: UnixListener) -> io::Result<u8> {
     start(plan, enter_listener, listeners, &network::Bridges::enter(&plan.launch)?)
 }
 
+/// Lends the container its directories, forks the second stage in a new pid namespace, and returns its exit code.
 /// Call it in the user namespace.
 fn start(
     plan: &Plan,
@@ -282,6 +285,7 @@ fn signals() -> SigSet {
     SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT, Signal::SIGCHLD, Signal::SIGPIPE])
 }
 
+/// Waits for the second stage, and returns its exit code. Passes SIGTERM and SIGINT on to it as SIGTERM.
 fn wait(stage: Pid) -> io::Result<u8> {
     loop {
         match waitpid(stage, Some(WaitPidFlag::WNOHANG))? {

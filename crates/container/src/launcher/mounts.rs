@@ -58,7 +58,7 @@ pub(super) fn mount_root(plan: &Plan) -> io::Result<File> {
         symlink(changes.join(name), name)?;
     }
     chown("upper", Some(CONTAINER_ROOT), Some(CONTAINER_ROOT))?;
-    // The options must fit into one page, and paths may have commas.
+    // Name the layers by short symlinks: the mount options must fit into one page, and paths may have commas.
     let mut lower = Vec::new();
     for (number, layer) in plan.layers.iter().rev().enumerate() {
         let link = format!("l{number}");
@@ -87,7 +87,7 @@ fn mount_new(kind: &str, at: &str, options: &str) -> io::Result<()> {
 pub(super) fn open_in_root(root: &File, path: &str, flags: OFlags) -> io::Result<Option<File>> {
     let resolve = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
     let open = || openat2(root, path, flags | OFlags::CLOEXEC, Mode::empty(), resolve);
-    // The kernel gives up on `..` during any rename on the machine.
+    // Retry on EAGAIN: the kernel gives up on `..` during any rename on the machine.
     let mut opened = open();
     for _ in 0..100 {
         if !matches!(opened, Err(Errno::AGAIN)) {

@@ -30,6 +30,7 @@ impl Launch {
     }
 }
 
+/// Builds the container's `config.json` for crun.
 pub(super) fn config(
     Plan { launch, runs_nested_containers, .. }: &Plan,
     process: Value,
@@ -66,7 +67,8 @@ pub(super) fn config(
     }))
 }
 
-/// Each mount comes after those above it. Of two with the same path, the later one counts.
+/// Lists the standard, tmpfs and bind mounts for `config.json`, sorted by path so that parents come first. Of two with
+/// the same path, the later one counts.
 fn mounts(launch: &Launch, binds: &[StagedMount]) -> Vec<Value> {
     let shm = format!("mode=1777,size={}m", launch.container.shm_mb.unwrap_or(DEFAULT_SHM_MB));
     let usual = [

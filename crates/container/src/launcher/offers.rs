@@ -16,7 +16,8 @@ impl Launch {
         self.extras.one_off.as_ref().is_some_and(|one_off| one_off.compare)
     }
 
-    /// The files for a mount; `None` unless it is a volume.
+    /// Collects the files and directories to copy into the volume of a mount, and the paths in it that other mounts
+    /// cover. Returns `None` unless the mount is a volume.
     pub(super) fn offer(&self, mount: &Bind) -> Option<Offer> {
         let BindSource::Volume(volume) = &mount.source else { return None };
         let subpath = PathBuf::from(self.options(&mount.path).subpath);
@@ -36,16 +37,15 @@ impl Launch {
             .map(|(path, _)| path);
         let others = self.mounts.iter().map(|other| &other.path).chain(mounted).chain(self.unmounted_paths());
         let others = others.map(String::as_str).chain(self.tmpfs_paths()).filter(|path| *path != mount.path);
+        let covered =
+            others.filter_map(|path| Path::new(path).strip_prefix(&mount.path).ok()).map(in_volume).collect();
         Some(Offer {
             volume: volume.clone(),
             path: mount.path.clone(),
             service: self.extras.one_off.is_none().then(|| self.guid.clone()),
             files: files.collect(),
             directories: directories.collect(),
-            covered: others
-                .filter_map(|path| Path::new(path).strip_prefix(&mount.path).ok())
-                .map(in_volume)
-                .collect(),
+            covered,
             subpath,
         })
     }

@@ -22,6 +22,7 @@ pub(super) fn launch_with_packed_files(plan: &Plan) -> io::Result<Launch> {
     Ok(launch)
 }
 
+/// Adds the file or tree at `source` to `launch` as `path`, except for files that the `given` launch lists itself.
 /// The image is not trusted, so this follows no symlink.
 fn add(source: &Path, path: &str, given: &Launch, launch: &mut Launch) -> io::Result<()> {
     if given.files.iter().any(|file| file.path == path) {
@@ -40,6 +41,7 @@ fn add(source: &Path, path: &str, given: &Launch, launch: &mut Launch) -> io::Re
         launch.files.push(FileContent { path: path.to_owned(), base64: String::new(), mode, source });
     } else if metadata.is_dir() && given.enclosing_mount(path.as_ref()).is_some() {
         let children = fs::read_dir(source)?.collect::<io::Result<Vec<_>>>()?;
+        // A directory needs explicit creation only if it is empty, or has an unusual mode or owner.
         options.directory = children.is_empty() || mode != 0o755 || options.uid.is_some();
         options.mode = format!("{mode:o}");
         for child in children {

@@ -70,6 +70,7 @@ pub(super) struct Template {
 }
 
 impl Template {
+    /// Takes the settings from a launch. Lowers its ulimits and its pids limit to the limits of this node.
     pub(super) fn new(launch: &Launch) -> io::Result<Self> {
         let container = &launch.container;
         let mut limits = BTreeMap::new();
@@ -77,6 +78,7 @@ impl Template {
             let constant = format!("RLIMIT_{}", name.to_ascii_uppercase());
             let resource = RESOURCES.into_iter().find(|resource| format!("{resource:?}") == constant);
             let resource = resource.ok_or_else(|| io::Error::other(format!("there is no ulimit {name}")))?;
+            // A negative value means unlimited.
             let [soft, hard] =
                 [limit.soft, limit.hard].map(|value| value.try_into().unwrap_or(RLIM_INFINITY));
             let (_, node_limit) = getrlimit(resource)?;
@@ -94,6 +96,9 @@ impl Template {
         let pids_limit = wanted.map(|wanted| processes_max.min(wanted.into()));
         let usual = [("PATH", SYSTEM_PATH), ("HOSTNAME", launch.hostname())];
         let usual = usual.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let has_shared_dir = launch.mounts.iter().any(|mount| {
+            matches!(mount.source, BindSource::Shared(_) | BindSource::Owned(_) | BindSource::Workspace(_))
+        });
         Ok(Self {
             user: container.user.clone(),
             dir: Path::new("/").join(&container.dir),
@@ -105,12 +110,7 @@ impl Template {
             pids_limit,
             umask: launch.step.umask.unwrap_or(0o022),
             group_add: launch.extras.group_add.clone(),
-            has_shared_dir: launch.mounts.iter().any(|mount| {
-                matches!(
-                    mount.source,
-                    BindSource::Shared(_) | BindSource::Owned(_) | BindSource::Workspace(_)
-                )
-            }),
+            has_shared_dir,
         })
     }
 
@@ -149,6 +149,8 @@ impl Template {
         Ok(identity)
     }
 
+    /// Builds the OCI `process` object for a command. `env` overrides the container's variables, and `open_files` its
+    /// limit on file descriptors.
     pub(super) fn process(
         &self,
         identity: &Identity,
@@ -179,7 +181,8 @@ impl Template {
     }
 }
 
-/// As in Docker, a name overrides `ALL`, and an added name overrides a dropped one.
+/// Returns the capabilities of a container with `cap_add` and `cap_drop`, each with the prefix `CAP_`. As in Docker, a
+/// name overrides `ALL`, and an added name overrides a dropped one.
 pub(super) fn capabilities(add: &[String], drop: &[String]) -> io::Result<Vec<String>> {
     /// Returns the named capabilities, and whether `ALL` is among the names.
     fn parse(names: impl IntoIterator<Item = impl AsRef<str>>) -> io::Result<(CapabilitySet, bool)> {

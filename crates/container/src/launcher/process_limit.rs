@@ -33,11 +33,13 @@ pub(super) struct ProcessLimit {
 
 #[expect(unsafe_code, reason = "only a process with one thread may change its user namespace")]
 impl ProcessLimit {
-    /// `None` if the container has no such limit.
+    /// Creates the user namespace for `max_pids`. Returns `None` if the container has no such limit.
     pub(super) fn of(launch: &Launch) -> io::Result<Option<Self>> {
         if launch.extras.max_pids == 0 {
             return Ok(None);
         }
+
+        // A shell that waits for input keeps the new namespace alive until this process has opened it.
         let mut holder = tools::command("sh")?;
         // SAFETY: the closure makes one system call.
         unsafe { holder.pre_exec(|| Ok(unshare(CloneFlags::CLONE_NEWUSER)?)) };
@@ -51,10 +53,8 @@ impl ProcessLimit {
         // `wait` closes the standard input of the shell, which then exits.
         holder.wait()?;
         let (_, node_limit) = getrlimit(Resource::RLIMIT_NPROC)?;
-        Ok(Some(Self {
-            namespace,
-            processes: u64::from(launch.extras.max_pids).max(CRUN_PROCESSES).min(node_limit),
-        }))
+        let processes = u64::from(launch.extras.max_pids).max(CRUN_PROCESSES).min(node_limit);
+        Ok(Some(Self { namespace, processes }))
     }
 
     pub(super) fn apply(self, crun: &mut Command) {

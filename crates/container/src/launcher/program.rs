@@ -20,7 +20,8 @@ use crate::{
     userns::CONTAINER_ROOT,
 };
 
-/// If the `process` of a created container is certain to fail, this reports why, and returns the exit code.
+/// Searches a created container for the program of its `process`, as execvp(3) will. If that is certain to fail, this
+/// reports why, and returns the exit code. Returns `None` if it may succeed, or if the check is not possible.
 pub(super) fn predict_exec_failure(container: Pid, process: &Value) -> Option<u8> {
     let starts_through_init = process["args"][0] == INIT && process["args"][1] == "--";
     if !starts_through_init {
@@ -32,6 +33,7 @@ pub(super) fn predict_exec_failure(container: Pid, process: &Value) -> Option<u8
     let cwd = Path::new(process["cwd"].as_str()?);
     let user = process["user"]["uid"].as_u64()?;
     let root = File::open(format!("/proc/{container}/root")).ok()?;
+
     let mut code = EXIT_NOT_FOUND;
     let mut reason = format!("executable file `{program}` not found");
     let search_path = if program.contains('/') { "" } else { path };

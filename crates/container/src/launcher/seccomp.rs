@@ -61,6 +61,8 @@ pub(super) fn machine_profile(capabilities: &[String]) -> io::Result<Value> {
     Ok(convert(profile, env::consts::ARCH, capabilities))
 }
 
+/// Converts a profile to the OCI format. Keeps the rules that apply to this architecture and these capabilities, and
+/// lets [`own_rules`] replace those for the same system calls.
 fn convert(profile: Profile, arch: &str, capabilities: &[String]) -> Value {
     let native = format!("SCMP_ARCH_{}", arch.to_ascii_uppercase());
     let family = profile.arch_map.into_iter().find(|family| family.architecture == native);
@@ -80,6 +82,7 @@ fn convert(profile: Profile, arch: &str, capabilities: &[String]) -> Value {
         let is_excluded = excludes.arches.iter().any(is_native) || excludes.caps.iter().any(is_held);
         is_for_this_arch && has_capabilities && !is_excluded
     };
+
     let is_admin = capabilities.iter().any(|name| name == "CAP_SYS_ADMIN");
     let own = own_rules(is_admin);
     let replaced: Vec<String> = own.iter().flat_map(|rule| rule.names.clone()).collect();

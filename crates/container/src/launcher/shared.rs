@@ -84,8 +84,10 @@ pub(super) fn lend_to_user(dir: &Path, (uid, gid): (u32, u32)) -> io::Result<()>
     let is_owned_by_container = top.metadata()?.uid() != 0;
     let has_same_user = fs::read_to_string(&user_file)? == uid.to_string();
     let has_new_files = fs::remove_file(dir.with_extension("new")).is_ok();
+
     // `chown_to_user` fails for the files of other users of the machine.
     if is_owned_by_container && has_same_user {
+        // The same user owns it already, and needs only the files that the work user has added.
         if has_new_files {
             walk(&top, |file, metadata| {
                 if metadata.uid() == 0 {
@@ -94,6 +96,7 @@ pub(super) fn lend_to_user(dir: &Path, (uid, gid): (u32, u32)) -> io::Result<()>
             })?;
         }
     } else if !is_owned_by_container || users_lock.try_lock().is_ok() {
+        // No running container owns it, so this user takes it over.
         users_lock.set_len(0)?;
         walk_breaking_hard_links(&top, |file, _| drop(chown_to_user(file)))?;
         chown_to_user(&top)?;
@@ -165,7 +168,8 @@ fn is_shared(dir: &File) -> bool {
     getxattr(path_of(dir), DEFAULT, &mut [0_u8; 256]).is_ok()
 }
 
-/// While the directory has another loan, this only opens the new files of a shared one to later steps.
+/// Gives all files of a lent directory back to the work user. While the directory has another loan, this only opens
+/// the new files of a shared one to later steps.
 fn end_loan(dir: &File, parent: &File) -> io::Result<()> {
     let try_lock_exclusively = || -> io::Result<bool> {
         parent.unlock()?;
@@ -180,6 +184,7 @@ fn end_loan(dir: &File, parent: &File) -> io::Result<()> {
         if is_shared(dir) {
             walk_breaking_hard_links(dir, |file, metadata| drop(add_acls(file, metadata)))?;
         }
+        // The other loans may have ended meanwhile, which leaves the cleanup to this one.
         if !try_lock_exclusively()? {
             return Ok(());
         }
@@ -223,7 +228,8 @@ fn return_to_work_user(file: &File, metadata: &Metadata) -> io::Result<()> {
     Ok(())
 }
 
-/// The format of `linux/posix_acl_xattr.h`: a version, and then tag, permissions and id of each entry.
+/// Encodes an ACL that gives the work user (uid 0 here) and [`GROUP`] the owner's permissions in `mode`. The format is
+/// that of `linux/posix_acl_xattr.h`: a version, and then tag, permissions and id of each entry.
 fn acl(mode: u32) -> Vec<u8> {
     const VERSION: u32 = 2;
     const OWNER: u32 = 0x01;

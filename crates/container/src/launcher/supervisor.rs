@@ -56,7 +56,8 @@ pub(super) struct Supervisor {
 }
 
 impl Supervisor {
-    /// Returns the exit code of the container.
+    /// Starts the container, and returns its exit code. Until then it reaps children, handles SIGTERM, and serves the
+    /// callers that run further programs in it.
     pub(super) fn run(self) -> io::Result<u8> {
         // Process 1 would miss the signal, because it has no handler yet.
         if self.received_sigterm()? {
@@ -87,6 +88,7 @@ impl Supervisor {
             retry_on_intr(|| poll(&mut sources, None))?;
             let ready: Vec<bool> = sources.iter().map(|source| !source.revents().is_empty()).collect();
 
+            // `ready` has the order of `sources`: the signals, the listener, and then the callers.
             let has_new_caller = ready[1];
             let mut callers_ready = ready[2..].iter();
             callers.retain(|program, caller| {
@@ -152,7 +154,8 @@ impl Supervisor {
         Ok(!members.is_empty())
     }
 
-    /// Returns the program that it started, if any.
+    /// Serves one call: sends the namespaces that it asks for, or starts a program in the container. Returns the pid of
+    /// that program, if any.
     fn serve(&self, caller: &UnixStream) -> io::Result<Option<Pid>> {
         caller.set_read_timeout(Some(CALL_WAIT))?;
         send(caller, &Reply::Ready)?;

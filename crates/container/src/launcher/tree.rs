@@ -24,17 +24,20 @@ pub(super) fn walk_breaking_hard_links(
     mut visit: impl FnMut(&File, &Metadata),
 ) -> io::Result<()> {
     let id = |metadata: &Metadata| (metadata.dev(), metadata.ino());
+    // The first pass visits all but the files with several links, and counts the links that are not below `top`.
     let mut outside_link_counts = BTreeMap::new();
     walk(top, |file, metadata| {
         if metadata.is_dir() || metadata.nlink() <= 1 {
             return visit(file, metadata);
         }
-        let left = outside_link_counts.entry(id(metadata)).or_insert(metadata.nlink());
-        *left = left.saturating_sub(1);
+        let unseen_links = outside_link_counts.entry(id(metadata)).or_insert(metadata.nlink());
+        *unseen_links = unseen_links.saturating_sub(1);
     })?;
     if outside_link_counts.is_empty() {
         return Ok(());
     }
+
+    // The second pass visits those files, or their copies.
     walk_names(top, |file, metadata, dir, name| match outside_link_counts.get(&id(metadata)) {
         Some(0) => visit(file, metadata),
         // A file that cannot be copied stays as it is.
@@ -47,6 +50,7 @@ pub(super) fn walk_breaking_hard_links(
     })
 }
 
+/// Atomically replaces the file at `path` by a copy with the same mode and modification time, and returns the copy.
 fn replace_by_copy(file: &File, metadata: &Metadata, path: &Path) -> io::Result<File> {
     let part = path.with_file_name(".capstan-copy");
     let mut copy = File::create_new(&part)?;
@@ -59,7 +63,8 @@ fn replace_by_copy(file: &File, metadata: &Metadata, path: &Path) -> io::Result<
     replace().inspect_err(|_| drop(fs::remove_file(&part))).map(|()| copy)
 }
 
-/// `visit` also gets the directory and the name of each file.
+/// Visits all files below `top` without following symlinks, and skips those that it cannot open. `visit` also gets the
+/// directory and the name of each file.
 fn walk_names(top: &File, mut visit: impl FnMut(&File, &Metadata, &File, &OsStr)) -> io::Result<()> {
     let entries = |dir: File| -> Vec<(Rc<File>, OsString)> {
         let entries = fs::read_dir(path_of(&dir));

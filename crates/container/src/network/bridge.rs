@@ -50,7 +50,8 @@ pub(crate) struct Bridges {
 }
 
 impl Bridges {
-    /// Moves this process into its user namespace. It must have only one thread.
+    /// Moves this process into the user namespace of the cell's other launchers with bridges, or into a new one. Opens
+    /// or creates the bridge of each network, and publishes an [`Entry`]. The process must have only one thread.
     pub(crate) fn enter(launch: &Launch) -> io::Result<Self> {
         let Neighbours { dir, networks } = Neighbours::of(launch);
         let Some(id) = bridge_member_id(launch) else {
@@ -59,6 +60,8 @@ impl Bridges {
         DirBuilder::new().recursive(true).mode(0o700).create(&dir)?;
         let dir_lock = File::open(&dir)?;
         dir_lock.lock()?;
+
+        // Collect the namespaces of running launchers, and delete the entries of those that have ended.
         let mut user_namespace = None;
         let mut existing = BTreeMap::new();
         for entry in fs::read_dir(&dir)? {
@@ -76,6 +79,7 @@ impl Bridges {
                 .cannot("join the user namespace of other containers")?,
             None => userns::enter_launcher_namespace()?,
         }
+
         let namespace = |network| match existing.remove(network) {
             Some(namespace) => Ok(namespace),
             None => in_thread(create_namespace),
@@ -83,6 +87,7 @@ impl Bridges {
         let namespaces = networks.iter().map(namespace).collect::<io::Result<Vec<_>>>()?;
         let bridges = networks.into_iter().zip(namespaces.iter().map(AsRawFd::as_raw_fd)).collect();
         fs::write(dir.join(mac(id)), serde_json::to_vec(&Entry { pid: process::id(), bridges })?)?;
+        // The lock tells other launchers that this one is alive.
         let lock = File::open(dir.join(mac(id)))?;
         lock.lock()?;
         Ok(Self { namespaces, _lock: Some(lock) })
@@ -94,7 +99,7 @@ fn open_namespaces(path: &Path, networks: &[PathBuf]) -> Option<(File, Vec<(Path
     let Entry { pid, mut bridges } = read(path)?;
     bridges.retain(|network, _| networks.contains(network));
     let is_alive = || File::open(path).is_ok_and(|file| file.try_lock().is_err());
-    // Another process may get its id at any time.
+    // Another process may get its pid at any time, so check its lock before and after each open.
     let open = |name: &str| {
         if !is_alive() {
             return None;

@@ -53,9 +53,9 @@ pub(super) struct Resolver {
 impl Resolver {
     pub(super) fn new(launch: &Launch, router: Option<Arc<Router>>, inside: NetworkNamespace) -> Self {
         let extras = &launch.extras;
-        let others =
+        let configured_servers =
             extras.dns.iter().copied().filter(|server| *server != super::RESOLVER).collect::<Vec<_>>();
-        let replaces_machine_servers = extras.internal || !others.is_empty();
+        let replaces_machine_servers = extras.internal || !configured_servers.is_empty();
         let suffixes = match &launch.network {
             Some(membership) if extras.like_docker => {
                 membership.files().filter_map(|file| suffix_of(file)).collect()
@@ -66,7 +66,7 @@ impl Resolver {
             router,
             suffixes,
             cluster: launch.cluster_dns.clone(),
-            own_servers: replaces_machine_servers.then_some(others),
+            own_servers: replaces_machine_servers.then_some(configured_servers),
             inside,
         }
     }
@@ -79,7 +79,8 @@ impl Resolver {
             let resolver = Arc::clone(&resolver);
             async move {
                 while let Ok(Ok(query)) = timeout(IDLE_WAIT, read_message(&mut client)).await {
-                    let Some(response) = resolver.respond(&query, true).await else { break };
+                    let is_tcp = true;
+                    let Some(response) = resolver.respond(&query, is_tcp).await else { break };
                     if write_message(&mut client, &response).await.is_err() {
                         break;
                     }
@@ -100,7 +101,8 @@ impl Resolver {
             let socket = Arc::clone(&socket);
             let query = buffer[..length].to_vec();
             tokio::spawn(async move {
-                if let Some(response) = resolver.respond(&query, false).await {
+                let is_tcp = false;
+                if let Some(response) = resolver.respond(&query, is_tcp).await {
                     // If the response is lost, the client asks again.
                     let _ = socket.send_to(&response, client).await;
                 }
@@ -109,7 +111,8 @@ impl Resolver {
         }
     }
 
-    /// `None` if the bytes are not a query.
+    /// Answers a query from the names of the networks, or else forwards it, with SERVFAIL if no server responds.
+    /// Returns `None` if the bytes are not a query.
     async fn respond(&self, bytes: &[u8], is_tcp: bool) -> Option<Vec<u8>> {
         let query = match dns_query::read(bytes) {
             Ok(query) => query,
@@ -140,7 +143,7 @@ impl Resolver {
         self.forward(&name, bytes, is_tcp).await.or_else(|| response.to_vec().ok())
     }
 
-    /// The first response that is not a refusal.
+    /// Sends a query to each upstream server for `name` in turn, and returns the first response that is not a refusal.
     async fn forward(&self, name: &str, bytes: &[u8], is_tcp: bool) -> Option<Vec<u8>> {
         let (servers, inside) = self.servers_for(name);
         for server in servers {
@@ -160,7 +163,7 @@ impl Resolver {
         None
     }
 
-    /// `None` unless the name belongs to a network.
+    /// Returns the A or PTR records of a member of the container's networks, or `None` for any other name.
     fn look_up(&self, name: &str, question: &Query) -> Option<Vec<RData>> {
         self.router.as_ref()?.names(|names| {
             if question.query_type() == RecordType::PTR {
@@ -168,10 +171,10 @@ impl Resolver {
                 let host = Name::from_ascii(&names.instance_at(address)?.host).ok()?;
                 return Some(vec![RData::PTR(PTR(host))]);
             }
-            let short = self.suffixes.iter().filter_map(|suffix| name.strip_suffix(suffix));
+            let short_names = self.suffixes.iter().filter_map(|suffix| name.strip_suffix(suffix));
             let addresses = [name]
                 .into_iter()
-                .chain(short)
+                .chain(short_names)
                 .map(|name| names.resolve(name))
                 .find(|addresses| !addresses.is_empty())?;
             Some(addresses.into_iter().map(|address| RData::A(address.into())).collect())

@@ -32,6 +32,7 @@ impl FairQueue {
         self.bytes == 0
     }
 
+    /// Queues a packet. While the queue is over its limit, the largest flow loses its oldest packet.
     pub(super) fn push(&mut self, flow: Flow, packet: Vec<u8>) {
         let queue = self.flows.entry(flow).or_insert_with(|| {
             self.new_flows.push_back(flow);
@@ -47,6 +48,7 @@ impl FairQueue {
         }
     }
 
+    /// Takes the next packet. New flows go first, and a flow keeps its turn until it has sent [`TURN_BYTES`].
     pub(super) fn pop(&mut self) -> Option<Vec<u8>> {
         loop {
             let turns = if self.new_flows.is_empty() { &mut self.old_flows } else { &mut self.new_flows };

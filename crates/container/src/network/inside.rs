@@ -50,6 +50,7 @@ pub(super) struct NetworkNamespace {
 }
 
 impl NetworkNamespace {
+    /// Starts the thread that runs tasks, and moves it into the network namespace at this path.
     pub(super) fn join(namespace: &str, launch: &Launch) -> io::Result<Self> {
         let namespace = File::open(namespace)?;
         let (tasks, task_receiver) = mpsc::channel::<Box<dyn FnOnce() + Send>>();
@@ -126,12 +127,14 @@ impl NetworkNamespace {
         self.connections(&["01", "05"])
     }
 
-    /// See proc_net(5). A server on `[::]` has its IPv4 connections in the second table.
+    /// Lists the container's TCP connections in these `states`, which are hex codes as in proc_net(5). It reads `tcp6`
+    /// too, because a server on `[::]` has its IPv4 connections there.
     fn connections(&self, states: &[&str]) -> Vec<Flow> {
         let read = |name| fs::read_to_string(format!("/proc/thread-self/net/{name}")).unwrap_or_default();
         let tables = self.run(move || Ok(["tcp", "tcp6"].map(read).concat())).unwrap_or_default();
         let endpoint = |text: &str| {
             let (address, port) = text.split_once(':')?;
+            // The last 32 bits are the IPv4 address in both tables.
             let address = u128::from_str_radix(address, 16).ok()? as u32;
             Some((Ipv4Addr::from(address.to_ne_bytes()), u16::from_str_radix(port, 16).ok()?))
         };

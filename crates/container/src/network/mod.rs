@@ -96,8 +96,9 @@ pub(crate) fn files(launch: &Launch) -> [(&'static str, String); 3] {
     let name = launch.hostname();
     let extras = &launch.extras;
     if launch.sockets.is_some() {
-        let of_machine = |path| (path, fs::read_to_string(path).unwrap_or_default());
-        return [("/etc/hostname", format!("{name}\n")), of_machine("/etc/hosts"), of_machine(RESOLV_CONF)];
+        // Such a container shares the network of the machine.
+        let host_file = |path| (path, fs::read_to_string(path).unwrap_or_default());
+        return [("/etc/hostname", format!("{name}\n")), host_file("/etc/hosts"), host_file(RESOLV_CONF)];
     }
     let mut hosts = vec!["127.0.0.1 localhost\n::1 ip6-localhost ip6-loopback".to_owned()];
     for (host, addresses) in &extras.extra_hosts {
@@ -175,6 +176,7 @@ impl Network {
         let network = Self { slirp, inside, policy, router, uploads };
         ports::serve(launch, listeners, &network, connections)?;
         network.serve_inside(launch, sockets, connections)?;
+        // This thread drives the tasks that were spawned above, until the process exits.
         thread::Builder::new().spawn(move || runtime.block_on(future::pending::<()>()))?;
         Ok(network)
     }

@@ -164,6 +164,7 @@ impl Names {
         instances.into_iter().map(|instance| (instance.address, Some(instance.host.clone()))).collect()
     }
 
+    /// Records the name for which the container got an address, so that the address keeps leading to that name.
     fn remember_lookup(&mut self, address: Ipv4Addr, lookup: NameLookup) {
         // Whoever has asked for one instance must not reach another.
         let is_lookup_of_same_instance =
@@ -192,7 +193,8 @@ impl Names {
         self.range.virtual_addresses().filter_map(rank).min().map(|(_, address)| address)
     }
 
-    /// The instances that are equally right for a new connection to an address.
+    /// Returns the best instances for a new connection to an address: its present holder if that is up and serving, or
+    /// else the best ranked ones of the name for which this container got the address.
     pub(super) fn targets(&self, address: Ipv4Addr, is_up: impl Fn(&Instance) -> bool) -> Vec<&Instance> {
         let holder = self.instance_at(address);
         if holder.is_some_and(|holder| holder.is_serving && is_up(holder)) {

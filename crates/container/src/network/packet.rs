@@ -26,7 +26,7 @@ pub(super) enum PacketKind {
     Other,
 }
 
-/// `None` unless it is valid IPv4.
+/// Returns the flow of a packet, and its role in a TCP connection. Returns `None` unless it is valid IPv4.
 pub(super) fn read(packet: &[u8], is_outgoing: bool) -> Option<(Flow, PacketKind)> {
     let SlicedPacket { net: Some(NetSlice::Ipv4(ip)), transport, .. } = SlicedPacket::from_ip(packet).ok()?
     else {
@@ -37,6 +37,7 @@ pub(super) fn read(packet: &[u8], is_outgoing: bool) -> Option<(Flow, PacketKind
             let kind = match (tcp.syn(), tcp.ack()) {
                 (true, false) => PacketKind::Call,
                 (true, true) => PacketKind::Other,
+                // The reset that answers a SYN has the sequence number 0 (RFC 9293, 3.10.7.1).
                 _ if tcp.rst() && tcp.sequence_number() == 0 => PacketKind::Refusal,
                 _ => PacketKind::Data,
             };

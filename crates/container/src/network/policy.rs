@@ -68,9 +68,11 @@ impl Policy {
         self.state().unit.closed_ports.contains(&port)
     }
 
+    /// Returns whether the container may make an outgoing call, and logs the verdict where the policy asks for it.
     pub(super) fn allows(&self, call: Call) -> bool {
         let mut state = self.state();
         let mut verdict = state.filter.decide(call);
+        // The cached policy may be stale, so check the file before a denial or a log line.
         if verdict != Verdict::Allow && state.reload() {
             verdict = state.filter.decide(call);
         }
@@ -97,7 +99,8 @@ impl Policy {
 }
 
 impl State {
-    /// Returns whether the file has changed. It no longer lists a stopping container, which keeps its last policy.
+    /// Reloads the policy if the node has replaced its file, and returns whether it did. The file omits a stopping
+    /// container, which keeps its last policy.
     fn reload(&mut self) -> bool {
         self.checked_at = Instant::now();
         let replaced = self.file.as_mut().filter(|file| file.is_replaced());
@@ -117,6 +120,7 @@ impl State {
         if self.logged.len() > NOTES_MAX || !self.logged.insert((call, is_allowed)) {
             return false;
         }
+        // The first call beyond the limit announces the limit instead.
         if self.logged.len() > NOTES_MAX {
             report(format_args!("egress: {NOTES_MAX} destinations were named, so further ones are not"));
             return false;

@@ -44,7 +44,8 @@ pub fn has_buildah() -> bool {
     env::split_paths(tools::SYSTEM_PATH).any(|dir| dir.join("buildah").is_file())
 }
 
-/// Returns the exit code.
+/// Pulls the base images, runs buildah in a container, and moves the built image to `build.output`. Returns the
+/// container's exit code.
 pub(crate) fn main((mut launch, build): (Launch, Build)) -> io::Result<u8> {
     // The lookup of a tag may leave a thread, which must not get SIGCHLD.
     SigSet::from_iter([Signal::SIGUSR1, Signal::SIGCHLD]).thread_block()?;
@@ -107,7 +108,7 @@ fn work_directory(launch: &Launch) -> Option<&PathBuf> {
     })
 }
 
-/// `context` and the returned path are those in the container.
+/// Finds and parses the Dockerfile of a build. `context` and the returned path are paths in the container.
 fn read_dockerfile(work_dir: &File, build: &Build, context: &Path) -> io::Result<(PathBuf, Dockerfile)> {
     let names = match build.dockerfile.as_deref() {
         Some(name) => vec![name],
@@ -136,7 +137,8 @@ fn read_dockerfile(work_dir: &File, build: &Build, context: &Path) -> io::Result
     ))
 }
 
-/// Keeps exactly the base images in the cache. Returns the flags with which buildah finds them.
+/// Pulls the base images into the cache, adds a mount for each, and deletes cached ones that this build does not use.
+/// Returns the flags with which buildah finds them.
 fn mount_bases(launch: &mut Launch, build: &Build, dockerfile: &Dockerfile) -> io::Result<Vec<String>> {
     let bases_dir = build.cache.join("bases");
     let mut used = BTreeSet::new();

@@ -96,6 +96,7 @@ impl Session {
         Ok(Self { sender, socket, send_state: Mutex::default(), has_sent: Notify::new() })
     }
 
+    /// Sends a datagram with its own TTL, allows its server to reply, and restarts the idle timer of the session.
     fn send(&self, datagram: &Datagram<'_>) -> io::Result<()> {
         let mut send_state = self.send_state();
         if send_state.servers.len() >= SERVERS_MAX {
@@ -112,6 +113,7 @@ impl Session {
         send().or_else(|_| send()).map(drop)
     }
 
+    /// Passes ICMP errors, and the replies of known servers, to the container until the session has been idle too long.
     async fn relay_replies(self: Arc<Self>, link: Arc<Link>) {
         loop {
             coop::consume_budget().await;
@@ -120,6 +122,7 @@ impl Session {
                 () = self.has_sent.notified() => continue,
                 () = sleep(IDLE_WAIT) => return,
             }
+            // This fails with `WouldBlock` if no error is queued.
             let _ = self.socket.try_io(Interest::ERROR, || self.relay_icmp_error(&link));
             let mut reply = Vec::with_capacity(DATAGRAM_BYTES);
             if let Ok((_, SocketAddr::V4(server))) = self.socket.try_recv_buf_from(&mut reply)
@@ -151,7 +154,8 @@ impl Session {
         Ok(())
     }
 
-    /// The headers of a packet that the container has sent. `sent` is the start of its [`Datagram::bytes`].
+    /// Rebuilds the headers of a packet that the container has sent, for an ICMP error to quote. The last argument is
+    /// the start of its [`Datagram::bytes`].
     fn request_packet(
         &self,
         container: Ipv4Addr,
@@ -169,6 +173,7 @@ impl Session {
         written.ok().and(Some(packet))
     }
 
+    /// Wraps the reply of a server in an IP packet for the container's socket.
     fn reply_packet(&self, server: SocketAddrV4, container: Ipv4Addr, reply: &[u8]) -> Option<Vec<u8>> {
         let ip = PacketBuilder::ipv4(server.ip().octets(), container.octets(), TTL);
         let mut packet = Vec::new();

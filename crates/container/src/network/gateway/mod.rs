@@ -69,7 +69,8 @@ pub(super) fn serve(
 }
 
 impl Gateway {
-    /// Drops fragments, other protocols, and packets with another source than the container.
+    /// Relays a TCP SYN, a UDP datagram or a ping of the container, or rejects it if the policy denies it. Drops
+    /// fragments, other protocols, and packets with another source than the container.
     fn forward(&mut self, packet: &[u8]) {
         let Ok(SlicedPacket { net: Some(NetSlice::Ipv4(ip)), transport: Some(transport), .. }) =
             SlicedPacket::from_ip(packet)
@@ -136,6 +137,7 @@ impl Link {
             io::ErrorKind::TimedOut | io::ErrorKind::WouldBlock => {}
             io::ErrorKind::NetworkUnreachable => self.send_error(IcmpError::NO_NETWORK, self.gateway, packet),
             io::ErrorKind::HostUnreachable => self.send_error(IcmpError::NO_HOST, self.gateway, packet),
+            // For any other error, TCP gets a reset, and the other protocols an ICMP error.
             _ if packet::reset(packet).is_some() => self.send_reset(packet),
             _ => self.send_error(IcmpError::PROHIBITED, self.gateway, packet),
         }

@@ -73,6 +73,8 @@ pub(in crate::network) fn create(container: Pid, inside: &NetworkNamespace) -> i
     })
 }
 
+/// Returns the `ip` commands that link the gateway to the container, route its traffic to the tun device `relay`, and
+/// deliver marked packets locally.
 fn routes(container: Pid, inside: &NetworkNamespace) -> [String; 8] {
     [
         "link set lo up".to_owned(),
@@ -89,6 +91,8 @@ fn routes(container: Pid, inside: &NetworkNamespace) -> [String; 8] {
     ]
 }
 
+/// Returns the nftables rules that redirect TCP to the transparent listener. The container's SYNs and the relay's
+/// resets are forwarded instead.
 fn rules() -> String {
     format!(
         "table ip gateway {{

@@ -93,6 +93,7 @@ impl TcpRelay {
         true
     }
 
+    /// Relays the connection of a new SYN in a background task. At the connection limit, responds with a reset.
     pub(super) fn connect(self: &Arc<Self>, syn: Syn, packet: &[u8]) {
         let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() else {
             let warning = format!(
@@ -116,6 +117,8 @@ impl TcpRelay {
         });
     }
 
+    /// Connects to the server, then hands the SYN to the kernel so that the container's handshake completes, and copies
+    /// data in both directions. Gives up if a later SYN has replaced this one.
     async fn relay(&self, syn: Syn, packet: Vec<u8>) {
         let server = match TcpStream::connect(syn.server).await {
             Ok(server) => server,
@@ -133,6 +136,7 @@ impl TcpRelay {
         }
     }
 
+    /// Hands each connection of the container to the attempt that waits for it, and resets it if there is none.
     async fn accept_all(self: Arc<Self>, listener: TcpListener) {
         loop {
             let Ok((client, source)) = listener.accept().await else {
