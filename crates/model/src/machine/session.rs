@@ -172,9 +172,9 @@ impl Sessions {
 
     /// Writes the replies to the commands of the entry at `index`.
     pub(crate) fn close_entry(&mut self, index: u64, sink: &mut RowSink) {
-        let answered = self.by_node.iter().filter(|(_, session)| !session.open.is_empty());
-        let answered: Vec<NodeId> = answered.map(|(node, _)| *node).collect();
-        for node in answered {
+        let nodes_with_replies = self.by_node.iter().filter(|(_, session)| !session.open.is_empty());
+        let nodes_with_replies: Vec<NodeId> = nodes_with_replies.map(|(node, _)| *node).collect();
+        for node in nodes_with_replies {
             let session = self.by_node.get_mut(&node).expect("the session was found above");
             let replies = Arc::from(std::mem::take(&mut session.open));
             write_replies(node, index, &replies, sink);
@@ -193,6 +193,8 @@ impl Sessions {
         session.lowest = settled.below;
         session.newest = session.newest.max(settled.below - 1);
         sink.replace(&session_key(node), Some(&before), Some(&session.row()));
+
+        // The replies of a log entry share a row, which stays until all of them are settled.
         while let Some((index, replies)) = session.replies.get_min()
             && replies.iter().all(|(seq, _)| *seq < settled.below)
         {
@@ -225,6 +227,7 @@ impl Sessions {
         Ok(())
     }
 
+    /// Loads the replies of one log entry into the session of their node, which must be loaded already.
     pub(crate) fn load_replies_row(&mut self, key: &[u8], value: &[u8]) -> Result<(), LoadError> {
         let mut parts = KeyReader::new(key);
         let node = NodeId(parts.u64()?);

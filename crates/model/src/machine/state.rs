@@ -267,14 +267,14 @@ impl State {
     /// Whether an incarnation owns requests, or hosts jobs, instances or tasks. After a restart, those of the
     /// earlier incarnation count too until the cell is announced.
     pub(crate) fn has_work(&self, incarnation: Incarnation) -> bool {
-        let is_host = |cell: Incarnation| self.used(cell) != UsedResources::default();
-        let cell = self.lrps.cell_on(incarnation.node).map(|cell| cell.incarnation);
+        let hosts_processes = |cell: Incarnation| self.used(cell) != UsedResources::default();
+        let announced_cell = self.lrps.cell_on(incarnation.node).map(|cell| cell.incarnation);
         self.requests.owned_count(incarnation) > 0
             || self.requests.is_host(incarnation)
             || self.adoption(incarnation) == Some(Adoption::Required)
             || self.workspaces_of(incarnation).next().is_some()
-            || is_host(incarnation)
-            || cell.is_some_and(is_host)
+            || hosts_processes(incarnation)
+            || announced_cell.is_some_and(hosts_processes)
     }
 
     /// The state of a command that may have been applied.
@@ -301,6 +301,7 @@ impl State {
         Ok(state)
     }
 
+    /// Loads one live row into the part of the state that owns its table. Fails for a row that is not live.
     fn load_row(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), LoadError> {
         match table {
             Table::Tick => {
@@ -428,7 +429,8 @@ impl State {
             }
             Event::WorkerChanged { node, now } => self.workers.evolve(*node, now.as_ref(), sink),
             Event::LabelsChanged { node, now } => {
-                if now.is_none() && self.allows(versions::V7) {
+                let is_removed = now.is_none();
+                if is_removed && self.allows(versions::V7) {
                     self.labels.keep_name(*node, sink);
                 }
                 self.labels.evolve(*node, now.as_ref(), sink);

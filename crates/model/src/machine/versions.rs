@@ -95,33 +95,35 @@ pub fn next(
     let is_left_out =
         |node: &NodeId| lost.contains(node) && reports.iter().any(|report| report.without.contains(node));
     let (without, required): (Vec<NodeId>, Vec<NodeId>) = required.iter().copied().partition(is_left_out);
-    let newest_of = |node: &NodeId| {
+    let newest_version_of = |node: &NodeId| {
         let reported = reports.iter().filter(|report| report.node == *node).map(|report| report.newest);
         reported.max().unwrap_or(FIRST)
     };
     let newest = reports.iter().map(|report| report.newest).max().filter(|newest| *newest > current)?;
-    let to = required.iter().map(newest_of).min().unwrap_or(newest).max(current + 1);
-    let missing: Vec<NodeId> = required.iter().copied().filter(|node| newest_of(node) < to).collect();
+    let known_by_all = required.iter().map(newest_version_of).min().unwrap_or(newest);
+    let target = known_by_all.max(current + 1);
+    let missing: Vec<NodeId> =
+        required.iter().copied().filter(|node| newest_version_of(node) < target).collect();
 
-    let with_choice = |choice| {
+    let nodes_with_choice = |choice| {
         reports
             .iter()
             .filter(move |report| report.choice == choice)
             .map(|report| report.node)
             .collect::<Vec<_>>()
     };
-    let wanted_now = with_choice(UpgradeChoice::Now);
-    let held_by = if wanted_now.is_empty() { with_choice(UpgradeChoice::Hold) } else { vec![] };
-    let at = if !missing.is_empty() || !held_by.is_empty() {
+    let wanted_now_by = nodes_with_choice(UpgradeChoice::Now);
+    let held_by = if wanted_now_by.is_empty() { nodes_with_choice(UpgradeChoice::Hold) } else { vec![] };
+    let raise_at = if !missing.is_empty() || !held_by.is_empty() {
         None
-    } else if wanted_now.is_empty() {
+    } else if wanted_now_by.is_empty() {
         let known_since =
             reports.iter().filter(|report| required.contains(&report.node)).map(|report| report.since);
         known_since.max().map(|since| since.after(Duration::from_secs(RAISED_AFTER_SECS)))
     } else {
         Some(now)
     };
-    Some(Upgrade { to, at, missing, held_by, without })
+    Some(Upgrade { to: target, at: raise_at, missing, held_by, without })
 }
 
 #[cfg(test)]

@@ -82,7 +82,8 @@ impl RowSink {
         self.replace_form(key, old.map(LiveRow::V1).as_ref(), new.map(LiveRow::V1).as_ref());
     }
 
-    /// The same for a table with several forms: `V` has a variant for each.
+    /// Replaces one live row, and updates the checksum and the usage; `None` means no row. The caller adds the version:
+    /// `V` has a variant for each stored format of the table.
     pub(crate) fn replace_form<V: Serialize>(&mut self, key: &Key, old: Option<&V>, new: Option<&V>) {
         dev_assert!(Table::of(key).is_some_and(Table::is_live), "a live row has a live key");
         if let Some(old) = old {
@@ -99,6 +100,7 @@ impl RowSink {
         if is_unchanged {
             return;
         }
+
         if old.is_some() {
             self.checksum = self.checksum.wrapping_sub(row_hash(key, &self.old));
             self.usage.remove_row(key, &self.old);
@@ -156,16 +158,16 @@ impl RowSink {
         (changes.collect(), self.checksum)
     }
 
-    /// Records the value that was encoded last for this key.
+    /// Records a write of this key with the encoded value in `self.new`.
     fn put(&mut self, key: &Key) {
         if self.drops_rows {
             return;
         }
-        let start = self.bytes.len();
+        let key_start = self.bytes.len();
         self.bytes.extend_from_slice(key);
-        let middle = self.bytes.len();
+        let value_start = self.bytes.len();
         self.bytes.extend_from_slice(&self.new);
-        self.changes.push(Change { key: start..middle, value: Some(middle..self.bytes.len()) });
+        self.changes.push(Change { key: key_start..value_start, value: Some(value_start..self.bytes.len()) });
     }
 
     fn delete(&mut self, key: &Key) {

@@ -38,9 +38,10 @@ impl Schema {
         let element = self.roots.get(&name).ok_or(SchemaMismatch::Unknown(name))?;
         let newest = Requirement { version: element.since, owner: "roots", element: &element.name };
         let mut walk = Walk { schema: self, rest: bytes, newest };
-        // A call is always positional, and may begin with any byte.
+        // The payload of an RPC is always positional, so its first byte does not tell the encoding.
         let is_call = matches!(root, Root::CallRequest(_) | Root::CallReply(_));
         if encoding::is_tagged(bytes) && !is_call {
+            // Skip the byte that marks the tagged encoding.
             walk.take(1)?;
             walk.require(Requirement { version: versions::V4, owner: "encoding", element: "tagged" });
             walk.skip_tagged(&element.shape)?;
@@ -97,6 +98,7 @@ impl<'a, 'b> Walk<'a, 'b> {
         }
     }
 
+    /// Skips a struct or an enum in postcard's encoding, which lacks the added fields of a struct.
     fn skip_positional_type(&mut self, name: &'a str) -> Result<()> {
         let definition = self.definition(name)?;
         if definition.is_enum {
@@ -157,10 +159,12 @@ impl<'a, 'b> Walk<'a, 'b> {
         }
     }
 
-    /// A variant without content is its name. A struct, or any other variant, is a map from names to contents.
+    /// Skips a struct or an enum in MessagePack. A unit variant is encoded as its name. A struct, or any other variant,
+    /// is a map from names to contents.
     fn skip_tagged_type(&mut self, name: &'a str) -> Result<()> {
         let definition = self.definition(name)?;
-        if definition.is_enum && self.peek_marker() != Some(Marker::FixMap(1)) {
+        let is_unit_variant = definition.is_enum && self.peek_marker() != Some(Marker::FixMap(1));
+        if is_unit_variant {
             return self.enter_by_name(name, definition).map(drop);
         }
         for _ in 0..self.map_len()? {
@@ -170,6 +174,7 @@ impl<'a, 'b> Walk<'a, 'b> {
         Ok(())
     }
 
+    /// Reads the name of a field or a variant, notes the version that it needs, and returns the shape of its content.
     fn enter_by_name(&mut self, owner: &'a str, definition: &'a TypeDefinition) -> Result<&'a Shape> {
         let (name, rest) = decode::read_str_from_slice(self.rest).map_err(other_shape)?;
         self.rest = rest;

@@ -66,6 +66,7 @@ impl Schema {
     }
 }
 
+/// Parses a line such as `4 name?: option string`: the first version, the name, and the shape.
 fn read_element(line: &str) -> Option<Element> {
     let mut words = line.split_whitespace();
     let since = words.next()?.parse().ok()?;
@@ -76,6 +77,7 @@ fn read_element(line: &str) -> Option<Element> {
     words.next().is_none().then_some(element)
 }
 
+/// Parses one shape in prefix notation, such as `map string list u32`; `None` if the syntax is wrong.
 fn read_shape(words: &mut SplitWhitespace<'_>) -> Option<Shape> {
     let inner = |words: &mut SplitWhitespace<'_>| read_shape(words).map(Box::new);
     Some(match words.next()? {
