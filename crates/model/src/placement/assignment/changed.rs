@@ -12,8 +12,8 @@ use crate::{
     requests::steps::url_of_request,
 };
 
-/// The workers whose assignments differ in more than their index and their networks, and maybe others. Without workers
-/// it compares nothing.
+/// Returns the workers whose assignments may differ between two states. It can include unchanged workers. It ignores
+/// changes of the log index, and those of network members, which [`changed_networks`] finds.
 pub fn changed(before: &State, after: &State) -> BTreeSet<NodeId> {
     if has_no_workers(before, after) {
         return BTreeSet::new();
@@ -25,13 +25,16 @@ pub fn changed(before: &State, after: &State) -> BTreeSet<NodeId> {
     nodes.extend(after.volumes.nodes_changed_since(&before.volumes));
     nodes.extend(after.requests.hosts_changed_since(&before.requests).into_iter().map(|host| host.node));
     nodes.extend(network_policy::rerouted_nodes(before, after));
+
+    // These changes affect every worker.
     let has_other_policy =
         !mutant!("policy-not-sent") && network_policy::may_differ_on_all_nodes(before, after);
     let has_other_collector = before.settings.log_collector() != after.settings.log_collector();
     if before.version() != after.version() || has_other_policy || has_other_collector {
         nodes.extend(after.records().map(|record| record.incarnation.node));
     }
-    // The URLs change with the loss, the drain or the return of a server.
+
+    // Steps can read `request.url`, which changes with the loss, the drain or the return of a server.
     if has_other_urls(before, after) {
         let hosts = after.records().filter(|record| after.placed_under(record.incarnation).next().is_some());
         nodes.extend(hosts.map(|record| record.incarnation.node));
@@ -52,8 +55,9 @@ fn has_no_workers(before: &State, after: &State) -> bool {
 
 /// Whether steps read another `request.url`.
 fn has_other_urls(before: &State, after: &State) -> bool {
-    let is_same = before.nodes.ptr_eq(&after.nodes)
+    let has_same_inputs = before.nodes.ptr_eq(&after.nodes)
         && before.members.authority().is_some() == after.members.authority().is_some();
-    let url = |state| url_of_request(state, RequestId([0; 12]));
-    !is_same && url(before) != url(after)
+    let any_request = RequestId([0; 12]);
+    let url = |state| url_of_request(state, any_request);
+    !has_same_inputs && url(before) != url(after)
 }

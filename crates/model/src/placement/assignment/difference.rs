@@ -61,6 +61,9 @@ impl Assignment {
     /// The changes from this assignment to a newer one. Skips the parts that both share, so it is cheap after
     /// [`Self::refreshed`].
     pub fn difference(&self, newer: &Self) -> Difference {
+        // An empty URL says that the forwarding of logs ends.
+        let log_collector = (self.log_collector != newer.log_collector)
+            .then(|| newer.log_collector.clone().unwrap_or_default());
         let mut difference = Difference {
             index: newer.index,
             status: (self.status != newer.status).then_some(newer.status),
@@ -73,8 +76,7 @@ impl Assignment {
             volumes: changes(&self.volumes, &newer.volumes),
             networks: changes(&self.networks, &newer.networks),
             policy: if self.policy == newer.policy { None } else { newer.policy.clone() },
-            log_collector: (self.log_collector != newer.log_collector)
-                .then(|| newer.log_collector.clone().unwrap_or_default()),
+            log_collector,
         };
         if mutant!("stop-not-in-difference") {
             difference
@@ -97,6 +99,7 @@ impl Assignment {
         apply(&mut self.networks, difference.networks);
         self.policy = difference.policy.or(self.policy.take());
         if let Some(url) = difference.log_collector {
+            // An empty URL ends the forwarding of logs.
             self.log_collector = Some(url).filter(|url| !url.is_empty());
         }
         if let Some(name) = difference.name {

@@ -80,29 +80,35 @@ impl AssignedInstance {
             }
             InstancePhase::Unclaimed { .. } | InstancePhase::Crashed => return None,
         };
+
         let lrps = &state.lrps;
         let knows_v5 = state.allows_on(instance.cell.node, versions::V5);
+        let knows_v6 = state.allows_on(instance.cell.node, versions::V6);
         let is_ordinary =
             || lrps.group(key).and_then(|group| group.presence_of(*instance)) == Some(Presence::Ordinary);
         let joins_network = || {
-            lrps.program(&key.guid, actual.version).is_some_and(|it| it.definition.sandbox.network.is_some())
+            lrps.program(&key.guid, actual.version)
+                .is_some_and(|program| program.definition.sandbox.network.is_some())
         };
         let address = match &actual.attachment {
             Some(attachment) if knows_v5 => Address::Granted(attachment.address),
             None if knows_v5 && desired == DesiredState::Run && joins_network() => Address::Missing,
             _ => Address::None,
         };
+        let stop_ms = lrps.rollout(key.guid.as_str()).map(|rollout| rollout.rules.stop_ms());
+        let upcoming = rollout::version_to_prepare(state, key, actual).filter(|_| is_ordinary());
+
         let assigned = Self {
             key: key.clone(),
             version: actual.version,
             desired,
             net,
             bindings: actual.bindings.clone(),
-            stop_ms: lrps.rollout(key.guid.as_str()).map(|rollout| rollout.rules.stop_ms()),
+            stop_ms,
             address,
             tags_output: knows_v5,
-            crash_count: state.allows_on(instance.cell.node, versions::V6).then_some(actual.crash_count),
-            upcoming: rollout::version_to_prepare(state, key, actual).filter(|_| is_ordinary()),
+            crash_count: knows_v6.then_some(actual.crash_count),
+            upcoming,
         };
         Some((instance.instance_guid, assigned))
     }

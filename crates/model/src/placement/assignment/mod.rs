@@ -145,6 +145,7 @@ impl Assignment {
         let instances =
             state.lrps.on_cell(me).chain(stranded).filter_map(|record| AssignedInstance::of(state, record));
         replace_entries(&mut self.instances, instances.map(|(guid, assigned)| (guid, Arc::new(assigned))));
+
         // Stopping instances get no program: their LRP may be gone, and a new one may have its guid.
         let running = self.instances.values().filter(|assigned| assigned.desired != DesiredState::End);
         let upcoming = self
@@ -157,13 +158,14 @@ impl Assignment {
             Some(((guid, version), program))
         };
         replace_entries(&mut self.programs, versions.into_iter().filter_map(with_program));
+
         replace_entries(
             &mut self.tasks,
             state.tasks.on_cell(me).map(|task| (task.guid.clone(), task.clone())),
         );
     }
 
-    /// Refreshes all that [`Self::refresh_cell`] does not.
+    /// Refreshes everything except the instances, their programs, and the tasks.
     fn refresh_rest(&mut self, state: &State, me: Incarnation) {
         self.index = state.index();
         self.status = IncarnationStatus::of(state, me);
@@ -171,15 +173,19 @@ impl Assignment {
         // A node without a record may be a worker with an old binary, whose admission is not applied here yet.
         let can_forward = state.record(me.node).is_some() && state.allows_on(me.node, versions::V7);
         self.log_collector = if can_forward { state.settings.log_collector().cloned() } else { None };
-        let known = self.tries.clone();
+
+        let previous_tries = self.tries.clone();
         let tries = state.placed_under(me).map(|running| {
             let key = (running.id.request, running.id.job);
-            (key, AssignedTry::refreshed(known.get(&key), state, &running))
+            (key, AssignedTry::refreshed(previous_tries.get(&key), state, &running))
         });
         replace_entries(&mut self.tries, tries);
+
         self.workspaces = state.workspaces_of(me).collect();
         let volumes = state.volumes.assigned_to(me.node);
         replace_entries(&mut self.volumes, volumes.map(|(name, volume)| (name.clone(), *volume)));
+
+        // A server reads the networks and their policy from State.
         if state.is_worker(me.node) {
             self.refresh_networks(state, me.node);
         } else {
@@ -188,6 +194,7 @@ impl Assignment {
         }
     }
 
+    /// Refreshes the members of the networks that the work of a worker joins, and its network policy.
     fn refresh_networks(&mut self, state: &State, me: NodeId) {
         let of_instances_and_tasks =
             self.sandboxes().flat_map(Sandbox::networks).map(|(network, _)| network.into());
@@ -220,20 +227,22 @@ impl Assignment {
         of_instances.chain(of_tasks).chain(of_tries).any(|refs| refs.names().any(|used| used == name))
     }
 
-    /// Whether any of its work may need an image. A worker may read no other. Only a Dockerfile names the bases of a build.
+    /// Whether any work in the assignment may need this stored image. A worker may read only such images. A build may
+    /// need any image, because only its Dockerfile names its base images.
     pub fn has_image(&self, image: &ImageId) -> bool {
-        let of_instances = self.programs.values().map(|it| (&it.definition.rootfs, &it.definition.sandbox));
-        let of_tasks = self.tasks.values().map(|it| (&it.definition.rootfs, &it.definition.sandbox));
+        let of_instances =
+            self.programs.values().map(|program| (&program.definition.rootfs, &program.definition.sandbox));
+        let of_tasks = self.tasks.values().map(|task| (&task.definition.rootfs, &task.definition.sandbox));
         let named =
             of_instances.chain(of_tasks).flat_map(|(rootfs, sandbox)| image_users::named_by(rootfs, sandbox));
         if named.flatten().any(|named| named == *image) {
             return true;
         }
-        let has_hash = |job: &AssignedJob| {
+        let mentions_digest = |job: &AssignedJob| {
             let input = encoding::encode(&job.input);
             image_users::hashes_in(&input).any(|hash| hash == image.sha256)
         };
-        self.tries.values().any(|assigned| assigned.job.pushes_images() || has_hash(&assigned.job))
+        self.tries.values().any(|assigned| assigned.job.pushes_images() || mentions_digest(&assigned.job))
     }
 
     /// A hash of everything but the index.

@@ -159,22 +159,22 @@ impl HostReport {
     pub fn oversized_output_rejection(&self, state: &State) -> Option<Rejection> {
         let Self::TryEnded { request, report, .. } = self else { return None };
         let bytes_max = output::stored_bytes_max(output::STREAM_BYTES_LEFT);
-        let is_full = || {
+        let is_quota_used_up = || {
             let live = state.requests.get(request);
             live.is_some_and(|live| live.tally().output_bytes >= output::REQUEST_OUTPUT_BYTES_MAX)
         };
-        let (what, stream) =
+        let (stream_name, stream) =
             [("stdout", &report.stdout), ("stderr", &report.stderr)].into_iter().find(|(_, stream)| {
-                stream.stored_bytes() > bytes_max && is_full() && !stream.is_cut_to_minimum()
+                stream.stored_bytes() > bytes_max && is_quota_used_up() && !stream.is_cut_to_minimum()
             })?;
-        Some(Rejection::too_large(what, stream.stored_bytes(), bytes_max))
+        Some(Rejection::too_large(stream_name, stream.stored_bytes(), bytes_max))
     }
 
     /// The command for a report of `from`. `draw` is a random number. Apply refuses the command if the work is
     /// over, so `state` need not be the newest.
     ///
     /// # Errors
-    /// The work is on another node, or a value is too large.
+    /// The work is on another node, a value is too large, or the cluster version does not allow the report.
     pub fn into_command(
         self,
         state: &State,
@@ -220,6 +220,7 @@ impl HostReport {
                 Command::Lrp(LrpCommand::Running { instance: own_instance(&key, instance_guid)?, key, net })
             }
             Self::Crashed { key, instance_guid, reason, cause } => {
+                // An older node tells the cause only in the text of the reason.
                 let cause = if state.allows_on(from.node, versions::V5) {
                     cause
                 } else {
@@ -296,19 +297,22 @@ fn try_ended(state: &State, mut id: TryId, mut report: TryReport) -> Result<Comm
     if report.artifact.as_ref().is_some_and(|blob| blob.request != id.request) {
         return Err(ForeignReport::NotOwn);
     }
+
     let live = state.requests.get(&id.request);
-    let holder = live.and_then(|live| {
+    let runner = live.and_then(|live| {
         let is_this_try = |job: &Job| job.try_no == id.try_no && job.phase.runs();
         let place = live.chain().place(id.job).filter(|place| is_this_try(live.job_at(*place)))?;
         live.runs_on(place)
     });
-    id.incarnation = check_sender(id.incarnation, holder)?;
+    id.incarnation = check_sender(id.incarnation, runner)?;
+
     if let Some(step) = live.and_then(|live| live.step(live.chain().place(id.job)?)) {
         // Keep only the outputs of this step. Later steps would take other keys for the outputs of other steps, or for
         // an artifact.
         let prefix = step.output_key("");
         report.job_data.retain(|key, _| key.strip_prefix(&*prefix).is_some_and(|name| name != ARTIFACT));
     }
+
     let bytes_max = output::stream_bytes_max(live.map_or(0, |live| live.tally().output_bytes));
     report.stdout.cut_to(bytes_max);
     report.stderr.cut_to(bytes_max);

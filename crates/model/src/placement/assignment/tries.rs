@@ -84,6 +84,8 @@ impl AssignedTry {
 }
 
 impl AssignedJob {
+    /// Collects what a machine needs to start a try. If the try must not run, its input becomes a step that fails with
+    /// the reason.
     pub fn of(state: &State, running: &RunningTry<'_>) -> Self {
         let spec = running.spec;
         let mut input = match StepTry::of(state, running.live, running.place) {
@@ -91,13 +93,15 @@ impl AssignedJob {
             Some(step) => JobInput::Step(Box::new(step.into_run())),
             None => JobInput::of_job(running),
         };
-        let projects = &state.auth.policy().projects;
+
+        // Refuse a try that exceeds the rights of its project.
         let project = running.live.policy.project.as_ref();
         if let Some(project) = project
             && let Err(reason) = check_try(state, project, spec, &input)
         {
             input = JobInput::Step(Box::new(StepRun::refused(spec.name.clone(), &reason)));
         }
+
         let project_name = project.map_or(NO_PROJECT, |project| project);
         let runs_container = match &input {
             JobInput::Step(run) => run.runs_containers(),
@@ -112,6 +116,9 @@ impl AssignedJob {
         {
             input = JobInput::Step(Box::new(StepRun::refused(spec.name.clone(), &StepError::NoFilter)));
         }
+
+        // The build of a project may use only the base images that the project can read.
+        let projects = &state.auth.policy().projects;
         let building_project = if *spec.job_type == *BUILD { project } else { None };
         let base_images = building_project.map(|project| {
             let names = state.blobs.images().map(|(id, _)| id.name.to_string());
@@ -126,13 +133,15 @@ impl AssignedJob {
             JobInput::Step(step) => step.network(),
             JobInput::Job { .. } | JobInput::Child => None,
         };
+        let network = network.filter(|name| check_network(name).is_ok()).map(Arc::from);
+        let is_offer = running.live.host(running.place).is_some_and(|host| host.offer.is_some());
         Self {
             name: spec.name.clone(),
             job_type: spec.job_type.clone(),
             trace_parent: running.trace_parent,
-            network: network.filter(|name| check_network(name).is_ok()).map(Arc::from),
+            network,
             input,
-            is_offer: running.live.host(running.place).is_some_and(|host| host.offer.is_some()),
+            is_offer,
             grace: running.live.grace(running.place),
             project: project.cloned(),
             base_images,
@@ -176,6 +185,7 @@ impl AssignedJob {
 }
 
 impl JobInput {
+    /// The input of a job that is not a step. Only a job with secrets or a container gets its args.
     fn of_job(RunningTry { live, place, spec, job, .. }: &RunningTry<'_>) -> Self {
         let secrets = live.policy.jobs.get(place).and_then(|policy| policy.secrets.clone());
         let needs_args = secrets.is_some() || *spec.job_type == *CONTAINER_JOB;

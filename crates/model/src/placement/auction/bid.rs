@@ -50,7 +50,8 @@ pub enum Resource {
 }
 
 impl Bidder {
-    /// The leader `is_braked` while most workers are unreachable at once (ADR 42). Then no worker counts as reachable.
+    /// Reads the capacity, the usage and the availability of a cell. `is_braked` says that most workers are unreachable
+    /// at once (ADR 42). Then no worker counts as reachable.
     pub(super) fn of(state: &State, cell: &Cell, is_braked: bool) -> Self {
         let availability = match cell {
             Cell { silent: true, .. } => CellAvailability::Silent,
@@ -75,11 +76,11 @@ impl Bidder {
         mutant!("auction-ignores-memory", needs.memory_mb = 0);
         let used = self.used;
         let capacity = self.capacity;
-        let over = |used: u64, more: u64, capacity: u32| used + more > u64::from(capacity);
+        let exceeds = |used: u64, more: u64, capacity: u32| used + more > u64::from(capacity);
         [
-            (Resource::Containers, over(used.containers, 1, capacity.containers)),
-            (Resource::Disk, over(used.disk_mb, needs.disk_mb.into(), capacity.disk_mb)),
-            (Resource::Memory, over(used.memory_mb, needs.memory_mb.into(), capacity.memory_mb)),
+            (Resource::Containers, exceeds(used.containers, 1, capacity.containers)),
+            (Resource::Disk, exceeds(used.disk_mb, needs.disk_mb.into(), capacity.disk_mb)),
+            (Resource::Memory, exceeds(used.memory_mb, needs.memory_mb.into(), capacity.memory_mb)),
         ]
         .into_iter()
         .filter_map(|(resource, lacks)| lacks.then_some(resource))

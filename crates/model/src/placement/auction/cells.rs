@@ -89,10 +89,12 @@ impl Auction {
             self.is_braked = is_braked;
             changed.extend(self.cells.keys());
         }
+
         // A volume that has moved, or is no longer held, lets its work start.
         let has_freed_room = !state.volumes.is_unchanged(&before.volumes);
         let mut changes = CapacityChanges { has_freed_room, ..CapacityChanges::default() };
         for node in changed {
+            // The pools list only open cells.
             let old = self.cells.remove(&node).filter(|old| old.availability == CellAvailability::Open);
             if let Some(old) = &old {
                 self.pools.remove(old);
@@ -101,13 +103,17 @@ impl Auction {
             let Some(new) = cell.map(|cell| Bidder::of(state, cell, is_braked)) else { continue };
             if new.availability == CellAvailability::Open {
                 self.pools.add(state, &new);
-                match old.filter(|old| old.incarnation == new.incarnation && !relabelled.contains(&node)) {
+                let same_cell_before =
+                    old.filter(|old| old.incarnation == new.incarnation && !relabelled.contains(&node));
+                match same_cell_before {
                     Some(old) => changes.has_freed_room |= new.used.uses_less_of_any_than(old.used),
                     None => changes.has_new_cell = true,
                 }
             }
             self.cells.insert(node, new);
         }
+
+        // These caches describe the previous state.
         self.instances.clear();
         self.avoided.clear();
         self.refused.clear();
@@ -129,6 +135,7 @@ impl Auction {
         }
         let mut spread = Spread::default();
         for (key, group) in self.state.lrps.groups_of(guid) {
+            // Note the node that caused the last crash, so that the auction prefers the others.
             let avoided = group.instance.as_ref().and_then(|actual| {
                 if self.state.allows(versions::V5) {
                     actual.crash_cause.map(|(node, _)| node)
@@ -137,6 +144,7 @@ impl Auction {
                 }
             });
             self.avoided.extend(avoided.map(|node| (key.clone(), node)));
+
             let version = group.instance.as_ref().map(|actual| actual.version);
             let is_current_version =
                 |actual: &ActualRecord| version.is_none_or(|version| actual.version == version);
@@ -201,6 +209,7 @@ impl Auction {
         if let Item::Instance { key, .. } = &work.item {
             let spread = self.instances.entry(key.guid.clone()).or_default();
             spread.add(&self.cells[&node]);
+            // For `per_cell`, an index that already has a copy on this node does not count again.
             if work.constraints.per_cell.as_ref().is_some_and(|limit| limit.own != Some(node)) {
                 spread.add_index(node);
             }
@@ -216,11 +225,12 @@ impl Auction {
         }
     }
 
+    /// Changes a cell for a plan, updates its position in the pools, and forgets the cached refusals.
     fn change(&mut self, node: NodeId, change: impl FnOnce(&mut Bidder)) {
         let Some(cell) = self.cells.get_mut(&node) else { return };
-        let before = load(cell);
+        let old_load = load(cell);
         change(cell);
-        self.pools.reorder(cell, before);
+        self.pools.reorder(cell, old_load);
         self.planned.insert(node);
         self.refused.clear();
     }

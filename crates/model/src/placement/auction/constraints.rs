@@ -59,14 +59,16 @@ fn since(rootfs: &str, sandbox: &Sandbox) -> u32 {
 }
 
 impl Constraints {
+    /// The pin and the fixed ports that follow from the bindings. While one of its volumes is held, the work can run
+    /// nowhere.
     pub fn of(state: &State, bindings: Option<&Bindings>) -> Self {
         let Some(bindings) = bindings else { return Self::default() };
-        let held = bindings.volumes.iter().find(|name| state.volumes.is_held(name));
-        let pin = match held {
+        let held_volume = bindings.volumes.iter().find(|name| state.volumes.is_held(name));
+        let pinned_node = match held_volume {
             Some(name) => Err(TransferRefusal::Busy.of(name)),
             None => volumes::pin(&state.volumes, bindings),
         };
-        let pin = match pin {
+        let pin = match pinned_node {
             Ok(node) => node.map_or(Pin::Anywhere, Pin::To),
             Err(rejection) => Pin::Nowhere(rejection.message(&state.names_for_stored_messages()).into()),
         };
@@ -112,15 +114,18 @@ impl Constraints {
             constraints.pin = Pin::Nowhere(reason.to_string().into());
         }
         constraints.selector = definition.selector().clone();
+        // The index of a system instance is the id of its node. It follows the selector of the target version.
         if definition.everywhere.is_some()
             && let Some(target) = state.lrps.desired(key.guid.as_str())
         {
             constraints.pin = Pin::To(NodeId(key.index.into()));
             constraints.selector = target.definition.selector().clone();
         }
+
         let Definition { rootfs, sandbox, egress_rules, disk_mb, .. } = definition;
         constraints.since = definition.actions().map(Action::since).fold(since(rootfs, sandbox), u32::max);
         constraints.require_enforcement(state, key.guid.as_str(), (rootfs, sandbox), egress_rules, *disk_mb);
+
         if constraints.pin == Pin::Anywhere
             && let Some(home) = volumes::instance::home(state, key, definition)
         {
@@ -142,6 +147,7 @@ impl Constraints {
         {
             constraints.pin = Pin::Nowhere(TransferRefusal::Busy.of(name).to_string().into());
         }
+
         constraints.per_cell = definition.per_cell.map(|indexes_max| {
             let group = state.lrps.group(key);
             let copy = group.and_then(|group| group.records().find_map(|(_, actual)| actual.instance()));
@@ -176,7 +182,7 @@ impl Constraints {
         }
     }
 
-    /// A port of the work that one of those on a cell rules out.
+    /// Returns a fixed port of the work that collides with one of the ports that are in use on a cell.
     pub(crate) fn taken_port<'a>(&self, on_cell: impl IntoIterator<Item = &'a Publish>) -> Option<Publish> {
         mutant!("port-given-twice", return None);
         if self.ports.is_empty() {

@@ -63,6 +63,7 @@ pub fn explain(auction: &Auction, work: &AuctionWork) -> Vec<CellRating> {
 }
 
 impl Auction {
+    /// The first reason why a cell cannot take the work, or its score if it can.
     pub(super) fn reason(&self, cell: &Bidder, work: &AuctionWork) -> Reason {
         let node = cell.incarnation.node;
         match cell.availability {

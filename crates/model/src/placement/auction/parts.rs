@@ -72,6 +72,7 @@ pub fn plan(state: &State, is_late: &dyn Fn(Incarnation) -> bool) -> Vec<PartPla
     while let Some(Reverse(((_, request, job), queue_index))) = queue_heads.pop() {
         let (WaitQueue { waiters, holders }, overtakes) = &mut queues[queue_index];
         let Some(waiter) = waiters.next() else { continue };
+        // Only the queue of a lock has `holders`. A `continue` drops the queue from this plan.
         let is_lock_full = holders.is_some() && *holders >= waiter.holders_max;
         if is_lock_full {
             continue;
@@ -98,6 +99,7 @@ impl<'a> Bidders<'a> {
         Waiter { turn, needs, shared, .. }: Waiter<'a>,
         overtakes: bool,
     ) -> WaiterPlacement {
+        // A waiter without needs already has its machine, and only has to find room there.
         let Some(needs) = needs else {
             return match self.state.requests.free_runner(self.state, turn) {
                 Some(runner) if overtakes => WaiterPlacement::Start(Some(runner)),
@@ -105,6 +107,7 @@ impl<'a> Bidders<'a> {
                 None => WaiterPlacement::NoRoom,
             };
         };
+        // Apply starts the other jobs of a shared part behind its first one, so they need no host of their own.
         if shared.is_some_and(|part| self.parts.contains(&part)) {
             return WaiterPlacement::Start(None);
         }
@@ -123,6 +126,7 @@ impl<'a> Bidders<'a> {
         let state = self.state;
         let is_late = self.is_late;
         let planned = &mut self.planned;
+        // The heap entry of a machine, or `None` if it has no room. The share is a fixed-point fraction.
         let bid = |planned: &BTreeMap<Incarnation, PlannedUsage>, host: Incarnation, slots: u32| {
             let planned = planned.get(&host).copied().unwrap_or_default();
             let taken = state.requests.slots_taken(host) + planned.slots;
@@ -140,6 +144,7 @@ impl<'a> Bidders<'a> {
             let is_server = !state.is_worker(host.node);
             Some(Reverse((taken_share, is_server, host, slots)))
         };
+
         let bids = self.by_needs.entry(needs).or_insert_with(|| {
             let bids = candidates(state, needs)
                 .filter_map(|record| bid(planned, record.incarnation, record.usable_slots()));
@@ -149,6 +154,7 @@ impl<'a> Bidders<'a> {
             }
             on_time.into()
         });
+
         loop {
             let best @ Reverse((_, _, host, slots)) = bids.pop()?;
             // Jobs with other needs may have taken slots since this bid.
@@ -185,13 +191,14 @@ fn unmatched_in<'a>(
     state: &'a State,
     WaitQueue { waiters, holders }: WaitQueue<'a>,
 ) -> impl Iterator<Item = Waiter<'a>> {
-    let mut known = BTreeMap::new();
+    let mut lacks_host_by_needs = BTreeMap::new();
     let mut lacks_host = move |needs: &'a HostNeeds| {
-        *known.entry(needs).or_insert_with(|| state.hosts_for(needs).next().is_none())
+        *lacks_host_by_needs.entry(needs).or_insert_with(|| state.hosts_for(needs).next().is_none())
     };
-    let judged =
+    let unmatched_or_none =
         waiters.map(move |waiter| waiter.needs.is_some_and(|needs| lacks_host(needs)).then_some(waiter));
-    judged.take_while(move |unmatched| holders.is_some() || unmatched.is_some()).flatten()
+    let is_lock_queue = holders.is_some();
+    unmatched_or_none.take_while(move |unmatched| is_lock_queue || unmatched.is_some()).flatten()
 }
 
 impl State {

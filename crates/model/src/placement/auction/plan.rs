@@ -102,12 +102,15 @@ impl Auction {
             }
             Pin::Anywhere => {}
         }
+
+        // Work that equals refused work needs no second search.
         let has_same_demands = |other: &AuctionWork| {
             other.needs == work.needs && other.rootfs == work.rootfs && other.constraints == work.constraints
         };
         if let Some((_, reason)) = self.refused.iter().find(|(other, _)| has_same_demands(other)) {
             return Err(reason.clone());
         }
+
         self.pools.select(&self.state, &self.cells, work);
         if let Some(node) = self.best_cell(work) {
             return Ok(node);
@@ -117,8 +120,8 @@ impl Auction {
         Err(reason)
     }
 
-    /// An instance goes to the zone with the fewest of its LRP that has room at all; among several such zones,
-    /// and for a task, all their cells compete.
+    /// Returns the cell with the lowest score for the work. Among the zones with room, an instance goes to those with
+    /// the fewest instances of its LRP. For a task, all zones compete.
     fn best_cell(&self, work: &AuctionWork) -> Option<NodeId> {
         let mut spread = self.spread(work);
         mutant!("instances-not-spread", spread = None);
@@ -129,6 +132,7 @@ impl Auction {
         let best_without = |avoided: Option<NodeId>| {
             let mut ties = zones.chunk_by(|(left_count, _), (right_count, _)| left_count == right_count);
             ties.find_map(|tied| {
+                // In a large cluster, the tied zones share the budget of candidates.
                 let compared_min =
                     if self.cells.len() > CANDIDATES { CANDIDATES / tied.len() } else { CANDIDATES };
                 tied.iter()
@@ -136,6 +140,8 @@ impl Auction {
                     .min()
             })
         };
+
+        // The node that caused the last crash is used only if no other has room.
         let avoided = match &work.item {
             Item::Instance { key, .. } => self.avoided.get(key),
             Item::Task { .. } => None,
@@ -150,7 +156,7 @@ impl Auction {
     /// until one has no more instances of the LRP than the zone's average.
     fn best_in_zone(
         &self,
-        (in_zone, nodes): (u32, &ByLoad),
+        (instances_in_zone, nodes): (u32, &ByLoad),
         work: &AuctionWork,
         spread: Option<&Spread>,
         avoided: Option<NodeId>,
@@ -165,7 +171,8 @@ impl Auction {
             let siblings = Self::siblings_on(cell, work, spread);
             let bid = (score(cell, work.needs, siblings), cell.incarnation.node);
             best = Some(bid.min(best.unwrap_or(bid)));
-            has_uncrowded_cell |= siblings as usize * nodes.len() <= in_zone as usize;
+            let is_at_most_average = siblings as usize * nodes.len() <= instances_in_zone as usize;
+            has_uncrowded_cell |= is_at_most_average;
             if has_uncrowded_cell && compared >= compared_min {
                 break;
             }
@@ -173,7 +180,8 @@ impl Auction {
         best
     }
 
-    /// Why no cell of the current pool takes the work.
+    /// Explains why no cell of the current pool takes the work. It narrows the cells by one requirement after the
+    /// other, and names the first that leaves none.
     fn why_no_cell(&self, work: &AuctionWork) -> NoCell {
         let no_cell_because = |message: String| self.no_cell(Other, &[], &message);
         let in_pool = || self.pools.zones().flat_map(|(_, nodes)| nodes).map(|(_, node)| &self.cells[node]);
@@ -237,7 +245,9 @@ impl Auction {
                 if self.state.is_gone(node) { "was removed from the cluster" } else { "is down" }.to_owned(),
             );
         };
-        Some(match (self.reason(cell, work), work.constraints.taken_port(&cell.ports)) {
+        let reason = self.reason(cell, work);
+        let taken_port = work.constraints.taken_port(&cell.ports);
+        Some(match (reason, taken_port) {
             (Reason::Fits { .. } | Reason::Pinned, _) => return None,
             (Reason::Silent, _) => "is unreachable".to_owned(),
             (Reason::Evacuating, _) if self.state.record(node).is_some_and(|record| record.leaving) => {
@@ -260,6 +270,7 @@ impl Auction {
     /// Why an open cell with the rootfs and the labels has no place for the work.
     pub(super) fn obstacle(&self, cell: &Bidder, work: &AuctionWork) -> Option<Reason> {
         if work.constraints.is_too_new_for(&self.state, cell.incarnation.node) {
+            // `Reason` has no variant for a node that is too old. `why_not_on` tells the two cases apart.
             return Some(Reason::Rootfs);
         }
         if self.is_at_limit(cell.incarnation.node, work) {

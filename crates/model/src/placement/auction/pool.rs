@@ -36,13 +36,13 @@ impl Pools {
     pub(super) fn select(&mut self, state: &State, cells: &BTreeMap<NodeId, Bidder>, work: &AuctionWork) {
         let rootfs = kind_of(&work.rootfs);
         let selector = &work.constraints.selector;
-        if let Some(place) =
-            self.0.iter().rposition(|pool| *pool.rootfs == *rootfs && pool.selector == *selector)
-        {
+        let cached_at = self.0.iter().rposition(|pool| *pool.rootfs == *rootfs && pool.selector == *selector);
+        if let Some(position) = cached_at {
             // This moves the pool to the end, where the current one is.
-            self.0[place..].rotate_left(1);
+            self.0[position..].rotate_left(1);
             return;
         }
+
         let mut pool = Pool { rootfs: rootfs.into(), selector: selector.clone(), zones: BTreeMap::new() };
         if selector.is_empty() {
             for cell in cells.values() {
@@ -54,6 +54,7 @@ impl Pools {
             }
         }
         if self.0.len() == POOLS_KEPT {
+            // Evict the least recently used pool.
             self.0.remove(0);
         }
         self.0.push(pool);
@@ -81,13 +82,13 @@ impl Pools {
         }
     }
 
-    /// Follows a change of a cell's load.
-    pub(super) fn reorder(&mut self, cell: &Bidder, before: u64) {
+    /// Moves a cell to the position for its new load, in every pool that lists it.
+    pub(super) fn reorder(&mut self, cell: &Bidder, old_load: u64) {
         let node = cell.incarnation.node;
-        let now = load(cell);
+        let new_load = load(cell);
         for nodes in self.0.iter_mut().filter_map(|pool| pool.zones.get_mut(&cell.zone)) {
-            if nodes.remove(&(before, node)) {
-                nodes.insert((now, node));
+            if nodes.remove(&(old_load, node)) {
+                nodes.insert((new_load, node));
             }
         }
     }

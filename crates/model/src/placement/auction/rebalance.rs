@@ -30,17 +30,19 @@ pub struct Move {
     pub to: Incarnation,
 }
 
-/// At most [`PLACED_MAX`] moves, of one LRP or of all. An LRP that is being updated or moved has none.
-pub fn rebalance(state: &State, only: Option<&ProcessGuid>) -> Vec<Move> {
+/// Plans at most [`PLACED_MAX`] moves of instances to better cells, for one LRP or for all. An LRP that is being
+/// updated or moved gets none.
+pub fn rebalance(state: &State, only_lrp: Option<&ProcessGuid>) -> Vec<Move> {
     let mut auction = Auction::of(state);
-    let mut is_moving = BTreeMap::new();
+    let mut is_moving_by_lrp = BTreeMap::new();
     let has_old_copy = |guid| state.lrps.groups_of(guid).any(|(_, group)| group.evacuating.is_some());
-    let moves = candidates(state, only).into_iter().filter_map(|(key, tag, from)| {
-        if *is_moving.entry(&key.guid).or_insert_with(|| has_old_copy(&key.guid)) {
+    let moves = candidates(state, only_lrp).into_iter().filter_map(|(key, tag, from)| {
+        if *is_moving_by_lrp.entry(&key.guid).or_insert_with(|| has_old_copy(&key.guid)) {
             return None;
         }
         let work = AuctionWork::of_index(state, key)?;
         auction.count_instances(&work);
+        // Take the instance off its cell and auction it again. It stays where it is unless the winner is better.
         auction.unassign(from, &key.guid, &work);
         let better_node = auction.choose(&work).ok().filter(|to| auction.is_better(*to, from, &work));
         auction.assign(better_node.unwrap_or(from), &work);
@@ -54,9 +56,9 @@ pub fn rebalance(state: &State, only: Option<&ProcessGuid>) -> Vec<Move> {
 /// the moves few.
 fn candidates<'a>(
     state: &'a State,
-    only: Option<&ProcessGuid>,
+    only_lrp: Option<&ProcessGuid>,
 ) -> Vec<(&'a ActualKey, ModificationTag, NodeId)> {
-    let mut found = vec![];
+    let mut movable = vec![];
     for (node, cell) in state.lrps.cells().filter(|(_, cell)| cell.is_available()) {
         let records: Vec<_> = state.lrps.on_cell(cell.incarnation).collect();
         let by_lrp = records.chunk_by(|left, right| left.key.guid == right.key.guid);
@@ -64,20 +66,21 @@ fn candidates<'a>(
         for (others, (siblings, record)) in by_lrp.flat_map(|records| records.iter().enumerate()).enumerate()
         {
             let is_selected =
-                record.presence == Presence::Ordinary && only.is_none_or(|guid| *guid == record.key.guid);
+                record.presence == Presence::Ordinary && only_lrp.is_none_or(|guid| *guid == record.key.guid);
             if is_selected && state.lrps.may_rebalance(record.key) {
-                found.push((Reverse((siblings, others)), (record.key, record.actual.tag, node)));
+                movable.push((Reverse((siblings, others)), (record.key, record.actual.tag, node)));
             }
         }
     }
-    found.sort_by_key(|(crowding, _)| *crowding);
-    found.into_iter().map(|(_, candidate)| candidate).collect()
+    movable.sort_by_key(|(crowding, _)| *crowding);
+    movable.into_iter().map(|(_, candidate)| candidate).collect()
 }
 
 impl Auction {
     /// Whether `to` suits an instance better than `from`. The auction must count the instance on neither.
     fn is_better(&self, to: NodeId, from: NodeId, work: &AuctionWork) -> bool {
         let spread = self.spread(work);
+        // Lower is better. The spread over zones counts first, then that over cells, then the load.
         let rank = |node: NodeId, percent: u64| {
             let cell = &self.cells[&node];
             let in_zone = spread.map_or(0, |spread| spread.in_zone(&cell.zone));
@@ -85,6 +88,7 @@ impl Auction {
             let load = score(cell, work.needs, no_siblings);
             (in_zone, Self::siblings_on(cell, work, spread), load * percent)
         };
+        // A move for load alone must gain enough to be worth a restart.
         rank(to, 100) < rank(from, LOAD_PERCENT)
     }
 }

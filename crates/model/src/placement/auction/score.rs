@@ -12,12 +12,12 @@ const FULL: u64 = 1 << 20;
 ///
 /// Whole numbers, in units of 1 / 2^20 of a resource, so that every node gets the same result.
 pub(super) fn score(cell: &Bidder, needs: ResourceNeeds, siblings: u32) -> u64 {
-    let part = |used: u64, total: u32| {
+    let share = |used: u64, total: u32| {
         if total == 0 { 0 } else { used * FULL / u64::from(total) }
     };
-    part(cell.used.memory_mb + u64::from(needs.memory_mb), cell.capacity.memory_mb)
-        + part(cell.used.disk_mb + u64::from(needs.disk_mb), cell.capacity.disk_mb)
-        + part(cell.used.containers + 1, cell.capacity.containers)
+    share(cell.used.memory_mb + u64::from(needs.memory_mb), cell.capacity.memory_mb)
+        + share(cell.used.disk_mb + u64::from(needs.disk_mb), cell.capacity.disk_mb)
+        + share(cell.used.containers + 1, cell.capacity.containers)
         + 3 * FULL * u64::from(siblings)
 }
 
