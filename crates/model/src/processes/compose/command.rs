@@ -123,7 +123,8 @@ impl StackCommand {
         }
     }
 
-    /// Whether it adds to State. A full State must allow each rollback, so a manifest with a known program does not count.
+    /// Whether the command adds to State, so that a full State refuses it. Rollbacks must work even then, so neither
+    /// their plans count, nor a manifest whose definition is stored already.
     pub(crate) fn grows(&self, state: &State) -> bool {
         let manifest = match &self.action {
             StackAction::Upload { manifest, .. } => manifest,
@@ -132,7 +133,7 @@ impl StackCommand {
         };
         let stored = state.compose.get(&self.stack).into_iter().flat_map(Stack::manifests);
         let versions = state.lrps.versions_of(&manifest.guid).map(|(_, version)| &version.definition);
-        let mut known_definitions = stored.map(|it| &it.definition).chain(versions);
+        let mut known_definitions = stored.map(|known| &known.definition).chain(versions);
         !known_definitions.any(|known| *known == manifest.definition)
     }
 

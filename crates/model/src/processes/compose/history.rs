@@ -51,13 +51,13 @@ impl Release {
     pub(super) fn log(&mut self, lines: &[ReleaseLine]) {
         self.lines.extend_from_slice(lines);
         let mut bytes = 0;
-        let fitting = self.lines.iter().rev().take_while(|line| {
+        let newest_that_fit = self.lines.iter().rev().take_while(|line| {
             bytes += line.text.len() + size_of::<u64>();
             bytes <= LOG_BYTES_MAX
         });
-        let lost = self.lines.len() - fitting.count();
-        self.lines.drain(..lost);
-        self.first_line += lost as u64;
+        let dropped_count = self.lines.len() - newest_that_fit.count();
+        self.lines.drain(..dropped_count);
+        self.first_line += dropped_count as u64;
     }
 }
 
@@ -136,9 +136,11 @@ impl Stack {
         let Some(record) = self.record.clone().filter(|record| !record.releases.is_empty()) else { return };
         let running = Service::all(state, name);
         let versions = running.iter().map(|(name, service)| (name.clone(), service.to_released())).collect();
-        let is_running =
-            |it: &&ComposeRelease| it.result == ReleaseResult::Succeeded && it.has_versions(&versions);
+        let is_running = |entry: &&ComposeRelease| {
+            entry.result == ReleaseResult::Succeeded && entry.has_versions(&versions)
+        };
         let Some(mut entry) = record.releases.iter().rfind(is_running).cloned() else { return };
+
         for (released, service) in entry.services.values_mut().zip(running.values()) {
             // Any member of the project may have written the record, so only the LRP is trusted with hosts.
             if released.hosts != service.to_released().hosts {
@@ -149,7 +151,11 @@ impl Stack {
             released.hosts = None;
             released.manifest = self.store_manifest(manifest);
         }
-        self.edit_record(state.index(), |record| record.releases.retain(|it| it.number != entry.number));
+
+        // Move the release from the record that clients write to the releases with stored manifests.
+        self.edit_record(state.index(), |record| {
+            record.releases.retain(|other| other.number != entry.number);
+        });
         self.releases.insert(entry.number, Arc::new(Release { entry, ..Release::default() }));
         self.drop_old_releases(state.index());
     }
@@ -169,23 +175,26 @@ impl Stack {
         let mut all = ComposeRecord::default();
         all.releases = self.entries().into_iter().cloned().collect();
         let newest = || all.releases.iter().rev();
-        let good = newest().filter(|it| it.result == ReleaseResult::Succeeded && it.rollback_to.is_none());
+        let good = newest()
+            .filter(|release| release.result == ReleaseResult::Succeeded && release.rollback_to.is_none());
         let needed = newest().take(1).chain(all.previous());
         let wanted = good.take(GOOD_RELEASES_KEPT).chain(newest().take(ComposeRecord::RELEASES_MAX));
 
         let mut kept = BTreeSet::new();
-        let mut counted = BTreeSet::new();
+        let mut counted_manifests = BTreeSet::new();
         let mut bytes = 0;
-        for (release, is_needed) in needed.map(|it| (it, true)).chain(wanted.map(|it| (it, false))) {
+        for (release, is_needed) in
+            needed.map(|release| (release, true)).chain(wanted.map(|release| (release, false)))
+        {
             if kept.contains(&release.number) {
                 continue;
             }
             for id in release.services.values().map(|service| &*service.manifest) {
                 // A shared manifest counts once. Its hosts count for each release, because responses repeat them.
-                let hosts_bytes = self.manifest(id).and_then(|it| it.hosts()).map_or(0, str::len);
+                let hosts_bytes = self.manifest(id).and_then(|manifest| manifest.hosts()).map_or(0, str::len);
                 bytes += hosts_bytes as u64;
                 if let Some(manifest) = self.manifests.get(id) {
-                    let is_first_use = counted.insert(id);
+                    let is_first_use = counted_manifests.insert(id);
                     if is_first_use {
                         bytes += manifest.bytes;
                     }
@@ -195,7 +204,7 @@ impl Stack {
                 kept.insert(release.number);
             }
         }
-        mutant!("good-releases-displaced", return newest().take(2).map(|it| it.number).collect());
+        mutant!("good-releases-displaced", return newest().take(2).map(|release| release.number).collect());
         kept
     }
 }
@@ -204,7 +213,7 @@ impl Stack {
 pub(super) fn forget_removed_stacks(state: &State) -> Vec<Event> {
     let removed = state.compose.iter().filter(|(_, stack)| stack.is_removed() && stack.holder.is_none());
     let mut removed =
-        Vec::from_iter(removed.map(|(name, stack)| (stack.record().map(|it| it.revision), name)));
+        Vec::from_iter(removed.map(|(name, stack)| (stack.record().map(|record| record.revision), name)));
     removed.sort();
     let surplus = (removed.len() + 1).saturating_sub(REMOVED_STACKS_MAX);
     removed[..surplus].iter().map(|(_, name)| Stack::default().into_event(name)).collect()

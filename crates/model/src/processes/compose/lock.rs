@@ -58,6 +58,7 @@ impl Holder {
     }
 }
 
+/// Takes the lock of a stack, or renews it for the holder's ticket. A release that the lock displaces fails.
 pub(super) fn lock(
     state: &State,
     at: Timestamp,
@@ -80,6 +81,7 @@ pub(super) fn lock(
             holder.run.is_none() && holder.expires_at <= at
         );
     }
+
     let backup_interruptions =
         backups::job::yield_to_lock(state, name, &lock.ticket, lock.operation.is_urgent())?;
     stack.forget_deleted_volumes(state);
@@ -95,14 +97,18 @@ pub(super) fn lock(
         run: None,
     }));
 
+    // Also clean up the locks of other stacks that expired long ago.
     let is_forgotten =
         |holder: &Holder| holder.run.is_none() && holder.expires_at.after(FORGOTTEN_AFTER) <= at;
-    let forgotten =
-        state.compose.iter().filter(|(other, it)| *other != name && it.holder().is_some_and(is_forgotten));
-    let forgotten = forgotten.map(|(other, it)| it.clone().unlocked(state).into_event(other));
-    Ok(forgotten.chain(backup_interruptions).chain([stack.into_event(name)]).collect())
+    let forgotten = state
+        .compose
+        .iter()
+        .filter(|(other_name, other)| *other_name != name && other.holder().is_some_and(is_forgotten));
+    let unlocks = forgotten.map(|(other_name, other)| other.clone().unlocked(state).into_event(other_name));
+    Ok(unlocks.chain(backup_interruptions).chain([stack.into_event(name)]).collect())
 }
 
+/// Extends the lock with this ticket, even an expired one, unless another command or a restore has taken the stack.
 pub(super) fn renew(
     state: &State,
     at: Timestamp,
@@ -136,6 +142,7 @@ pub(super) fn unlock(state: &State, name: &Arc<str>, ticket: &str) -> Vec<Event>
     events
 }
 
+/// Stores a manifest for the holder of the lock. One lock may add at most [`STEPS_MAX`] new manifests.
 pub(super) fn upload(
     state: &State,
     name: &Arc<str>,
@@ -143,9 +150,9 @@ pub(super) fn upload(
     manifest: &Manifest,
 ) -> Result<Vec<Event>, Rejection> {
     let mut stack = state.compose.clone_or_default(name);
-    let known = stack.manifests.len();
+    let count_before = stack.manifests.len();
     stack.store_manifest(manifest.clone());
-    let is_new = stack.manifests.len() > known;
+    let is_new = stack.manifests.len() > count_before;
     let holder = stack.holder_with_ticket(name, ticket)?;
     holder.uploads += u32::from(is_new);
     if holder.uploads as usize > STEPS_MAX {

@@ -46,10 +46,12 @@ impl PutCompose {
     pub fn of(state: &State, project: Arc<str>, by: Arc<str>, mut record: ComposeRecord) -> Self {
         let stack = state.compose.clone_or_default(&project);
         let forgets_releases = record.releases.is_empty() && !stack.releases.is_empty();
+        // If the client has put another request id on the newest stored release, pass that id on separately.
         let found_by = stack.releases.get_max().and_then(|(number, stored)| {
             let request = record.release(*number)?.request.clone();
             request.filter(|id| Some(id) != stored.entry.request.as_ref() && id.len() <= 64)
         });
+        // The releases that the cluster has executed are stored outside the record.
         record.releases.retain(|release| !stack.releases.contains_key(&release.number));
 
         let mut put = Self { project, by, record: Arc::new(record), forgets_releases, found_by };
@@ -58,9 +60,11 @@ impl PutCompose {
         while put.record.releases.len() > count_max || put.is_too_large() {
             let record = Arc::make_mut(&mut put.record);
             let newest = record.releases.last().map_or(0, |last| last.number);
-            let good = record.good_before(newest).map(|good| good.number);
-            let droppable =
-                record.releases.iter().position(|it| it.number != newest && Some(it.number) != good);
+            let last_good = record.good_before(newest).map(|good| good.number);
+            let droppable = record
+                .releases
+                .iter()
+                .position(|release| release.number != newest && Some(release.number) != last_good);
             let Some(droppable) = droppable else { break };
             record.releases.remove(droppable);
         }
@@ -81,6 +85,7 @@ impl PutCompose {
     }
 }
 
+/// Replaces the record of a stack, if the client has read its current revision (compare-and-swap).
 pub(crate) fn put(state: &State, at: Timestamp, put: &PutCompose) -> Result<Vec<Event>, Rejection> {
     check_bounds(state, put)?;
     let mut stack = state.compose.clone_or_default(&put.project);
@@ -94,13 +99,19 @@ pub(crate) fn put(state: &State, at: Timestamp, put: &PutCompose) -> Result<Vec<
 
     stack.edit_record(state.index(), |record| {
         record.clone_from(&put.record);
+        // The cluster sets the time and the author of a release, and a client cannot change them.
         for release in &mut record.releases {
-            (release.at, release.by) = match stored.release(release.number) {
-                Some(known) => (known.at, known.by.clone()),
-                None => (Some(UtcTime::from_unix_nanos(at.0)), put.by.to_string()),
-            };
+            if let Some(known) = stored.release(release.number) {
+                release.at = known.at;
+                release.by.clone_from(&known.by);
+            } else {
+                release.at = Some(UtcTime::from_unix_nanos(at.0));
+                release.by = put.by.to_string();
+            }
         }
     });
+
+    // Note the request that has found the newest release already deployed.
     let newest = stack.releases.get_max().map(|(number, _)| *number);
     if put.found_by.is_some()
         && let Some(number) = newest
@@ -108,6 +119,7 @@ pub(crate) fn put(state: &State, at: Timestamp, put: &PutCompose) -> Result<Vec<
     {
         release.entry.request.clone_from(&put.found_by);
     }
+
     if put.forgets_releases && stack.run().is_none() {
         stack.releases.clear();
         stack.drop_unused_manifests();
@@ -158,7 +170,8 @@ fn stacks_listing<'a>(state: &'a State, volume: &'a str) -> impl Iterator<Item =
 /// the lock, or for a new volume of that name.
 pub(super) fn follow_volume(state: &State, VolumeEvent { name, now }: &VolumeEvent) -> Vec<Event> {
     let is_deleted = now.is_none_or(|volume| volume.is_removing);
-    let is_created = now.is_some_and(|it| it.revision == state.index() && !it.was_used && !it.is_removing);
+    let is_created =
+        now.is_some_and(|volume| volume.revision == state.index() && !volume.was_used && !volume.is_removing);
     if !is_deleted && !is_created {
         return Vec::new();
     }

@@ -21,15 +21,15 @@ pub struct Project<'a> {
 /// The wanted projects that have a record or a service, ordered by name.
 pub fn projects(state: &State, is_wanted: impl Fn(&str) -> bool) -> Vec<Project<'_>> {
     let recorded = state.compose.iter().filter(|(name, stack)| stack.record.is_some() && is_wanted(name));
-    let mut all: BTreeMap<_, _> = recorded.map(|(name, _)| (name, BTreeMap::new())).collect();
+    let mut services_by_stack: BTreeMap<_, _> = recorded.map(|(name, _)| (name, BTreeMap::new())).collect();
     for lrp in state.lrps.all_desired().filter(|lrp| is_wanted(&lrp.definition.domain)) {
         if let Some((name, service)) = Service::of(state, lrp) {
-            all.entry(&lrp.definition.domain).or_default().insert(name, service);
+            services_by_stack.entry(&lrp.definition.domain).or_default().insert(name, service);
         }
     }
     let project =
         |(name, services)| Project { state, name, stack: state.compose.clone_or_default(name), services };
-    all.into_iter().map(project).collect()
+    services_by_stack.into_iter().map(project).collect()
 }
 
 pub fn project<'a>(state: &'a State, name: &str) -> Result<Project<'a>, ComposeRefusal> {
@@ -45,18 +45,20 @@ pub fn progress(
 ) -> Result<ReleaseProgress, ComposeRefusal> {
     let stack = state.compose.get(name).ok_or_else(|| ComposeRefusal::NoSuchProject(name.into()))?;
     // For the number of an undo, show the release that it undoes. That is the first one with the same ticket.
-    let stored = stack.release(number).map(|it| stack.release_of(&it.ticket).unwrap_or(it));
+    let stored = stack.release(number).map(|release| stack.release_of(&release.ticket).unwrap_or(release));
     let number = stored.map_or(number, |release| release.entry.number);
     let entries = stack.entries();
-    let entry = entries.iter().find(|it| it.number == number).ok_or(ComposeRefusal::NoSuchRelease(number))?;
-    let previous = entries.iter().rfind(|it| it.number < number && it.result == ReleaseResult::Succeeded);
+    let entry =
+        entries.iter().find(|entry| entry.number == number).ok_or(ComposeRefusal::NoSuchRelease(number))?;
+    let previous =
+        entries.iter().rfind(|entry| entry.number < number && entry.result == ReleaseResult::Succeeded);
 
     let mut progress = ReleaseProgress::default();
     progress.number = number;
     progress.result = entry.result;
     progress.rollback_to = entry.rollback_to;
     progress.failure.clone_from(&entry.failure);
-    progress.previous = previous.map(|it| it.number);
+    progress.previous = previous.map(|entry| entry.number);
     if let Some(run) = stack.run().filter(|run| run.number == number) {
         progress.stage = Some(run.stage);
         progress.abandoned = run.is_abandoned;
@@ -68,6 +70,7 @@ pub fn progress(
         progress.atomic = release.is_atomic;
         progress.status.clone_from(&release.status);
         progress.undo.clone_from(&release.undo);
+        // For a failed release, show what has become of each service.
         if entry.failure.is_some() {
             for (name, service) in &entry.services {
                 let group = match &entry.changed {
@@ -119,17 +122,20 @@ impl Project<'_> {
         shown.running_release = self.stack.run().map(|run| run.number);
         if let Some(last) = shown.record.releases.last_mut() {
             shown.differences = last.differences(&shown.running);
-            last.result = self.result_of(last, &(&shown.differences | &shown.unready));
+            let pending = &shown.differences | &shown.unready;
+            last.result = self.result_of(last, &pending);
 
-            let good = entries.iter().rfind(|entry| entry.result == ReleaseResult::Succeeded);
+            // The stack is mixed if the newest release has not succeeded, and a service differs from the last good one.
+            let last_good = entries.iter().rfind(|entry| entry.result == ReleaseResult::Succeeded);
             let differs = |good: &&ComposeRelease| {
                 let mut running = shown.running.iter().filter(|(name, _)| !shown.stopped.contains(*name));
                 running.any(|(name, now)| {
                     good.services.get(name).is_none_or(|then| then.fingerprint != now.fingerprint)
                 })
             };
-            shown.mixed = last.result != ReleaseResult::Succeeded && good.is_some_and(differs);
+            shown.mixed = last.result != ReleaseResult::Succeeded && last_good.is_some_and(differs);
         }
+        // A site with an exited instance is shown as unready too. That does not affect the result above.
         shown.unready.extend(names_where(|service| service.state.lrps.exited_of_site(service.lrp) > 0));
         shown
     }

@@ -89,9 +89,11 @@ impl<'a> Service<'a> {
         let mut released = ReleasedService::default();
         released.process_guid = lrp.guid.to_string();
         released.version = self.target_version();
-        released.fingerprint =
-            stored.map(|(_, it)| fingerprint(&it.definition, it.health.as_ref())).unwrap_or_default();
+        released.fingerprint = stored
+            .map(|(_, version)| fingerprint(&version.definition, version.health.as_ref()))
+            .unwrap_or_default();
         released.rootfs = lrp.definition.rootfs.to_string();
+        // A system LRP has no count. A stopped service records the count that it had before `compose stop`.
         released.instances = (!lrp.is_system()).then(|| self.stopped.unwrap_or(lrp.instances()));
         released.hosts = lrp.changeable.routes.get(HOSTS).map(ToString::to_string);
         released

@@ -65,14 +65,17 @@ impl Stacks {
 
     /// The stacks that have created a volume, or may have: the volumes of instances are recorded late.
     pub(crate) fn owners_of<'a>(&'a self, volume: &'a str) -> impl Iterator<Item = &'a str> {
-        let instance = instance::owner(volume);
+        let owning_instance = instance::owner(volume);
         let owners = self.iter().filter(move |(name, stack)| {
             match stack.record().and_then(|record| record.volumes.get(volume)) {
                 Some(listed) => {
                     !matches!(listed.kind, ComposeVolumeKind::External | ComposeVolumeKind::Unknown)
                 }
                 None => {
-                    instance.as_ref().is_some_and(|key| key.guid.as_str().starts_with(&format!("{name}-")))
+                    // The guid of a service begins with the name of its stack.
+                    owning_instance
+                        .as_ref()
+                        .is_some_and(|key| key.guid.as_str().starts_with(&format!("{name}-")))
                 }
             }
         });
@@ -130,6 +133,7 @@ impl Stacks {
         set_or_remove(&mut self.by_name, Arc::clone(name), now).unwrap_or_default()
     }
 
+    /// Loads a release, a manifest, the lock holder or the record of a stack. Each key begins with the stack's name.
     pub(crate) fn load_row(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), LoadError> {
         let text =
             |bytes| str::from_utf8(bytes).map(Arc::<str>::from).map_err(|_| LoadError::unknown_key(key));
@@ -140,8 +144,14 @@ impl Stacks {
         };
         let mut stack = self.clone_or_default(&name);
         match table {
-            Table::Release => drop(stack.releases.insert(reader.u32()?, rows::decode(key, value)?)),
-            Table::Manifest => drop(stack.manifests.insert(text(reader.rest())?, rows::decode(key, value)?)),
+            Table::Release => {
+                let number = reader.u32()?;
+                stack.releases.insert(number, rows::decode(key, value)?);
+            }
+            Table::Manifest => {
+                let id = text(reader.rest())?;
+                stack.manifests.insert(id, rows::decode(key, value)?);
+            }
             Table::StackHolder => stack.holder = Some(rows::decode(key, value)?),
             _ => stack.record = Some(rows::decode::<RecordRow>(key, value)?.record),
         }
@@ -196,6 +206,7 @@ impl Stack {
         Event::Compose(ComposeEvent { project: Arc::clone(name), now: self })
     }
 
+    /// Writes the rows that differ between this stack and its new value `now`.
     fn replace_with(&self, now: &Self, name: &str, sink: &mut RowSink) {
         if self.record != now.record {
             let row = |stack: &Self| stack.record.clone().map(|record| RecordRow { record });

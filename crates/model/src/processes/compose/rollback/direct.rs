@@ -52,10 +52,12 @@ impl Project<'_> {
                 commands.push(LrpCommand::Remove { guid: service.lrp.guid.clone(), if_tag: None });
                 continue;
             }
+            // A service that `compose stop` has stopped keeps the count that it had before.
             wanted.instances = service.stopped.or(wanted.instances);
             commands.extend(change_to(service, &wanted, by, &draw));
             release.services.insert(name.clone(), wanted);
         }
+
         let mut record = shown.record.clone();
         record.add_release(release);
         let put = PutCompose::of(self.state, Arc::clone(self.name), Arc::clone(by), record);
@@ -79,10 +81,10 @@ impl Planner<'_> {
         let volumes = if will_run { Vec::from_iter(writable_volumes(definition)) } else { Vec::new() };
         for (volume, _) in volumes {
             let keeps_writing = |other: &String| {
-                let later = target.services.get(other).filter(|service| service.instances != Some(0));
-                let later = later.and_then(|service| self.find_version(other, service).ok());
+                let in_target = target.services.get(other).filter(|service| service.instances != Some(0));
+                let target_version = in_target.and_then(|service| self.find_version(other, service).ok());
                 !plan.changes.contains(other)
-                    || later.is_some_and(|(_, definition)| writes(definition, volume))
+                    || target_version.is_some_and(|(_, definition)| writes(definition, volume))
             };
             let writing = running().filter(|(_, service)| writes(&service.lrp.definition, volume));
             let writers = Vec::from_iter(writing.map(|(writer, _)| writer));
@@ -130,6 +132,7 @@ fn change_to(
         }))
     };
     let of = OfVersion { guid: lrp.guid.clone(), if_version: None, by: Arc::clone(by), draw: draw() };
+    // A service that `compose stop` has stopped stays stopped.
     let instances = if service.stopped.is_some() { None } else { wanted.instances };
     let mut commands = Vec::new();
     // Shrink first, because a version with a volume allows only one instance.

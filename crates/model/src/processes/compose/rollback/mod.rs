@@ -63,6 +63,7 @@ impl Project<'_> {
 }
 
 impl<'a> Planner<'a> {
+    /// Indexes the stored versions of each service, what it ran last, and the last writer of each volume.
     fn new(project: &'a Project<'a>, shown: &'a ComposeProject, is_direct: bool) -> Self {
         let mut released = shown.record.releases.iter().flat_map(|release| release.services.values());
         let needs_versions = is_direct || released.any(|service| service.manifest.is_empty());
@@ -77,6 +78,7 @@ impl<'a> Planner<'a> {
         let in_use = services.filter(|(_, service)| is_in_use(service));
         let mut last_run =
             BTreeMap::from_iter(in_use.map(|(name, service)| (name, &*service.lrp.definition)));
+        // A service that was removed since the last release counts with its manifest in that release.
         for (name, service) in shown.record.releases.last().iter().flat_map(|last| &last.services) {
             let is_removed = service.instances != Some(0) && !project.services.contains_key(name);
             if is_removed && let Some(manifest) = project.stack.manifest(&service.manifest) {
@@ -86,6 +88,8 @@ impl<'a> Planner<'a> {
         Self { project, shown, versions, last_run, last_writers: last_writers(project, shown), is_direct }
     }
 
+    /// Returns the target of a rollback and its plan. Fails if the record has changed, if the rollback is impossible,
+    /// or if the caller has not accepted its warnings.
     fn check(
         &self,
         rollback: &ComposeRollback,
@@ -94,12 +98,16 @@ impl<'a> Planner<'a> {
         if rollback.revision != self.shown.record.revision {
             return Err(ComposeRefusal::Changed(Arc::clone(self.project.name)));
         }
-        let target =
-            self.shown.record.release(rollback.to).filter(|it| it.result == ReleaseResult::Succeeded);
+        let target = self
+            .shown
+            .record
+            .release(rollback.to)
+            .filter(|release| release.result == ReleaseResult::Succeeded);
         let target =
             target.ok_or_else(|| refused("it has not succeeded, or is no longer kept".to_owned()))?;
         let plan = self.plan(target);
-        let has_consent = rollback.confirmed || plan.warnings.iter().all(|it| rollback.accepted.contains(it));
+        let has_consent =
+            rollback.confirmed || plan.warnings.iter().all(|warning| rollback.accepted.contains(warning));
         if !plan.obstacles.is_empty() {
             Err(refused(plan.obstacles.join("; ")))
         } else if !has_consent {
@@ -109,19 +117,23 @@ impl<'a> Planner<'a> {
         }
     }
 
+    /// Lists the services that a rollback to this release would change or stop, with its warnings and obstacles.
     fn plan(&self, release: &ComposeRelease) -> RollbackPlan {
+        // A release that is itself a rollback dates from the release to which it returned.
         let origin = release.rollback_to.unwrap_or(release.number);
-        let later = self.shown.record.releases.iter().filter(|it| it.number > origin);
+        let later_releases = self.shown.record.releases.iter().filter(|other| other.number > origin);
         let mut plan = RollbackPlan::default();
         plan.to = release.number;
-        plan.migrations = later.flat_map(|it| it.tasks.clone()).collect();
+        plan.migrations = later_releases.flat_map(|later| later.tasks.clone()).collect();
         plan.secrets = self.secrets_changed_since(self.shown.record.release(origin).unwrap_or(release));
+
         let mut differing = release.differences(&self.shown.running);
         differing.extend(self.services_with_other_rules(release));
         for name in differing {
             let running = self.shown.running.get(&name);
             let wanted = release.services.get(&name);
             match (running, wanted) {
+                // A service without instances is as good as an absent one.
                 (None, Some(idle)) | (Some(idle), None) if idle.instances == Some(0) => continue,
                 (_, None) => {
                     plan.warnings.extend(self.risk_of_removal(&name));
@@ -132,8 +144,9 @@ impl<'a> Planner<'a> {
                     Err(reason) => plan.obstacles.push(reason),
                 },
             }
-            let hosts = wanted.and_then(|it| it.hosts.as_ref());
-            let new_hosts = hosts.filter(|json| Some(*json) != running.and_then(|it| it.hosts.as_ref()));
+            let hosts = wanted.and_then(|service| service.hosts.as_ref());
+            let new_hosts =
+                hosts.filter(|json| Some(*json) != running.and_then(|service| service.hosts.as_ref()));
             if let Some(host) = new_hosts.and_then(|json| self.forbidden_host(json)) {
                 plan.warnings
                     .push(format!("{name} would get the host {host}, which its project may not use"));
@@ -149,12 +162,15 @@ impl<'a> Planner<'a> {
         let mut changed = BTreeSet::new();
         for (name, service) in &release.services {
             let stored = stack.manifest(&service.manifest).map(|manifest| &manifest.definition);
-            let Some(definition) = stored.or(services.get(name).map(|it| &it.lrp.definition)) else {
+            let deployed = services.get(name).map(|service| &service.lrp.definition);
+            let Some(definition) = stored.or(deployed) else {
                 continue;
             };
             for secret in definition.secret_refs().names() {
-                let changed_at =
-                    state.secrets.get(secret.as_str()).map(|it| UtcTime::from_unix_nanos(it.changed_at.0));
+                let changed_at = state
+                    .secrets
+                    .get(secret.as_str())
+                    .map(|secret| UtcTime::from_unix_nanos(secret.changed_at.0));
                 if changed_at > release.at {
                     changed.insert(secret.to_string());
                 }
@@ -238,6 +254,7 @@ impl<'a> Planner<'a> {
         loses_data.then(|| format!("{name} is global, so it would be removed, and lose its own volumes"))
     }
 
+    /// The warnings about the data of a service if it returns to the `wanted` definition of a release.
     fn risks(&self, name: &str, release: &ComposeRelease, wanted: &Definition) -> Vec<String> {
         let present = self.last_run.get(name).copied();
         let mut risks =
@@ -246,11 +263,12 @@ impl<'a> Planner<'a> {
             return risks;
         }
         for (volume, path) in writable_volumes(wanted) {
-            let is_empty = self.project.state.volumes.get(volume.as_str()).is_none_or(|it| !it.was_used);
+            let is_empty =
+                self.project.state.volumes.get(volume.as_str()).is_none_or(|stored| !stored.was_used);
             if is_empty {
                 risks.push(format!("{name} would start on the empty volume {volume} at {path}"));
             } else if !allows_overlap(wanted)
-                && self.earlier_writers(name, volume).any(|it| it.rootfs != wanted.rootfs)
+                && self.earlier_writers(name, volume).any(|writer| writer.rootfs != wanted.rootfs)
             {
                 risks.push(format!("{name} would run another image on the volume {volume} at {path}"));
             }
@@ -258,22 +276,25 @@ impl<'a> Planner<'a> {
         risks
     }
 
-    /// The definitions that have written to a volume last: that of the service itself, or else those from which it would
-    /// take the volume over, or else one that has left it.
+    /// Returns the definitions that wrote to a volume last. That is the one of the service `name`, if it writes there.
+    /// Otherwise it is those of the other services that do. If none does, it is the last writer in the releases.
     fn earlier_writers<'b>(
         &'b self,
         name: &'b str,
         volume: &'b VolumeName,
     ) -> impl Iterator<Item = &'a Definition> + 'b {
         let is_own = self.last_run.get(name).is_some_and(|present| writes(present, volume));
-        let writers =
-            self.last_run.iter().filter(move |(other, it)| writes(it, volume) && (**other == name) == is_own);
-        let has_writer = self.last_run.values().any(|it| writes(it, volume));
+        let writers = self.last_run.iter().filter(move |(service, definition)| {
+            let is_candidate = !is_own || **service == name;
+            is_candidate && writes(definition, volume)
+        });
+        let has_writer = self.last_run.values().any(|definition| writes(definition, volume));
         let former = if has_writer { None } else { self.last_writers.get(volume) };
         writers.map(|(_, definition)| definition).chain(former).copied()
     }
 
-    /// The data that a service would lose sight of, and the other image on its own volumes.
+    /// The warnings about a change from `present` to `wanted`: volumes that the service would no longer see, and
+    /// per-instance volumes on which it would run another image.
     fn risks_of_update(&self, name: &str, present: &Definition, wanted: &Definition) -> Vec<String> {
         let subpath = |definition: &Definition, path: &str| {
             definition.sandbox.to_extras().paths.remove(path).unwrap_or_default().subpath
@@ -285,6 +306,8 @@ impl<'a> Planner<'a> {
                 risks.push(format!("{name} would no longer see the volume {volume} at {path}"));
             }
         }
+
+        // The rest is about per-instance volumes, so it applies only to a service that still has its LRP.
         if !self.project.services.contains_key(name) {
             return risks;
         }
@@ -311,16 +334,20 @@ fn last_writers<'a>(
     let released = shown.record.releases.iter().flat_map(|release| release.services.values());
     let running = released.filter(|service| service.instances != Some(0));
     let stored = running.filter_map(|service| Some(&*project.stack.manifest(&service.manifest)?.definition));
-    deployed.chain(stored).flat_map(|it| writable_volumes(it).map(move |(volume, _)| (volume, it))).collect()
+    // A later entry replaces an earlier one in the map.
+    deployed
+        .chain(stored)
+        .flat_map(|definition| writable_volumes(definition).map(move |(volume, _)| (volume, definition)))
+        .collect()
 }
 
 /// The stored versions of a service by fingerprint. Of equal versions, it keeps the target version, or else the newest.
 fn versions_of<'a>(service: &Service<'a>) -> BTreeMap<String, (u32, &'a Definition)> {
     let mut all = Vec::from_iter(service.state.lrps.versions_of(&service.lrp.guid));
     all.sort_by_key(|(number, _)| (*number == service.target_version(), *number));
-    let keyed = all
-        .into_iter()
-        .map(|(number, it)| (fingerprint(&it.definition, it.health.as_ref()), (number, &*it.definition)));
+    let keyed = all.into_iter().map(|(number, version)| {
+        (fingerprint(&version.definition, version.health.as_ref()), (number, &*version.definition))
+    });
     keyed.collect()
 }
 

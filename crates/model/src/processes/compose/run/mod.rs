@@ -75,6 +75,7 @@ pub(super) fn begin(state: &State, name: &Arc<str>, begin: &Begin) -> Result<Sta
     if is_repeat && !awaits_plan {
         return Ok(stack);
     }
+    // Check that the caller holds the lock.
     stack.holder_with_ticket(name, &begin.ticket)?;
     if !is_repeat {
         let run = stack.add_run(state, name, begin);
@@ -113,6 +114,7 @@ fn clone_with_release(state: &State, name: &str, number: u32) -> Result<Stack, C
     stack.cloned().ok_or(ComposeRefusal::NoSuchRelease(number))
 }
 
+/// Makes `attempt` the only one that may execute the running release. Refuses the claim of a leader of another term.
 pub(super) fn claim(state: &State, name: &str, attempt: u128, term: u64) -> Result<Stack, ComposeRefusal> {
     let mut stack = state.compose.clone_or_default(name);
     if term != state.term() {
@@ -124,6 +126,7 @@ pub(super) fn claim(state: &State, name: &str, attempt: u128, term: u64) -> Resu
     Ok(stack)
 }
 
+/// Stores the log lines and the status that the current attempt reports. An outcome ends the present stage.
 pub(super) fn report(state: &State, name: &str, report: &Report) -> Result<Stack, ComposeRefusal> {
     let mut stack = state.compose.clone_or_default(name);
     let run = stack.run().filter(|run| run.attempt == Some(report.attempt));
@@ -144,6 +147,7 @@ pub(super) fn report(state: &State, name: &str, report: &Report) -> Result<Stack
 }
 
 impl Stack {
+    /// Adds a new release to the history, and returns its run, which has no plan yet.
     fn add_run(&mut self, state: &State, name: &str, begin: &Begin) -> Run {
         let before = self.snapshot_services(state, name);
         let mut entry = begin.entry.clone();
@@ -152,6 +156,8 @@ impl Stack {
         // The backups of a stack that was removed name its releases, so those numbers stay taken.
         let backups = state.backups.catalog_of(&BackupSubject::Stack(name.to_owned()));
         let highest_backed_up_release = backups.filter_map(|backup| backup.release).max().unwrap_or(0);
+
+        // The services that are already running may get a release of their own first.
         if begin.records_present {
             let mut found_running = entry.clone();
             found_running.describe(ComposeRelease::FOUND_RUNNING, "");
@@ -162,6 +168,7 @@ impl Stack {
                 highest_backed_up_release,
             );
         }
+
         let ticket = Arc::clone(&begin.ticket);
         let number = self.append_release(
             Release { entry, ticket, is_atomic: begin.is_atomic, ..Release::default() },
@@ -189,26 +196,29 @@ impl Stack {
         self.edit_record(index, |_| ());
     }
 
+    /// Validates the plan of the running release, stores it, and begins the deployment.
     fn set_plan(&mut self, state: &State, name: &str, plan: &Arc<ReleasePlan>) -> Result<(), ComposeRefusal> {
         self.check_steps(plan)?;
         let mut progress = Progress::default();
         for step in &plan.steps {
             let manifest = self.manifest(&step.manifest);
-            let is_valid = match manifest {
+            let has_valid_manifest = match manifest {
                 Some(manifest) => manifest.guid.as_str() == step.guid,
                 None if step.manifest.is_empty() => step.action != ReleaseAction::Run,
                 None => return Err(ComposeRefusal::NoSuchManifest((*step.manifest).into())),
             };
             let deployed = self.run().and_then(|run| run.before.get(&step.service));
-            let guid = deployed.map_or_else(|| guid_of(name, &step.service), |it| it.process_guid.clone());
-            if !is_valid || step.guid != guid {
+            let expected_guid =
+                deployed.map_or_else(|| guid_of(name, &step.service), |service| service.process_guid.clone());
+            if !has_valid_manifest || step.guid != expected_guid {
                 return Err(ComposeRefusal::InvalidStep((*step.service).into()));
             }
+
             // The same task of an earlier release may still run. Its annotation has the hash of its manifest.
-            let annotation = manifest.and_then(|it| it.changeable.annotation.as_ref());
+            let annotation = manifest.and_then(|manifest| manifest.changeable.annotation.as_ref());
             let running = state.tasks.get(&step.guid).filter(|task| task.completed().is_none());
             if step.action == ReleaseAction::Run
-                && running.is_some_and(|it| Some(&it.definition.annotation) == annotation)
+                && running.is_some_and(|task| Some(&task.definition.annotation) == annotation)
             {
                 progress.tasks.insert(step.service.clone(), TaskRun::Started);
             }
@@ -230,7 +240,8 @@ impl Stack {
         }
         let running = self.run().and_then(|run| self.release(run.number));
         let Some(to) = running.and_then(|release| release.entry.rollback_to) else { return Ok(()) };
-        let is_target = |it: &&ComposeRelease| it.number == to && it.result == ReleaseResult::Succeeded;
+        let is_target =
+            |entry: &&ComposeRelease| entry.number == to && entry.result == ReleaseResult::Succeeded;
         let target = self.entries().into_iter().find(is_target).ok_or(ComposeRefusal::NoSuchRelease(to))?;
         match services.into_iter().find(|service| !target.services.contains_key(*service)) {
             Some(service) => {
@@ -269,8 +280,9 @@ impl Stack {
         if run.before.is_empty() {
             return undo;
         }
-        let ran_before =
-            |it: &&ComposeRelease| it.result == ReleaseResult::Succeeded && it.has_versions(&run.before);
+        let ran_before = |entry: &&ComposeRelease| {
+            entry.result == ReleaseResult::Succeeded && entry.has_versions(&run.before)
+        };
         let origin = self.entries().into_iter().rfind(ran_before);
         let Some((origin, failed)) = origin.zip(self.release(run.number)) else { return undo };
         let mut entry = ComposeRelease::default();
@@ -281,10 +293,8 @@ impl Stack {
         entry.rollback_to = Some(origin.number);
         entry.services.clone_from(&run.before);
         undo.to = entry.rollback_to;
-        undo.number = Some(self.append_release(
-            Release { entry, ticket: Arc::clone(&failed.ticket), ..Release::default() },
-            run.number,
-        ));
+        let release = Release { entry, ticket: Arc::clone(&failed.ticket), ..Release::default() };
+        undo.number = Some(self.append_release(release, run.number));
         undo
     }
 
@@ -300,19 +310,20 @@ impl Stack {
         let services = self.snapshot_services(state, name);
         let Some(release) = self.release_mut(run.number) else { return };
         release.status = ReleaseStatus::default();
-        let (number, before) = match &mut release.undo {
+        // The result of an undo goes to its own entry, if it has one, and is compared with what the failure left.
+        let (entry_number, services_before) = match &mut release.undo {
             Some(undo) => {
                 undo.failure = failure.cloned();
                 (undo.number, release.entry.services.clone())
             }
             None => (Some(run.number), (*run.before).clone()),
         };
-        if let Some(Release { entry, .. }) = number.and_then(|number| self.release_mut(number)) {
+        if let Some(Release { entry, .. }) = entry_number.and_then(|number| self.release_mut(number)) {
             entry.result = if failure.is_some() { ReleaseResult::Failed } else { ReleaseResult::Succeeded };
             entry.failure = failure.cloned();
             entry.services = services;
             entry.tasks = run.progress.tasks.keys().cloned().collect();
-            entry.changed = Some(changed_services(entry, &before));
+            entry.changed = Some(changed_services(entry, &services_before));
         }
     }
 }

@@ -72,7 +72,7 @@ impl Run {
     }
 }
 
-/// Refuses the second start of a task.
+/// Refuses any command of a stale attempt, and the second start of a task within one release.
 pub(crate) fn admit(state: &State, attempt: u128, command: &Command) -> Result<(), ComposeRefusal> {
     let (_, run) = state.compose.run_of(attempt).ok_or(ComposeRefusal::StaleAttempt)?;
     let Command::Task(TaskCommand::Desire(task)) = command else { return Ok(()) };
@@ -84,7 +84,8 @@ pub(crate) fn admit(state: &State, attempt: u128, command: &Command) -> Result<(
     }
 }
 
-/// Records a command of an attempt. `state` already includes its effects.
+/// Returns the event that records a command of an attempt in the progress of its release; `None` if the command is no
+/// progress. `state` already includes the effects of the command.
 pub(crate) fn note(state: &State, attempt: u128, command: &Command) -> Option<Event> {
     let (name, run) = state.compose.run_of(attempt)?;
     let mut progress = run.progress.clone();
