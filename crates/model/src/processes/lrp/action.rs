@@ -174,7 +174,9 @@ impl Action {
     /// The version that the cluster and a worker need for its checksums and its options.
     pub(crate) fn since(&self) -> u32 {
         let is_new = |kind: &ActionKind| match kind {
-            ActionKind::Download(it) => !it.checksum.is_empty() && !it.checksum.starts_with("sha256:"),
+            ActionKind::Download(download) => {
+                !download.checksum.is_empty() && !download.checksum.starts_with("sha256:")
+            }
             ActionKind::Run(run) => run.suppress_log_output,
             _ => false,
         };

@@ -251,6 +251,7 @@ impl ActualRecord {
         if stored.is_some() || message.is_empty() {
             return stored;
         }
+        // A failure from before cluster version 5 has only its message.
         Some(legacy::placement_error(message))
     }
 
@@ -280,13 +281,13 @@ impl ActualRecord {
         self.is_running() && !self.is_idle() && self.stopping().is_none()
     }
 
-    /// Whether it has a process whose tunnels have no TLS.
+    /// Whether the instance has a process, and a tunnel port without the secret that TLS needs.
     pub fn has_plain_tunnel(&self) -> bool {
         let of_phase = || match &self.phase {
             InstancePhase::Running { net, .. } => net.tunnel_port,
             _ => None,
         };
-        let tunnel_port = self.attachment.as_ref().map(|it| it.tunnel_port).or_else(of_phase);
+        let tunnel_port = self.attachment.as_ref().map(|attachment| attachment.tunnel_port).or_else(of_phase);
         let has_process = self.instance().is_some() && !self.is_idle();
         has_process && tunnel_port.is_some_and(|port| port.secret.is_none())
     }
@@ -397,15 +398,17 @@ impl Group {
         self.records().find(|(_, actual)| actual.instance() == Some(instance)).map(|(presence, _)| presence)
     }
 
-    /// The record that clients see for the index. If there are two, it is the evacuating one, which is
-    /// healthy, until the ordinary one is healthy too. Diego also shows an ordinary one that has crashed,
-    /// because it ends the evacuating instance then. Here that instance still runs, and routers can reach it.
-    /// An instance that stops gives way to a healthy copy too. If `domain` is given, records of other domains
-    /// do not count.
+    /// Returns the record that clients see for the index. That is the ordinary one, unless there is an evacuating one
+    /// and the ordinary one is not healthy, or is the only one that has to stop. If `domain` is given, records of other
+    /// domains do not count.
+    ///
+    /// Diego shows an ordinary record that has crashed, because it ends the evacuating instance then. Here that
+    /// instance still runs, and routers can reach it.
     pub fn resolved(&self, domain: Option<&str>) -> Option<(Presence, &Arc<ActualRecord>)> {
         let mut records =
             self.records().filter(|(_, actual)| domain.is_none_or(|domain| *actual.domain == *domain));
         let (presence, first) = records.next()?;
+        // With two records, the first is the ordinary one.
         if let Some((second_presence, second)) = records.next() {
             let only_first_stops = first.stopping().is_some() && second.stopping().is_none();
             if !first.is_running() || only_first_stops {

@@ -50,7 +50,8 @@ pub(crate) fn are_supported_on(state: &State, node: NodeId) -> bool {
 /// Gives an instance an address. Nothing changes if it has one, already runs, or has to stop.
 pub(super) fn attach(state: &State, key: &ActualKey, instance: InstanceKey, attach: &Attach) -> LrpDecision {
     let (_, actual) = report::find(state, key, instance)?;
-    if actual.attachment.is_some() || !matches!(actual.phase, InstancePhase::Claimed { stopping: None, .. }) {
+    let is_starting = matches!(actual.phase, InstancePhase::Claimed { stopping: None, .. });
+    if actual.attachment.is_some() || !is_starting {
         return Ok(vec![]);
     }
     let Attach { cell, tunnel_port, pool } = attach.clone();
@@ -70,7 +71,8 @@ impl Lrps {
     }
 }
 
-/// The first free address from the hash of the index on; `None` if there is none, or if that one is not private.
+/// Finds a free address in the pool. The search starts at a hash of the index and wraps around, so an index usually
+/// gets the same address again. `None` if there is no free address, or if the first one is not private.
 fn find_free(lrps: &Lrps, key: &ActualKey, pool: &Range<u32>) -> Option<u32> {
     if pool.is_empty() {
         return None;

@@ -42,13 +42,13 @@ impl Bindings {
         let volumes = sandbox.volume_names().cloned().collect();
         let mut bindings = Self { cell: sandbox.cell, volumes, ports: publish.to_vec(), ..Self::default() };
         if let Some(extras) = &sandbox.extras {
-            let writes = |mount: &Mount| {
+            let writes_to_host_path = |mount: &Mount| {
                 !mount.read_only
                     && matches!(&mount.source, MountOrigin::Host(path) if !TIME_ZONE_PATHS.contains(&&**path))
             };
             bindings.overlaps = extras.overlap;
             bindings.has_own_volume = !sandbox.kept_paths().is_empty();
-            bindings.writes_to_host = extras.like_docker && sandbox.volumes.iter().any(writes);
+            bindings.writes_to_host = extras.like_docker && sandbox.volumes.iter().any(writes_to_host_path);
             bindings.restarts = Some(Restarts {
                 count_max: extras.max_restarts,
                 are_quick: extras.like_docker,

@@ -236,6 +236,7 @@ pub(super) fn follow_node(lrps: &Lrps, node: &NodeRecord) -> Vec<LrpEvent> {
     events_if_changed(lrps, node.incarnation, |cell| cell.evacuating = node.draining || node.leaving)
 }
 
+/// Applies `change` to a copy of the cell, and returns the event for it unless nothing differs or the cell is gone.
 fn events_if_changed(lrps: &Lrps, incarnation: Incarnation, change: impl FnOnce(&mut Cell)) -> Vec<LrpEvent> {
     let Some(before) = lrps.cell_of(incarnation) else { return vec![] };
     let mut after = before.clone();

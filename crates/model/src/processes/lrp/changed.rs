@@ -11,39 +11,45 @@ use super::{
 use crate::{ids::NodeId, machine::maps::diff};
 
 impl Lrps {
-    /// The nodes whose cells, records, programs or stop rules differ, and maybe others. A node may come several times.
+    /// Returns the nodes whose cells, instance records, programs or stop rules differ from `before`. It can include
+    /// unchanged nodes, and duplicates.
     pub(crate) fn cells_changed_since<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = NodeId> {
         let cells = diff(&before.cells, &self.cells).map(|(node, ..)| *node);
         let restarts = diff(&before.restarts, &self.restarts).map(|(node, ..)| *node);
-        let records =
+        let changed_groups =
             diff(&before.actual, &self.actual).flat_map(|(_, then, now)| then.into_iter().chain(now));
-        let target =
+
+        // A change of an LRP's program or of the target of its update affects all nodes that run its instances.
+        let update_target =
             |rollout: &Arc<Rollout>| (rollout.is_active(), rollout.wanted, rollout.good, rollout.rules.order);
         let retargeted = diff(&before.rollouts, &self.rollouts)
-            .filter(move |(_, then, now)| then.map(target) != now.map(target));
-        let redefined =
+            .filter(move |(_, then, now)| then.map(update_target) != now.map(update_target));
+        let hosts_of_changed_lrps =
             self.redefined_since(before).chain(retargeted.map(|(guid, ..)| guid)).flat_map(|guid| {
                 let stranded = self.stranded_of(guid).filter_map(|(_, actual)| node_of(actual));
                 self.groups_of(guid).flat_map(|(_, group)| nodes_of(group)).chain(stranded)
             });
+
         let stranded =
             diff(&before.stranded, &self.stranded).flat_map(|(_, then, now)| then.into_iter().chain(now));
         cells
             .chain(restarts)
-            .chain(records.flat_map(nodes_of))
-            .chain(redefined)
+            .chain(changed_groups.flat_map(nodes_of))
+            .chain(hosts_of_changed_lrps)
             .chain(stranded.filter_map(node_of))
     }
 
     /// The LRPs whose programs or stop rules differ, and maybe others. Scaling and the steps of an update change neither.
     pub(super) fn redefined_since<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = &'a ProcessGuid> {
         let desired = diff(&before.desired, &self.desired)
-            .filter(|(_, then, now)| then.map(|it| &it.definition) != now.map(|it| &it.definition));
+            .filter(|(_, then, now)| then.map(|lrp| &lrp.definition) != now.map(|lrp| &lrp.definition));
         let versions = diff(&before.versions, &self.versions).filter(|(_, then, now)| {
-            then.map(|it| (&it.definition, &it.health)) != now.map(|it| (&it.definition, &it.health))
+            then.map(|version| (&version.definition, &version.health))
+                != now.map(|version| (&version.definition, &version.health))
         });
-        let rollouts = diff(&before.rollouts, &self.rollouts)
-            .filter(|(_, then, now)| then.map(|it| it.rules.stop_ms()) != now.map(|it| it.rules.stop_ms()));
+        let rollouts = diff(&before.rollouts, &self.rollouts).filter(|(_, then, now)| {
+            then.map(|rollout| rollout.rules.stop_ms()) != now.map(|rollout| rollout.rules.stop_ms())
+        });
         let versions = versions.map(|((guid, _), ..)| guid);
         desired.map(|(guid, ..)| guid).chain(versions).chain(rollouts.map(|(guid, ..)| guid))
     }

@@ -25,6 +25,7 @@ pub(crate) fn check(state: &State) -> Result<(), Violation> {
         .map_err(|found| violation("records of LRPs agree with desired LRPs, indexes and cells", found))
 }
 
+/// Checks the indexes, the LRPs, the cells, the stranded instances and the restarts. Describes the first violation.
 fn check_all(state: &State) -> Result<(), String> {
     let lrps = &state.lrps;
     if lrps.indexes != lrps.rebuild_indexes() {
@@ -33,6 +34,8 @@ fn check_all(state: &State) -> Result<(), String> {
     if !lrps.domains.index_matches() {
         return Err("the index of domains by time does not follow from the domains".into());
     }
+
+    // Each desired index has an ordinary record.
     for desired in lrps.all_desired() {
         let recorded = lrps.desired_groups(desired);
         let instances = recorded.filter(|(_, group)| group.instance.is_some()).count();
@@ -45,6 +48,7 @@ fn check_all(state: &State) -> Result<(), String> {
     for (key, group) in lrps.groups() {
         check_group(lrps, key, group).map_err(|reason| format!("{key}: {reason}"))?;
     }
+
     for (id, cell) in lrps.cells() {
         let node = state.record(id).ok_or_else(|| format!("cell {id} has no node"))?;
         if node.incarnation != cell.incarnation || node.lost {
@@ -57,12 +61,13 @@ fn check_all(state: &State) -> Result<(), String> {
             return Err(format!("cell {id} has more work than it has room for"));
         }
         let ports: Vec<_> = lrps.fixed_ports(id).collect();
-        for (place, port) in ports.iter().enumerate() {
-            if ports[..place].iter().any(|other| other.collides_with(port)) {
+        for (position, port) in ports.iter().enumerate() {
+            if ports[..position].iter().any(|other| other.collides_with(port)) {
                 return Err(format!("cell {id} has given port {} twice", port.host_side()));
             }
         }
     }
+
     for (key, actual) in &lrps.stranded {
         let may_be_stranded = lrps.is_desired(key) || lrps.is_system(&key.guid);
         if !actual.is_serving() || !may_be_stranded {
@@ -75,6 +80,7 @@ fn check_all(state: &State) -> Result<(), String> {
     Ok(())
 }
 
+/// Checks that the record of a restart agrees with the node that it is about.
 fn check_restart(state: &State, node: NodeId, restart: &Restart) -> Result<(), &'static str> {
     let record = state.record(node).ok_or("there is no such node")?;
     if matches!(state.members.get(node), Some(Member::Removed(_))) {
@@ -93,6 +99,7 @@ fn check_restart(state: &State, node: NodeId, restart: &Restart) -> Result<(), &
     Ok(())
 }
 
+/// Checks the records of one index: their phases, that only one instance has the volumes, and that only one is healthy.
 fn check_group(lrps: &Lrps, key: &ActualKey, group: &Group) -> Result<(), String> {
     if group.is_empty() {
         return Err("it has no record".into());
@@ -107,13 +114,14 @@ fn check_group(lrps: &Lrps, key: &ActualKey, group: &Group) -> Result<(), String
             && group.instance.as_ref().is_some_and(|next| {
                 next.instance().is_some()
                     && !next.overlaps()
-                    && next.volumes().iter().any(|it| actual.volumes().contains(it))
+                    && next.volumes().iter().any(|volume| actual.volumes().contains(volume))
             });
         let mounts_volumes = actual.instance().is_some() && !actual.volumes().is_empty();
         if mounts_volumes && (key.index > 0 || shares_volumes) {
             return Err(format!("{presence:?}: it is a second instance with volumes"));
         }
     }
+
     let Some(evacuating) = &group.evacuating else { return Ok(()) };
     if !evacuating.is_running() {
         return Err(format!("the evacuating instance does not run: {evacuating:?}"));
@@ -167,12 +175,14 @@ fn check_rollouts(lrps: &Lrps) -> Result<(), String> {
     Ok(())
 }
 
+/// Checks that the versions which an update and its instances refer to are stored, and agree with its stage.
 fn check_rollout(lrps: &Lrps, guid: &ProcessGuid, rollout: &Rollout) -> Result<(), String> {
     let Rollout { wanted, good, newest, stage, waits_since, .. } = rollout;
     let desired = lrps.desired(guid.as_str()).ok_or("it is updated, but not desired")?;
     let stored = |version: u32| lrps.versions.get(&(guid.clone(), version));
-    let present = stored(*wanted).ok_or_else(|| format!("version {wanted} is wanted, but not stored"))?;
-    if present.definition != desired.definition {
+    let wanted_version =
+        stored(*wanted).ok_or_else(|| format!("version {wanted} is wanted, but not stored"))?;
+    if wanted_version.definition != desired.definition {
         return Err(format!("its definition is not that of version {wanted}"));
     }
     if good.is_some_and(|good| stored(good).is_none()) {

@@ -25,7 +25,8 @@ pub struct PortCall {
 }
 
 impl PortCall {
-    /// `None` unless the check has exactly one kind.
+    /// Converts a check of Diego's API, and fills in the defaults for times of zero. `None` unless the check is either
+    /// a TCP check or an HTTP check.
     pub fn of(check: &PortCheck) -> Option<Self> {
         let (port, path, timeout_ms, interval_ms) = match (&check.tcp_check, &check.http_check) {
             (Some(tcp), None) => (tcp.port, None, tcp.connect_timeout_ms, tcp.interval_ms),

@@ -51,6 +51,7 @@ pub(super) fn of_labels(state: &State, node: NodeId) -> Vec<LrpEvent> {
 }
 
 impl AffectedPlaces {
+    /// Notes the system LRPs, indexes and nodes that need reconciliation after an event.
     fn add_event(&mut self, lrps: &Lrps, event: &LrpEvent) {
         match event {
             LrpEvent::DesiredCreated(desired) if desired.is_system() => {

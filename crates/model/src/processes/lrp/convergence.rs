@@ -82,6 +82,7 @@ fn is_gone(lrps: &Lrps, cell: Incarnation) -> bool {
     !lrps.is_present(cell)
 }
 
+/// The steps that move or stop the instances on drained cells that are still reachable.
 fn evacuation_steps(state: &State) -> impl Iterator<Item = ConvergenceStep> {
     let lrps = &state.lrps;
     let closed = lrps.indexes.closed.iter().filter_map(|cell| lrps.cell_of(*cell));
@@ -108,6 +109,7 @@ fn drain_step(state: &State, record: &KeyedRecord<'_>) -> Option<ConvergenceStep
         return None;
     }
     let is_leaving = |instance: InstanceKey| state.is_leaving(instance.cell.node);
+    // Nothing stays on a node that leaves the cluster.
     let stays =
         stays_during_drain(state, key, record.actual) && !record.actual.instance().is_some_and(is_leaving);
     if is_ordinary_and_not_stopping(record) && !stays {
@@ -119,7 +121,8 @@ fn drain_step(state: &State, record: &KeyedRecord<'_>) -> Option<ConvergenceStep
     can_retire_old_copy.then(|| ConvergenceStep::Update(rollout::RolloutStep::Retire { key: key.clone() }))
 }
 
-/// Whether an instance stays on a cell that is drained or shuts down, unless its node leaves the cluster.
+/// Whether an instance stays on a cell that is drained or shuts down. Pinned instances and proxies always do. One with
+/// data on the node stays only during a shutdown. The caller handles nodes that leave the cluster.
 pub fn stays_during_drain(state: &State, key: &ActualKey, actual: &ActualRecord) -> bool {
     let node = actual.instance().and_then(|instance| state.record(instance.cell.node));
     let is_shutting_down = node.is_some_and(|node| node.leaving);
@@ -148,6 +151,7 @@ fn restart_steps(lrps: &Lrps, mut at: Timestamp) -> impl Iterator<Item = Converg
     due.map(|(_, key)| ConvergenceStep::Restart { key: key.clone() })
 }
 
+/// Executes the first [`STEPS_MAX`] steps that are due. `draw` is the random number for the tags of new records.
 pub(super) fn converge(state: &State, at: Timestamp, draw: u128) -> Vec<LrpEvent> {
     let mut draft = LrpDraft::new(state, at);
     // A command without a session may be executed twice. The records of the second time need other epochs.
@@ -220,6 +224,7 @@ fn preserving_has_run(draft: &mut LrpDraft, key: &ActualKey, unassign: impl FnOn
 pub(super) fn evacuate(draft: &mut LrpDraft, key: &ActualKey, draw: u128) {
     let actual = draft.actual(key, Presence::Ordinary).expect("an instance on a cell has a record");
     if actual.is_pinned() || draft.lrps.is_system(&key.guid) {
+        // No other cell may run it, so it only stops.
         return draft.stop(key, Presence::Ordinary, StopCause::Killed, draw);
     }
     sometimes!("an instance is evacuated while it runs", actual.is_running());
@@ -234,9 +239,9 @@ pub(super) fn evacuate(draft: &mut LrpDraft, key: &ActualKey, draw: u128) {
     draft.unclaim(key);
 }
 
-/// Begins every index of every LRP anew, because the cells belong to another cluster. All tags get other
-/// epochs, so readers replace their copies, even those that the other cluster has changed since. `draw` is
-/// random.
+/// Replaces all instance records when the state moves to a new cluster, because their cells belong to the old one.
+/// All modification tags get new epochs, so clients replace their cached copies, even those that the old cluster has
+/// changed since. `draw` is random.
 pub(crate) fn begin_anew(state: &State, at: Timestamp, draw: u128) -> Vec<LrpEvent> {
     let mut draft = LrpDraft::new(state, at);
     for before in state.lrps.all_desired() {

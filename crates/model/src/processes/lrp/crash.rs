@@ -49,7 +49,8 @@ impl Restarts {
         if self.are_used_up(count) { InstancePhase::Crashed } else { phase_after(count) }
     }
 
-    /// The wait after crash number `count`; `None` if there is no restart.
+    /// The wait after crash number `count`; `None` if there is no restart. Quick restarts double their wait from 1 s to
+    /// 8 s, and wait a minute from the 20th crash on. All others follow Diego's backoff.
     pub fn wait(self, count: u32) -> Option<Duration> {
         match count {
             _ if self.are_used_up(count) => None,
@@ -93,6 +94,7 @@ pub fn wait(count: u32) -> Option<Duration> {
     match count {
         0..WAITS_FROM => Some(Duration::ZERO),
         WAITS_FROM..GIVES_UP_FROM => {
+            // Five doublings reach `WAIT_MAX`. The limit keeps the shift from overflowing.
             let doublings = (count - WAITS_FROM).min(5);
             Some((WAIT_MIN * (1 << doublings)).min(WAIT_MAX))
         }

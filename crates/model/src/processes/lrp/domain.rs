@@ -83,7 +83,7 @@ impl Domains {
     }
 }
 
-/// Without `ttl` the domain never expires.
+/// Marks a domain as fresh for `ttl`, or for ever without one.
 pub(super) fn upsert(lrps: &Lrps, at: Timestamp, domain: &Arc<str>, ttl: Option<Duration>) -> LrpDecision {
     check_size("the name of a domain", domain, DOMAIN_BYTES_MAX)?;
     if lrps.domains.get(domain).is_none() && lrps.domains.len() >= DOMAINS_MAX {

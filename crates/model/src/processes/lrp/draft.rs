@@ -53,6 +53,7 @@ impl LrpDraft {
             }
             routes::rank(&self.lrps, after, self.allows(versions::V7));
         }
+        // The list of dropped fields describes the old definition, so a new definition clears it.
         if let LrpEvent::DesiredChanged { before, after } = &mut event
             && !after.changeable.dropped_fields.is_empty()
             && before.definition != after.definition
@@ -77,8 +78,9 @@ impl LrpDraft {
         }
     }
 
-    /// `before` is the last ordinary record of the index.
+    /// Creates the ordinary record of an index if the index is desired. `before` is its last ordinary record.
     fn create_if_desired(&mut self, key: &ActualKey, before: Option<&ActualRecord>, draw: u128) {
+        // A system LRP has no range of indexes: an index is desired until it is retired.
         let is_desired = if self.lrps.is_system(&key.guid) {
             before.is_some_and(|before| before.stopping() != Some(StopCause::Retired))
         } else {
@@ -137,6 +139,7 @@ impl LrpDraft {
         stranded::forget(self, key);
     }
 
+    /// Changes the ordinary record of an index, raises its tag, and clears the fields that its new phase does not use.
     pub(super) fn change(&mut self, key: &ActualKey, change: impl FnOnce(&mut ActualRecord)) {
         let before = self.actual(key, Presence::Ordinary).expect("only a record that exists changes");
         let mut after = ActualRecord { tag: before.tag.next(), ..(*before).clone() };
@@ -175,7 +178,9 @@ impl LrpDraft {
         self.change(key, |actual| *actual = unclaimed_record(&definition, version, at, actual.tag));
     }
 
+    /// Assigns an index to a new instance on a cell.
     pub(super) fn claim(&mut self, key: &ActualKey, instance: InstanceKey) {
+        // A stranded instance with data or a pin must not return beside the new one.
         if self.lrps.stranded(key).is_some_and(|stranded| stranded.has_data_or_pin()) {
             stranded::forget(self, key);
         }
@@ -204,6 +209,7 @@ impl LrpDraft {
         });
         stranded::forget(self, key);
         rollout::record_progress(self, &key.guid);
+
         if rollout::keeps_old_copy(&self.lrps, key) {
             sometimes!("an old copy stays for a while beside the new one");
             return;

@@ -80,6 +80,7 @@ impl EgressRule {
                 Some(first..=last)
             })
             .collect();
+        // An ICMP type or code of -1 stands for all.
         let unless_all = |value: Option<i32>| value.filter(|value| *value != -1);
         let services = match &*self.protocol {
             "all" => Services::All,
@@ -95,6 +96,7 @@ impl EgressRule {
     }
 }
 
+/// Parses an address, a range `FIRST-LAST` or a CIDR network. `None` if it is invalid, or not IPv4.
 fn ipv4_addresses(destination: &str) -> Option<RangeInclusive<Ipv4Addr>> {
     let (first, last): (IpAddr, IpAddr) = match destination.split_once('/') {
         Some((address, bits)) => {

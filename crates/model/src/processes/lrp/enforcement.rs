@@ -73,7 +73,8 @@ pub fn is_on(state: &State, guid: &str) -> bool {
 }
 
 impl DiegoFields {
-    /// The stored fields without an effect, and then those that were `dropped` at the creation.
+    /// Lists the fields of Diego's API that have no effect, each with the reason: first the stored ones, then those
+    /// that were `dropped` when the LRP or the task was created.
     pub fn unenforced<'a>(
         self,
         state: &State,

@@ -37,13 +37,14 @@ pub fn all(state: &State, desired: &DesiredRecord) -> Vec<Exposure> {
     let lacking = lacking(state, desired);
     // An instance without ingress TLS was started by an older launcher, which leaves all its ports open.
     let lacks_ingress_tls = lacking.iter().any(|(protection, _)| *protection == Protection::IngressTls);
-    let closed = if is_container && !lacks_ingress_tls {
+    let closed_ports = if is_container && !lacks_ingress_tls {
         plain_ports::closed(state, desired)
     } else {
         BTreeSet::new()
     };
-    let mapped =
-        Vec::from_iter(definition.ports.iter().filter(|port| !closed.contains(port)).map(u16::to_string));
+    let mapped = Vec::from_iter(
+        definition.ports.iter().filter(|port| !closed_ports.contains(port)).map(u16::to_string),
+    );
     let fixed = Vec::from_iter(definition.publish.iter().map(|port| port.host_side().to_string()));
     let mut exposures = Vec::new();
     if !mapped.is_empty() {

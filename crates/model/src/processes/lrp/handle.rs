@@ -123,7 +123,8 @@ pub(super) fn add(state: &State, at: Timestamp, desire: &Desire) -> Result<LrpDr
     if definition.everywhere.is_some() && state.lrps.indexes.system.len() >= SYSTEM_LRPS_MAX {
         return Err(Rejection::too_many("LRPs with everywhere", SYSTEM_LRPS_MAX));
     }
-    check_instances(state, guid, definition, 0, changeable.instances)?;
+    let old_count = 0;
+    check_instances(state, guid, definition, old_count, changeable.instances)?;
     check_definition(state, guid, definition, changeable.instances)?;
     let mut draft = LrpDraft::new(state, at);
     draft.record(LrpEvent::DesiredCreated(Arc::new(DesiredRecord {
@@ -135,6 +136,7 @@ pub(super) fn add(state: &State, at: Timestamp, desire: &Desire) -> Result<LrpDr
     Ok(draft)
 }
 
+/// Changes the mutable fields of a desired LRP, and creates or retires indices if the number of instances changes.
 fn update(state: &State, at: Timestamp, update: &UpdateDesired) -> LrpDecision {
     let UpdateDesired { guid, update, draw, if_tag } = update;
     let before = find(state, guid, *if_tag)?;
@@ -166,6 +168,7 @@ pub(super) fn scale(draft: &mut LrpDraft, guid: &ProcessGuid, old_count: u32, ne
     retire_from(draft, ActualKey::new(guid, new_count));
 }
 
+/// Removes a desired LRP with its versions, and stops all its instances.
 fn remove(state: &State, at: Timestamp, guid: &ProcessGuid, if_tag: Option<ModificationTag>) -> LrpDecision {
     let desired = find(state, guid, if_tag)?;
     let mut draft = LrpDraft::new(state, at);
@@ -204,6 +207,7 @@ fn kill(state: &State, at: Timestamp, key: &ActualKey, draw: u128) -> LrpDecisio
     Ok(draft.into_events())
 }
 
+/// Returns a desired LRP. Fails if it does not exist, or if `if_tag` is given and differs from its tag.
 fn find<'a>(
     state: &'a State,
     guid: &ProcessGuid,
@@ -237,8 +241,8 @@ pub(super) fn check_instances(
     if new_count > INSTANCES_MAX {
         return Err(Rejection::too_many("instances of an LRP", INSTANCES_MAX as usize));
     }
-    let more = new_count.saturating_sub(old_count) as usize;
-    if more > 0 && state.lrps.actual.len() + more > RECORDS_MAX {
+    let added_count = new_count.saturating_sub(old_count) as usize;
+    if added_count > 0 && state.lrps.actual.len() + added_count > RECORDS_MAX {
         return Err(Rejection::too_many("instances in all", RECORDS_MAX));
     }
     Ok(())

@@ -93,6 +93,7 @@ impl Indexes {
         }
     }
 
+    /// Adds an instance record to all counters and indexes.
     pub(super) fn add(&mut self, key: &ActualKey, presence: Presence, actual: &ActualRecord) {
         *self.counts.counter_mut(presence, &actual.phase) += 1;
         self.plain_tunnels += usize::from(actual.has_plain_tunnel());
@@ -104,8 +105,8 @@ impl Indexes {
                 self.bound.insert((instance.cell.node, key.clone(), presence));
             }
         }
-        if let Some((set, at)) = self.queue_of(actual) {
-            set.insert((at, key.clone()));
+        if let Some((queue, at)) = self.queue_of(actual) {
+            queue.insert((at, key.clone()));
         }
         if presence == Presence::Ordinary && actual.is_idle() {
             self.idle.insert(key.clone());
@@ -115,6 +116,7 @@ impl Indexes {
         }
     }
 
+    /// Removes an instance record from all counters and indexes. It undoes [`Self::add`] for the same record.
     pub(super) fn remove(&mut self, key: &ActualKey, presence: Presence, actual: &ActualRecord) {
         *self.counts.counter_mut(presence, &actual.phase) -= 1;
         self.plain_tunnels -= usize::from(actual.has_plain_tunnel());
@@ -132,8 +134,8 @@ impl Indexes {
                 self.used.remove(&instance.cell);
             }
         }
-        if let Some((set, at)) = self.queue_of(actual) {
-            set.remove(&(at, key.clone()));
+        if let Some((queue, at)) = self.queue_of(actual) {
+            queue.remove(&(at, key.clone()));
         }
         if presence == Presence::Ordinary {
             self.idle.remove(key);

@@ -334,6 +334,7 @@ impl Lrps {
         self.evolve_into(event, None);
     }
 
+    /// Applies an event to the maps and the indexes. With a sink, it also writes the changed rows.
     fn evolve_into(&mut self, event: &LrpEvent, sink: Option<&mut RowSink>) {
         match event {
             LrpEvent::DesiredCreated(desired) => self.set_desired(&desired.guid, Some(desired), sink),
@@ -418,6 +419,7 @@ impl Lrps {
         }
     }
 
+    /// Replaces or removes a desired LRP, and updates its indexes and its two rows.
     fn set_desired(&mut self, guid: &Guid, now: Option<&Arc<DesiredRecord>>, sink: Option<&mut RowSink>) {
         let before = set_or_remove(&mut self.desired, guid.clone(), now.cloned());
         if let Some(before) = &before {
@@ -431,14 +433,16 @@ impl Lrps {
         let old = before.as_ref().map(definition);
         let new = now.map(definition);
         // The definition may be large, so it is encoded again only when an update has replaced it.
-        let is_same = old.as_ref().zip(new.as_ref()).is_some_and(|(old, new)| Arc::ptr_eq(old, new));
-        if !is_same {
+        let has_same_definition =
+            old.as_ref().zip(new.as_ref()).is_some_and(|(old, new)| Arc::ptr_eq(old, new));
+        if !has_same_definition {
             sink.replace(&definition_key(guid), old.as_deref(), new.as_deref());
         }
         let row = |desired: &Arc<DesiredRecord>| desired.row();
         sink.replace(&changeable_key(guid), before.as_ref().map(row).as_ref(), now.map(row).as_ref());
     }
 
+    /// Replaces or removes one record of an index, and updates the indexes and its row.
     fn set_actual(
         &mut self,
         key: &ActualKey,
@@ -446,6 +450,7 @@ impl Lrps {
         now: Option<&Arc<ActualRecord>>,
         sink: Option<&mut RowSink>,
     ) {
+        // The counts of an update depend on both records of the index, so they are redone around the change.
         let is_updating = self.indexes.updates.contains_key(&key.guid);
         if is_updating {
             self.change_rollout_counts(key, RolloutCounts::remove);
@@ -458,6 +463,7 @@ impl Lrps {
         if is_updating {
             self.change_rollout_counts(key, RolloutCounts::add);
         }
+
         if let Some(before) = &before {
             self.indexes.remove(key, presence, before);
         }
@@ -471,6 +477,7 @@ impl Lrps {
                 self.indexes.note_cell(cell, self.cells.get(&cell.node));
             }
         }
+
         if let Some(sink) = sink {
             let old = before.as_deref().map(ActualRow::from);
             let new = now.map(|now| ActualRow::from(&**now));
@@ -488,6 +495,7 @@ impl Lrps {
         }
     }
 
+    /// Replaces or removes the cell of a node, and updates its row and the indexes of cells that take no work.
     fn set_cell(&mut self, node: NodeId, now: Option<&Arc<Cell>>, sink: Option<&mut RowSink>) {
         let before = set_or_remove(&mut self.cells, node, now.cloned());
         if now.is_some_and(|cell| !cell.is_available()) {
@@ -508,7 +516,8 @@ impl Lrps {
     fn rebuild_rollout_counts(&mut self, guid: &ProcessGuid) {
         let active = self.rollouts.get(guid).filter(|rollout| rollout.is_active());
         let wanted = active.map(|rollout| rollout.wanted);
-        if self.indexes.updates.get(guid).map(RolloutCounts::wanted) == wanted {
+        let counted_version = self.indexes.updates.get(guid).map(RolloutCounts::wanted);
+        if counted_version == wanted {
             return;
         }
         let progress = wanted.map(|wanted| RolloutCounts::of(wanted, self.groups_of(guid)));

@@ -14,6 +14,7 @@ use crate::{
 };
 
 impl Lrps {
+    /// Writes every row of the LRPs, cells and domains as if it were new.
     pub(crate) fn dump(&self, sink: &mut RowSink) {
         for desired in self.desired.values() {
             sink.replace(&definition_key(&desired.guid), None, Some(&*desired.definition));
@@ -51,6 +52,7 @@ impl Lrps {
             Some(Table::LrpDefinition) => {
                 let guid = guid(key, &mut parts)?;
                 parts.end()?;
+                // The definition waits here for the second row of its LRP, which has a later key.
                 self.loading.insert(guid, rows::decode(key, value)?);
             }
             Some(Table::LrpChangeable) => {

@@ -113,8 +113,8 @@ pub fn all(lrps: &Lrps) -> impl Iterator<Item = (Arc<str>, Members)> {
     names.into_iter().map(|name| (name.clone(), members(lrps, name)))
 }
 
-/// As [`members`], with at most [`PEERS_MAX`] instances of each name. Each worker gets another window of them, so
-/// that calls reach all.
+/// Returns the members of a network for a worker, with at most [`PEERS_MAX`] instances of each name, the serving ones
+/// first. Each worker gets another subset, so that every instance receives traffic.
 pub(crate) fn members_for(state: &State, network: &str, worker: NodeId) -> Members {
     let lrps = &state.lrps;
     let has_addresses = addresses::are_supported_on(state, worker);
@@ -132,6 +132,8 @@ pub(crate) fn members_for(state: &State, network: &str, worker: NodeId) -> Membe
             None
         }
     };
+
+    // The subset starts at an index that depends on the worker, and wraps around.
     let offset = xxh3_64(&worker.0.to_le_bytes());
     let mut members = by_name(lrps, network, |guid| {
         let last = lrps.actual.get_prev(&ActualKey::new(guid, u32::MAX)).filter(|(key, _)| key.guid == *guid);
@@ -154,6 +156,7 @@ pub(crate) fn members_for(state: &State, network: &str, worker: NodeId) -> Membe
         }
         serving.into_iter().chain(others).take(PEERS_MAX).collect()
     });
+
     // A name that several LRPs share may still have too many.
     for peers in members.values_mut().filter(|peers| peers.len() > PEERS_MAX) {
         let first = (offset % peers.len() as u64) as usize;
@@ -182,9 +185,11 @@ pub(crate) fn changed(before: &Lrps, after: &Lrps) -> BTreeSet<Arc<str>> {
     }
     let networks_of = |lrps: &Lrps, guid: &ProcessGuid| -> Vec<Arc<str>> {
         let networks =
-            lrps.desired(guid.as_str()).into_iter().flat_map(|it| it.definition.sandbox.networks());
+            lrps.desired(guid.as_str()).into_iter().flat_map(|lrp| lrp.definition.sandbox.networks());
         networks.map(|(name, _)| name.into()).collect()
     };
+
+    // All networks of an LRP that has changed, before and after the change.
     let guids =
         diff(&before.desired, &after.desired).map(|(guid, ..)| guid).chain(after.redefined_since(before));
     // Any other record may decide whether a stranded instance is a peer, or take its address.
@@ -194,6 +199,8 @@ pub(crate) fn changed(before: &Lrps, after: &Lrps) -> BTreeSet<Arc<str>> {
     let guids: BTreeSet<_> = guids.chain(stranded.map(|key| &key.guid)).collect();
     let of_lrps =
         guids.into_iter().flat_map(|guid| [networks_of(before, guid), networks_of(after, guid)]).flatten();
+
+    // The networks in which a changed index has other peers.
     let of_instances = diff(&before.actual, &after.actual).flat_map(|(key, then, now)| {
         networks_of(after, &key.guid).into_iter().filter(move |network| {
             // An added or removed index may change the subset of peers that each worker gets (see `members_for`).
@@ -204,12 +211,14 @@ pub(crate) fn changed(before: &Lrps, after: &Lrps) -> BTreeSet<Arc<str>> {
     of_lrps.chain(of_instances).collect()
 }
 
-/// The copies of an index that need not stop. During an update, one may still be in another network.
+/// Returns the instances of a desired index as peers of `network`. Leaves out those that have to stop, and those whose
+/// version is not in this network, as can happen during an update.
 fn peers(lrps: &Lrps, network: &str, key: &ActualKey, group: &Group) -> Vec<Peer> {
     if !lrps.is_desired(key) {
         return Vec::new();
     }
-    let chosen = group.resolved(None).map(|(presence, _)| presence);
+    let any_domain = None;
+    let chosen = group.resolved(any_domain).map(|(presence, _)| presence);
     group
         .records()
         .filter_map(|(presence, actual)| peer(lrps, network, key, actual, chosen == Some(presence)))
@@ -257,6 +266,7 @@ fn peer(lrps: &Lrps, network: &str, key: &ActualKey, actual: &ActualRecord, is_c
                 host: Some(Arc::new(host)),
             })
         }
+        // An instance without an address of its own is a peer only while it serves.
         (None, InstancePhase::Running { net, .. }) if is_serving => {
             Some(Peer { address: net.address.clone(), tunnel_port: net.tunnel_port?, host: None })
         }

@@ -40,7 +40,7 @@ pub fn of(state: &State, node: NodeId, assignment: &Assignment) -> Option<Networ
 
     let mut projects = BTreeSet::from([NO_PROJECT]);
     projects.extend(units.values().map(|unit| &*unit.project));
-    projects.extend(assignment.tries.values().filter_map(|given| given.job.project.as_deref()));
+    projects.extend(assignment.tries.values().filter_map(|assigned| assigned.job.project.as_deref()));
     if !state.is_worker(node) {
         projects.extend(state.auth.policy().projects.iter().map(|(name, _)| &**name));
     }
@@ -115,6 +115,8 @@ pub(crate) fn may_differ_on_all_nodes(before: &State, after: &State) -> bool {
     if have_rules_changed {
         return true;
     }
+
+    // A change of LRPs matters only if a policy lists their endpoints, or if it decides whether tunnels need TLS.
     if after.lrps.is_unchanged(&before.lrps) {
         return false;
     }
@@ -125,13 +127,13 @@ pub(crate) fn may_differ_on_all_nodes(before: &State, after: &State) -> bool {
 
 /// The nodes with instances whose closed ports may differ between two states.
 pub(crate) fn rerouted_nodes<'a>(before: &'a State, after: &'a State) -> impl Iterator<Item = NodeId> {
-    let closed = |desired: Option<&Arc<DesiredRecord>>| desired.map(|it| plain_ports::closed(after, it));
+    let closed = |desired: Option<&Arc<DesiredRecord>>| desired.map(|lrp| plain_ports::closed(after, lrp));
     let changes = diff(&before.lrps.desired, &after.lrps.desired);
     let guids = changes.filter(move |(_, then, now)| closed(*then) != closed(*now)).map(|(guid, ..)| guid);
     let records = guids.flat_map(|guid| {
-        let listed =
+        let current =
             after.lrps.groups_of(guid).flat_map(|(_, group)| group.records()).map(|(_, actual)| &**actual);
-        listed.chain(after.lrps.stranded_of(guid).map(|(_, actual)| &**actual))
+        current.chain(after.lrps.stranded_of(guid).map(|(_, actual)| &**actual))
     });
     records.filter_map(|actual| Some(actual.instance()?.cell.node))
 }
@@ -141,6 +143,7 @@ fn unit_policy(state: &State, guid: &str) -> UnitPolicy {
     UnitPolicy { project: project_of(state, guid).into(), closed_ports: closed_ports.unwrap_or_default() }
 }
 
+/// The scope of a project. Unless its mapped ports are open to all, it lists the endpoints of its own instances.
 fn scope_with_endpoints(state: &State, project: &str) -> ScopePolicy {
     let mut scope = scope(state, project);
     if scope.mapped_ports == MappedPorts::Open {

@@ -40,8 +40,11 @@ pub(super) fn place(state: &State, at: Timestamp, place: &AuctionResults) -> Lrp
             remove_conflicting_old_copy(&mut draft, placement, &actual);
         }
     }
+
     for failure in &place.failures {
-        if unclaimed_if_unchanged(&draft, &failure.key, failure.tag).is_some() && !failure.error.is_empty() {
+        let is_still_waiting = unclaimed_if_unchanged(&draft, &failure.key, failure.tag).is_some();
+        // An empty error would mark the index as one that was in no auction yet.
+        if is_still_waiting && !failure.error.is_empty() {
             sometimes!("an index finds no cell");
             draft.change(&failure.key, |actual| {
                 actual.phase = InstancePhase::Unclaimed { placement_error: failure.error.clone() };
@@ -53,9 +56,9 @@ pub(super) fn place(state: &State, at: Timestamp, place: &AuctionResults) -> Lrp
     Ok(draft.into_events())
 }
 
-/// Removes the evacuating copy of an index that returns to the node of that copy, as after an undrain, if
-/// both share data. The new instance then waits for the end of the copy, so the copy cannot wait for the new
-/// instance.
+/// Removes the evacuating copy of an index if the new instance is placed on the same node and shares its data, as
+/// after an undrain. Otherwise they would deadlock: the new instance waits for the copy to end, and the copy runs
+/// until the new instance is healthy.
 fn remove_conflicting_old_copy(draft: &mut LrpDraft, placement: &Placement, new: &ActualRecord) {
     let Some(copy) = draft.actual(&placement.key, Presence::Evacuating) else { return };
     let shares_data = new.bindings.iter().chain(&copy.bindings).any(|bindings| bindings.has_local_data())
@@ -71,12 +74,13 @@ pub(super) fn rebalance(state: &State, at: Timestamp, moves: &[Placement], draw:
     check_placed_count(moves.len())?;
     let mut draft = LrpDraft::new(state, at);
     for Placement { key, tag, instance } in moves {
+        // Skip an index that has changed since the plan.
         let Some(actual) = draft.actual(key, Presence::Ordinary).filter(|actual| actual.tag == *tag) else {
             continue;
         };
-        let has_room = fits(state, &draft, instance.cell, &actual)
+        let is_placeable = fits(state, &draft, instance.cell, &actual)
             && is_allowed(state, &draft, key, instance.cell, &actual);
-        if has_room && draft.lrps.may_rebalance(key) {
+        if is_placeable && draft.lrps.may_rebalance(key) {
             sometimes!("a rebalance moves an instance");
             convergence::evacuate(&mut draft, key, draw);
             draft.claim(key, *instance);

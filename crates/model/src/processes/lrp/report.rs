@@ -60,6 +60,7 @@ pub(super) fn crashed(
     reason: &Arc<str>,
     cause: Option<CrashCause>,
 ) -> LrpDecision {
+    // The index of a stranded instance has a new record already, so its crash counts as a stop too.
     if find_stranded(state, end.key, end.instance).is_some() {
         return stopped(state, at, end);
     }
@@ -73,6 +74,7 @@ pub(super) fn crashed(
     let count = crash::count_after(actual, at);
     sometimes!("an instance waits after a crash", count >= crash::WAITS_FROM);
     let mut draft = LrpDraft::new(state, at);
+    // If the only earlier crash was forgotten, the count stays the same, so triggers need an event of their own.
     if count == actual.crash_count && state.allows(versions::V5) {
         draft.record(LrpEvent::CrashedAgain { key: end.key.clone(), reason: reason.clone(), at });
     }
@@ -86,6 +88,8 @@ pub(super) fn crashed(
     Ok(draft.into_events())
 }
 
+/// Records that an instance has ended. A stranded one is forgotten. Otherwise its record is removed, and a desired
+/// index gets a new one.
 pub(super) fn stopped(state: &State, at: Timestamp, end: EndedInstance<'_>) -> LrpDecision {
     let mut draft = LrpDraft::new(state, at);
     if find_stranded(state, end.key, end.instance).is_some() {
@@ -123,6 +127,7 @@ pub(super) fn healed(
     } else if let (Presence::Ordinary, actual) = find(state, key, instance)?
         && is_new_crash(actual)
     {
+        // If the only earlier crash was forgotten, the count stays the same, so triggers need an event of their own.
         if count == actual.crash_count {
             draft.record(LrpEvent::CrashedAgain { key: key.clone(), reason: reason.clone(), at });
         }
@@ -139,6 +144,7 @@ fn find_stranded<'a>(
     state.lrps.stranded(key).filter(|actual| actual.instance() == Some(instance))
 }
 
+/// Returns the record of an instance with its presence. Fails if the index has no record of this instance.
 pub(super) fn find<'a>(
     state: &'a State,
     key: &ActualKey,

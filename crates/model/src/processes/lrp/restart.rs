@@ -89,8 +89,8 @@ pub(super) fn next_due(lrps: &Lrps) -> Option<Timestamp> {
     awaited(lrps).map(|(_, until)| until).min()
 }
 
-/// Decides on `CellAway`. An incarnation without a cell changes nothing, and neither does a silent cell
-/// without pinned instances: other cells get its instances already.
+/// Handles `CellAway`: ends the cell of a node that restarts, and keeps its work until it returns. Nothing changes if
+/// the incarnation has no cell, or an unreachable one without pinned instances, whose work is being replaced already.
 pub(super) fn away(state: &State, at: Timestamp, incarnation: Incarnation) -> LrpDecision {
     let present = present_cell(&state.lrps, incarnation.node);
     let Some(cell) = present.filter(|cell| cell.incarnation == incarnation) else {
@@ -101,14 +101,14 @@ pub(super) fn away(state: &State, at: Timestamp, incarnation: Incarnation) -> Lr
     Ok(await_return(cell, at.after(RETURNS_WITHIN)))
 }
 
-/// Follows the first heartbeat of a node's next incarnation. If several restarts follow one another, the node
-/// gets no more time than after the first.
+/// Handles the join of a node's next incarnation: keeps the work of its old cell for a short time, in which it has to
+/// announce the new cell. A deadline that is already set never moves later, however often the node restarts.
 pub(super) fn joined(state: &State, node: NodeId) -> Vec<LrpEvent> {
     let lrps = &state.lrps;
     let until = state.log_time().after(ANNOUNCES_WITHIN);
-    if let Some(Restart::Away { cell, until: before }) = lrps.restart_of(node) {
-        sometimes!("a restart gives a node no more time", *before < until);
-        let now = Restart::Away { cell: cell.clone(), until: until.min(*before) };
+    if let Some(Restart::Away { cell, until: old_deadline }) = lrps.restart_of(node) {
+        sometimes!("a restart gives a node no more time", *old_deadline < until);
+        let now = Restart::Away { cell: cell.clone(), until: until.min(*old_deadline) };
         return vec![LrpEvent::Restarted { node, now: Some(now) }];
     }
     match present_cell(lrps, node) {
@@ -146,8 +146,8 @@ pub(crate) fn end_all(lrps: &Lrps) -> impl Iterator<Item = LrpEvent> {
     lrps.restarts.keys().map(|node| LrpEvent::Restarted { node: *node, now: None })
 }
 
-/// Decides on `AnnounceKept`, and on `AnnounceCell`, which keeps nothing. A repeat changes nothing.
-/// [`adopted_tasks`] has the events of tasks.
+/// Adds the cell that a node announces. After a restart, the new cell adopts the instances whose guids its guardian has
+/// `kept`. A repeat changes nothing. [`adopted_tasks`] has the events of tasks.
 pub(super) fn announce_kept(
     state: &State,
     at: Timestamp,
@@ -200,7 +200,7 @@ impl<'a> ReturnedWork<'a> {
     /// announcement.
     fn new(state: &'a State, announcement: &Announcement, kept: &[u128]) -> Option<Self> {
         let incarnation = announcement.incarnation;
-        let before = match state.lrps.restart_of(incarnation.node)? {
+        let old_cell = match state.lrps.restart_of(incarnation.node)? {
             Restart::Away { cell, .. } if cell.incarnation != incarnation => cell.incarnation,
             Restart::Away { .. } | Restart::Over { .. } => return None,
         };
@@ -217,12 +217,12 @@ impl<'a> ReturnedWork<'a> {
             }
             is_kept && fits
         };
-        let (instances, replaced): (Vec<_>, Vec<_>) = state.lrps.on_cell(before).partition(|record| {
+        let (instances, replaced): (Vec<_>, Vec<_>) = state.lrps.on_cell(old_cell).partition(|record| {
             let instance = record.actual.instance().expect("a record on a cell has an instance");
             // An idle instance has no process that could be kept.
             try_adopt(kept.contains(&instance.instance_guid) || record.actual.is_idle(), record.actual.needs)
         });
-        let on_cell = state.tasks.on_cell(before);
+        let on_cell = state.tasks.on_cell(old_cell);
         let (tasks, failed): (Vec<_>, Vec<_>) = on_cell
             .partition(|task| try_adopt(kept.contains(&task.instance_guid()), task.definition.needs()));
         Some(Self { instances, tasks, lost: saturating_u32(replaced.len() + failed.len()) })

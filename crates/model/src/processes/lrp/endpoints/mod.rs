@@ -129,7 +129,8 @@ pub(crate) fn listed(lrps: &Lrps, key: &ActualKey) -> Option<Instance> {
     if !lrps.is_desired(key) {
         return None;
     }
-    let (_, actual) = lrps.group(key)?.resolved(None)?;
+    let any_domain = None;
+    let (_, actual) = lrps.group(key)?.resolved(any_domain)?;
     reachable(actual)
 }
 
@@ -178,25 +179,30 @@ impl Endpoints {
                 self.table.zones.insert(*node, cell.zone.clone());
             }
         }
-        let before = self.table.index;
-        if before == 0 {
+
+        let index_before = self.table.index;
+        let is_new_table = index_before == 0;
+        if is_new_table {
             self.table.index = state.index();
         }
         let mut changes = Changes { table: &mut self.table, lrps: &state.lrps, index: state.index() };
         for (guid, then, now) in diff(&seen.desired, &state.lrps.desired) {
             changes.update_lrp(guid, then, now);
         }
+
         let changed_records = diff(&seen.actual, &state.lrps.actual).map(|(key, ..)| key);
         let changed_stranded = diff(&seen.stranded, &state.lrps.stranded).map(|(key, ..)| key);
-        let mut guids = BTreeSet::from_iter(diff(&seen.desired, &state.lrps.desired).map(|(guid, ..)| guid));
+        let mut changed_lrps =
+            BTreeSet::from_iter(diff(&seen.desired, &state.lrps.desired).map(|(guid, ..)| guid));
         for key in changed_records.chain(changed_stranded) {
             changes.update_instance(key);
-            guids.insert(&key.guid);
+            changed_lrps.insert(&key.guid);
         }
-        for guid in guids {
+        // Whether a stranded instance is listed depends on all other instances of its LRP, so these come last.
+        for guid in changed_lrps {
             changes.update_stranded(guid);
         }
-        self.table.index != before
+        self.table.index != index_before
     }
 }
 
@@ -249,10 +255,10 @@ impl Changes<'_> {
         list.lrps -= 1;
         let was_last_lrp = list.lrps == 0;
         let first = entry_key(list, &ActualKey::new(guid, 0));
-        let from = self.table.instances.range(first..).map(|(place, _)| place);
-        let of_lrp = from.take_while(|(list_name, key)| **list_name == *name && key.guid == *guid);
-        for place in of_lrp.cloned().collect::<Vec<_>>() {
-            self.table.instances.remove(&place);
+        let entries = self.table.instances.range(first..).map(|(entry, _)| entry);
+        let entries_of_lrp = entries.take_while(|(list_name, key)| **list_name == *name && key.guid == *guid);
+        for entry in entries_of_lrp.cloned().collect::<Vec<_>>() {
+            self.table.instances.remove(&entry);
         }
         self.mark_changed(name);
         if was_last_lrp {
@@ -322,18 +328,20 @@ impl EndpointTable {
         self.lists.iter().map(|(name, list)| (&**name, list))
     }
 
-    /// A table for a worker, with only one name and at most `count_max` of its instances. Equal `seed`s get the
-    /// same ones, and all seeds together spread over all. The cost does not depend on the length of the list.
+    /// Returns a table for a worker, with only one name and at most `count_max` of its instances. `seed` selects where
+    /// that window starts, so different seeds cover all instances. The cost does not depend on the length of the list.
     pub fn window(&self, name: &str, seed: u64, count_max: usize) -> Self {
         let mut window = Self { index: self.index, ..Self::default() };
         let Some(list) = self.list(name) else { return window };
         window.lists.insert(list.name.clone(), list.clone());
         let is_in_list = |((name, _), _): &(&(Arc<str>, ActualKey), &Instance)| *name == list.name;
-        let from = |key: &ActualKey| self.instances.range(entry_key(list, key)..).take_while(is_in_list);
+        let entries_from =
+            |key: &ActualKey| self.instances.range(entry_key(list, key)..).take_while(is_in_list);
         let lowest = ActualKey::new(&ProcessGuid::lowest(), 0);
+
         // For each LRP with this name: its first listed index, and the length of the range up to its last one.
         let mut spans = Vec::new();
-        let mut next = from(&lowest).next();
+        let mut next = entries_from(&lowest).next();
         while let Some(((_, first), _)) = next {
             let end = ActualKey::new(&first.guid, u32::MAX);
             let last = self
@@ -341,8 +349,9 @@ impl EndpointTable {
                 .get_prev(&entry_key(list, &end))
                 .map_or(first.index, |((_, key), _)| key.index);
             spans.push((first, u64::from(last - first.index) + 1));
-            next = from(&end).find(|((_, key), _)| key.guid != first.guid);
+            next = entries_from(&end).find(|((_, key), _)| key.guid != first.guid);
         }
+
         // The seed selects one index in all these ranges. The window begins there, and wraps around.
         let total_len: u64 = spans.iter().map(|(_, len)| len).sum();
         let mut offset = seed % total_len.max(1);
@@ -355,15 +364,16 @@ impl EndpointTable {
             offset -= len;
         }
         let Some(start) = start else { return window };
-        let before = from(&lowest).take_while(|((_, key), _)| *key < start);
-        for (place, Instance { net, node }) in from(&start).chain(before).take(count_max) {
+
+        let before_start = entries_from(&lowest).take_while(|((_, key), _)| *key < start);
+        for (entry, Instance { net, node }) in entries_from(&start).chain(before_start).take(count_max) {
             // Tokens and keys are only for the members of its network, and for the proxies.
             let net = Arc::new(NetInfo {
                 address: net.address.clone(),
                 ports: net.ports.clone(),
                 ..NetInfo::default()
             });
-            window.instances.insert(place.clone(), Instance { net, node: *node });
+            window.instances.insert(entry.clone(), Instance { net, node: *node });
         }
         window
     }

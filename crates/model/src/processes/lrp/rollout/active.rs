@@ -73,19 +73,26 @@ impl<'a> ActiveRollout<'a> {
             .filter_map(|(replacement, index)| self.step_for_two_copies(replacement, index))
             .take(STEPS_MAX)
             .collect();
+
+        // Start on further indexes, so that at most `at_once` are in progress. The limit does not apply to indexes that
+        // are unavailable anyway.
         let at_once = if self.awaits_good_copy() { 0 } else { self.rollout.rules.at_once as usize };
         let in_progress = self.moving().take(at_once).count() + self.unsettled_since().take(at_once).count();
         let free_slots = at_once.saturating_sub(in_progress);
-        self.add_renewals(free_slots.min(STEPS_MAX).max(self.unavailable_outdated_count()), &mut steps);
+        let renewals_max = free_slots.min(STEPS_MAX).max(self.unavailable_outdated_count());
+        self.add_renewals(renewals_max, &mut steps);
+
+        // With nothing else to do, return the indexes of an abandoned version to the good one.
         if steps.is_empty() && self.abandoned().next().is_some() {
             // With `stop-first`, an index that has got the good version is down until that has started.
-            let outdated = self
+            let unavailable = self
                 .progress
                 .outdated
                 .iter()
                 .take_while(|(availability, _)| *availability != Availability::Up);
-            let down = outdated.filter(|(availability, _)| *availability == Availability::Down).count();
-            let abandoned = self.abandoned().take(free_slots.saturating_sub(down).min(STEPS_MAX));
+            let down_count =
+                unavailable.filter(|(availability, _)| *availability == Availability::Down).count();
+            let abandoned = self.abandoned().take(free_slots.saturating_sub(down_count).min(STEPS_MAX));
             steps.extend(abandoned.map(|key| RolloutStep::Renew { key, version: self.non_canary_version() }));
         }
         steps
@@ -109,9 +116,11 @@ impl<'a> ActiveRollout<'a> {
     fn progress_timeout(&self) -> Duration {
         let rules = &self.rollout.rules;
         match self.moving().next() {
+            // An old instance has to stop first, so its time to stop is added.
             Some((ReplacementState::Renewing, _)) if self.state.allows(versions::V6) => {
                 rules.within() + Duration::from_millis(rules.stop_after_ms + rules.stop_within_ms)
             }
+            // No index is in progress although some are outdated, as during a pull. That gets at least the default.
             None if self.state.allows(versions::V6)
                 && self.outdated().next().is_some()
                 && !self.awaits_good_copy()
@@ -159,7 +168,8 @@ impl<'a> ActiveRollout<'a> {
     /// The next time at which a step is due, if nothing else happens.
     pub(super) fn next_due(&self) -> Option<Timestamp> {
         let Rollout { rules, stage, waits_since, progress_at, .. } = self.rollout;
-        let since = self.with_two_versions().filter_map(|(replacement, _)| match replacement {
+        // The times at which instances will have been healthy for long enough.
+        let healthy_since = self.with_two_versions().filter_map(|(replacement, _)| match replacement {
             ReplacementState::Paired { since } | ReplacementState::Retargeted { since } => Some(since),
             ReplacementState::Crashed
             | ReplacementState::Starting
@@ -167,14 +177,15 @@ impl<'a> ActiveRollout<'a> {
             | ReplacementState::Stopping => None,
         });
         let settle_times =
-            since.chain(self.unsettled_since().next()).map(|since| since.after(rules.healthy_for()));
+            healthy_since.chain(self.unsettled_since().next()).map(|since| since.after(rules.healthy_for()));
+
         // The start and the length of the wait for a promotion, or for progress.
         let timer = match (stage, waits_since) {
             (RolloutStage::Canaries, Some(since)) => rules.promote_after().map(|wait| (*since, wait)),
             _ if self.rollout.good.is_some() => Some((*progress_at, self.progress_timeout())),
             _ => None,
         };
-        // As in `State::has_waited`.
+        // No wait runs while the cluster is held, and the time before its release does not count.
         let deadline = match (timer, self.state.earliest_wait_start()) {
             (Some((since, wait)), Some(from)) => Some(since.max(from).after(wait)),
             _ => None,
@@ -227,10 +238,13 @@ impl<'a> ActiveRollout<'a> {
         {
             return Some(self.failure_transition());
         }
+        // The rules ask for no canaries, so there is nothing to wait for.
         if *stage == RolloutStage::Canaries && rules.canaries == 0 {
             return Some(RolloutTransition::Promoted);
         }
+
         let is_done = self.is_done();
+        // The update waits for the promotion of its canaries. If too few are left, it goes back to starting them.
         if let Some(since) = waits_since {
             let wait = rules.promote_after();
             let is_due = wait.is_some_and(|wait| self.state.has_waited(*since, wait, self.at));
@@ -246,6 +260,8 @@ impl<'a> ActiveRollout<'a> {
                 RolloutTransition::Complete
             });
         }
+
+        // A new leader resets the progress deadline.
         if *term != self.state.term() {
             return Some(RolloutTransition::Granted);
         }
@@ -262,12 +278,12 @@ impl<'a> ActiveRollout<'a> {
         let with_deadline = |(severity, mut reason, cause): (Severity, String, _)| {
             if severity == Severity::Slow && self.state.allows(versions::V6) {
                 let within = duration(self.rollout.rules.within_ms);
-                let key = if self.service().is_some() {
+                let setting = if self.service().is_some() {
                     "healthy_within"
                 } else {
                     "update.within, or healthy_within in compose"
                 };
-                reason += &format!(" within {within} ({key})");
+                reason += &format!(" within {within} ({setting})");
             }
             (reason, cause)
         };
@@ -347,16 +363,18 @@ impl<'a> ActiveRollout<'a> {
         can_retire.then_some(RolloutStep::Retire { key })
     }
 
-    /// The step for an index with copies of two versions, of which the newer one is not the wanted one.
+    /// Returns the step for an index with copies of two versions, after the wanted version has changed again. If only
+    /// the old copy has an acceptable version, it becomes the ordinary one again. Otherwise the old copy ends once the
+    /// new one is healthy, and a new one with a wrong version is replaced if it does not run yet.
     fn step_after_target_change(&self, key: ActualKey, since: Timestamp) -> Option<RolloutStep> {
         let group = self.lrps().group(&key)?;
-        let actual = group.instance.as_ref()?;
-        let copy = group.evacuating.as_ref()?;
-        if self.may_keep_version(copy.version) && !self.may_keep_version(actual.version) {
+        let new_copy = group.instance.as_ref()?;
+        let old_copy = group.evacuating.as_ref()?;
+        if self.may_keep_version(old_copy.version) && !self.may_keep_version(new_copy.version) {
             Some(RolloutStep::TakeBack { key })
-        } else if actual.is_running() {
+        } else if new_copy.is_running() {
             self.retire_step(key, since)
-        } else if self.may_keep_version(actual.version) {
+        } else if self.may_keep_version(new_copy.version) {
             None
         } else {
             Some(RolloutStep::Renew { key, version: self.non_canary_version() })
