@@ -62,7 +62,7 @@ impl Client {
         self.read_json(path, Vec::new(), ReadOptions::default()).await
     }
 
-    /// Counts the instances of all LRPs, or only of those with problems, by guid.
+    /// Lists the instance counts of all LRPs, or only of those with problems, by guid. Reads all pages.
     pub async fn lrp_summaries(&self, only_problems: bool) -> Result<Vec<LrpSummary>, CallError> {
         let mut summaries = Vec::new();
         let mut after = None::<String>;

@@ -53,6 +53,7 @@ impl Client {
         Err(CallError::Unreachable { tried })
     }
 
+    /// Asks the nodes in turn for `GET /ready`, and makes the first ready one the node that calls try first.
     async fn prefer_ready(&self) {
         let nodes: Vec<_> = self.nodes.in_order().collect();
         if nodes.len() == 1 {
@@ -76,12 +77,13 @@ impl Client {
     /// # Errors
     /// [`CallError::Unreachable`].
     pub async fn presented_ca(&self) -> Result<String, CallError> {
-        let seen = Arc::new(OnceLock::new());
+        let fingerprints = Arc::new(OnceLock::new());
         let mut tried = Vec::new();
         for node in self.nodes.in_order().filter(|node| node.url.scheme() == "https") {
-            let config = Arc::new(tls::recording(Arc::clone(&seen)));
+            let config = Arc::new(tls::recording(Arc::clone(&fingerprints)));
             let connected = timeout(self.options.attempt_timeout, connect_to(node.url, config)).await;
-            if let Some([_leaf, fingerprint]) = seen.get() {
+            // The recording configuration fails every handshake, so an error only counts if it has recorded nothing.
+            if let Some([_leaf, fingerprint]) = fingerprints.get() {
                 return Ok(fingerprint.clone());
             }
             if let Err(error) = connected.unwrap_or_else(|elapsed| Err(elapsed.into())) {

@@ -27,17 +27,19 @@ impl Client {
         self.read_json("/cluster/v1/network".to_owned(), Vec::new(), ReadOptions::default()).await
     }
 
-    /// Reads the healthy endpoints under a name. The status is 404 if no LRP has the name.
+    /// Reads the healthy endpoints under a name. With `query.after`, it long-polls for a newer version of the list. The
+    /// status is 404 if no LRP has the name.
     pub async fn endpoints(&self, name: &str, query: EndpointQuery) -> Result<EndpointList, CallError> {
         let EndpointQuery { after, wait, max_stale } = query;
         let path = format!("/cluster/v1/endpoints/{}", segment(name)?);
         let mut call = HttpRequest::read(path, ReadOptions::default());
-        let duration = |time: Duration| format!("{}ms", time.as_millis());
+        let as_millis = |time: Duration| format!("{}ms", time.as_millis());
         if let Some(after) = after {
-            call.query.extend([("after", after.to_string()), ("wait", duration(wait))]);
+            call.query.extend([("after", after.to_string()), ("wait", as_millis(wait))]);
             call.begins_within = Some(wait + self.options.attempt_timeout);
         }
-        call.query.extend(max_stale.map(|time| ("max_stale", duration(time))));
+        call.query.extend(max_stale.map(|time| ("max_stale", as_millis(time))));
+
         let opened = self.open(&call, None).await;
         if matches!(opened, Err(CallError::Unreachable { .. } | CallError::Timeout { .. })) {
             // A node without power may have used up the whole time. The next call begins at another node.

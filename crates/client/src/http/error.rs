@@ -161,6 +161,7 @@ fn after_refusal(status: u16) -> &'static str {
     }
 }
 
+/// Joins the newest failure of each node into one line for an error message.
 fn list(tried: &[Tried]) -> String {
     if tried.is_empty() {
         return "no attempt was made".to_owned();

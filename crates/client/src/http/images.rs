@@ -65,6 +65,7 @@ impl Client {
             ImagePush::read(name, |file| with_file_error(&dir.join(file), |path| fs::read_to_string(path)))?;
         let call = HttpRequest::new(Method::POST, IMAGES.to_owned(), Repeat::Harmless);
         let mut entry: ImageEntry = self.call(&call.with_json(&push)).await?.json()?;
+
         let mut blobs = Vec::new();
         for digest in std::mem::take(&mut entry.missing) {
             // The digest in the reference of the image is that of its manifest, which has a fixed file name.
@@ -73,28 +74,31 @@ impl Client {
                 Some(hex) if !is_manifest(hex) => dir.join(hex),
                 _ => dir.join(ImagePush::MANIFEST_FILE),
             };
-            let path = format!("{IMAGES}/{}/blobs/{}", segment(&entry.image)?, segment(&digest)?);
-            blobs.push((with_file_error(&file, Path::metadata)?.len(), file, path));
+            let url_path = format!("{IMAGES}/{}/blobs/{}", segment(&entry.image)?, segment(&digest)?);
+            let size = with_file_error(&file, Path::metadata)?.len();
+            blobs.push((size, file, url_path));
         }
+
         // Longer timeouts let an upload outlast an election, a restart, or a server that hangs.
         let mut upload_client = self.clone();
         upload_client.options.timeout += 2 * CHUNK_TIME;
         upload_client.options.connect_patience += CHUNK_TIME;
         let mut sent = 0;
-        let total = blobs.iter().map(|(bytes, ..)| bytes).sum();
-        for (bytes, file, path) in blobs {
+        let total = blobs.iter().map(|(size, ..)| size).sum();
+        for (size, file, url_path) in blobs {
+            // The first request has an empty body. Each response names the offset and the length of the next chunk.
             let mut upload = BlobUpload::default();
             while !upload.stored {
-                let mut call = HttpRequest::new(Method::PUT, path.clone(), Repeat::Harmless);
+                let mut call = HttpRequest::new(Method::PUT, url_path.clone(), Repeat::Harmless);
                 call.query.push(("offset", upload.offset.to_string()));
                 call.body = with_file_error(&file, |file| read_chunk(file, upload))?.into();
                 call.extra_time = CHUNK_TIME;
                 upload = upload_client.call(&call).await?.json()?;
                 let needs_no_more_chunks = upload.bytes == 0;
-                let sent_of_blob = if needs_no_more_chunks { bytes } else { upload.offset };
+                let sent_of_blob = if needs_no_more_chunks { size } else { upload.offset };
                 progress(sent + sent_of_blob, total);
             }
-            sent += bytes;
+            sent += size;
         }
         Ok(entry)
     }

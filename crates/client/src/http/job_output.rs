@@ -55,6 +55,7 @@ impl Client {
         self.open_job_output(id, job, query, Some((pattern, context))).await
     }
 
+    /// Opens the stream of a job's output. `grep` is a pattern and its number of context lines.
     async fn open_job_output(
         &self,
         id: &str,
@@ -75,6 +76,7 @@ impl Client {
         }
         let opened = self.open(&call, None).await?;
         let opened = if query.follow { opened.with_pings() } else { opened };
+        // A node of an older release ignores `grep`, and would send all lines.
         if grep.is_some() && !opened.response.headers().contains_key(FILTERED_HEADER) {
             return Err(CallError::Unsupported { address: opened.address, parameter: "grep" });
         }

@@ -99,12 +99,14 @@ impl LrpOutputStream {
             }
             match self.read().await {
                 Ok(Some(LrpOutputRecord::Cursor { cursor })) => {
+                    // The stream can resume from here, so the records before this cursor cannot arrive again.
                     self.ready.extend(self.held.drain(..));
                     self.cursor = Some(cursor);
                     self.failed_resumes = 0;
                 }
                 Ok(Some(record)) if self.query.follow => self.held.push(record),
                 Err(_) if self.query.follow && self.failed_resumes < FAILED_RESUMES_MAX => {
+                    // Resume at another node, which sends the records after the last cursor again.
                     self.held.clear();
                     self.failed_resumes += 1;
                     let cursor = self.cursor.clone();
@@ -114,11 +116,13 @@ impl LrpOutputStream {
                         .connect_to_output(&self.path, &self.query, cursor, Some(last_node))
                         .await?;
                 }
-                read => return read,
+                result => return result,
             }
         }
     }
 
+    /// Parses the next record or cursor of the open connection; `None` at its end. Fails if the response ends within a
+    /// line, or before the cursor that follows the held records.
     async fn read(&mut self) -> Result<Option<LrpOutputRecord>, CallError> {
         let (lines, _) = &mut self.connection;
         while let Some(line) = lines.next().await? {

@@ -93,13 +93,15 @@ impl Client {
                 let count = nodes.len();
                 nodes.rotate_left((last_used + 1) % count);
             }
+
             for node in nodes {
-                let left = self.options.timeout.saturating_sub(started.elapsed());
-                if left.is_zero() {
+                let time_left = self.options.timeout.saturating_sub(started.elapsed());
+                if time_left.is_zero() {
                     return Err(attempts.into_error(call, started.elapsed()));
                 }
                 let address = display_url(node.url);
-                let attempt_timeout = call.begins_within.unwrap_or(left.min(self.options.attempt_timeout));
+                let attempt_timeout =
+                    call.begins_within.unwrap_or(time_left.min(self.options.attempt_timeout));
                 let sent = tokio::time::timeout(attempt_timeout, self.begin(call, node)).await;
                 let response = match sent.map_err(NoResponse::from).flatten() {
                     Ok(response) => response,
@@ -119,11 +121,14 @@ impl Client {
                     verdict => attempts.note_refused(refused, verdict),
                 }
             }
+
             // A stream that was open can resume after the next election, so it waits longer than a first call
             // to nodes that do not run.
-            let patience = match after {
-                None if attempts.only_unreachable() => self.options.connect_patience,
-                _ => self.options.timeout,
+            let is_first_call = after.is_none();
+            let patience = if is_first_call && attempts.only_unreachable() {
+                self.options.connect_patience
+            } else {
+                self.options.timeout
             };
             if started.elapsed() + pause >= patience {
                 return Err(attempts.into_error(call, started.elapsed()));

@@ -56,7 +56,8 @@ impl Poller {
 }
 
 impl Client {
-    /// The failure of a deployment for people, with the last output of the instance that caused it.
+    /// Returns the message for a failed deployment, with the last output of the instance that caused the failure.
+    /// Returns `None` if the deployment has not failed.
     pub async fn describe_failure(
         &self,
         deployment: &Deployment,
@@ -66,13 +67,16 @@ impl Client {
         let (mut text, index) = deployment.describe_failure(guid, version)?;
         if let Some(index) = index {
             let has_update_failed = matches!(deployment.failure, Some(DeploymentFailure::Update(_)));
-            let version = if has_update_failed { Some(version) } else { None };
-            last_lines::append(&mut text, self.instance_logs(guid, index, last_lines::query(version))).await;
+            // After a failed update, the index may run another version again.
+            let failed_version = if has_update_failed { Some(version) } else { None };
+            let output = self.instance_logs(guid, index, last_lines::query(failed_version));
+            last_lines::append(&mut text, output).await;
         }
         Some(text)
     }
 
-    /// The failure for people, if this is a system LRP without a machine. It needs no versions.
+    /// Returns an error message if `lrp` is a system LRP (it has `everywhere`) for which no machine qualifies. Also
+    /// works for an LRP without versions.
     pub async fn runs_nowhere(&self, lrp: &DesiredLrpCreate) -> Result<Option<String>, CallError> {
         if lrp.everywhere.is_none() {
             return Ok(None);
@@ -82,7 +86,8 @@ impl Client {
         Ok(reason.map(|reason| words::runs_nowhere(&lrp.process_guid, &reason)))
     }
 
-    /// Judges the deployment of a version. The status is 404 if the LRP was removed.
+    /// Reads the state of an LRP, and returns how far the deployment of `version` has come. The status is 404 if the
+    /// LRP was removed.
     pub async fn deployment(&self, guid: &str, version: u32) -> Result<Deployment, CallError> {
         let mut explained = self.explain_lrp(guid).await?;
         // A node of 0.4.0 does not send its time.

@@ -98,7 +98,8 @@ impl Client {
         .await
     }
 
-    /// Lets a release start nothing further, and undoes an atomic one. It does nothing to one that has ended.
+    /// Cancels a release: it starts no further step, and an atomic release is rolled back. A release that has ended
+    /// stays as it is.
     pub async fn cancel_release(
         &self,
         stack: &str,

@@ -109,7 +109,8 @@ impl<'a> StopWait<'a> {
         }
     }
 
-    /// Judges the last response about each node.
+    /// Derives the outcome from the last response about each node. A node that became unreachable during the wait is a
+    /// failure. One that never responded gets only a warning.
     pub fn outcome(&self) -> StopOutcome {
         let mut outcome = StopOutcome::default();
         let mut is_unsupported = self.lacks_route;
@@ -127,6 +128,7 @@ impl<'a> StopWait<'a> {
                         .push(format!("node {node} is unreachable, so its processes may still run"));
                     outcome.has_node_down = true;
                 }
+                // The node cannot report which processes it is stopping.
                 _ => is_unsupported = true,
             }
         }
@@ -164,14 +166,15 @@ fn name(work: &StoppingWork) -> String {
     escape::line(&words::machine(work.node, Some(&work.name)))
 }
 
+/// Describes why the wait for a node continues: it is unreachable, or it is still stopping instances or tasks.
 fn describe(work: &StoppingWork) -> String {
     let node = name(work);
     if work.contact == NodeContact::Unreachable {
         return format!("node {node} does not respond");
     }
-    let named = escape::line(&work.stopping[..work.stopping.len().min(NAMED_MAX)].join(", "));
+    let names = escape::line(&work.stopping[..work.stopping.len().min(NAMED_MAX)].join(", "));
     match work.stopping.len().saturating_sub(NAMED_MAX) {
-        0 => format!("node {node} is stopping {named}"),
-        more => format!("node {node} is stopping {named} and {more} more"),
+        0 => format!("node {node} is stopping {names}"),
+        more => format!("node {node} is stopping {names} and {more} more"),
     }
 }

@@ -49,6 +49,7 @@ pub(super) fn config(ca: Option<&Ca>, has_https: bool) -> Result<ClientConfig, S
             let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
             let certificates = certificates.ok().filter(|certificates| !certificates.is_empty());
             let certificates = certificates.ok_or("it has no certificate in PEM")?;
+            // Build a verifier only to reject a malformed certificate before the first handshake.
             verifier_with_roots(&certificates, &provider).map_err(|_| "its certificate is malformed")?;
             Arc::new(PinnedVerifier { trusted: TrustAnchor::Certificates(certificates), provider })
         }
@@ -104,6 +105,8 @@ enum TrustAnchor {
 }
 
 impl ServerCertVerifier for PinnedVerifier {
+    /// Verifies the server's chain against the pinned authorities: the given certificates, or the one in the chain that
+    /// has the given hash. With [`TrustAnchor::Nobody`], it records the fingerprints and rejects the server.
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -118,16 +121,15 @@ impl ServerCertVerifier for PinnedVerifier {
                 let fingerprint = |certificate: &CertificateDer<'_>| {
                     format!("sha256:{}", HEXLOWER_PERMISSIVE.encode(digest(&SHA256, certificate).as_ref()))
                 };
-                seen.get_or_init(|| {
-                    [end_entity, intermediates.last().unwrap_or(end_entity)].map(fingerprint)
-                });
+                let authority = intermediates.last().unwrap_or(end_entity);
+                seen.get_or_init(|| [end_entity, authority].map(fingerprint));
                 return Err(Error::InvalidCertificate(CertificateError::UnknownIssuer));
             }
             TrustAnchor::Hash(hash) => {
                 // A certificate that signed itself is its own authority.
-                let mut sent = [end_entity].into_iter().chain(intermediates);
-                let found = sent.find(|certificate| digest(&SHA256, certificate).as_ref() == hash);
-                slice::from_ref(found.ok_or(Error::InvalidCertificate(CertificateError::UnknownIssuer))?)
+                let mut chain = [end_entity].into_iter().chain(intermediates);
+                let pinned = chain.find(|certificate| digest(&SHA256, certificate).as_ref() == hash);
+                slice::from_ref(pinned.ok_or(Error::InvalidCertificate(CertificateError::UnknownIssuer))?)
             }
         };
         let verifier = verifier_with_roots(authorities, &self.provider)?;

@@ -63,6 +63,8 @@ impl Client {
         let Some(transport) = &self.transport else {
             return prepared.send().await.map(Incoming::Network).map_err(|error| no_response(&error));
         };
+
+        // Convert reqwest's request into the plain HTTP request that a transport takes.
         let built = prepared.build().map_err(|error| no_response(&error))?;
         let request =
             Request::builder().method(built.method()).uri(built.url().as_str()).body(call.body.clone());

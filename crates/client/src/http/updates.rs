@@ -30,8 +30,9 @@ impl Client {
         self.apply_extended_lrp(&manifest.clone().into(), None, Some((request, None))).await
     }
 
-    /// As [`Self::apply_lrp`] and [`Self::apply_lrp_for`], with further fields. `origin` has the ids of the request
-    /// and its job. With the latter, a try that continues a lost one gets the response to that one.
+    /// Creates or updates an LRP like [`Self::apply_lrp`], from a manifest with further fields. `origin` has the ids of
+    /// the calling request and of its job. With the job's id, a try that continues a lost try gets the response that
+    /// the lost one would have got.
     pub async fn apply_extended_lrp(
         &self,
         manifest: &Extended<LrpManifest>,
@@ -109,7 +110,9 @@ impl Client {
     fn put_manifest(&self, manifest: &Extended<LrpManifest>) -> Result<HttpRequest, CallError> {
         let mut call =
             self.idempotent_write(Method::PUT, path(&manifest.lrp.process_guid, "")?).with_json(manifest);
-        if matches!(Image::from_rootfs(&manifest.lrp.rootfs), Some(Ok(Image { digest: None, .. }))) {
+        let image = Image::from_rootfs(&manifest.lrp.rootfs);
+        let lacks_digest = matches!(image, Some(Ok(Image { digest: None, .. })));
+        if lacks_digest {
             call.extra_time = RESOLVE_TIME_MAX;
         }
         if manifest.extras.like_docker {

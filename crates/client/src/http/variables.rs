@@ -120,6 +120,8 @@ impl Client {
     }
 }
 
+/// Builds a write with the header for its precondition. A conditional write is not safe to repeat, because the
+/// repetition would fail on the change of the first attempt.
 fn conditional(method: Method, path: String, precondition: Precondition) -> HttpRequest {
     let repeat = if precondition == Precondition::None { Repeat::Harmless } else { Repeat::Harmful };
     let mut call = HttpRequest::new(method, path, repeat);

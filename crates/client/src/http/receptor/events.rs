@@ -87,6 +87,8 @@ impl EventStream {
         self.connection.as_ref().map(|connection| &*connection.address)
     }
 
+    /// Opens a connection that resumes after the last event. If there was an earlier connection, it starts with the
+    /// next node.
     async fn connect(&mut self) -> Result<(), CallError> {
         let mut call = HttpRequest::read("/v1/events".to_owned(), ReadOptions::default());
         // Ids have only digits and a hyphen, so a string that is not legal in a header is not an id.

@@ -68,6 +68,7 @@ impl Client {
         self.logs(format!("/v1/tasks/{}/logs", segment(guid)?), query, None).await
     }
 
+    /// Opens the stream of output at `path`, with only the lines that match `grep` if it is given.
     async fn logs(&self, path: String, query: LogQuery, grep: Option<&str>) -> Result<LogStream, CallError> {
         let mut call = HttpRequest::read(path, ReadOptions::default());
         if query.follow {
@@ -80,6 +81,7 @@ impl Client {
         call.query.extend(grep.map(|grep| ("grep", grep.to_owned())));
         let opened = self.open(&call, None).await?;
         let opened = if query.follow { opened.with_pings() } else { opened };
+        // A node of an older release ignores `grep`, and would send all lines.
         if grep.is_some() && !opened.response.headers().contains_key(FILTERED_HEADER) {
             return Err(CallError::Unsupported { address: opened.address, parameter: "grep" });
         }
