@@ -24,7 +24,8 @@ pub(crate) async fn store_policies(project: &Project, client: &Client) -> Result
     for (name, volume) in &project.volumes {
         let Some(wanted) = &volume.backup else { continue };
         let stored = client.backup_policy(name).await?;
-        if stored != *wanted && (stored.declared || wanted.declared) {
+        let keeps_manual_policy = !stored.declared && !wanted.declared;
+        if stored != *wanted && !keeps_manual_policy {
             client.set_backup_policy(name, wanted).await?;
         }
     }

@@ -55,17 +55,23 @@ pub async fn build(
     let selection = Selection { named: args.services.clone(), ..selection.clone() };
     let is_classic = false;
     let project = files::read_project(&selection, is_classic, observer)?;
-    args.services.iter().try_for_each(|name| project.service(name).map(drop))?;
-    let chosen =
-        project.services.iter().filter(|it| args.services.is_empty() || args.services.contains(&it.name));
+    for name in &args.services {
+        // Fails for an unknown service.
+        project.service(name)?;
+    }
+    let chosen = project
+        .services
+        .iter()
+        .filter(|service| args.services.is_empty() || args.services.contains(&service.name));
     let mut builds: Vec<Build> = chosen.filter_map(|service| service.build.clone()).collect();
     if builds.is_empty() {
         observer.status("none of these services has a build");
     }
-    let mut sources = BTreeMap::new();
+
+    let mut sources_by_tag = BTreeMap::new();
     for Build { recipe, tag, .. } in &mut builds {
         if !args.build_arg.is_empty() {
-            sources.insert(tag.clone(), recipe.sources()?);
+            sources_by_tag.insert(tag.clone(), recipe.sources()?);
         }
         recipe.flags.extend(args.build_arg.iter().map(|arg| format!("--build-arg={arg}")));
         if args.no_cache {
@@ -76,19 +82,23 @@ pub async fn build(
     let mut uploads = Uploads::default();
     let built = uploads.build(&builds, args.builder, client, observer).await?;
     uploads.push(client, observer).await?;
-    let remember = |ComposeProject { record, .. }: &mut ComposeProject| {
+
+    // Record each image built with `--build-arg`, so that `up` reuses it while its sources are unchanged.
+    let record_builds = |ComposeProject { record, .. }: &mut ComposeProject| {
         for (tag, image) in &built {
             record.builds.remove(&image.repository);
-            if let Some(sources) = sources.get(tag) {
-                let kept = record.builds.entry(image.repository.clone()).or_default();
-                kept.rootfs = image.rootfs();
-                kept.sources = sources.clone();
+            if let Some(sources) = sources_by_tag.get(tag) {
+                let recorded = record.builds.entry(image.repository.clone()).or_default();
+                recorded.rootfs = image.rootfs();
+                recorded.sources = sources.clone();
             }
         }
     };
-    if record::update(client, &project.name, NO_REQUEST, remember).await?.is_none() && !sources.is_empty() {
+    let is_recorded = record::update(client, &project.name, NO_REQUEST, record_builds).await?.is_some();
+    if !is_recorded && !sources_by_tag.is_empty() {
         observer.warn("before cluster version 6, only up --no-build deploys an image with --build-arg");
     }
+
     let mut rootfs_by_service = BTreeMap::new();
     for service in &project.services {
         if let Some(build) = &service.build
@@ -112,7 +122,8 @@ impl Service {
 }
 
 impl BuildOptions {
-    /// Puts the digests of all images that come from this machine into the manifests.
+    /// Decides for each service with a `build` whether to reuse, pull or build its image. Then runs the builds, packs
+    /// large local paths, and writes the image digests into the manifests. Returns the images to upload.
     pub(crate) async fn prepare(
         self,
         services: &mut [&mut Service],
@@ -126,21 +137,24 @@ impl BuildOptions {
         let mut uploads = Uploads::default();
         let has_builds = services.iter().any(|service| service.build.is_some());
         let stored = if has_builds { client.images().await? } else { Vec::new() };
-        let has_all_blobs =
-            |image: &Image| stored.iter().any(|it| it.image == image.to_string() && it.missing.is_empty());
+        let has_all_blobs = |image: &Image| {
+            stored.iter().any(|entry| entry.image == image.to_string() && entry.missing.is_empty())
+        };
         for service in services.iter_mut() {
             let Some(build) = service.build.clone() else { continue };
+
+            // Reuse an image from `compose build --build-arg` while its sources are unchanged.
             if !self.build
                 && !self.no_build
-                && let Some(kept) = survey.record.builds.get(&build.name.repository)
+                && let Some(recorded) = survey.record.builds.get(&build.name.repository)
             {
-                let has_same_sources = kept.sources == build.recipe.sources()?;
+                let has_same_sources = recorded.sources == build.recipe.sources()?;
                 if has_same_sources
-                    && let Some(Ok(image)) = Image::from_rootfs(&kept.rootfs)
+                    && let Some(Ok(image)) = Image::from_rootfs(&recorded.rootfs)
                     && image.repository == build.name.repository
                     && has_all_blobs(&image)
                 {
-                    service.manifest.lrp.rootfs.clone_from(&kept.rootfs);
+                    service.manifest.lrp.rootfs.clone_from(&recorded.rootfs);
                     continue;
                 } else if !build.is_optional {
                     observer.warn(format!(
@@ -149,26 +163,29 @@ impl BuildOptions {
                     ));
                 }
             }
+
             let builds_by_default = !build.is_optional && !self.no_build;
             if self.build || builds_by_default {
                 builds.push(build);
                 continue;
             }
-            let last = last_image(service, survey, &stored);
-            let is_pulled = match &last {
-                Some(last) if !pull => !last.is_stored(),
+
+            // The build is optional or forbidden. Prefer a pulled image, and then that of an earlier build.
+            let previous_image = last_image(service, survey, &stored);
+            let is_pulled = match &previous_image {
+                Some(previous_image) if !pull => !previous_image.is_stored(),
                 // A failed lookup counts as pulled too: the planner reports that error, unless a cell has the image.
                 _ => !matches!(read_unless_built(client, service).await, Ok(None)),
             };
             if is_pulled {
                 continue;
             }
-            match last.filter(has_all_blobs) {
-                Some(last) => {
+            match previous_image.filter(has_all_blobs) {
+                Some(previous_image) => {
                     findings.add(
                         build.at.note("keeps the image of an earlier build; up --build builds it again"),
                     );
-                    service.manifest.lrp.rootfs = last.rootfs();
+                    service.manifest.lrp.rootfs = previous_image.rootfs();
                 }
                 None if self.no_build => {
                     findings.add(build.at.error(
@@ -179,6 +196,7 @@ impl BuildOptions {
                 None => builds.push(build),
             }
         }
+
         findings.report(observer)?;
         let built = uploads.build(&builds, self.builder, client, observer).await?;
         for service in services.iter_mut() {
@@ -248,7 +266,7 @@ impl Uploads {
         observer: &mut dyn Observer,
     ) -> Result<BTreeMap<Image, Image>, Error> {
         let mut built = BTreeMap::new();
-        let mut exported = BTreeMap::new();
+        let mut exported_by_id = BTreeMap::new();
         if builds.is_empty() {
             return Ok(built);
         }
@@ -260,25 +278,26 @@ impl Uploads {
                 continue;
             }
             // A second build could give another image, as with `no_cache` or a base image that has just changed.
-            if let Some(same) =
-                builds[..index].iter().find(|it| it.recipe == *recipe && it.platforms == *platforms)
-            {
+            let is_same_build =
+                |earlier: &&Build| earlier.recipe == *recipe && earlier.platforms == *platforms;
+            if let Some(same) = builds[..index].iter().find(is_same_build) {
                 let packed = Rc::clone(&self.0[&built[&same.tag]]);
                 builder.tag(&local_name(&same.tag), &local_name(tag))?;
                 built.insert(tag.clone(), self.add(name, packed));
                 continue;
             }
+
             let platform = platforms
                 .iter()
-                .find(|it| is_platform(it, &cluster_platform))
+                .find(|platform| is_platform(platform, &cluster_platform))
                 .or(platforms.first())
                 .unwrap_or(&cluster_platform);
-            let id = builder.build(recipe, &local_name(tag), platform, observer).await?;
-            let packed = match exported.get(&id) {
+            let image_id = builder.build(recipe, &local_name(tag), platform, observer).await?;
+            let packed = match exported_by_id.get(&image_id) {
                 Some(same) => Rc::clone(same),
-                None => Rc::new(builder.export(&id, platform)?),
+                None => Rc::new(builder.export(&image_id, platform)?),
             };
-            exported.insert(id, Rc::clone(&packed));
+            exported_by_id.insert(image_id, Rc::clone(&packed));
             built.insert(tag.clone(), self.add(name, packed));
         }
         Ok(built)
@@ -311,6 +330,8 @@ fn add_defaults(manifest: &mut Extended<LrpManifest>, image: &PackedImage) -> Re
         .map_err(|error| Error::refused(error.to_string(), "add x-capstan.port to the service"))
 }
 
+/// Reports what prevents these builds: faults in their definitions, a missing context directory, or two different
+/// recipes for one tag.
 fn check(builds: &[Build]) -> Findings {
     let findings = Findings::default();
     for Build { at, tag, recipe, faults, .. } in builds {

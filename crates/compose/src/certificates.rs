@@ -22,7 +22,8 @@ const RETRY_WAIT_MAX: Duration = Duration::from_secs(30);
 /// The time that proxies need to serve a new certificate: they poll each second, and then load it.
 const PROXY_RELOAD_TIME: Duration = Duration::from_secs(2);
 
-/// Waits until the hosts of these LRPs have certificates. They have no hosts while the ingress is disabled.
+/// Waits until the ingress hosts of these LRPs have certificates. Returns at once if they have no hosts, as when the
+/// ingress is disabled.
 pub async fn wait(
     guids: &[String],
     wait_max: Duration,
@@ -72,6 +73,7 @@ pub async fn until_issued(
                 reason(certificate)
             )));
         }
+        // Only a certificate that is issued during the wait still has to be loaded by the proxies.
         reload_delay = PROXY_RELOAD_TIME;
     }
     let Some(lacking) = last_response else {
@@ -102,12 +104,14 @@ fn reason(certificate: &HostCertificate) -> &str {
     certificate.error.as_deref().unwrap_or(pending)
 }
 
+/// Builds the error for hosts that still lack a certificate: a refusal if an order has failed, and otherwise a timeout.
 fn failure(lacking: &[HostCertificate]) -> Error {
-    let line =
-        |it: &HostCertificate| format!("{} has no valid certificate: {}", it.host, escape::line(reason(it)));
+    let line = |certificate: &HostCertificate| {
+        format!("{} has no valid certificate: {}", certificate.host, escape::line(reason(certificate)))
+    };
     let lines: Vec<_> = lacking.iter().map(line).collect();
     let text = format!("the services are deployed, but {}", lines.join("\n  and "));
-    match lacking.iter().find(|it| it.error.is_some()) {
+    match lacking.iter().find(|certificate| certificate.error.is_some()) {
         Some(HostCertificate { host, .. }) => {
             let next =
                 format!("fix the cause, such as DNS or a closed port 80; then capstan ingress retry {host}");

@@ -17,27 +17,28 @@ use crate::{ANY_VERSION, Error, Observer, convert::Project, deployed::DeployedLr
 const IS_EMPTY: &str = r#"[ ! -e "$0" ] || { names=$(ls -A "$0") && [ -z "$names" ]; }"#;
 const CHECK_MAX: Duration = Duration::from_secs(10);
 
-/// Adds each service to its classic network, so that old and new members reach each other. Returns whether the
-/// file asks for something else.
+/// Adds each service to the network that it has in `classic`, the project as 0.3.0 would deploy it, so that old and new
+/// containers reach each other. Returns whether any service was not in that network already.
 pub(crate) fn keep_classic_network(project: &mut Project, classic: &Project) -> bool {
-    let mut differs = false;
+    let mut has_added = false;
     for service in &mut project.services {
         for network in classic.service(&service.name).iter().flat_map(|classic| classic.networks()) {
-            differs |= service.networks().all(|joined| joined.name != network.name);
+            has_added |= service.networks().all(|joined| joined.name != network.name);
             service.join(&network.name, &network.names);
         }
     }
-    differs
+    has_added
 }
 
 /// Tells the user which services keep the form of 0.3.0, and whether all still share one network.
 pub(crate) fn report_classic_services(project: &Project, one_network: bool, observer: &mut dyn Observer) {
-    let kept =
+    // A manifest of 0.3.0 has no extra fields.
+    let classic =
         project.services.iter().filter(|service| !service.is_task && service.manifest.extras.is_empty());
-    let kept = kept.map(|service| &*service.name).collect::<Vec<_>>().join(", ");
-    if !kept.is_empty() {
+    let names = classic.map(|service| &*service.name).collect::<Vec<_>>().join(", ");
+    if !names.is_empty() {
         observer.note(format!(
-            "still as 0.3.0 deployed them: {kept}. The image's VOLUME, restart: \"no\", cpus, pids_limit and \
+            "still as 0.3.0 deployed them: {names}. The image's VOLUME, restart: \"no\", cpus, pids_limit and \
              internal count after their next change, or after up --force-recreate"
         ));
     }
@@ -69,11 +70,8 @@ pub(crate) async fn warn_of_loss(
     for deployed in lrps.iter().filter(|lrp| lrp.is_classic) {
         let guid = &deployed.lrp.process_guid;
         let records = client.explain_lrp(guid).await?.records;
-        for index in records
-            .iter()
-            .filter(|record| record.cell_id.is_some() && !record.idle)
-            .map(|record| record.index)
-        {
+        let active_records = records.iter().filter(|record| record.cell_id.is_some() && !record.idle);
+        for index in active_records.map(|record| record.index) {
             let paths = image_volumes(client, deployed, index).await;
             if paths.is_none() {
                 observer.warn(format!(
@@ -83,7 +81,10 @@ pub(crate) async fn warn_of_loss(
                 has_warned = true;
             }
             for path in paths.unwrap_or_default() {
-                if !matches!(timeout(CHECK_MAX, is_empty(client, guid, index, &path)).await, Ok(Ok(true))) {
+                // A check that fails or times out counts as data.
+                let is_known_empty =
+                    matches!(timeout(CHECK_MAX, is_empty(client, guid, index, &path)).await, Ok(Ok(true)));
+                if !is_known_empty {
                     observer.warn(format!(
                         "{guid}/{index} loses the data in the image's VOLUME {path} when its container \
                          ends; to save it: capstan exec {guid} --index {index} -- tar -c {} > {guid}.tar",
@@ -107,11 +108,13 @@ async fn image_volumes(client: &Client, deployed: &DeployedLrp, index: u32) -> O
         let paths = plan.after_extras.kept_paths(&lrp.volumes, lrp.container.as_ref());
         return Some(paths.into_iter().map(str::to_owned).collect());
     }
+
     let mut lines = client.instance_logs(&lrp.process_guid, index, LogQuery::default()).await.ok()?;
     let mut paths = None;
     while let Some(line) = timeout(CHECK_MAX, lines.next()).await.ok()?.ok()? {
         let line: OutputLine = serde_json::from_str(&line).ok()?;
         if line.event_or_inferred() == Some(OutputEvent::Created) {
+            // The output still has its beginning, so an empty set means that the image has no `VOLUME`.
             paths.get_or_insert_with(BTreeSet::new);
         } else if let Some(path) = unmounted_volume(&line.text) {
             paths.get_or_insert_default().insert(path.to_owned());

@@ -80,7 +80,8 @@ impl ProjectPlan {
         Ok(approved)
     }
 
-    /// Asks before a service starts to write to the volume of one that the plan leaves alone.
+    /// Asks before a service starts to write to the volume of a deployed service that the plan does not change. If the
+    /// new service is the old one under another name, the plan stops the old one.
     fn confirm_writer_conflicts(&mut self, observer: &mut dyn Observer) -> Result<(), Error> {
         let mut stops = BTreeSet::new();
         for conflict in self.writer_conflicts() {
@@ -103,9 +104,12 @@ impl ProjectPlan {
         Ok(())
     }
 
-    /// Names the volumes in which a service that was down had the data of its image's `VOLUME`.
+    /// Warns about each service that is not deployed, and starts without the data that an earlier instance left in an
+    /// anonymous volume.
     fn warn_of_detached(&self, observer: &mut dyn Observer) {
-        let undeployed = self.actions().filter(|(it, _)| !it.is_task && self.survey.lrp(it.guid()).is_none());
+        let undeployed = self
+            .actions()
+            .filter(|(service, _)| !service.is_task && self.survey.lrp(service.guid()).is_none());
         for (service, _) in undeployed {
             let is_instance_volume =
                 |volume: &ComposeVolume| volume.kind == VolumeKind::Instance && volume.source == service.name;
@@ -113,6 +117,7 @@ impl ProjectPlan {
             let used = recorded
                 .map(|(name, _)| name.as_str())
                 .filter(|name| self.survey.used_volume(name).is_some());
+            // Comparing the length first orders the numbers in the names by value.
             if let Some(newest) = used.max_by_key(|name| (name.len(), *name)) {
                 observer.warn(format!(
                     "{} starts without its earlier data, which had no named volume and is in the volume {newest}; \
@@ -130,25 +135,24 @@ impl ProjectPlan {
         for service in &planned {
             let lrp = &service.manifest.lrp;
             let deployed = self.survey.lrp(service.guid());
-            let cells = match self.placement.cell_of(service) {
+            let target_cells = match self.placement.cell_of(service) {
                 Some(cell) => vec![cell.clone()],
                 None if deployed.is_some_and(|old| old.lrp.selector != lrp.selector) => {
+                    // A changed selector may move the service to other cells.
                     self.effects[&service.name].cells.clone()
                 }
                 None => Vec::new(),
             };
-            risks.extend(
-                data::parts_to_hide(service, &planned, &cells, &self.survey)
-                    .into_iter()
-                    .map(|part| Risk { lrp: lrp.clone(), part }),
-            );
+            for part in data::parts_to_hide(service, &planned, &target_cells, &self.survey) {
+                risks.push(Risk { lrp: lrp.clone(), part });
+            }
         }
-        for orphan in self.survey.lrps.iter().filter(|it| self.removals.contains(&it.marker.service)) {
-            risks.extend(
-                data::parts_lost_by_removal(orphan, &self.survey)
-                    .into_iter()
-                    .map(|part| Risk { lrp: orphan.lrp.clone(), part }),
-            );
+        for orphan in
+            self.survey.lrps.iter().filter(|deployed| self.removals.contains(&deployed.marker.service))
+        {
+            for part in data::parts_lost_by_removal(orphan, &self.survey) {
+                risks.push(Risk { lrp: orphan.lrp.clone(), part });
+            }
         }
         risks
     }
@@ -163,6 +167,7 @@ impl ProjectPlan {
         was_kept && planned.any(|(new, _)| !keeps(lrp, &new.manifest.extras))
     }
 
+    /// Builds the warning that a service would no longer see some of its data, with the command that saves the data.
     pub(crate) fn describe_hidden(&self, risk: &Risk) -> String {
         let guid = &risk.lrp.process_guid;
         let volume = &risk.part.mount.volume;
@@ -178,7 +183,8 @@ impl ProjectPlan {
         )
     }
 
-    /// Fails if the deployment would overwrite data or hide it from a service, unless the user agrees.
+    /// Fails if the deployment would overwrite data or hide it from a service, unless the user agrees. Also plans to
+    /// recreate the services that lack local files, or whose data those files replace.
     async fn check_data(
         mut self,
         options: &UpOptions,
@@ -188,29 +194,33 @@ impl ProjectPlan {
         let inspector = Inspector { client, survey: &self.survey, wait_max: options.wait_max };
         let mut copies = Vec::new();
         let mut guids_lacking_files = Vec::new();
-        for (service, action) in
-            self.actions().filter(|(it, action)| !it.is_task || **action != ServiceAction::Keep)
-        {
+        for (service, action) in self.actions() {
+            if service.is_task && *action == ServiceAction::Keep {
+                continue;
+            }
             let may_lack_files = self.may_lack_files(service, client).await;
             if may_lack_files && *action == ServiceAction::Keep {
                 guids_lacking_files.push(service.guid().to_owned());
             }
-            let parts = data::parts_to_copy(service, &self.survey, may_lack_files || options.replace_data);
+            let copies_all = may_lack_files || options.replace_data;
+            let parts = data::parts_to_copy(service, &self.survey, copies_all);
             copies.extend(parts.into_iter().map(|part| Risk { lrp: service.manifest.lrp.clone(), part }));
         }
         let conflicts = inspector.conflicts(&copies, options.replace_data, observer).await?;
 
-        let is_planned = |it: &DeployedLrp| {
-            self.decisions.actions.contains_key(&it.marker.service) || self.stops.contains(&it.marker.service)
+        let is_planned = |writer: &DeployedLrp| {
+            self.decisions.actions.contains_key(&writer.marker.service)
+                || self.stops.contains(&writer.marker.service)
         };
         if let Some(DeployedLrp { marker, .. }) =
-            self.survey.other_writers(&conflicts).iter().find(|it| !is_planned(it))
+            self.survey.other_writers(&conflicts).iter().find(|writer| !is_planned(writer))
         {
             return Err(Error::refused(
                 format!("{} writes to a volume whose data would be replaced", marker.service),
                 format!("capstan compose stop {}", marker.service),
             ));
         }
+
         self.confirm_hidden(&inspector, observer).await?;
         for guid in guids_lacking_files.iter().chain(conflicts.iter().map(|risk| &risk.lrp.process_guid)) {
             self.recreate(guid);
@@ -221,12 +231,14 @@ impl ProjectPlan {
     /// Whether an earlier start may have left out files that the deployed manifest has.
     async fn may_lack_files(&self, service: &Service, client: &Client) -> bool {
         let deployed_version = self.effects[&service.name].replaces;
-        let has_other_files = self.survey.lrp(service.guid()).is_some_and(|it| it.marker.has_other_files);
+        let has_other_files =
+            self.survey.lrp(service.guid()).is_some_and(|deployed| deployed.marker.has_other_files);
         if has_other_files || self.has_missed_copy(&service.name) {
             return true;
         }
         let Some(version) = deployed_version else { return false };
-        let copies_files = !data::parts_to_copy(service, &self.survey, true).is_empty();
+        let copies_all = true;
+        let copies_files = !data::parts_to_copy(service, &self.survey, copies_all).is_empty();
         copies_files && output::find_skipped_copy_warning(client, service.guid(), version).await.is_some()
     }
 
@@ -304,15 +316,16 @@ impl Inspector<'_> {
         observer: &mut dyn Observer,
     ) -> Result<Vec<Risk>, Error> {
         let mut conflicts = Vec::new();
-        let mut lines = Vec::new();
+        let mut conflict_lines = Vec::new();
         for (risk, comparison) in self.compare_all(copies).await {
             let guid = &risk.lrp.process_guid;
             let volume = &risk.part.mount.volume;
             match comparison {
+                // A comparison that the cluster cannot make is only a warning, unless data is to be replaced.
                 Err(error) if may_replace || !error.is_refusal() => return Err(error),
                 Err(error) => observer.warn(error.to_string()),
                 Ok(comparison) if !comparison.conflicts.is_empty() => {
-                    lines
+                    conflict_lines
                         .push(format!("{guid}, in the volume {volume}: {}", comparison.conflicts.join(", ")));
                     conflicts.push(risk.clone());
                 }
@@ -326,7 +339,11 @@ impl Inspector<'_> {
                 Ok(_) => {}
             }
         }
-        if lines.is_empty() || may_replace { Ok(conflicts) } else { Err(Error::Conflicts(lines)) }
+        if conflict_lines.is_empty() || may_replace {
+            Ok(conflicts)
+        } else {
+            Err(Error::Conflicts(conflict_lines))
+        }
     }
 
     /// Lets the next start overwrite the conflicts. It first copies each volume into a new one.
@@ -341,10 +358,11 @@ impl Inspector<'_> {
             let backup = format!("{:.100}-before-{suffix:08x}", volume.name);
             self.client.create_volume(&backup, &volume.cell).await?;
             let origin = ComposeVolume::new(VolumeKind::External, &format!("a copy of {}", volume.name));
-            record::update(self.client, &risk.lrp.domain, NO_REQUEST, |it| {
-                it.record.volumes.insert(backup.clone(), origin.clone())
+            record::update(self.client, &risk.lrp.domain, NO_REQUEST, |stack| {
+                stack.record.volumes.insert(backup.clone(), origin.clone())
             })
             .await?;
+            // With a backup volume, the comparison also allows the overwrite.
             let files = self.run_comparison(risk, Some(&backup)).await?.conflicts.join(", ");
             observer.warn(format!("replacing {files}; the volume {backup} gets a copy of {}", volume.name));
         }
@@ -383,6 +401,7 @@ impl Inspector<'_> {
             let reason = "that needs cluster version 6 and an upgraded node; a node of 0.4.0 overwrites data with changed local files";
             return Err(failed(reason, "upgrade all machines, and run capstan cluster finalize"));
         }
+
         let mut task = risk.task(backup, client.random() as u32);
         // The volume pins the task, even if the labels no longer match. Only a reserved machine needs the selector.
         let machine =
@@ -392,27 +411,32 @@ impl Inspector<'_> {
         }
         let guid = &task.task_guid;
         client.create_extended_task(&task).await?;
-        let ended = output::until_ended(client, guid, self.wait_max).await?;
+        let ended_task = output::until_ended(client, guid, self.wait_max).await?;
+
+        // The task prints its result as a line of JSON, which may arrive after the task has ended.
         let mut poller = Poller::new(OUTPUT_DELAY);
-        let mut found = None;
-        while !ended.failed && found.is_none() && poller.tick().await {
+        let mut result = None;
+        while !ended_task.failed && result.is_none() && poller.tick().await {
             let read = output::for_each(client.task_logs(guid, LogQuery::default()), |line| {
                 if let Ok(comparison) = serde_json::from_str::<VolumeComparison>(&line.text)
                     && comparison.path == mount.path
                 {
-                    found = Some(comparison);
+                    result = Some(comparison);
                 }
             });
             record::ignore_not_found(poller.read(read).await)?;
         }
+
         record::ignore_not_found(client.delete_task(guid).await)?;
-        let reason = if ended.failed { &ended.failure_reason } else { "its node has sent no result" };
-        found.ok_or_else(|| failed(reason, &format!("capstan task logs {guid}")))
+        let reason =
+            if ended_task.failed { &ended_task.failure_reason } else { "its node has sent no result" };
+        result.ok_or_else(|| failed(reason, &format!("capstan task logs {guid}")))
     }
 }
 
 impl Risk {
-    /// Builds the task that compares this part of a volume with its local files.
+    /// Builds the task that compares this part of a volume with its local files. With `backup`, the task also mounts
+    /// that volume for a copy of the data, and allows the overwrite. `suffix` makes its guid unique.
     fn task(&self, backup: Option<&str>, suffix: u32) -> Extended<TaskCreate> {
         let Self { lrp, part: VolumePart { mount, files, image, directories, covered } } = self;
         let mut extras = Extras::default();
@@ -424,12 +448,14 @@ impl Risk {
             one_off.replace.insert(mount.path.clone(), BACKUP.to_owned());
             volumes.push(Mount { name: backup.to_owned(), path: BACKUP.to_owned(), ..Mount::default() });
         }
+
         extras.like_docker = true;
         extras.one_off = Some(one_off);
         extras.paths = directories.clone();
         let options = extras.paths.entry(mount.path.clone()).or_default();
         options.subpath = mount.subpath.clone();
         options.image = image.clone();
+
         let task_guid = format!("{}-check-{suffix:08x}", lrp.process_guid);
         let task = TaskCreate {
             annotation: Marker::one_off_annotation(task_guid.clone()),
@@ -439,7 +465,6 @@ impl Risk {
             container: Some(Container { tmpfs: covered.clone(), ..Container::default() }),
             volumes,
             files: files.clone(),
-
             ..TaskCreate::default()
         };
         Extended::new(task, extras)

@@ -54,38 +54,43 @@ pub(crate) async fn with_timeout(
     client: &Client,
     work: impl Future<Output = Result<(), Error>>,
 ) -> Result<(), Error> {
+    // Sets the stop timeout in the manifest of an LRP's target version, and returns the old timeout.
     let swap_timeout = async |guid: &str, within: Option<String>| {
         let LrpVersions { update, versions, .. } = client.lrp_versions(guid, DEFAULT_LIMIT).await?;
         let Some(mut manifest) =
-            versions.iter().find(|it| it.version == update.version).map(LrpVersion::extended)
+            versions.iter().find(|stored| stored.version == update.version).map(LrpVersion::extended)
         else {
             return Ok(None);
         };
-        let before = mem::replace(&mut manifest.own.stop.get_or_insert_default().within, within);
+        let old_timeout = mem::replace(&mut manifest.own.stop.get_or_insert_default().within, within);
+        // Without a count, the LRP keeps its number of instances.
         manifest.own.instances = None;
         let no_origin = None;
-        client.apply_extended_lrp(&manifest, Some(update.version), no_origin).await.map(|_| before)
+        client.apply_extended_lrp(&manifest, Some(update.version), no_origin).await.map(|_| old_timeout)
     };
-    let mut changed = Vec::new();
+
+    let mut old_timeouts = Vec::new();
     let change_and_work = async {
         if let Some(timeout) = timeout {
             for DeployedLrp { lrp, .. } in lrps {
                 let within = format!("{}s", timeout.as_secs().max(1));
-                let before = swap_timeout(&lrp.process_guid, Some(within)).await?;
-                changed.push((&lrp.process_guid, before));
+                let old_timeout = swap_timeout(&lrp.process_guid, Some(within)).await?;
+                old_timeouts.push((&lrp.process_guid, old_timeout));
             }
         }
         work.await
     };
     let mut result = change_and_work.await;
+
     // After a failure too, each service must get its own timeout back.
-    for (guid, within) in changed {
+    for (guid, within) in old_timeouts {
         let restored = record::ignore_not_found(swap_timeout(guid, within).await);
         result = result.and(restored.map(drop).map_err(Error::from));
     }
     result
 }
 
+/// Runs `compose stop`: scales the selected services to zero while it holds the stack's lock. Refuses global services.
 pub async fn stop(
     targets: &Targets,
     project: &str,
@@ -129,6 +134,7 @@ pub(crate) async fn stop_all(
         for DeployedLrp { lrp, .. } in &wave {
             deployed::edit_lrp(client, &lrp.process_guid, |marker, count| {
                 if *count > 0 {
+                    // Scale to zero, and save the count for `start`.
                     marker.stopped = Some(mem::take(count));
                 }
             })
@@ -141,6 +147,7 @@ pub(crate) async fn stop_all(
     Ok(())
 }
 
+/// Runs `compose start`, or `compose restart` if `restarts` is set, while it holds the stack's lock.
 pub async fn start(
     targets: &Targets,
     restarts: bool,
@@ -153,6 +160,8 @@ pub async fn start(
     lock.hold(Box::pin(start_locked(targets, restarts, project, client, observer))).await
 }
 
+/// Starts the selected services with their dependencies, or restarts them with the services that follow their restarts.
+/// The caller holds the stack's lock.
 async fn start_locked(
     targets: &Targets,
     restarts: bool,
@@ -172,19 +181,22 @@ async fn start_locked(
             return Err(Error::refused(text, idle.how_to_start()));
         }
     }
-    let named = named.into_iter().map(|lrp| lrp.marker.service).collect();
+
+    let names = named.into_iter().map(|lrp| lrp.marker.service).collect();
     let mut unordered = deployed::lrps(client, project).await?;
     let mut lrps = Vec::new();
     while !unordered.is_empty() {
         lrps.extend(deployed::take_next_stop_wave(&mut unordered));
     }
-    let wanted = if restarts { with_followers(named, &lrps) } else { with_dependencies(named, &lrps) };
+    let wanted = if restarts { with_followers(names, &lrps) } else { with_dependencies(names, &lrps) };
     lrps.retain(|lrp| wanted.contains(&lrp.marker.service));
     if restarts {
         classic::confirm_loss(client, &lrps, observer).await?;
     } else {
         check_tasks(&lrps, &deployed::tasks(client, project).await?)?;
     }
+
+    // `lrps` is in the order of stopping, so its reverse starts dependencies first.
     let mut plan = ReleasePlan::default();
     for DeployedLrp { marker, lrp, is_classic, .. } in lrps.iter().rev() {
         let mut step = ReleaseStep::default();
@@ -231,8 +243,9 @@ fn with_dependencies(mut services: Vec<String>, lrps: &[DeployedLrp]) -> Vec<Str
 /// Fails if a stopped service needs a task that is due or has failed. `start` reads no file, so it cannot run one.
 fn check_tasks(lrps: &[DeployedLrp], tasks: &[(String, Task)]) -> Result<(), Error> {
     for DeployedLrp { marker, .. } in lrps.iter().filter(|lrp| lrp.marker.stopped.is_some()) {
-        for (name, done) in &marker.tasks {
-            let is_due = done.sha256.is_empty();
+        for (name, task_version) in &marker.tasks {
+            // The marker has an empty hash for a task that must run again.
+            let is_due = task_version.sha256.is_empty();
             let has_failed = tasks.iter().any(|(service, task)| service == name && task.failed);
             if is_due || has_failed {
                 let text = format!("{} needs {name}, which has not succeeded", marker.service);
@@ -243,8 +256,8 @@ fn check_tasks(lrps: &[DeployedLrp], tasks: &[(String, Task)]) -> Result<(), Err
     Ok(())
 }
 
-/// Records the present digests in the markers. The cells download the layers when `up` needs them.
-/// Returns the `rootfs` of each service.
+/// Runs `compose pull`: resolves the image tag of each service to a digest, and records it in the markers for the next
+/// `up`. It downloads no layers. Returns the `rootfs` of each service.
 pub async fn pull(
     services: &[String],
     selection: &Selection,
@@ -254,31 +267,38 @@ pub async fn pull(
     let selection = Selection { named: services.to_vec(), ..selection.clone() };
     let is_classic = false;
     let project = files::read_project(&selection, is_classic, observer)?;
-    services.iter().try_for_each(|name| project.service(name).map(drop))?;
-    let mut digests = BTreeMap::new();
+    for name in services {
+        // Fails for an unknown service.
+        project.service(name)?;
+    }
+
+    let mut rootfs_by_tag = BTreeMap::new();
     let mut rootfs_by_service = BTreeMap::new();
     for service in
         project.services.iter().filter(|service| services.is_empty() || services.contains(&service.name))
     {
         let tag = &service.manifest.lrp.rootfs;
-        if !digests.contains_key(tag) {
-            digests.insert(tag, read_unless_built(client, service).await?);
+        if !rootfs_by_tag.contains_key(tag) {
+            rootfs_by_tag.insert(tag, read_unless_built(client, service).await?);
         }
-        match &digests[tag] {
-            Some(rootfs) => drop(rootfs_by_service.insert(service.name.clone(), rootfs.clone())),
+        match &rootfs_by_tag[tag] {
+            Some(rootfs) => {
+                rootfs_by_service.insert(service.name.clone(), rootfs.clone());
+            }
             None => observer.note(format!("{} has no image to pull; up builds it", service.name)),
         }
     }
     save_images_for_next_up(&project, rootfs_by_service, client).await
 }
 
-/// Stores the next `rootfs` of some services in the markers, and returns it.
+/// Records the given images in the markers of the deployed LRPs, so that the next `up` uses them. A task has no LRP, so
+/// its image goes into the markers of the services that need it. Returns `rootfs_by_service` unchanged.
 pub(crate) async fn save_images_for_next_up(
     project: &Project,
     rootfs_by_service: BTreeMap<String, String>,
     client: &Client,
 ) -> Result<BTreeMap<String, String>, Error> {
-    let keep = |marker: &mut Marker, _: &mut i64| {
+    let record_images = |marker: &mut Marker, _: &mut i64| {
         for name in marker.tasks.keys().chain([&marker.service]) {
             if let Ok(service) = project.service(name)
                 && let Some(rootfs) = rootfs_by_service.get(name)
@@ -289,7 +309,7 @@ pub(crate) async fn save_images_for_next_up(
         }
     };
     for DeployedLrp { lrp, .. } in deployed::named(client, &project.name, ALL_SERVICES).await? {
-        deployed::edit_lrp(client, &lrp.process_guid, keep).await?;
+        deployed::edit_lrp(client, &lrp.process_guid, record_images).await?;
     }
     Ok(rootfs_by_service)
 }

@@ -122,32 +122,30 @@ pub(crate) fn instance_volume_mount(volume: &str, path: &str) -> ComposeMount {
 pub(crate) fn parts(lrp: &DesiredLrpCreate, extras: &Extras, survey: &Survey) -> Vec<VolumePart> {
     let named = lrp.volumes.iter().filter(|mount| !mount.name.is_empty());
     let named = named.map(|mount| ComposeMount::new(&mount.name, subpath(extras, &mount.path), &mount.path));
-    let instance_mounts = survey
-        .instance_volumes(&lrp.process_guid)
-        .into_iter()
-        .flat_map(|it| instance_volume_paths(lrp, extras).map(|path| instance_volume_mount(&it.name, path)));
+    let instance_mounts = survey.instance_volumes(&lrp.process_guid).into_iter().flat_map(|volume| {
+        instance_volume_paths(lrp, extras).map(|path| instance_volume_mount(&volume.name, path))
+    });
     let all_mounts = mounts(lrp, extras);
     let with_files = |mount| {
         let part = VolumePart::without_files(mount, &all_mounts);
         let holds = |path: &str| Path::new(path).starts_with(&part.mount.path) && !part.is_covered(path);
-        let directories = extras.paths.iter().filter(|(path, it)| it.directory && holds(path));
-        VolumePart {
-            files: lrp.files.iter().filter(|file| holds(&file.path)).cloned().collect(),
-            image: extras
-                .paths
-                .get(&part.mount.path)
-                .map(|options| options.image.clone())
-                .unwrap_or_default(),
-            directories: directories.map(|(path, options)| (path.clone(), options.clone())).collect(),
-            ..part
-        }
+        let directories = extras.paths.iter().filter(|(path, options)| options.directory && holds(path));
+        let directories = directories.map(|(path, options)| (path.clone(), options.clone())).collect();
+        let files = lrp.files.iter().filter(|file| holds(&file.path)).cloned().collect();
+        let image =
+            extras.paths.get(&part.mount.path).map(|options| options.image.clone()).unwrap_or_default();
+        VolumePart { files, image, directories, ..part }
     };
     named.chain(instance_mounts).map(with_files).collect()
 }
 
-/// The parts of used volumes whose local files differ from those of the deployed service; with `all`, also the others.
+/// Returns the parts of used volumes whose local files differ from those of the deployed service. With `all`, it
+/// returns every part that has or had local files.
 pub(crate) fn parts_to_copy(service: &Service, survey: &Survey, all: bool) -> Vec<VolumePart> {
-    let before = survey.lrp(service.guid()).map(|it| parts(&it.lrp, &it.extras, survey)).unwrap_or_default();
+    let before = survey
+        .lrp(service.guid())
+        .map(|deployed| parts(&deployed.lrp, &deployed.extras, survey))
+        .unwrap_or_default();
     let mut after = parts(&service.manifest.lrp, &service.manifest.extras, survey);
     after.retain(|part| {
         let had_files = before.iter().any(|old| old.mount == part.mount && old.has_files());
@@ -177,30 +175,31 @@ pub(crate) fn parts_to_hide(
     }
     let is_visible = |mount: &ComposeMount| visible_parts.iter().any(|part| part.mount == *mount);
     let new_mounts = mounts(lrp, extras);
-    let targets =
+    let new_mount_paths =
         Vec::from_iter(new_mounts.iter().map(|mount| &*mount.path).chain(instance_volume_paths(lrp, extras)));
     let later_parts = parts_after_deployment(planned, survey);
-    let recorded = survey.record.services.get(&service.name).map_or(&[][..], |it| &it.mounts);
+    let recorded = survey.record.services.get(&service.name).map_or(&[][..], |recorded| &recorded.mounts);
 
     let mut hidden = Vec::new();
     for old in earlier_parts(service, recorded, survey) {
-        let Some(enclosing) = visible_parts.iter().find(|it| contains(&it.mount, &old.mount)) else {
+        let Some(enclosing) = visible_parts.iter().find(|part| contains(&part.mount, &old.mount)) else {
             // The service no longer mounts this data. That counts as hidden if something else is mounted at its path,
             // or if no other service mounts all of it.
-            let covers_a_part =
+            let is_new_mount_inside =
                 |path: &str| is_below(path, &old.mount.path) && old.covered.iter().all(|known| known != path);
-            let is_replaced = targets
+            let is_replaced = new_mount_paths
                 .iter()
-                .any(|path| Path::new(&old.mount.path).starts_with(path) || covers_a_part(path));
-            let sees_all =
-                |it: &VolumePart| contains(&it.mount, &old.mount) && (it.covered.is_empty() || *it == old);
+                .any(|path| Path::new(&old.mount.path).starts_with(path) || is_new_mount_inside(path));
+            let sees_all = |part: &VolumePart| {
+                contains(&part.mount, &old.mount) && (part.covered.is_empty() || *part == old)
+            };
             if is_replaced || !later_parts.iter().any(sees_all) {
                 hidden.push(old);
             }
             continue;
         };
         // The data has another path, and the program would find an empty directory at the old one.
-        if targets.contains(&&*old.mount.path) && !is_visible(&old.mount) {
+        if new_mount_paths.contains(&&*old.mount.path) && !is_visible(&old.mount) {
             hidden.push(old);
             continue;
         }
@@ -256,13 +255,14 @@ fn earlier_parts(service: &Service, recorded: &[ComposeMount], survey: &Survey) 
 
 /// Returns the data that no service sees once `orphan` is removed or renamed: its anonymous and instance volumes.
 pub(crate) fn parts_lost_by_removal(orphan: &DeployedLrp, survey: &Survey) -> Vec<VolumePart> {
-    let all = mounts(&orphan.lrp, &orphan.extras);
+    let all_mounts = mounts(&orphan.lrp, &orphan.extras);
     let is_anonymous =
-        |name| survey.record.volumes.get(name).is_some_and(|it| it.kind == VolumeKind::Anonymous);
-    let anonymous =
-        all.iter().filter(|it| is_anonymous(&it.volume) && survey.used_volume(&it.volume).is_some());
+        |name| survey.record.volumes.get(name).is_some_and(|volume| volume.kind == VolumeKind::Anonymous);
+    let anonymous = all_mounts
+        .iter()
+        .filter(|mount| is_anonymous(&mount.volume) && survey.used_volume(&mount.volume).is_some());
     anonymous
-        .map(|mount| VolumePart::without_files(mount.clone(), &all))
+        .map(|mount| VolumePart::without_files(mount.clone(), &all_mounts))
         .chain(instance_volume_parts(orphan, survey))
         .collect()
 }

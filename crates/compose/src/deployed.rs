@@ -91,26 +91,30 @@ pub(crate) async fn edit_lrp_with_routes(
     mut edit: impl FnMut(&mut Marker, &mut i64, &mut Routes),
 ) -> Result<(), CallError> {
     loop {
-        let read = client.desired_lrp(guid).await?;
-        let Some(before) = Marker::of(&read.manifest.annotation) else { return Ok(()) };
-        let mut marker = before.clone();
-        let mut count = read.manifest.instances;
-        let mut routes = read.manifest.routes.clone();
+        let current = client.desired_lrp(guid).await?;
+        let Some(old_marker) = Marker::of(&current.manifest.annotation) else { return Ok(()) };
+        let mut marker = old_marker.clone();
+        let mut count = current.manifest.instances;
+        let mut routes = current.manifest.routes.clone();
         edit(&mut marker, &mut count, &mut routes);
-        let routes = if routes.len() == read.manifest.routes.len() { None } else { Some(routes) };
-        let instances = if count == read.manifest.instances { None } else { Some(count) };
-        if marker == before && instances.is_none() && routes.is_none() {
+
+        // Send the routes and the count only if they have changed. An edit may only remove routes, so count them.
+        let routes = if routes.len() == current.manifest.routes.len() { None } else { Some(routes) };
+        let instances = if count == current.manifest.instances { None } else { Some(count) };
+        if marker == old_marker && instances.is_none() && routes.is_none() {
             return Ok(());
         }
         let update = DesiredLrpUpdate { instances, annotation: Some(marker.annotation()), routes };
-        match client.update_unchanged_lrp(&read, &update).await {
+        match client.update_unchanged_lrp(&current, &update).await {
+            // The LRP has changed since it was read.
             Err(error) if error.status() == Some(412) => {}
             updated => return updated,
         }
     }
 }
 
-/// The volume of each index of an LRP that has been used. The cluster numbers them upwards.
+/// Returns the newest instance volume of each index of an LRP, if an instance has used it. The cluster numbers the
+/// volumes of an index upwards.
 pub fn used_instance_volumes<'a>(
     lrp: &DesiredLrpCreate,
     extras: &Extras,
@@ -122,6 +126,7 @@ pub fn used_instance_volumes<'a>(
     let mut own = Vec::new();
     for volume in all {
         let Some(owner) = instance::owner(&volume.name) else { continue };
+        // Index 0 counts also while the service is stopped.
         let is_index_wanted = i64::from(owner.index) < lrp.instances.max(1) || lrp.everywhere.is_some();
         if owner.guid.as_str() == lrp.process_guid && is_index_wanted {
             own.push((owner, volume));
@@ -220,7 +225,8 @@ pub async fn lrps(client: &Client, project: &str) -> Result<Vec<DeployedLrp>, Er
     Ok(client.desired_lrps(Some(project)).await?.into_iter().filter_map(deployed).collect())
 }
 
-/// The LRPs of these services, or of all.
+/// Returns the LRPs of the named services, and fails if one is not deployed. Without names, returns all LRPs of the
+/// stack except those of `run`.
 pub async fn named(client: &Client, project: &str, names: &[String]) -> Result<Vec<DeployedLrp>, Error> {
     let mut selected = lrps(client, project).await?;
     if names.is_empty() {
@@ -252,7 +258,9 @@ pub(crate) fn in_start_order(manifests: Vec<Extended<LrpManifest>>) -> Vec<(Mark
     let mut waiting = Vec::from_iter(marked);
     let mut ordered = Vec::new();
     while !waiting.is_empty() {
-        ordered.splice(..0, take_without_dependants(&mut waiting, |(marker, _)| marker));
+        // These start after all that are still waiting, and before those that were taken earlier.
+        let wave = take_without_dependants(&mut waiting, |(marker, _)| marker);
+        ordered.splice(..0, wave);
     }
     ordered
 }

@@ -76,6 +76,8 @@ struct DownPlan {
     notes: Vec<String>,
 }
 
+/// Runs `compose down`: plans the removal, asks before it deletes volumes, and executes the plan under the stack's
+/// lock.
 pub async fn down(
     options: &DownOptions,
     selection: &Selection,
@@ -88,21 +90,23 @@ pub async fn down(
         observer.warn(note);
     }
     // Ask before taking the lock, because taking it ends a running release, even if the user then declines.
-    let mut ending = first_plan.guids();
-    ending.extend(guids_still_stopping(client, name).await?);
-    confirm_volume_deletion(&first_plan.deleted_volumes, &ending, client, observer).await?;
+    let mut ending_guids = first_plan.guids();
+    ending_guids.extend(guids_still_stopping(client, name).await?);
+    confirm_volume_deletion(&first_plan.deleted_volumes, &ending_guids, client, observer).await?;
 
     let request = options.request.as_deref();
     let lock =
         StackLock::acquire(client, name, StackOperation::Down, request, options.wait_max, observer).await?;
     let remove = async {
+        // Without a ticket, the cluster has no stack locks, and so it executes no releases either.
         if lock.ticket().is_none() {
             return first_plan.execute(name, options, client, observer).await;
         }
         // Plan again: a release may have added services and volumes meanwhile. Delete only the confirmed volumes.
         let mut plan = DownPlan::make(name, options, selection, client, &mut SilentObserver).await?;
-        plan.deleted_volumes
-            .retain(|volume| first_plan.deleted_volumes.iter().any(|it| it.name == volume.name));
+        plan.deleted_volumes.retain(|volume| {
+            first_plan.deleted_volumes.iter().any(|confirmed| confirmed.name == volume.name)
+        });
         plan.execute(name, options, client, observer).await
     };
     lock.hold(Box::pin(remove)).await
@@ -120,6 +124,8 @@ impl Observer for SilentObserver {
 }
 
 impl DownPlan {
+    /// Reads the stack from the cluster, and decides which services, tasks and volumes `down` removes. Fails for an
+    /// unknown service.
     async fn make(
         name: &str,
         options: &DownOptions,
@@ -134,7 +140,7 @@ impl DownPlan {
         record::add_deployed_state(&mut record, &lrps, &existing);
         let is_known = |service: &&String| {
             record.services.contains_key(*service)
-                || lrps.iter().any(|it| it.marker.service == **service)
+                || lrps.iter().any(|lrp| lrp.marker.service == **service)
                 || tasks.iter().any(|(task, _)| task == *service)
         };
         if let Some(unknown) = options.services.iter().find(|service| !is_known(service)) {
@@ -162,7 +168,9 @@ impl DownPlan {
         };
         let Removal { lrps: removed_lrps, volumes: deleted, mut notes } = inventory.removal();
         let deleted_volumes = Vec::from_iter(deleted.into_iter().cloned());
-        for DeployedLrp { marker, lrp, extras, .. } in removed_lrps.iter().filter(|it| !it.marker.one_off) {
+
+        // Warn about instance volumes that stay, because the next `up` does not use them again.
+        for DeployedLrp { marker, lrp, extras, .. } in removed_lrps.iter().filter(|lrp| !lrp.marker.one_off) {
             let paths = Vec::from_iter(extras.kept_paths(&lrp.volumes, lrp.container.as_ref())).join(", ");
             if paths.is_empty() {
                 continue;
@@ -185,6 +193,7 @@ impl DownPlan {
         lrps.chain(self.tasks.iter().map(|(_, task)| &task.manifest.task_guid)).cloned().collect()
     }
 
+    /// Removes the planned tasks, LRPs and volumes, and reports them together with the volumes that stay.
     async fn execute(
         &self,
         name: &str,
@@ -194,19 +203,22 @@ impl DownPlan {
     ) -> Result<DownReport, Error> {
         // Record the volumes first, because after the removal no LRP names their owner. A full state is only a
         // warning, because `down` must still be able to make room.
-        let adopted = record::update(client, name, NO_REQUEST, |it| {
-            record::add_deployed_state(&mut it.record, &self.lrps, &self.existing);
+        let record_volumes = record::update(client, name, NO_REQUEST, |stack| {
+            record::add_deployed_state(&mut stack.record, &self.lrps, &self.existing);
         });
-        match adopted.await {
+        match record_volumes.await {
             Err(error) if error.code() == Some("state_full") => {
                 observer.warn(format!("cannot record the volumes: {error}"));
             }
             stored => drop(stored?),
         }
+
         remove_tasks(&self.tasks, options.wait_max, client, observer).await?;
         // With a timeout, services stop before they are removed. A global one cannot stop.
-        let stopped_first =
-            self.removed_lrps.iter().filter(|it| options.timeout.is_some() && it.lrp.everywhere.is_none());
+        let stopped_first = self
+            .removed_lrps
+            .iter()
+            .filter(|deployed| options.timeout.is_some() && deployed.lrp.everywhere.is_none());
         let stop = async {
             control::stop_all(stopped_first.cloned().collect(), options.wait_max, client, observer).await?;
             remove(client, name, self.removed_lrps.clone(), options.wait_max, observer).await
@@ -221,10 +233,10 @@ impl DownPlan {
         let mounted = self.lrps.iter().flat_map(|deployed| &deployed.lrp.volumes).map(|mount| &mount.name);
         let lists_recorded = options.volumes || options.services.is_empty();
         let stack_volumes = self.existing.volumes.iter().filter(|name| {
-            let is_of_removed =
+            let belongs_to_removed_lrp =
                 instance::owner(name).is_some_and(|owner| removed.contains(owner.guid.as_str()));
             let is_recorded = self.record.volumes.contains_key(*name);
-            is_of_removed || (lists_recorded && is_recorded)
+            belongs_to_removed_lrp || (lists_recorded && is_recorded)
         });
         let kept =
             mounted.chain(stack_volumes).filter(|name| !name.is_empty() && !deleted_volumes.contains(*name));
@@ -243,14 +255,20 @@ fn read_file(
     observer: &mut dyn Observer,
 ) -> Result<(Option<Project>, bool), Error> {
     let unknown_volumes = Vec::from_iter(
-        record.volumes.iter().filter(|(_, it)| it.kind == VolumeKind::Unknown).map(|(name, _)| &**name),
+        record
+            .volumes
+            .iter()
+            .filter(|(_, volume)| volume.kind == VolumeKind::Unknown)
+            .map(|(name, _)| &**name),
     );
     let has_record = record.revision > 0 || !record.services.is_empty();
+    // Whether the record can replace the file in telling which volumes are external.
     let is_recorded = !record.releases.is_empty() || (has_record && unknown_volumes.is_empty());
     // `down` spares the volumes of other stacks, so they are not an error.
     let existing = ExistingData { claims: Default::default(), ..existing.clone() };
     let selection = &Selection { named: options.services.clone(), existing, ..selection.clone() };
     let findings = Findings::default();
+
     let prefix = selection.project_name.as_ref().map(|name| format!("{name}-"));
     let has_prefix = |volume: &String| prefix.as_ref().is_some_and(|prefix| volume.starts_with(prefix));
     let needs_file = !is_recorded && selection.existing.volumes.iter().any(has_prefix);
@@ -260,6 +278,7 @@ fn read_file(
         let is_classic = false;
         Some(files::converted(files::local_loader(selection, &findings)?, selection, is_classic))
     };
+
     let has_errors = findings.has_errors();
     let is_file_empty = file.as_ref().is_some_and(|file| file.services.is_empty());
     let record_suffices = is_recorded && selection.project_name.is_some() && !is_file_empty;
@@ -297,8 +316,9 @@ async fn confirm_volume_deletion(
         return Ok(());
     }
     check_permission(client, volumes.iter().map(|volume| &*volume.name)).await?;
-    let listed =
-        volumes.iter().map(|it| format!("{} on {}", it.name, machine(&it.cell, it.cell_name.as_deref())));
+    let listed = volumes
+        .iter()
+        .map(|volume| format!("{} on {}", volume.name, machine(&volume.cell, volume.cell_name.as_deref())));
     observer
         .confirm(&format!("Delete the volumes {}, with all their data?", Vec::from_iter(listed).join(", ")))
 }
@@ -313,14 +333,16 @@ async fn check_permission(client: &Client, volumes: impl Iterator<Item = &str>) 
     }
     for volume in volumes {
         let owner = projects.owner(&ObjectKind::Volume.named(volume));
-        let is_allowed = owner.and_then(|name| projects.get(name)).is_some_and(|it| it.allow_volume_removal);
-        let mut sufficient = Vec::new();
+        let project_allows_removal =
+            owner.and_then(|name| projects.get(name)).is_some_and(|project| project.allow_volume_removal);
+        let mut sufficient_roles = Vec::new();
         if let Some(owner) = owner {
-            sufficient.extend(auth.admin_roles.iter().map(|admin| format!("{admin}@{owner}")));
+            sufficient_roles.extend(auth.admin_roles.iter().map(|admin| format!("{admin}@{owner}")));
         }
-        sufficient.extend(auth.admin_roles.iter().cloned());
-        if !is_allowed && !sufficient.iter().any(|role| auth.caller.roles.contains(role)) {
-            let text = format!("deleting the volume {volume} takes the role {}", sufficient.join(" or "));
+        sufficient_roles.extend(auth.admin_roles.iter().cloned());
+        if !project_allows_removal && !sufficient_roles.iter().any(|role| auth.caller.roles.contains(role)) {
+            let text =
+                format!("deleting the volume {volume} takes the role {}", sufficient_roles.join(" or "));
             let remedy = owner.map(|name| format!(" for capstan project set {name} --allow-volume-removal"));
             return Err(Error::refused(
                 text,
@@ -350,18 +372,22 @@ async fn clean_up(
     }
     let removals = volumes.iter().map(async |volume| ignore_not_found(client.remove_volume(volume).await));
     stream::iter(removals).buffer_unordered(CALLS_AT_ONCE).try_collect::<()>().await?;
+
     let existing = ExistingData::read(client).await?;
-    let forget = |ComposeProject { record, running, .. }: &mut ComposeProject| {
+    let prune = |ComposeProject { record, running, .. }: &mut ComposeProject| {
         record.forget_volumes(|name| volumes.contains(name));
         // Keep the releases if they have stored manifests, because a rollback can then restore removed services.
-        let has_manifests =
-            record.releases.iter().flat_map(|it| it.services.values()).any(|it| !it.manifest.is_empty());
-        let releases =
+        let has_manifests = record
+            .releases
+            .iter()
+            .flat_map(|release| release.services.values())
+            .any(|service| !service.manifest.is_empty());
+        let kept_releases =
             if has_manifests && !forgets_releases { mem::take(&mut record.releases) } else { Vec::new() };
         removal::prune_record(record, |name| running.contains_key(name), &existing);
-        record.releases.extend(releases);
+        record.releases.extend(kept_releases);
     };
-    Ok(record::update(client, project, NO_REQUEST, forget).await.map(drop)?)
+    Ok(record::update(client, project, NO_REQUEST, prune).await.map(drop)?)
 }
 
 /// Deletes each task after its processes have ended, so that a repeated command waits for them too.
@@ -389,7 +415,8 @@ async fn guids_still_stopping(client: &Client, project: &str) -> Result<BTreeSet
     Ok(instances.into_iter().map(|instance| instance.process_guid).collect())
 }
 
-/// Removes LRPs in waves, and waits until their instances have stopped, and those of an interrupted command.
+/// Removes LRPs in waves, each before those that it depends on, and waits until their instances have stopped. It also
+/// waits for the instances of LRPs that an interrupted command has removed.
 async fn remove(
     client: &Client,
     project: &str,
@@ -407,7 +434,10 @@ async fn remove(
         if lrps.is_empty() {
             return Ok(());
         }
-        wave = deployed::take_next_stop_wave(&mut lrps).into_iter().map(|it| it.lrp.process_guid).collect();
+        wave = deployed::take_next_stop_wave(&mut lrps)
+            .into_iter()
+            .map(|deployed| deployed.lrp.process_guid)
+            .collect();
         for guid in &wave {
             ignore_not_found(client.remove_lrp(guid).await)?;
         }

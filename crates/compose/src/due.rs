@@ -69,8 +69,8 @@ pub(crate) struct Decisions {
     pub(crate) fresh: BTreeSet<String>,
 }
 
-/// Also sets the annotations of the services, which come in the order of their dependencies. A service without
-/// facts gets no action.
+/// Decides the action for each service, and writes its new marker into its annotation. `services` must be in dependency
+/// order. A service without `facts` gets no action.
 pub(crate) fn decide(
     services: &mut [Service],
     facts: &BTreeMap<String, ServiceFacts>,
@@ -88,17 +88,19 @@ pub(crate) fn decide(
         let may_use_any_volume = service.is_task && dependencies.is_empty();
         let mut may_have_new_data =
             dependency_with_new_data.is_some() || (may_use_any_volume && has_new_volumes);
+
         if let Some(own_facts) = facts.get(name)
             && own_facts.demand != Demand::Prepared
         {
             may_have_new_data |= own_facts.has_new_volume;
             let has_action = |name| actions.get(name).is_some_and(|action| *action != ServiceAction::Keep);
-            let mut cause = dependencies.iter().find(|dep| dep.restarts && has_action(&dep.service));
+            let mut restart_cause = dependencies.iter().find(|dep| dep.restarts && has_action(&dep.service));
             if own_facts.activity == Activity::Exited {
-                cause = cause.or(dependency_with_new_data);
+                restart_cause = restart_cause.or(dependency_with_new_data);
             }
             let is_due = may_have_new_data || due.contains(name) || own_facts.demand != Demand::Included;
-            let action = choose_action(service, own_facts, is_due, cause.map(|dep| &*dep.service), secrets);
+            let action =
+                choose_action(service, own_facts, is_due, restart_cause.map(|dep| &*dep.service), secrets);
             if !service.is_task && action != ServiceAction::Keep {
                 may_have_new_data = true;
             }
@@ -107,6 +109,7 @@ pub(crate) fn decide(
         if may_have_new_data {
             fresh.insert(name.clone());
         }
+        // A task that this `up` leaves out must run later if its data may be new.
         marker.mark_tasks_due(|task| fresh.contains(task) && !facts.contains_key(task));
         service.manifest.lrp.annotation = service.stored_marker.as_ref().unwrap_or(&marker).annotation();
     }
@@ -165,10 +168,15 @@ fn build_markers(
             marker.depends_on.extend(inherited.depends_on.clone());
             marker.tasks.extend(inherited.tasks.clone());
         }
+
         // A rollback runs no task, so a service waits for what its tasks have waited for.
         let inherited = service.dependencies.iter().filter_map(|dep| inherited_from.get(&dep.service));
-        let healthy =
-            inherited.flat_map(|it| &it.healthy).chain(service.awaited_healthy()).cloned().collect();
+        let healthy = inherited
+            .flat_map(|dependency| &dependency.healthy)
+            .chain(service.awaited_healthy())
+            .cloned()
+            .collect();
+
         let mut for_dependants = Marker { depends_on: [name.clone()].into(), ..Marker::default() };
         if service.is_task {
             // A task that the command names reruns the tasks that it depends on, because only LRPs record those runs.
@@ -178,15 +186,16 @@ fn build_markers(
             service.manifest.lrp.annotation = marker.annotation();
             set_revisions(service, secrets);
             let sha256 = hex(sha256::of(json!(service.task()).to_string()));
-            marker
-                .tasks
-                .insert(name.clone(), TaskVersion { rootfs: service.manifest.lrp.rootfs.clone(), sha256 });
+            let version = TaskVersion { rootfs: service.manifest.lrp.rootfs.clone(), sha256 };
+            marker.tasks.insert(name.clone(), version);
             for_dependants = Marker { healthy, ..marker.clone() };
         } else if let Some(own_facts) = facts.get(&name) {
+            // Earlier runs of its tasks count only while the service itself is unchanged.
             let is_unchanged = !own_facts.changes && !has_old_secrets(service, secrets);
             for (task, version) in &mut marker.tasks {
                 let last_success = if is_unchanged { own_facts.marker.tasks.get(task) } else { None };
                 if !facts.contains_key(task) {
+                    // This `up` leaves the task out. Keep its last success, or mark it as due with an empty hash.
                     *version = last_success
                         .cloned()
                         .unwrap_or(TaskVersion { sha256: String::new(), ..version.clone() });

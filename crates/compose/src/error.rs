@@ -91,7 +91,7 @@ impl Error {
         Self::Release(failure)
     }
 
-    /// The form that the history keeps.
+    /// Converts the error to the failure that the release history stores, with a shortened message.
     pub fn to_failure(&self) -> ReleaseFailure {
         let (kind, message) = match self {
             Self::Release(failure) => {

@@ -87,7 +87,8 @@ fn as_json(project: &Project) -> Value {
     json!({ "project": project.name, "volumes": volumes, "secrets": secrets, "lrps": lrps, "tasks": tasks })
 }
 
-/// The commands that must come first, and a document for each service in the order of their dependencies.
+/// Renders the stack as YAML: comments with the commands that create its volumes and secrets, and then one document for
+/// each service, in dependency order.
 pub(crate) fn as_yaml(project: &Project) -> String {
     let cell = project.home.as_ref().map_or_else(|| "NODE".to_owned(), |(cell, _)| quoted(cell));
     let volumes =
@@ -137,7 +138,8 @@ pub fn manifests(selection: &Selection, observer: &mut dyn Observer) -> Result<(
     read_project(selection, is_classic, observer).map(|project| (as_json(&project), as_yaml(&project)))
 }
 
-/// The files of a stack as one, with the values of their variables, and without inactive services.
+/// Returns the files of a stack merged into one JSON document, with variables interpolated and without inactive
+/// services.
 pub fn merged(selection: &Selection, observer: &mut dyn Observer) -> Result<Value, Error> {
     let findings = Findings::default();
     let mut loader = local_loader(selection, &findings)?;

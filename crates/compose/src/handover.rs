@@ -50,8 +50,9 @@ pub(crate) fn gives_up_volume(
     now: &Writers<'_>,
     later: &Writers<'_>,
 ) -> bool {
-    let writes =
-        |all: &Writers<'_>, name: &str, volume: &str| all.get(name).is_some_and(|it| it.contains(volume));
+    let writes = |all: &Writers<'_>, name: &str, volume: &str| {
+        all.get(name).is_some_and(|volumes| volumes.contains(volume))
+    };
     let is_taken = |volume: &str| {
         let shares_already = |taker: &str| writes(now, service, volume) && writes(now, taker, volume);
         later.keys().any(|taker| writes(later, taker, volume) && !shares_already(taker))
@@ -63,19 +64,24 @@ pub(crate) fn gives_up_volume(
 impl ProjectPlan {
     /// The planned services that leave a volume to another one.
     pub(crate) fn services_giving_up_volumes(&self) -> BTreeSet<&str> {
-        let running = self.survey.lrps.iter().filter(|it| !it.is_stopped());
-        let now: Writers<'_> = running.map(|it| (&*it.marker.service, writable_volumes(&it.lrp))).collect();
-        let mut later = now.clone();
-        later.retain(|name, _| !self.stops.contains(*name) && !self.decisions.actions.contains_key(*name));
-        let tasks = self.actions().filter(|(it, action)| it.is_task && **action != ServiceAction::Keep);
+        let running = self.survey.lrps.iter().filter(|deployed| !deployed.is_stopped());
+        let writers_now: Writers<'_> =
+            running.map(|deployed| (&*deployed.marker.service, writable_volumes(&deployed.lrp))).collect();
+        let mut writers_later = writers_now.clone();
+        writers_later
+            .retain(|name, _| !self.stops.contains(*name) && !self.decisions.actions.contains_key(*name));
+        let tasks =
+            self.actions().filter(|(service, action)| service.is_task && **action != ServiceAction::Keep);
         let writers = self.new_writers().chain(tasks.map(|(task, _)| task));
-        later.extend(writers.map(|service| (&*service.name, writable_volumes(&service.manifest.lrp))));
+        writers_later
+            .extend(writers.map(|service| (&*service.name, writable_volumes(&service.manifest.lrp))));
 
         let is_giver = |deployed: &&DeployedLrp| {
             let name = &deployed.marker.service;
             let other_versions = self.survey.other_versions.get(name).into_iter().flatten();
             let reachable = other_versions.chain([&deployed.lrp]).flat_map(writable_volumes).collect();
-            self.decisions.actions.contains_key(name) && gives_up_volume(name, &reachable, &now, &later)
+            self.decisions.actions.contains_key(name)
+                && gives_up_volume(name, &reachable, &writers_now, &writers_later)
         };
         self.survey.lrps.iter().filter(is_giver).map(|deployed| &*deployed.marker.service).collect()
     }
@@ -83,20 +89,23 @@ impl ProjectPlan {
     /// Finds the deployed services that the plan leaves alone, although a planned one would start to write to their
     /// volume. A volume that the file still gives to the deployed service does not count.
     pub(crate) fn writer_conflicts(&self) -> Vec<WriterConflict<'_>> {
-        let is_left_alone = |it: &&DeployedLrp| {
-            let name = &it.marker.service;
+        let is_left_alone = |deployed: &&DeployedLrp| {
+            let name = &deployed.marker.service;
             let is_planned = self.decisions.actions.contains_key(name)
-                && self.project.service(name).is_ok_and(|it| !it.is_task);
-            !it.is_scaled_to_zero()
+                && self.project.service(name).is_ok_and(|service| !service.is_task);
+            !deployed.is_scaled_to_zero()
                 && !is_planned
                 && !self.stops.contains(name)
                 && !self.project.inactive.contains(name)
         };
         let mut conflicts = Vec::new();
         for deployed in self.survey.lrps.iter().filter(is_left_alone) {
-            let in_file = self.project.service(&deployed.marker.service).ok().filter(|it| !it.is_task);
-            let kept = in_file.map(|it| writable_volumes(&it.manifest.lrp)).unwrap_or_default();
-            for (volume, mount) in writable_mounts(&deployed.lrp).filter(|(volume, _)| !kept.contains(volume))
+            let in_file =
+                self.project.service(&deployed.marker.service).ok().filter(|service| !service.is_task);
+            let volumes_in_file =
+                in_file.map(|service| writable_volumes(&service.manifest.lrp)).unwrap_or_default();
+            for (volume, mount) in
+                writable_mounts(&deployed.lrp).filter(|(volume, _)| !volumes_in_file.contains(volume))
             {
                 conflicts.extend(
                     self.new_writers()
@@ -117,8 +126,8 @@ impl ProjectPlan {
     ) -> Option<WriterConflict<'a>> {
         let new = &newcomer.manifest.lrp;
         let (_, new_mount) = writable_mounts(new).find(|(other, _)| *other == volume)?;
-        let present = self.survey.lrp(newcomer.guid()).filter(|it| !it.is_scaled_to_zero());
-        let shares_already = present.is_some_and(|it| writable_volumes(&it.lrp).contains(volume));
+        let present = self.survey.lrp(newcomer.guid()).filter(|present| !present.is_scaled_to_zero());
+        let shares_already = present.is_some_and(|present| writable_volumes(&present.lrp).contains(volume));
 
         let command = |lrp: &DesiredLrpCreate| {
             let container = lrp.container.as_ref()?;
@@ -126,6 +135,7 @@ impl ProjectPlan {
         };
         let repository = |lrp: &DesiredLrpCreate| {
             let tagged = without_digest(&lrp.rootfs)?;
+            // In a `rootfs`, the tag follows a `#`.
             tagged.split('#').next().map(str::to_owned)
         };
         let is_same_program =

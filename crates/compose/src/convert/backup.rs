@@ -38,6 +38,7 @@ impl Converter<'_> {
         Ok(policy)
     }
 
+    /// Reads the backup command from `x-capstan.backup`. Returns `None` if none of its four keys is set.
     fn backup_command(&self, node: &Node) -> KeyResult<Option<BackupCommand>> {
         if ["service", "user", "path", "command"].iter().all(|key| node.get(key).is_none()) {
             return Ok(None);

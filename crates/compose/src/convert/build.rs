@@ -53,20 +53,24 @@ impl Converter<'_> {
         if self.is_classic {
             return Err(if is_optional { no_effect_before_version_5(keys) } else { needs_version_5(keys) });
         }
-        let name = stored_name(&match node.get("image") {
+
+        let base_name = match node.get("image") {
             Some(image) => format!("{}/{}", self.name, image.text()?),
             None => format!("{}-{}", self.name, node.name),
-        });
+        };
+        let name = stored_name(&base_name);
         let tag =
             service.tag().unwrap_or_else(|| with_tag(Image { registry: String::new(), ..name.clone() }));
         if !is_optional {
             service.manifest.lrp.rootfs = name.rootfs();
         }
-        let context = self.context(keys.get("context").and_then(|it| it.text().ok()).unwrap_or("."));
+        let written_context = keys.get("context").and_then(|field| field.text().ok()).unwrap_or(".");
+        let context = self.context(written_context);
         let at = keys.at.clone();
         let recipe = Recipe { context, ..Recipe::default() };
         let mut build =
             Build { at, tag, name, is_optional, platforms: Vec::new(), recipe, faults: Vec::new() };
+
         let mut faults = Vec::new();
         match keys.entries() {
             Ok(fields) => {
@@ -78,10 +82,11 @@ impl Converter<'_> {
             }
             Err(fault) => faults.push(fault),
         }
+        // An optional build may never run, so its errors are reported only if it does.
         for fault in faults {
             if is_optional { build.faults.push(fault) } else { self.add(fault) }
         }
-        if let Some(platform) = node.get("platform").filter(|it| it.text() != Ok("")) {
+        if let Some(platform) = node.get("platform").filter(|field| field.text() != Ok("")) {
             build.platforms = platform.strings()?;
         }
         service.build = Some(build);
@@ -92,52 +97,57 @@ impl Converter<'_> {
         if is_remote(written) { written.to_owned() } else { self.loader.path(written).display().to_string() }
     }
 
+    /// Adds `field`, one key of the `build` mapping `keys`, to the recipe. Most keys become flags of the builder.
     fn build_key(&self, keys: &Node, field: &Node, build: &mut Build) -> KeyResult {
         let Recipe { context, inline, flags, env, pull } = &mut build.recipe;
-        let mut add = |flag: &str, value: &str| flags.push(format!("--{flag}={value}"));
+        let mut add_flag = |flag: &str, value: &str| flags.push(format!("--{flag}={value}"));
         match field.name.as_str() {
+            // Only validated here. `build` has read it already.
             "context" => _ = field.text()?,
             // An empty value, as from an unset variable, counts as absent.
             _ if field.text() == Ok("") => {}
             "dockerfile" if keys.get("dockerfile_inline").is_some() => {
                 return Err(field.at.error("conflicts with dockerfile_inline", "remove one of them"));
             }
-            "dockerfile" if is_remote(context) => add("file", field.text()?),
+            "dockerfile" if is_remote(context) => add_flag("file", field.text()?),
             "dockerfile" => {
-                add("file", &join_normalized(Path::new(context), Path::new(field.text()?)).to_string_lossy());
+                add_flag(
+                    "file",
+                    &join_normalized(Path::new(context), Path::new(field.text()?)).to_string_lossy(),
+                );
             }
             "dockerfile_inline" => *inline = Some(field.string()?),
             "platforms" => build.platforms = field.strings()?,
             "pull" => *pull = field.flag()?,
-            "no_cache" => add("no-cache", &field.flag()?.to_string()),
-            "shm_size" => add("shm-size", &format!("{}m", values::mebibytes(field)?)),
-            key @ ("target" | "network") => add(key, field.text()?),
+            "no_cache" => add_flag("no-cache", &field.flag()?.to_string()),
+            "shm_size" => add_flag("shm-size", &format!("{}m", values::mebibytes(field)?)),
+            key @ ("target" | "network") => add_flag(key, field.text()?),
             key @ ("cache_from" | "cache_to") => {
-                for it in &field.strings()? {
-                    add(&key.replace('_', "-"), it);
+                for cache in &field.strings()? {
+                    add_flag(&key.replace('_', "-"), cache);
                 }
             }
             "tags" => {
                 for tag in &field.strings()? {
-                    add("tag", tag);
+                    add_flag("tag", tag);
                 }
             }
             "extra_hosts" => {
                 for host in &field.strings()? {
-                    add("add-host", &host.replacen('=', ":", 1));
+                    add_flag("add-host", &host.replacen('=', ":", 1));
                 }
             }
             key @ ("args" | "labels" | "ssh" | "additional_contexts" | "ulimits") => {
                 for entry in field.entries()? {
                     match self.entry_flag(key, entry)? {
-                        (flag, Some(value)) => add(flag, &format!("{}={value}", entry.name)),
-                        (flag, None) => add(flag, &entry.name),
+                        (flag, Some(value)) => add_flag(flag, &format!("{}={value}", entry.name)),
+                        (flag, None) => add_flag(flag, &entry.name),
                     }
                 }
             }
             "secrets" => {
                 for item in field.items()? {
-                    add("secret", &self.build_secret(item, env, &mut build.faults)?);
+                    add_flag("secret", &self.build_secret(item, env, &mut build.faults)?);
                 }
             }
             "privileged" | "provenance" | "sbom" if field.flag() == Ok(false) => {}
@@ -164,6 +174,7 @@ impl Converter<'_> {
                 let limit = self.ulimit(entry)?;
                 ("ulimit", Some(format!("{}:{}", limit.soft, limit.hard)))
             }
+            // The remaining key is `additional_contexts`.
             _ if entry.text()?.starts_with("service:") => {
                 return Err(entry.at.error("cannot be a service", "use one Dockerfile with several targets"));
             }
@@ -179,8 +190,11 @@ impl Converter<'_> {
         faults: &mut Vec<Finding>,
     ) -> KeyResult<String> {
         let mut options = item.entries().unwrap_or_default().iter();
-        if let Some(other) = options.find(|option| !matches!(&*option.name, "source" | "target")) {
-            return Err(other.at.error("builders do not take this", "set it in RUN --mount=type=secret"));
+        if let Some(unsupported_option) = options.find(|option| !matches!(&*option.name, "source" | "target"))
+        {
+            return Err(unsupported_option
+                .at
+                .error("builders do not take this", "set it in RUN --mount=type=secret"));
         }
         let key = item.get("source").unwrap_or(item).text()?;
         let id = item.get("target").map_or(Ok(key), Node::text)?;

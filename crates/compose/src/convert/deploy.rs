@@ -23,6 +23,7 @@ const VOLUMES_STOP_FIRST: &str =
     "has no effect with volumes; if two instances may share them, add x-capstan: {overlap: true}";
 
 impl Converter<'_> {
+    /// Reads the `deploy` key of a service into its manifest.
     pub(super) fn deploy(&self, node: &Node, service: &mut Service) -> KeyResult {
         let manifest = &mut service.manifest;
         self.read_fields(node, |key, field| match key {
@@ -40,6 +41,8 @@ impl Converter<'_> {
             "resources" => self.resources(field, manifest),
             _ => Err(unsupported(field)),
         })?;
+
+        // A global service runs on every machine that its placement constraints select.
         if node.get("mode").is_some_and(|mode| matches!(mode.text(), Ok("global"))) {
             manifest.lrp.everywhere = Some(std::mem::take(&mut manifest.lrp.selector));
             if node.get("replicas").is_none() {
@@ -65,6 +68,7 @@ impl Converter<'_> {
         })
     }
 
+    /// Reads `deploy.resources`. Only limits take effect; reservations get a note.
     fn resources(&self, node: &Node, manifest: &mut Extended<LrpManifest>) -> KeyResult {
         self.read_fields(node, |kind, amounts| match kind {
             "limits" | "reservations" => self.read_fields(amounts, |resource, amount| match resource {
@@ -80,7 +84,7 @@ impl Converter<'_> {
         })
     }
 
-    /// A limit of memory, CPU time or processes.
+    /// Reads a limit of memory, CPU or processes into the manifest. The key's name says which one it is.
     pub(super) fn limit(&self, amount: &Node, manifest: &mut Extended<LrpManifest>) -> KeyResult {
         match amount.name.as_str() {
             "memory" | "mem_limit" => manifest.lrp.memory_mb = mebibytes(amount)?.into(),
@@ -90,12 +94,15 @@ impl Converter<'_> {
                 let cores = cores.ok_or_else(|| amount.must_be("a number of cores such as 1.5"))?;
                 manifest.extras.cpu_millis = (cores * 1000.0).round() as u32;
             }
+            // The remaining keys are `pids` and `pids_limit`. No limit is -1 in a compose file, and 0 in a manifest.
             _ if amount.text()? == "-1" => manifest.extras.pids_limit = 0,
             _ => manifest.extras.pids_limit = amount.number()?,
         }
         Ok(())
     }
 
+    /// Reads the `restart` key of a service. The manifest starts with `on-failure`, and an empty `restart` means
+    /// always.
     pub(super) fn restart(&self, field: &Node, manifest: &mut Extended<LrpManifest>) -> KeyResult {
         let wrong = || field.must_be("no, always, on-failure[:RESTARTS] or unless-stopped");
         match field.text()? {
@@ -114,10 +121,13 @@ impl Converter<'_> {
         }
     }
 
+    /// Reads `deploy.restart_policy`. The manifest starts with `on-failure`, and an empty `restart` means always.
     fn restart_policy(&self, node: &Node, manifest: &mut Extended<LrpManifest>) -> KeyResult {
         self.read_fields(node, |key, field| match key {
+            // Read below, so that `none` overrides `max_attempts`.
             "condition" => Ok(()),
             "max_attempts" => {
+                // 0 means no limit.
                 field.number().map(|count| manifest.extras.max_restarts = (count > 0).then_some(count))
             }
             "delay" | "window" => Err(field.at.note("has no effect, as in Docker Compose")),
@@ -132,7 +142,9 @@ impl Converter<'_> {
         Ok(())
     }
 
-    /// Reads `overlap` and `healthy_within` of `x-capstan`. Call it when the service has all its mounts and rules.
+    /// Reads the update settings in `x-capstan`: the deadline `healthy_within`, and `overlap`, which lets the old and
+    /// the new instance run at once. Adds a note if `start-first` cannot apply. Call it when the service has all its
+    /// mounts and rules.
     pub(super) fn update_keys(&self, node: &Node, service: &mut Service) -> KeyResult {
         let extension_key = |key| node.get("x-capstan")?.get(key);
         let order = node.get("deploy").and_then(|deploy| deploy.get("update_config")?.get("order"));
@@ -150,11 +162,13 @@ impl Converter<'_> {
             }
             return extension_key("overlap").map_or(Ok(()), |field| Err(no_effect_on_task(field)));
         }
+
         if let Some(field) = extension_key("healthy_within") {
             set_deadline(field, manifest.own.update.get_or_insert_default())?;
         } else if let Some(secs) = allowed_start_secs(node, manifest.own.health.as_ref()) {
             manifest.own.update.get_or_insert_default().within = Some(format!("{secs}s"));
         }
+
         let has_fixed_port = !manifest.lrp.publish.is_empty();
         let has_writable_mount = manifest.lrp.volumes.iter().any(|mount| !mount.read_only);
         let has_image_volumes = manifest.extras.image_volumes.as_ref().is_some_and(|paths| !paths.is_empty());
@@ -185,10 +199,13 @@ impl Converter<'_> {
         }
     }
 
+    /// Reads `deploy.update_config` into the update rules. As in the compose specification, the default order is
+    /// `stop-first`.
     fn update_config(&self, node: &Node, rules: &mut UpdateRules) -> KeyResult {
         rules.order = Some("stop-first".to_owned());
         self.read_fields(node, |key, field| {
             match (key, field.text()?) {
+                // 0 means all instances at once.
                 ("parallelism", "0") => rules.at_once = Some(INSTANCES_MAX),
                 ("parallelism", _) => rules.at_once = Some(field.number()?),
                 ("order", "stop-first") | ("failure_action", "rollback") => {}
@@ -227,7 +244,8 @@ fn set_deadline(field: &Node, rules: &mut UpdateRules) -> KeyResult {
 
 /// The time after which Docker would call a starting container unhealthy, if that is longer than the usual deadline.
 fn allowed_start_secs(service: &Node, health: Option<&Health>) -> Option<u64> {
-    let start_period = service.get("healthcheck")?.get("start_period").and_then(|it| millis(it.text().ok()?));
+    let start_period =
+        service.get("healthcheck")?.get("start_period").and_then(|period| millis(period.text().ok()?));
     let check = health.cloned().unwrap_or_default();
     let every = check.every.as_deref().and_then(millis).unwrap_or(version::Health::EVERY_MS);
     let timeout = check.timeout.as_deref().and_then(millis).unwrap_or(version::Health::TIMEOUT_MS);

@@ -6,6 +6,7 @@ use super::{Converter, Service, needs_version_5};
 use crate::{finding::KeyResult, load::Node};
 
 impl Converter<'_> {
+    /// Validates the rules of `x-capstan.egress`, and copies them into the manifest.
     pub(super) fn egress(&self, node: &Node, service: &mut Service) -> KeyResult {
         // Unlike other keys, an empty `egress` is not absent: deleting the last rule must not allow all traffic.
         let Some(egress) = node.get("x-capstan").and_then(|own| own.entry("egress")) else { return Ok(()) };

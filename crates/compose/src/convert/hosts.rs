@@ -29,9 +29,10 @@ impl Converter<'_> {
         } else if service.is_task {
             return Err(hosts.at.error("a service that runs to completion has no hosts", "remove them"));
         }
+
         let mut entries = Vec::new();
         let mut named_ports = Vec::new();
-        let mut needs_main = false;
+        let mut needs_main_port = false;
         for item in hosts.items()? {
             let (entry, route) = self.entry(item)?;
             if let Some(other) = earlier.iter().find(|other| other.has_site(&route.site)) {
@@ -40,18 +41,21 @@ impl Converter<'_> {
                 return Err(host.at.error(text, "give each service its own host or path"));
             }
             named_ports.extend(route.port);
-            needs_main |= route.port.is_none() && route.redirect.is_none();
+            needs_main_port |= route.port.is_none() && route.redirect.is_none();
             push_new(&mut entries, entry);
         }
+        // Each entry is valid by itself. Validate them together too.
         let routes = declared::read(HOSTS, &json!(entries).to_string());
         if let Some(Err(error)) = routes.iter().find(|route| route.is_err()) {
             return Err(hosts.at.error(error.to_string(), "correct it"));
         }
+
+        // The main port serves the routes that name no port of their own.
         let main_port = match chosen_port {
             Some(port) => Some(read_port(port)?),
-            None if !needs_main => None,
+            None if !needs_main_port => None,
             None => match self.tcp_ports(node, service)?[..] {
-                [only] => Some(only),
+                [only_port] => Some(only_port),
                 // The file names no port, so the cluster takes it from the image's `EXPOSE`.
                 [] if named_ports.is_empty() && service.manifest.lrp.publish.is_empty() => None,
                 _ => {
@@ -61,6 +65,7 @@ impl Converter<'_> {
                 }
             },
         };
+
         let lrp = &mut service.manifest.lrp;
         for port in main_port.into_iter().chain(named_ports).chain(std::mem::take(&mut lrp.ports)) {
             push_new(&mut lrp.ports, port);
@@ -96,7 +101,8 @@ impl Converter<'_> {
                 fields.insert(field.name.clone(), value);
             }
         }
-        let invalid = |at: &Node, error: RouteError| at.at.error(error.to_string(), "correct it");
+
+        let invalid = |node: &Node, error: RouteError| node.at.error(error.to_string(), "correct it");
         let site = json!(host.text()?.parse::<Site>().map_err(|error| invalid(host, error))?.to_string());
         let entry = if fields.is_empty() {
             site
@@ -104,6 +110,7 @@ impl Converter<'_> {
             fields.insert("host".to_owned(), site);
             fields.into()
         };
+        // Parse the entry as the cluster will. A list of one entry gives one result.
         let route = declared::read(HOSTS, &json!([entry]).to_string()).remove(0);
         Ok((entry, route.map_err(|error| invalid(item, error))?))
     }
@@ -111,8 +118,9 @@ impl Converter<'_> {
     /// Returns the TCP ports in `ports` and `expose`, sorted. Of a range in `expose`, only the two ends count.
     fn tcp_ports(&self, node: &Node, service: &Service) -> KeyResult<Vec<u16>> {
         let lrp = &service.manifest.lrp;
-        let fixed = super::fixed_ports(lrp).filter(|it| !it.is_udp);
-        let mut ports: BTreeSet<u16> = fixed.map(|it| it.port).chain(lrp.ports.iter().copied()).collect();
+        let fixed = super::fixed_ports(lrp).filter(|publish| !publish.is_udp);
+        let mut ports: BTreeSet<u16> =
+            fixed.map(|publish| publish.port).chain(lrp.ports.iter().copied()).collect();
         for item in self.items_of(node, "expose") {
             let text = item.text()?;
             if text.ends_with("/udp") {

@@ -131,6 +131,7 @@ pub(crate) fn project(loader: &Loader<'_>, document: &Document, is_classic: bool
     let mut project = Project { name: name.clone(), ..Project::default() };
     let mut converter = Converter { loader, name, root, directories: Vec::new(), is_classic };
     converter.directories = converter.top_level(&mut project);
+
     let service_nodes = converter.entries_of(root, "services");
     if !(1..=SERVICES_MAX).contains(&service_nodes.len()) {
         let text = format!("a stack has 1 to {SERVICES_MAX} services, but this has {}", service_nodes.len());
@@ -138,16 +139,20 @@ pub(crate) fn project(loader: &Loader<'_>, document: &Document, is_classic: bool
             .add(root.entry("services").unwrap_or(root).at.error(text, "list them under the key services"));
         return project;
     }
+
     let (active, inactive): (Vec<&Node>, Vec<&Node>) =
         service_nodes.iter().partition(|node| converter.is_active(node, profiles));
     project.inactive = inactive.iter().map(|node| node.name.clone()).collect();
     let services = converter.services(&active, &mut project);
     project.services = converter.in_order(services);
-    let names: BTreeSet<&str> =
+
+    let host_names: BTreeSet<&str> =
         project.services.iter().filter(|service| !service.is_task).flat_map(Service::names).collect();
-    if names.len() > NAMES_MAX {
-        let text =
-            format!("the services have {} host names, but a network has at most {NAMES_MAX}", names.len());
+    if host_names.len() > NAMES_MAX {
+        let text = format!(
+            "the services have {} host names, but a network has at most {NAMES_MAX}",
+            host_names.len()
+        );
         converter.add(root.at.error(text, "remove aliases, or split the stack"));
     }
     converter.check_volume_names(&project);
@@ -195,29 +200,33 @@ impl<'a> Converter<'a> {
         })
     }
 
+    /// Converts the active services `nodes`, and adds their volumes and secrets to `project`. It records each error as
+    /// a finding, and continues.
     fn services(&self, nodes: &[&'a Node], project: &mut Project) -> Vec<Service> {
         // Inactive services count too, so that the profiles cannot change a network's name. 0.3.0 left them out.
         let all_services = self.entries_of(self.root, "services").iter();
         let counted = all_services.filter(|node| !self.is_classic || !project.inactive.contains(&node.name));
         let has_one_network = self.has_one_network(counted);
         let dependencies: Vec<_> = nodes.iter().map(|node| self.dependencies(node, nodes)).collect();
-        let tasks: BTreeSet<_> = dependencies
+        let task_names: BTreeSet<_> = dependencies
             .iter()
             .flatten()
             .filter(|dep| dep.condition == StartCondition::Completed)
             .map(|dep| dep.service.clone())
             .collect();
         let mounts: Vec<_> = nodes.iter().map(|node| self.mount_items(node)).collect();
-        let writable = self.writable_dirs(&mounts);
+        let local_volumes = self.writable_dirs(&mounts);
+
         let mut services: Vec<Service> = Vec::new();
         for ((node, dependencies), mounts) in nodes.iter().zip(dependencies).zip(&mounts) {
             let errors_before = self.loader.findings.errors.get();
-            let mut service = self.new_service(node, tasks.contains(&node.name), dependencies);
+            let mut service = self.new_service(node, task_names.contains(&node.name), dependencies);
             self.loader.findings.ok_or_record(self.read_service(node, &mut service));
             for item in mounts {
-                self.loader.findings.ok_or_record(self.mount(item, &writable, &mut service, project));
+                self.loader.findings.ok_or_record(self.mount(item, &local_volumes, &mut service, project));
             }
             self.loader.findings.ok_or_record(self.networks(node, has_one_network, &mut service));
+            // Save the ports of the key `ports` before the routes add theirs.
             let listed_ports = service.manifest.lrp.ports.clone();
             self.loader.findings.ok_or_record(self.hosts(node, &services, &mut service));
             self.loader.findings.ok_or_record(self.tcp_routes(node, &services, &mut service));
@@ -225,6 +234,7 @@ impl<'a> Converter<'a> {
             service.mark_routed_ports_open(&listed_ports);
             self.secrets(node, &mut service, project);
             self.configs(node, &mut service);
+
             // A file that is mounted into a mounted directory comes later, and replaces the one there.
             let files = service.manifest.lrp.files.drain(..).map(|file| (file.path.clone(), file));
             service.manifest.lrp.files = files.collect::<BTreeMap<_, _>>().into_values().collect();
@@ -232,6 +242,7 @@ impl<'a> Converter<'a> {
                 service.manifest.lrp.cell.clone_from(cell);
             }
             if self.is_classic {
+                // A manifest of 0.3.0 has no extra fields.
                 service.manifest.extras = Extras::default();
                 if service.host_paths().any(|mount| !mount.read_only) {
                     service.manifest.own.update.get_or_insert_default().order = Some("stop-first".to_owned());
@@ -240,6 +251,7 @@ impl<'a> Converter<'a> {
                 // An error has left it without a network. Join the default one, so `check` does not report that too.
                 service.join(self.name, &[]);
             }
+
             self.loader.findings.ok_or_record(self.update_keys(node, &mut service));
             service.has_errors = self.loader.findings.errors.get() > errors_before;
             self.loader.findings.ok_or_record(service.check(&services));
@@ -249,6 +261,8 @@ impl<'a> Converter<'a> {
         services
     }
 
+    /// Creates a service with the defaults that its keys then override: one instance, restarts on failure, and the
+    /// stack's network.
     fn new_service(&self, node: &Node, is_task: bool, dependencies: Vec<Dependency>) -> Service {
         let lrp = DesiredLrpCreate {
             process_guid: guid_of(self.name, &node.name),
@@ -263,6 +277,7 @@ impl<'a> Converter<'a> {
         "dnsrr".clone_into(&mut manifest.extras.endpoint_mode);
         let name = node.name.clone();
         let at = node.at.clone();
+        let profiles = node.get("profiles").and_then(|field| field.strings().ok()).unwrap_or_default();
         let mut service = Service {
             name,
             at,
@@ -271,7 +286,7 @@ impl<'a> Converter<'a> {
             is_task,
             dependencies,
             pin: Pin::Unset,
-            profiles: node.get("profiles").and_then(|it| it.strings().ok()).unwrap_or_default(),
+            profiles,
             build: None,
             packed: BTreeMap::new(),
             stored_marker: None,
@@ -445,21 +460,25 @@ impl Service {
         Ok(())
     }
 
+    /// Checks the size of the manifest, and runs the cluster's own validation on it, as a task or as an LRP.
     fn check_manifest(&self) -> KeyResult {
         let at = &self.at;
         if serde_json::to_vec(&self.manifest).map_or(0, |json| json.len()) > MANIFEST_BYTES_MAX {
             let text = "its variables and files do not fit into the 256 KiB of a manifest";
             return Err(at.error(text, "put large files into the image"));
         }
+
         let mut task = self.task();
         let mut manifest = self.manifest.clone();
         let cell = if self.is_task { &mut task.cell } else { &mut manifest.lrp.cell };
+        // Only the cluster knows the names of its machines, so validate with a placeholder.
         lrp::cell::assume_known(cell);
         // An image that is still to be built has no digest, so validate its tag instead.
         if let Some(build) = &self.build {
             task.rootfs = build.tag.rootfs();
             manifest.lrp.rootfs = build.tag.rootfs();
         }
+
         // Without an image, skip the validation: `read_service` has reported that error already.
         if self.manifest.lrp.rootfs.is_empty() {
             return Ok(());
@@ -475,7 +494,7 @@ impl Service {
     }
 }
 
-/// The fields of a manifest that a task has too.
+/// Converts the manifest of an LRP to a task. It drops the fields that only an LRP can have.
 pub(crate) fn as_task(manifest: &Extended<LrpManifest>) -> Extended<TaskCreate> {
     let lrp = manifest.lrp.clone();
     let mut extras = manifest.extras.clone();

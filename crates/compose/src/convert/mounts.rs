@@ -67,6 +67,8 @@ impl<'a> Converter<'a> {
         if self.is_classic {
             return items.into_values().collect();
         }
+
+        // Note for each item which other items are mounted below it. The cap bounds this quadratic search.
         let targets: Vec<String> = items.keys().take(2 * MOUNTS_MAX).cloned().collect();
         for item in items.values_mut() {
             let below = format!("{}/", item.target);
@@ -171,7 +173,7 @@ impl<'a> Converter<'a> {
         self.directories.iter().any(|directory| path.starts_with(directory))
     }
 
-    /// The volumes for the local paths of all services.
+    /// Collects the local paths that the services mount, and assigns volumes to the writable directories among them.
     pub(super) fn writable_dirs(&self, items: &[Vec<MountItem<'_>>]) -> LocalVolumes {
         let mut writable = BTreeSet::new();
         let mut mounted = BTreeSet::new();
@@ -185,6 +187,7 @@ impl<'a> Converter<'a> {
         self.local_volumes(&writable, &mounted)
     }
 
+    /// Adds one item of `volumes` to the service's manifest. If the item needs a volume, it adds that to `project`.
     pub(super) fn mount(
         &self,
         item: &MountItem<'_>,
@@ -203,6 +206,8 @@ impl<'a> Converter<'a> {
             *service.options(target) = options.clone();
         }
         let lrp = &mut service.manifest.base.lrp;
+
+        // Named and anonymous volumes yield the volume's name. The other kinds are complete within their arm.
         let name = match source {
             MountSource::Tmpfs(options) => {
                 let mut options = options.clone();
@@ -236,8 +241,8 @@ impl<'a> Converter<'a> {
             }
             MountSource::Local(path, may_be_missing) => {
                 let writable = &local.usable_by(service, target, self.loader);
-                let mut local = LocalMount { converter: self, item, writable, service, project };
-                return local.add(path, *may_be_missing);
+                let mut local_mount = LocalMount { converter: self, item, writable, service, project };
+                return local_mount.add(path, *may_be_missing);
             }
         };
         add_volume(Mount { name, ..mount }, &volume, node, lrp, project)
@@ -278,6 +283,7 @@ impl<'a> Converter<'a> {
             None => VolumeKind::Declared,
         };
         let policy = self.backup_policy(declared)?;
+        // An external volume keeps its backup policy, unless the file declares one.
         let backup = if policy.declared || !is_external { Some(policy) } else { None };
         *volume = Volume { source: declared.at.key.to_string(), kind, at: declared.at.clone(), backup };
         Ok(name.unwrap_or_else(|| format!("{}-{key}", self.name)))
@@ -290,6 +296,7 @@ impl Service {
     }
 }
 
+/// Adds a mount to the LRP, and its volume to the project. Fails if another source has that volume name already.
 fn add_volume(
     mount: Mount,
     volume: &Volume,
@@ -306,6 +313,7 @@ fn add_volume(
     Ok(())
 }
 
+/// Builds a file of a manifest. Content that is not UTF-8, or has a NUL byte, is encoded in base64.
 pub(super) fn file(path: &str, bytes: Vec<u8>, mode: Option<u32>) -> File {
     let (text, base64) = match String::from_utf8(bytes) {
         Ok(text) if !text.contains('\0') => (Some(text), None),

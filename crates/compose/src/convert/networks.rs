@@ -34,6 +34,7 @@ impl Converter<'_> {
     /// that the stack has only one network.
     pub(super) fn networks(&self, node: &Node, is_only_network: bool, service: &mut Service) -> KeyResult {
         let names = service.manifest.lrp.network.take().map(|network| network.names).unwrap_or_default();
+        // The service stays internal only if all of its networks are.
         service.manifest.extras.internal = true;
         match node.get("network_mode").map(|mode| (mode.text(), &mode.at)) {
             None | Some((Ok("" | "bridge" | "default"), _)) => {}
@@ -49,8 +50,10 @@ impl Converter<'_> {
                 return Err(at.error(text, "remove it, and call the other service by its name"));
             }
         }
+
         self.read_each(&self.network_entries(node), |entry| {
             let declared = match self.declaration("networks", &entry.name, entry) {
+                // The default network needs no declaration.
                 Err(_) if entry.name == DEFAULT_NETWORK => &entry.with_same_location("", Value::Null),
                 declared => declared?,
             };
@@ -61,6 +64,7 @@ impl Converter<'_> {
             }
             Ok(())
         });
+
         // Only the service with the link sees its alias, so the two get a network of their own.
         for caller in self.entries_of(self.root, "services") {
             let network = format!("{}_{}_links", self.name, caller.name.replace('.', "-"));
@@ -103,6 +107,7 @@ impl Converter<'_> {
         })
     }
 
+    /// Validates the keys of a network's declaration, and returns whether it has `internal: true`.
     fn is_internal(&self, declared: &Node) -> KeyResult<bool> {
         self.read_fields(declared, |key, field| match key {
             "internal" if self.is_classic => Err(super::no_effect_before_version_5(field)),
@@ -114,6 +119,7 @@ impl Converter<'_> {
         declared.get("internal").map_or(Ok(false), Node::flag)
     }
 
+    /// Validates the keys of an entry in a service's `networks`, and returns its `aliases`.
     fn aliases(&self, entry: &Node, is_task: bool) -> KeyResult<Vec<String>> {
         let mut aliases = Vec::new();
         self.read_fields(entry, |key, field| match key {

@@ -60,6 +60,8 @@ impl Converter<'_> {
         profiles.is_empty() || active.iter().any(|profile| profile == "*" || profiles.contains(profile))
     }
 
+    /// Reads the dependencies of a service from `depends_on`, `links` and `volumes_from`. One that is not among the
+    /// `active` services is left out, with an error if it is required, and otherwise a note.
     pub(super) fn dependencies(&self, service: &Node, active: &[&Node]) -> Vec<Dependency> {
         let mut dependencies = Vec::new();
         let mut entries = self.entries_of(service, "depends_on").to_vec();
@@ -69,6 +71,7 @@ impl Converter<'_> {
             entries.push(item.with_same_location(name, Value::Null));
             Ok(())
         });
+
         self.read_each(&entries, |entry| {
             let name = &entry.name;
             let at = &entry.at;
@@ -90,6 +93,7 @@ impl Converter<'_> {
                 }
                 Ok(())
             })?;
+
             if active.iter().any(|other| other.name == *name) {
                 match condition {
                     StartCondition::Healthy if !is_required => condition = StartCondition::HealthyIfPossible,
@@ -118,11 +122,14 @@ impl Converter<'_> {
     pub(super) fn in_order(&self, mut waiting: Vec<Service>) -> Vec<Service> {
         let mut sorted = Vec::new();
         while !waiting.is_empty() {
-            let names: BTreeSet<String> = waiting.iter().map(|service| service.name.clone()).collect();
-            let is_free =
-                |service: &mut Service| service.dependencies.iter().all(|dep| !names.contains(&dep.service));
-            sorted.extend(waiting.extract_if(.., is_free));
-            if waiting.len() == names.len() {
+            let waiting_names: BTreeSet<String> =
+                waiting.iter().map(|service| service.name.clone()).collect();
+            let is_ready = |service: &mut Service| {
+                service.dependencies.iter().all(|dep| !waiting_names.contains(&dep.service))
+            };
+            sorted.extend(waiting.extract_if(.., is_ready));
+            let is_stuck = waiting.len() == waiting_names.len();
+            if is_stuck {
                 self.report_cycle(&waiting);
                 sorted.append(&mut waiting);
             }

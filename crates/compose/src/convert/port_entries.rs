@@ -19,13 +19,15 @@ impl Converter<'_> {
             return Err(routes.at.error("a service that runs to completion has no routes", "remove them"));
         }
         for item in routes.items()? {
-            let (tcp, port) = read_route(item)?;
-            if let Some(other) = earlier.iter().chain([&*service]).find(|other| other.has_tcp_port(tcp)) {
-                let text = format!("{} has the TCP port {tcp} already", other.name);
+            let (proxy_port, container_port) = read_route(item)?;
+            if let Some(other) =
+                earlier.iter().chain([&*service]).find(|other| other.has_tcp_port(proxy_port))
+            {
+                let text = format!("{} has the TCP port {proxy_port} already", other.name);
                 return Err(item.at.error(text, "give each route its own port"));
             }
-            push_new(&mut service.manifest.lrp.ports, port);
-            service.add_entry(PortEntry::Tcp { tcp, port });
+            push_new(&mut service.manifest.lrp.ports, container_port);
+            service.add_entry(PortEntry::Tcp { tcp: proxy_port, port: container_port });
         }
         Ok(())
     }
@@ -42,9 +44,10 @@ fn read_route(item: &Node) -> KeyResult<(u16, u16)> {
 impl Service {
     /// Keeps each port in `listed` open that a route leads to. `listed` has the dynamic ports of the key `ports`.
     pub(super) fn mark_routed_ports_open(&mut self, listed: &[u16]) {
-        let first = self.manifest.lrp.ports.first().copied();
+        let main_port = self.manifest.lrp.ports.first().copied();
         let sites = declared::read(HOSTS, &json!(self.entries()).to_string()).into_iter().flatten();
-        let site_ports = sites.filter(|site| site.redirect.is_none()).filter_map(|site| site.port.or(first));
+        let site_ports =
+            sites.filter(|site| site.redirect.is_none()).filter_map(|site| site.port.or(main_port));
         let tcp_ports = self.tcp_entries().map(|(_, container_port)| container_port);
         let routed = Vec::from_iter(site_ports.chain(tcp_ports));
         for &open in listed.iter().filter(|port| routed.contains(port)) {

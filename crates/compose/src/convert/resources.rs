@@ -32,53 +32,60 @@ impl<'a> Converter<'a> {
         Ok((name.or(default_name), is_external))
     }
 
+    /// Reads the `secrets` of a service. Adds each as a secret file to the manifest, and its value to `project`.
     pub(super) fn secrets(&self, node: &Node, service: &mut Service, project: &mut Project) {
         self.read_each(self.items_of(node, "secrets"), |item| {
             let (key, target) = self.reference(item, &["uid", "gid", "mode"])?;
             let declared = self.declaration("secrets", key, item)?;
             self.reject_other_keys(declared, &["file", "environment", "external", "name"])?;
             let (name, value) = match self.name_and_external_flag(declared)? {
+                // An external secret has its value in the cluster already.
                 (Some(name), true) => (name, None),
                 _ => (format!("{}{key}", secret_prefix(self.name)), Some(self.content(declared)?)),
             };
+
             let target = target.map_or(key, |target| target.strip_prefix(SECRETS_DIR).unwrap_or(target));
             let mut options = owner(item)?;
             if let Some(mode) = item.get("mode") {
                 options.mode = format!("{:04o}", values::mode(mode)?);
             }
-            let is_elsewhere = target.contains('/');
-            if is_elsewhere && self.is_classic {
+            let is_in_other_dir = target.contains('/');
+            if is_in_other_dir && self.is_classic {
                 return Err(needs_version_5(item));
             }
-            // One secret may have several targets.
-            let numbered = format!("target-{}", service.manifest.lrp.secret_files.len());
-            let file = if is_elsewhere { &numbered } else { target };
-            if is_elsewhere || options != PathOptions::default() {
-                file.clone_into(&mut options.secret);
+            // Name such a file by a number instead of by its secret, because one secret may have several targets.
+            let numbered_name = format!("target-{}", service.manifest.lrp.secret_files.len());
+            let file_name = if is_in_other_dir { &numbered_name } else { target };
+            if is_in_other_dir || options != PathOptions::default() {
+                file_name.clone_into(&mut options.secret);
                 let dir = if target.starts_with('/') { "" } else { SECRETS_DIR };
                 service.manifest.extras.paths.insert(format!("{dir}{target}"), options);
             }
-            service.manifest.lrp.secret_files.insert(file.to_owned(), name.clone());
+            service.manifest.lrp.secret_files.insert(file_name.to_owned(), name.clone());
             project.secrets.insert(name, Secret { value, at: declared.at.clone() });
             Ok(())
         });
     }
 
+    /// Reads the `configs` of a service, and adds each to the manifest as a read-only file. A later one replaces an
+    /// earlier one with the same path.
     pub(super) fn configs(&self, node: &Node, service: &mut Service) {
         self.read_each(self.items_of(node, "configs"), |item| {
             let (key, target) = self.reference(item, &["uid", "gid"])?;
             let declared = self.declaration("configs", key, item)?;
             self.reject_other_keys(declared, &["file", "environment", "content", "name"])?;
             let path = format!("/{}", target.unwrap_or(key).trim_start_matches('/'));
+
             let file_name = declared.get("file").and_then(|file| file.text().ok());
-            let local = file_name.and_then(|name| self.loader.disk.entry(&self.loader.path(name)).ok());
-            let is_script =
-                !self.is_classic && matches!(local, Some(Entry::File { mode }) if mode & 0o100 != 0);
+            let local_entry = file_name.and_then(|name| self.loader.disk.entry(&self.loader.path(name)).ok());
+            let is_executable =
+                !self.is_classic && matches!(local_entry, Some(Entry::File { mode }) if mode & 0o100 != 0);
             let mode = match item.get("mode") {
                 Some(mode) => values::mode(mode)?,
-                None if is_script => 0o555,
+                None if is_executable => 0o555,
                 None => 0o444,
             };
+
             let files = &mut service.manifest.lrp.files;
             files.retain(|file| file.path != path);
             files.push(mounts::file(&path, self.content(declared)?, Some(mode)));
@@ -89,7 +96,8 @@ impl<'a> Converter<'a> {
         });
     }
 
-    /// The source and the target of a service's secret or config.
+    /// Returns the source and the target of an item of `secrets` or `configs`. The keys in `newer_keys` need cluster
+    /// version 5, and get a note in a classic manifest.
     fn reference<'n>(&self, item: &'n Node, newer_keys: &[&str]) -> KeyResult<(&'n str, Option<&'n str>)> {
         if let Value::Text(key) = &item.value {
             return Ok((key, None));

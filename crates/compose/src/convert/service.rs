@@ -127,6 +127,7 @@ impl Converter<'_> {
         })
     }
 
+    /// Reads one of [`EXTRA_KEYS`], which need cluster version 5.
     fn extra_key(&self, field: &Node, extras: &mut Extras) -> KeyResult {
         match field.name.as_str() {
             _ if self.is_classic => return Err(needs_version_5(field)),
@@ -155,6 +156,8 @@ impl Converter<'_> {
         Ok(())
     }
 
+    /// Reads an item of `devices`, in the short form `DEVICE[:PATH][:rwm]` or as a mapping. Restricted permissions have
+    /// no effect, and get a note.
     fn device(&self, item: &Node, extras: &mut Extras) -> KeyResult {
         let parts: Vec<&str> = if let Value::Text(text) = &item.value {
             text.split(':').collect()
@@ -179,6 +182,8 @@ impl Converter<'_> {
         }
     }
 
+    /// Reads a key of a service that configures its container. This is the fallback for all keys, so it also reports
+    /// those that have no effect or are unknown.
     fn container_key(&self, field: &Node, container: &mut Container) -> KeyResult {
         match field.name.as_str() {
             "command" => container.args = Some(self.command(field)?),
@@ -253,7 +258,7 @@ impl Converter<'_> {
         self.read_each(self.items_of(service, "env_file"), |item| {
             let mut path = item;
             let mut is_required = true;
-            let mut raw = false;
+            let mut is_raw = false;
             if let Value::Mapping(_) = item.value {
                 self.reject_other_keys(item, &["path", "required", "format"])?;
                 path = item.required("path")?;
@@ -262,12 +267,12 @@ impl Converter<'_> {
                     if format.text()? != "raw" {
                         return Err(format.must_be("raw"));
                     }
-                    raw = true;
+                    is_raw = true;
                 }
             }
             let path = self.loader.path(path.text()?);
             if is_required || self.loader.is_file(&path) {
-                self.loader.read_variables(&path, &item.at, raw, &mut variables)?;
+                self.loader.read_variables(&path, &item.at, is_raw, &mut variables)?;
             }
             Ok(())
         });
@@ -308,6 +313,7 @@ impl Converter<'_> {
             }
             Ok(())
         })?;
+        // An empty command turns off the check of the image too.
         if is_off || health.command.as_ref().is_some_and(Vec::is_empty) {
             return Ok(Some(Health { command: Some(Vec::new()), ..Health::default() }));
         }

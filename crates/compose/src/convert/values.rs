@@ -35,7 +35,8 @@ impl Converter<'_> {
         Ok(words)
     }
 
-    /// One item of `ports`. A range gives several ports.
+    /// Parses one item of `ports`, in the short form `[ADDRESS:][HOST_PORT:]PORT[/udp]` or as a mapping. A range gives
+    /// several ports. Without a host port, or with 0, the cell chooses one.
     pub(super) fn ports(&self, node: &Node) -> KeyResult<Vec<Port>> {
         let mut address = "";
         let mut published = "";
@@ -61,20 +62,22 @@ impl Converter<'_> {
                 Ok(())
             })?;
         }
-        let wrong = || node.must_be(PORT_FORM);
+
+        let invalid = || node.must_be(PORT_FORM);
         let suffix = match protocol.to_lowercase().as_str() {
             "tcp" => "",
             "udp" => "/udp",
-            _ => return Err(wrong()),
+            _ => return Err(invalid()),
         };
         let address = match address.trim_matches(['[', ']']) {
             "" => String::new(),
-            address => match address.parse().map_err(|_| wrong())? {
+            address => match address.parse().map_err(|_| invalid())? {
                 IpAddr::V4(address) => format!("{address}:"),
                 IpAddr::V6(address) => format!("[{address}]:"),
             },
         };
-        let targets = range(target).ok_or_else(wrong)?;
+
+        let targets = range(target).ok_or_else(invalid)?;
         if matches!(published, "" | "0") {
             if !address.is_empty() || !suffix.is_empty() {
                 let text = "a port with an address or with UDP needs a fixed host port";
@@ -82,18 +85,19 @@ impl Converter<'_> {
             }
             return Ok(targets.map(Port::Dynamic).collect());
         }
-        let hosts = range(published).ok_or_else(wrong)?;
-        if hosts.len() != targets.len() {
+        let host_ports = range(published).ok_or_else(invalid)?;
+        if host_ports.len() != targets.len() {
             return Err(node.at.error("the two ranges differ in length", "name one host port for each port"));
         }
-        Ok(hosts
+        Ok(host_ports
             .zip(targets)
             .map(|(host, port)| Port::Fixed(format!("{address}{host}:{port}{suffix}")))
             .collect())
     }
 }
 
-/// The words of a command, and the operator of a shell at which they end. `None` if a quote is not closed.
+/// Splits a command line into words, with quotes and backslash escapes. It stops at the first shell operator outside
+/// quotes, such as `|`, and returns that too. Returns `None` if a quote is not closed.
 pub fn split_words(line: &str) -> Option<(Vec<String>, Option<char>)> {
     let mut words = Vec::new();
     let mut word = None::<String>;
@@ -110,6 +114,7 @@ pub fn split_words(line: &str) -> Option<(Vec<String>, Option<char>)> {
             }),
             (None, '"' | '\'') => {
                 quote = Some(c);
+                // Begin a word, so that `""` counts as an empty one.
                 word.get_or_insert_default();
             }
             (None, ' ' | '\t' | '\r' | '\n') => words.extend(word.take()),

@@ -24,23 +24,26 @@ impl Execution<'_> {
     /// Applies, resumes or restarts the LRP of a step, unless an earlier attempt has done so. Returns its target
     /// version.
     pub(super) async fn begin(&self, step: &ReleaseStep, progress: &mut Progress) -> Result<u32, Error> {
-        let is_restart = |version| step.action == ReleaseAction::Restart && Some(version) == step.version;
-        let (version, restarts) = match (progress.version(&step.service), self.manifest(step)) {
-            (Some(version), _) => (version, is_restart(version)),
+        // A restart is still due while the LRP has the version that the plan has seen.
+        let needs_restart = |version| step.action == ReleaseAction::Restart && Some(version) == step.version;
+        let (version, must_restart) = match (progress.version(&step.service), self.manifest(step)) {
+            // An earlier attempt has begun this step.
+            (Some(version), _) => (version, needs_restart(version)),
             (None, Some(manifest)) => {
                 // A global service cannot stop, so the release has removed it to hand its volume over.
-                let was_removed = progress.changes.get(&step.service).is_some_and(|it| it.is_removed);
+                let was_removed = progress.changes.get(&step.service).is_some_and(|change| change.is_removed);
                 let expected = if was_removed { None } else { step.version };
                 let version = self.apply(step, manifest, expected).await?;
                 let change = progress.change(&step.service);
                 change.version = Some(version);
                 change.instances = manifest.own.instances.and_then(|count| count.try_into().ok());
-                (version, is_restart(version))
+                (version, needs_restart(version))
             }
             (None, None) => self.resume(step, progress).await?,
         };
         progress.has_begun = true;
-        if !restarts {
+
+        if !must_restart {
             return Ok(version);
         }
         let version = match self.client.restart_lrp(&step.guid, Some(version)).await {
@@ -53,7 +56,8 @@ impl Execution<'_> {
         Ok(version)
     }
 
-    /// Applies a manifest, unless another deployment has changed the LRP since the plan.
+    /// Applies a manifest if the LRP has the `expected` version, and returns the new target version. After a version
+    /// conflict it retries, unless another deployment has changed the LRP since the plan.
     async fn apply(
         &self,
         step: &ReleaseStep,
@@ -93,12 +97,14 @@ impl Execution<'_> {
         let update =
             self.client.lrp_versions(&step.guid, NEWEST_ONLY).await.map(|versions| Some(versions.update));
         let Some(update) = ignore_not_found(update)? else { return Ok(None) };
-        let failed = update.failed.map(|failed| failed.version);
-        if step.version.is_some_and(|planned| planned == update.version || Some(planned) == failed) {
+        let reverted_version = update.failed.map(|failed| failed.version);
+        if step.version.is_some_and(|planned| planned == update.version || Some(planned) == reverted_version)
+        {
             return Ok(Some(update.version));
         }
         let effect = self.client.plan_extended_lrp(manifest, ANY_VERSION).await?;
-        if effect.replaces == Some(effect.version) {
+        let has_this_manifest = effect.replaces == Some(effect.version);
+        if has_this_manifest {
             return Ok(effect.replaces);
         }
         Err(Error::overtaken(&step.service, "it has another version now"))
@@ -123,7 +129,8 @@ impl Execution<'_> {
         Ok(applied.version)
     }
 
-    /// Starts an LRP with its deployed manifest. Returns its version, and whether it needs a restart.
+    /// Starts an LRP with its deployed manifest. It gets the step's instance count, or else the count from before
+    /// `stop`. Returns its target version, and whether it needs a restart.
     async fn resume(&self, step: &ReleaseStep, progress: &mut Progress) -> Result<(u32, bool), Error> {
         let mut was_stopped = false;
         let mut instances = None;
@@ -138,6 +145,7 @@ impl Execution<'_> {
         if let Some(count) = instances {
             progress.change(&step.service).instances = count.try_into().ok();
         }
+
         let has_ended = activity(&self.client.explain_lrp(&step.guid).await?.records) != Activity::Runs;
         let version = self.client.lrp_versions(&step.guid, NEWEST_ONLY).await?.update.version;
         let was_or_will_be_stopped = was_stopped || step.instances == Some(0);
@@ -145,7 +153,7 @@ impl Execution<'_> {
         Ok((version, wants_restart && !was_or_will_be_stopped))
     }
 
-    /// Shows what the output of a new version says about its start.
+    /// Reports the warnings about host paths in the output of a new version, and any crash that it has recovered from.
     pub(super) async fn report_start_warnings(
         &self,
         step: &ReleaseStep,
@@ -156,7 +164,9 @@ impl Execution<'_> {
         let ReleaseStep { service, guid, .. } = step;
         if host_paths(&manifest.lrp).next().is_some() {
             let warning = |line: OutputLine| host_path_warning(&line.text).map(str::to_owned);
-            let warnings = output::find_in_stderr(warning, self.client, guid, 0, Some(watch.version)).await;
+            let first_index = 0;
+            let warnings =
+                output::find_in_stderr(warning, self.client, guid, first_index, Some(watch.version)).await;
             for line in BTreeSet::from_iter(warnings) {
                 observer.status(format!("{service}: {line}"));
             }

@@ -29,7 +29,7 @@ impl Execution<'_> {
         self.inspector(&survey).allow_replacing(&conflicts, observer).await
     }
 
-    /// Asks the cells whether the volumes have got their files.
+    /// Fails the release with a conflict if a cell has not copied the local files of a step into its volumes.
     pub(super) async fn check_copies(&self, progress: &Progress) -> Result<(), Error> {
         let steps = Vec::from_iter(self.plan.steps.iter().filter(|step| !step.copies.is_empty()));
         if steps.is_empty() {
@@ -42,11 +42,11 @@ impl Execution<'_> {
                 skipped.push((&step.service, reason));
             }
         }
-        let Some((first, _)) = skipped.first() else { return Ok(()) };
+        let Some((first_service, _)) = skipped.first() else { return Ok(()) };
         let lines = skipped
             .iter()
             .map(|(service, reason)| format!("{service} has its new version, but its node {reason}"));
-        Err(Error::Release(Error::Conflicts(lines.collect()).to_failure().of(first)))
+        Err(Error::Release(Error::Conflicts(lines.collect()).to_failure().of(first_service)))
     }
 
     /// Returns the reason why the cell of a step has not copied its local files, or `None` if it has.

@@ -48,6 +48,8 @@ pub(crate) struct Execution<'a> {
 }
 
 impl Execution<'_> {
+    /// Executes the plan: prepares, starts the services, checks that their files were copied, and finishes. A repeated
+    /// attempt skips the preparation once a step has begun.
     pub(crate) async fn run(
         &self,
         progress: &mut Progress,
@@ -66,14 +68,15 @@ impl Execution<'_> {
         let lrps = deployed::named(self.client, self.stack, ALL_SERVICES).await?;
         let existing = ExistingData::read(self.client).await?;
         // Record the volumes before the removals below, because afterwards no LRP names their owner.
-        let adopted = self.edit_record(observer, |stack_state| {
+        let record_and_check = self.edit_record(observer, |stack_state| {
             record::add_deployed_state(&mut stack_state.record, &lrps, &existing);
+            // Forget the last run of a task whose name belongs to a running service, unless that is being removed.
             stack_state.record.tasks.retain(|name, _| {
                 !stack_state.running.contains_key(name) || self.plan.removals.contains(name)
             });
             self.check_services(stack_state, progress)
         });
-        adopted.await?.transpose()?;
+        record_and_check.await?.transpose()?;
         let removed = lrps.into_iter().filter(|lrp| self.plan.removals.contains(&lrp.marker.service));
         let removes = true;
         self.stop(removed.collect(), removes, progress, observer).await
@@ -84,13 +87,14 @@ impl Execution<'_> {
         for (name, change) in &progress.changes {
             let Some(version) = change.version else { continue };
             let was_stopped = stack_state.stopped.contains(name) && change.instances > Some(0);
-            let what = match stack_state.running.get(name) {
+            let interference = match stack_state.running.get(name) {
                 None => "it was removed",
-                Some(now) if now.version != version => "it has replaced your version",
-                Some(now) if was_stopped && now.instances.is_some() => "it was stopped",
+                Some(running) if running.version != version => "it has replaced your version",
+                // A global service has no instance count, and cannot be stopped.
+                Some(running) if was_stopped && running.instances.is_some() => "it was stopped",
                 Some(_) => continue,
             };
-            return Err(Error::overtaken(name, what));
+            return Err(Error::overtaken(name, interference));
         }
         Ok(())
     }

@@ -33,13 +33,10 @@ impl Execution<'_> {
         let Self { client, plan, .. } = self;
         let lrps = deployed::named(client, self.stack, ALL_SERVICES).await?;
         let is_stale = |task: &String| plan.stale_tasks.contains(task);
-        for deployed in lrps.iter().filter(|it| it.marker.tasks.keys().any(is_stale)) {
-            ignore_not_found(
-                deployed::edit_lrp(client, &deployed.lrp.process_guid, |marker, _| {
-                    marker.mark_tasks_due(is_stale);
-                })
-                .await,
-            )?;
+        for deployed in lrps.iter().filter(|lrp| lrp.marker.tasks.keys().any(is_stale)) {
+            let guid = &deployed.lrp.process_guid;
+            let edited = deployed::edit_lrp(client, guid, |marker, _| marker.mark_tasks_due(is_stale)).await;
+            ignore_not_found(edited)?;
         }
 
         let stops_first = |name: &String| plan.stops.contains(name) || self.gives_up_volume(name);
@@ -80,6 +77,7 @@ impl Execution<'_> {
                 if lrp.instances > 0 {
                     observer.status(format!("stopping {name}"));
                 }
+                // A global service cannot be scaled to zero, so it is removed.
                 if removes || lrp.everywhere.is_some() {
                     progress.change(name).is_removed = true;
                     ignore_not_found(self.client.remove_lrp(&lrp.process_guid).await)?;
@@ -90,6 +88,7 @@ impl Execution<'_> {
                 awaited.push((name, &lrp.process_guid, grace, is_taken_over && !removes));
             }
             for (name, guid, grace, is_taken_over) in awaited {
+                // If another service takes over its volume, the cells of the volumes must confirm the stop.
                 let cells = if is_taken_over { self.cells_of_volumes().await? } else { BTreeSet::new() };
                 self.until_stopped(name, guid, grace, &cells, observer).await?;
             }
@@ -119,44 +118,49 @@ impl Execution<'_> {
         Ok(ignore_not_found(scaled.await)?)
     }
 
-    /// Waits for the writers that an interrupted command has stopped or removed. They may not have ended yet.
+    /// Before a service starts to write to a volume, waits for the earlier writers that an interrupted command has
+    /// stopped or removed. Their processes may not have ended yet.
     async fn await_earlier_stops(
         &self,
         lrps: &[DeployedLrp],
         observer: &mut dyn Observer,
     ) -> Result<(), Error> {
         let is_new_writer = |name: &str, volume: &str| {
-            let present = lrps.iter().find(|it| it.marker.service == name && !it.is_stopped());
-            present.is_none_or(|it| !writable_volumes(&it.lrp).contains(volume))
+            let present =
+                lrps.iter().find(|deployed| deployed.marker.service == name && !deployed.is_stopped());
+            present.is_none_or(|deployed| !writable_volumes(&deployed.lrp).contains(volume))
         };
-        let mut taken = Vec::new();
+        let mut new_writes = Vec::new();
         for (name, manifest) in self.manifests {
             for volume in writable_volumes(&manifest.lrp) {
                 if is_new_writer(name, volume) {
-                    taken.push((name, volume));
+                    new_writes.push((name, volume));
                 }
             }
         }
-        if taken.is_empty() {
+        if new_writes.is_empty() {
             return Ok(());
         }
-        let gives_up_volume = |it: &&DeployedLrp| {
-            taken.iter().any(|(taker, volume)| {
-                **taker != it.marker.service && writable_volumes(&it.lrp).contains(volume)
+
+        let gives_up_volume = |deployed: &&DeployedLrp| {
+            new_writes.iter().any(|(taker, volume)| {
+                **taker != deployed.marker.service && writable_volumes(&deployed.lrp).contains(volume)
             })
         };
-        let stopped = lrps.iter().filter(|it| it.is_stopped()).filter(gives_up_volume);
-        let mut awaited =
-            BTreeMap::from_iter(stopped.map(|it| (it.lrp.process_guid.clone(), it.marker.service.clone())));
+        let stopped = lrps.iter().filter(|deployed| deployed.is_stopped()).filter(gives_up_volume);
+        let mut awaited_names_by_guid = BTreeMap::from_iter(
+            stopped.map(|deployed| (deployed.lrp.process_guid.clone(), deployed.marker.service.clone())),
+        );
         let removed = deployed::instances_of_removed_lrps(self.client, self.stack).await?;
-        if awaited.is_empty() && removed.is_empty() {
+        if awaited_names_by_guid.is_empty() && removed.is_empty() {
             return Ok(());
         }
         let cells = self.cells_of_volumes().await?;
+        // The mounts of a removed LRP are unknown, so wait for all its instances on the cells of the volumes.
         let on_volume_cells = removed.into_iter().filter(|instance| cells.contains(&instance.cell_id));
-        awaited
+        awaited_names_by_guid
             .extend(on_volume_cells.map(|instance| (instance.process_guid.clone(), instance.process_guid)));
-        for (guid, name) in awaited {
+        for (guid, name) in awaited_names_by_guid {
             self.until_stopped(&name, &guid, Duration::ZERO, &cells, observer).await?;
         }
         Ok(())
@@ -196,11 +200,11 @@ impl Execution<'_> {
             // Servers before cluster version 7 lack this route.
             let read_nodes = async { ignore_not_found(self.client.stopping(StopSubject::Lrp(guid)).await) };
             let Some(nodes) = poller.read(read_nodes).await? else { continue };
-            let is_unreachable = |node: &&StoppingWork| {
+            let is_required_but_unreachable = |node: &&StoppingWork| {
                 matches!(node.contact, NodeContact::Unreachable | NodeContact::Down)
                     && cells.contains(&cell_id(NodeId(node.node)))
             };
-            reason = match nodes.iter().find(is_unreachable) {
+            reason = match nodes.iter().find(is_required_but_unreachable) {
                 Some(node) => {
                     format!("the node {} is unreachable, so the process may still write", node.name)
                 }
@@ -209,9 +213,9 @@ impl Execution<'_> {
                 }
                 None => "it is still stopping".to_owned(),
             };
-            if !instances.is_empty()
-                && self.client.desired_lrp(guid).await.is_ok_and(|it| it.manifest.instances > 0)
-            {
+            let was_started_again = !instances.is_empty()
+                && self.client.desired_lrp(guid).await.is_ok_and(|lrp| lrp.manifest.instances > 0);
+            if was_started_again {
                 return Err(Error::overtaken(name, "it has started it again"));
             }
             let text = format!("{name}: {reason}");

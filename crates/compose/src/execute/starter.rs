@@ -24,11 +24,14 @@ struct Starter<'a> {
 }
 
 impl Execution<'_> {
+    /// Runs the steps of the plan within `wait_max`. Afterwards, also after a failure, it reports the warnings of the
+    /// started services, and names those that were not applied.
     pub(crate) async fn start(
         &self,
         progress: &mut Progress,
         observer: &mut dyn Observer,
     ) -> Result<(), Error> {
+        // This is the obstacle until the first poll finds another one.
         let obstacle =
             ReleaseFailure::new(ReleaseFailureKind::Slow, "no node responds", "capstan cluster status");
         let mut starter = Starter {
@@ -38,12 +41,13 @@ impl Execution<'_> {
             watches: BTreeMap::new(),
             obstacle,
         };
-        let ended = tokio::time::timeout(self.wait_max, starter.start_all(observer)).await;
-        let ended = ended.unwrap_or_else(|_| Err(Error::of_timeout(self.wait_max, &starter.obstacle)));
+        let result = tokio::time::timeout(self.wait_max, starter.start_all(observer)).await;
+        let result = result.unwrap_or_else(|_| Err(Error::of_timeout(self.wait_max, &starter.obstacle)));
         observer.event(Event::Idle);
+
         // After a transient error, skip the summary below: the next attempt reports it.
-        if ended.as_ref().is_err_and(Error::is_transient) {
-            return ended;
+        if result.as_ref().is_err_and(Error::is_transient) {
+            return result;
         }
         let mut not_applied = Vec::new();
         for step in self.plan.steps.iter().filter(|step| step.action != ReleaseAction::Run) {
@@ -60,21 +64,25 @@ impl Execution<'_> {
                 not_applied.join(", ")
             ));
         }
-        ended
+        result
     }
 }
 
 impl<'a> Starter<'a> {
+    /// Polls the running steps and begins the due ones, until all are over. Fails if a service has crashed and not
+    /// recovered.
     async fn start_all(&mut self, observer: &mut dyn Observer) -> Result<(), Error> {
         let mut pace = Pace::new();
         loop {
             self.poll_all(observer).await?;
             let due = self.due_steps()?;
             self.begin_all(&due).await?;
+            // An `Await` step starts nothing. It ends the release as soon as its service could start.
             if due.iter().any(|step| step.action == ReleaseAction::Await) {
                 return Ok(());
             }
             if !due.is_empty() {
+                // Poll the new steps without a pause.
                 pace.begin_round();
                 continue;
             }
@@ -86,7 +94,8 @@ impl<'a> Starter<'a> {
         }
     }
 
-    /// The steps without a watch that nothing holds up.
+    /// Returns the steps to begin: those that are not watched yet, and whose dependencies are ready or that an earlier
+    /// attempt has begun. Fails if a dependency can never become healthy.
     fn due_steps(&self) -> Result<Vec<&'a ReleaseStep>, Error> {
         let mut due = Vec::new();
         for (index, step) in self.steps.iter().enumerate() {
@@ -114,8 +123,13 @@ impl<'a> Starter<'a> {
                 self.progress.changes.extend(progress.changes);
                 match version {
                     Ok(_) if step.action == ReleaseAction::Await => {}
-                    Ok(version) => drop(self.watches.insert(&step.service, Watch::new(step, version))),
-                    Err(error) => drop(first_error.get_or_insert(error.attributed_to(&step.service))),
+                    Ok(version) => {
+                        self.watches.insert(&step.service, Watch::new(step, version));
+                    }
+                    Err(error) => {
+                        // Fail only after the loop, so that the progress of the other steps is recorded.
+                        first_error.get_or_insert(error.attributed_to(&step.service));
+                    }
                 }
             }
             if let Some(error) = first_error {
@@ -125,7 +139,8 @@ impl<'a> Starter<'a> {
         Ok(())
     }
 
-    /// Returns the target version, and the progress of this step alone.
+    /// Begins one step, and returns its target version and its progress. It works on its own copy of the progress,
+    /// because several steps begin concurrently.
     async fn begin(&self, step: &ReleaseStep) -> (Result<u32, Error>, Progress) {
         let mut progress = Progress::default();
         if let Some(change) = self.progress.changes.get(&step.service) {
@@ -143,6 +158,8 @@ impl<'a> Starter<'a> {
         self.progress.version(&step.service).is_some() || self.progress.tasks.contains_key(&step.service)
     }
 
+    /// Polls each step once. While no node responds, a client keeps waiting, whereas the leader fails this attempt and
+    /// begins another.
     async fn poll_all(&mut self, observer: &mut dyn Observer) -> Result<(), Error> {
         for step in self.steps {
             match self.poll(step, observer).await {
@@ -166,6 +183,7 @@ impl<'a> Starter<'a> {
         let watch = self.watches.get(&*other.service);
         let task_awaits_warm_up =
             dependant.action == ReleaseAction::Run && watch.is_some_and(Watch::is_warming_up);
+        // A task has only one try, so it waits for the health check of a dependency that is warming up.
         let minimum = if other.is_classic || task_awaits_warm_up {
             StartCondition::Healthy
         } else {
@@ -174,6 +192,7 @@ impl<'a> Starter<'a> {
         let required = minimum.max(*condition);
         let mut reached = watch.and_then(|watch| watch.reached);
         if watch.is_some_and(Watch::is_crashed_or_slow) {
+            // Dependants with `required: false` stop waiting for it.
             reached = reached.max(Some(StartCondition::HealthyIfPossible));
         }
         reached < Some(required)
@@ -192,6 +211,8 @@ impl<'a> Starter<'a> {
             .attributed_to(exited))
     }
 
+    /// Polls the task or the LRP of one step, and updates its watch. Does nothing if the step has not begun, or is
+    /// over.
     async fn poll(&mut self, step: &ReleaseStep, observer: &mut dyn Observer) -> Result<(), Error> {
         let name = &*step.service;
         if self.watches.get(name).is_none_or(Watch::is_over) {

@@ -33,8 +33,10 @@ impl Execution<'_> {
             }
             return self.wait_for_task(step, watch, progress);
         };
+
         let mut run = ComposeTask::default();
-        match (ignore_not_found(self.client.task(guid).await.map(Some))?, recorded) {
+        let task = ignore_not_found(self.client.task(guid).await.map(Some))?;
+        match (task, recorded) {
             (Some(task), _) if deployed::has_ended(&task) => {
                 run = self.read_run(service, &task, watch, observer).await;
             }
@@ -43,9 +45,11 @@ impl Execution<'_> {
                 return self.wait_for_task(step, watch, progress);
             }
             (None, TaskRun::Started) => return Err(Error::TaskLost(service.clone())),
+            // An earlier attempt has seen the end of the task.
             (_, TaskRun::Failed(reason)) => run.failure = Some(reason.to_string()),
             (_, TaskRun::Succeeded) => {}
         }
+
         self.record_run(step, &run, observer).await?;
         observer.event(Event::TaskEnded(service.clone()));
         let end = run.failure.as_deref().map_or(TaskRun::Succeeded, |reason| TaskRun::Failed(reason.into()));
@@ -85,16 +89,22 @@ impl Execution<'_> {
             deployed::tasks(self.client, self.stack).await?.into_iter().find(|(name, _)| name == service);
         match earlier {
             Some((_, earlier)) if !deployed::has_ended(&earlier) => {
-                return Ok(earlier.manifest.annotation == task.annotation);
+                let is_same_task = earlier.manifest.annotation == task.annotation;
+                return Ok(is_same_task);
             }
             Some(_) => ignore_not_found(self.client.delete_task(guid).await)?,
             None => {}
         }
         match self.client.create_extended_task(&task).await {
+            // An earlier attempt of this release has started the task, and it is gone.
             Err(error) if error.code() == Some("task_started") => Err(Error::TaskLost(service.clone())),
             Err(error)
                 if error.status() == Some(409)
-                    && self.client.task(guid).await.is_ok_and(|it| it.manifest.domain == task.domain) =>
+                    && self
+                        .client
+                        .task(guid)
+                        .await
+                        .is_ok_and(|existing| existing.manifest.domain == task.domain) =>
             {
                 Err(Error::overtaken(service, "it has started this task"))
             }
@@ -113,12 +123,14 @@ impl Execution<'_> {
         let guid = &task.manifest.task_guid;
         let mut run = ComposeTask::default();
         run.rootfs.clone_from(&task.manifest.rootfs);
+        // The API names the cell only while the task runs, so the watch has remembered it.
         run.cell_id.clone_from(if task.cell_id.is_empty() { &watch.cell_id } else { &task.cell_id });
         run.failure = task.failed.then(|| format!("{:.500}", task.failure_reason));
         output::wait_for_last_line(self.client, guid).await;
         let query = output::query_for_last_run(self.client, guid).await;
         let read = output::for_each(self.client.task_logs(guid, query), |line| {
             run.output_since.get_or_insert(line.at);
+            // A run without its local files counts as failed.
             if line.text.starts_with(VolumeComparison::NOT_COPIED) {
                 run.failure = Some(format!("{:.500}", line.text));
             }

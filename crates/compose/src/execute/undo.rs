@@ -98,6 +98,7 @@ impl FailedRelease<'_> {
         let is_alone = true;
         match watch.poll(&self.execution, step, is_alone).await {
             Err(error) if error.is_transient() => Err(error),
+            // A service that has failed or missed its deadline is not worth waiting for.
             Err(_) => Ok(false),
             Ok(()) => Ok(watch.crash.is_none() && watch.reached < Some(StartCondition::Healthy)),
         }
@@ -118,23 +119,28 @@ impl FailedRelease<'_> {
         for (name, change) in &self.deployed.changes {
             let before = self.before.get(name);
             let step = self.execution.plan.steps.iter().find(|step| step.service == *name);
-            let Some(guid) = before.map(|it| &it.guid).or(step.map(|it| &it.guid)) else { continue };
+            let Some(guid) = before.map(|before| &before.guid).or(step.map(|step| &step.guid)) else {
+                continue;
+            };
             let present =
                 ignore_not_found(self.execution.client.lrp_versions(guid, NEWEST_ONLY).await.map(Some))?;
             let has_undo_begun = progress.changes.contains_key(name);
             if !has_undo_begun && !is_unchanged_since_release(change, before, present.as_ref()) {
                 observer.warn(format!("{name} stays as it is, because another command has changed it"));
-                if let Some(newest) = present.and_then(|it| it.versions.into_iter().next()) {
+                if let Some(newest) = present.and_then(|present| present.versions.into_iter().next()) {
                     left_alone.push((name, newest.manifest));
                 }
                 continue;
             }
-            versions.insert(name, present.as_ref().map(|it| it.update.version));
+            versions.insert(name, present.as_ref().map(|present| present.update.version));
             match before {
                 Some(before) => {
                     restored.extend(restored_manifest(change, before, present.as_ref(), has_undo_begun));
                 }
-                None => drop(plan.stops.insert(name.clone())),
+                None => {
+                    // The release has added this service.
+                    plan.stops.insert(name.clone());
+                }
             }
         }
 
@@ -158,21 +164,23 @@ impl FailedRelease<'_> {
         Ok((plan, manifests))
     }
 
-    /// Fails if a restored service would start beside one that stays, and has taken its volume over.
+    /// Fails if a restored service would write to a volume that the service `name` has taken over. That service keeps
+    /// the manifest `stays`, because another command has changed it.
     fn check_no_writer_conflict(
         &self,
         name: &str,
         stays: &LrpManifest,
         restored: &Manifests,
     ) -> Result<(), Error> {
-        let earlier = self.before.get(name).map(|it| writable_volumes(&it.manifest.lrp)).unwrap_or_default();
-        let taken = &writable_volumes(&stays.lrp) - &earlier;
+        let earlier_volumes =
+            self.before.get(name).map(|before| writable_volumes(&before.manifest.lrp)).unwrap_or_default();
+        let taken_volumes = &writable_volumes(&stays.lrp) - &earlier_volumes;
         let runs = |manifest: &LrpManifest| manifest.own.instances != Some(0);
         if !runs(stays) {
             return Ok(());
         }
         for (other, manifest) in restored {
-            if runs(manifest) && !writable_volumes(&manifest.lrp).is_disjoint(&taken) {
+            if runs(manifest) && !writable_volumes(&manifest.lrp).is_disjoint(&taken_volumes) {
                 return Err(Error::overtaken(name, &format!("it keeps the volume that {other} needs")));
             }
         }
@@ -184,17 +192,18 @@ impl FailedRelease<'_> {
         fn writers<'a>(
             manifests: impl Iterator<Item = (&'a String, &'a Extended<LrpManifest>)>,
         ) -> Writers<'a> {
-            let volumes = |it: &'a Extended<LrpManifest>| match it.own.instances {
+            let volumes = |manifest: &'a Extended<LrpManifest>| match manifest.own.instances {
                 Some(0) => BTreeSet::new(),
-                _ => writable_volumes(&it.lrp),
+                _ => writable_volumes(&manifest.lrp),
             };
             manifests.map(|(name, manifest)| (&**name, volumes(manifest))).collect()
         }
-        let earlier = || self.before.iter().map(|(name, it)| (name, &it.manifest));
+        let earlier = || self.before.iter().map(|(name, before)| (name, &before.manifest));
         let applied =
             self.execution.manifests.iter().filter(|(name, _)| self.deployed.version(name).is_some());
         let has_kept_running =
-            |name: &String| self.deployed.changes.get(name).is_none_or(|it| it.instances != Some(0));
+            |name: &String| self.deployed.changes.get(name).is_none_or(|change| change.instances != Some(0));
+        // Within each chain, a later manifest replaces the earlier one of the same service.
         let now = writers(earlier().filter(|(name, _)| has_kept_running(name)).chain(applied));
         let later = writers(earlier().chain(restored));
         for step in &mut plan.steps {
@@ -226,21 +235,28 @@ fn restored_manifest(
 ) -> Option<Extended<LrpManifest>> {
     let mut manifest = before.manifest.clone();
     // Any version will do here: the unversioned fields, such as `instances`, have their current values in all.
-    let Some(now) = present.and_then(|it| it.versions.first()).map(|it| &it.manifest) else {
+    let Some(current) = present.and_then(|lrp| lrp.versions.first()).map(|version| &version.manifest) else {
         return Some(manifest);
     };
     let mut marker = Marker::of(&manifest.lrp.annotation)?;
-    marker.copy_runtime_state_from(Marker::of(&now.lrp.annotation).as_ref());
+    marker.copy_runtime_state_from(Marker::of(&current.lrp.annotation).as_ref());
     manifest.lrp.annotation = marker.annotation();
-    let was_scaled = now.own.instances != change.instances.map(i64::from);
+    let was_scaled = current.own.instances != change.instances.map(i64::from);
     if was_scaled && !has_undo_begun {
-        manifest.own.instances = now.own.instances;
+        manifest.own.instances = current.own.instances;
     }
 
-    let unversioned = |it: &LrpManifest| {
-        json!([it.own.instances, it.own.update, it.own.stop, it.lrp.routes, it.lrp.annotation])
+    let unversioned_fields = |manifest: &LrpManifest| {
+        json!([
+            manifest.own.instances,
+            manifest.own.update,
+            manifest.own.stop,
+            manifest.lrp.routes,
+            manifest.lrp.annotation
+        ])
     };
     let has_new_version = change.version.is_some_and(|version| version != before.version);
-    let differs = has_undo_begun || has_new_version || unversioned(&manifest) != unversioned(now);
+    let differs =
+        has_undo_begun || has_new_version || unversioned_fields(&manifest) != unversioned_fields(current);
     differs.then_some(manifest)
 }

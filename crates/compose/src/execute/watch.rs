@@ -128,15 +128,18 @@ impl Watch {
             }
             read => read?,
         };
+
         let Deployment { update, records, failure, .. } = &deployment;
         self.is_down = deployment.is_down && update.good.is_some_and(|good| good != version);
         self.has_exited = activity(records) == Activity::Exited;
-        if deployment.has_succeeded || update.course_of(version) == Course::Waits {
+        let awaits_promotion = update.course_of(version) == Course::Waits;
+        if deployment.has_succeeded || awaits_promotion {
             self.recovered = records.iter().find(|record| record.crash_count > 0).cloned();
             self.reached = Some(StartCondition::Completed);
             self.crash = None;
             return Ok(());
         }
+
         match failure {
             Some(DeploymentFailure::Replaced) => return Err(overtaken_error(client, step, update).await?),
             Some(failure) => {
@@ -149,12 +152,14 @@ impl Watch {
             }
             None => {}
         }
-        if update.version == version && update.updated >= update.instances {
+        let are_all_updated = update.version == version && update.updated >= update.instances;
+        if are_all_updated {
             self.reached = Some(StartCondition::Healthy);
         }
         if records.iter().any(|record| !record.placement_error.is_empty()) {
             check_pin(execution, step).await?;
         }
+
         let reason = self.wait_reason(client, step, update, records).await;
         let is_overdue = self.misses_deadline(update, records, reason != self.reason);
         self.reason = reason;
@@ -170,12 +175,13 @@ impl Watch {
         Err(Error::Release(self.crash.take().unwrap_or_else(|| execution.slow_failure(&step.service, text))))
     }
 
-    /// Whether the release continues despite a failure. Unlike a single LRP, a service may crash for a while, because
-    /// another one is not ready yet.
+    /// Returns whether the release continues despite a failure, and sets `has_ended`. A service may crash for a while,
+    /// because another one may not be ready yet. One that has given up fails the release only after all other steps are
+    /// over.
     fn tolerate(&mut self, failure: &DeploymentFailure, records: &[ExplainedRecord], is_alone: bool) -> bool {
         let is_tolerated = |crashes| !is_alone || crashes < CRASHES_ALONE_MAX;
         let is_tolerated_crash =
-            matches!(failure, DeploymentFailure::Crashed(it) if is_tolerated(it.crash_count));
+            matches!(failure, DeploymentFailure::Crashed(record) if is_tolerated(record.crash_count));
         let may_recover = is_tolerated_crash
             && self.crashes_since.get_or_insert_with(Instant::now).elapsed() <= CRASHES_FOR_MAX;
         self.has_ended = records.iter().any(has_given_up);
@@ -241,17 +247,18 @@ impl Watch {
                 Some(OutputEvent::CheckFailed { reason }) => Some(reason),
                 _ => None,
             };
-            let failed = find_in_stderr(check_failure, client, &step.guid, pending.index, Some(self.version))
-                .await
-                .pop();
+            let last_failure =
+                find_in_stderr(check_failure, client, &step.guid, pending.index, Some(self.version))
+                    .await
+                    .pop();
             let is_slow = self.starts_since.get_or_insert_with(Instant::now).elapsed() > START_MAX;
-            if failed.is_some() || is_slow {
+            if last_failure.is_some() || is_slow {
                 self.reached = Some(StartCondition::Started);
-                let output =
-                    failed.map_or_else(|| "has not passed yet".to_owned(), |text| format!("fails: {text}"));
+                let check_result = last_failure
+                    .map_or_else(|| "has not passed yet".to_owned(), |text| format!("fails: {text}"));
                 let advice = if self.is_down && is_slow { DOWN_ADVICE } else { "" };
                 return format!(
-                    "its health check {output}{}{advice}",
+                    "its health check {check_result}{}{advice}",
                     earlier_crashes(&step.service, pending)
                 );
             }
@@ -297,7 +304,8 @@ async fn overtaken_error(client: &Client, step: &ReleaseStep, update: &LrpUpdate
     Ok(Error::overtaken(&step.service, &format!("{winner} has replaced your version")))
 }
 
-/// The failure of a deployment in the words of stacks, with the last output of the instance that caused it.
+/// Builds the release failure for a failed deployment. Its message names the service instead of the LRP, and ends with
+/// the last output of the instance that caused it.
 async fn describe(
     execution: &Execution<'_>,
     step: &ReleaseStep,
@@ -305,7 +313,7 @@ async fn describe(
     version: u32,
 ) -> ReleaseFailure {
     let ReleaseStep { service, guid, .. } = step;
-    let (general, index) = deployment.describe_failure(service, version).unwrap_or_default();
+    let (lrp_message, index) = deployment.describe_failure(service, version).unwrap_or_default();
     let mut text = match &deployment.failure {
         Some(DeploymentFailure::Update(reason)) if deployment.update.version == version => {
             format!("{service} has failed, and its instances stay: {reason}")
@@ -313,15 +321,16 @@ async fn describe(
         Some(DeploymentFailure::Update(reason)) => {
             format!("{service} is back at its earlier version: {reason}")
         }
-        _ => general,
+        _ => lrp_message,
     };
     let Some(index) = index else {
         let next = deployment.next_step(guid, version);
         return ReleaseFailure::new(ReleaseFailureKind::Failed, text, next).of(service);
     };
-    let version = matches!(deployment.failure, Some(DeploymentFailure::Update(_))).then_some(version);
-    last_lines::append(&mut text, execution.client.instance_logs(guid, index, last_lines::query(version)))
-        .await;
+    // After a failed update, the index may run another version again.
+    let failed_version = matches!(deployment.failure, Some(DeploymentFailure::Update(_))).then_some(version);
+    let output = execution.client.instance_logs(guid, index, last_lines::query(failed_version));
+    last_lines::append(&mut text, output).await;
     let next = format!("capstan compose -p {} logs {service}", execution.stack);
     ReleaseFailure::new(ReleaseFailureKind::Failed, text, next).of(service)
 }

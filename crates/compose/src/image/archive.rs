@@ -21,26 +21,30 @@ struct ImageArchive<R> {
     files: BTreeMap<PathBuf, (u64, u64)>,
 }
 
+/// Repacks an image archive for upload. Verifies the digests of its configuration and layers, and compresses plain
+/// layers.
 pub(super) fn read(input: impl Read + Seek) -> io::Result<PackedImage> {
     let mut archive = ImageArchive::index(input)?;
     let (config_name, layers) = archive.parts()?;
     let config = archive.bytes(&config_name, JSON_BYTES_MAX)?;
     let mut image = PackedImage::new()?;
+
     // The name of a blob has its digest, except for the uncompressed layers of an old Docker.
-    let check = |name: &str, digest: &str, hex: String| match digest.contains(&hex) {
+    let check = |name: &str, expected: &str, hash: String| match expected.contains(&hash) {
         true => Ok(()),
         false => Err(io::Error::other(format!("{name} in it is damaged"))),
     };
-    let config_hash = write_and_hash(&mut io::sink(), |to| to.write_all(&config))?;
+    let config_hash = write_and_hash(&mut io::sink(), |writer| writer.write_all(&config))?;
     check(&config_name, &config_name, config_hash)?;
-    let parsed: Value = serde_json::from_slice(&config)?;
-    let diff_ids = list(&parsed["rootfs"]["diff_ids"]);
+    let config_json: Value = serde_json::from_slice(&config)?;
+    let diff_ids = list(&config_json["rootfs"]["diff_ids"]);
     if diff_ids.len() != layers.len() {
         return Err(io::Error::other("its manifest and its configuration list different layers"));
     }
     for (name, diff_id) in layers.iter().zip(diff_ids) {
+        // The magic number tells gzip and zstd from a plain tar archive, whose digest is its `diff_id`.
         let magic = archive.bytes(name, 4)?;
-        let copy = |to: &mut dyn Write| io::copy(&mut archive.open(name)?, to).map(drop);
+        let copy = |writer: &mut dyn Write| io::copy(&mut archive.open(name)?, writer).map(drop);
         match magic[..] {
             [0x1f, 0x8b, ..] => check(name, name, image.add_layer("gzip", copy)?),
             [0x28, 0xb5, 0x2f, 0xfd] => check(name, name, image.add_layer("zstd", copy)?),
@@ -56,6 +60,7 @@ pub fn is_image_archive(bytes: &[u8]) -> bool {
 }
 
 impl<R: Read + Seek> ImageArchive<R> {
+    /// Scans a tar archive, and records the offset and the size of each file. A link gets those of its target.
     fn index(mut input: R) -> io::Result<Self> {
         input.rewind()?;
         let mut tar = tar::Archive::new(input);
@@ -68,7 +73,9 @@ impl<R: Read + Seek> ImageArchive<R> {
             match entry.link_name()? {
                 // Docker writes a repeated layer as a symlink.
                 Some(target) => links.push((join_normalized(&path.join(".."), &target), path)),
-                None => _ = files.insert(path, (entry.raw_file_position(), entry.size())),
+                None => {
+                    files.insert(path, (entry.raw_file_position(), entry.size()));
+                }
             }
         }
         for (target, path) in links {
@@ -79,7 +86,8 @@ impl<R: Read + Seek> ImageArchive<R> {
         Ok(Self { input: tar.into_inner(), files })
     }
 
-    /// The names of the configuration and the layers.
+    /// Returns the file names of the image's configuration and of its layers. It reads Docker's `manifest.json` if
+    /// there is one, and otherwise the OCI `index.json`.
     fn parts(&mut self) -> io::Result<(String, Vec<String>)> {
         let has = |name: &str| self.files.contains_key(Path::new(name));
         if has("/manifest.json") || !has("/index.json") {

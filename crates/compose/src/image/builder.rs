@@ -65,7 +65,8 @@ impl Builder {
         }
     }
 
-    /// Shows the builder's output on standard error. Returns a name of the result, for [`Self::export`].
+    /// Builds an image with the builder's command, whose output goes to standard error. Returns the image's tag
+    /// (Docker) or id (podman, buildah), for [`Self::export`].
     pub(crate) async fn build(
         self,
         recipe: &Recipe,
@@ -75,35 +76,42 @@ impl Builder {
     ) -> Result<String, Error> {
         let dir = private_dir()?;
         let is_docker = self == Self::Docker;
-        let id = dir.path().join("id");
-        let inline = dir.path().join("Dockerfile");
+        let id_file = dir.path().join("id");
+        let temp_dockerfile = dir.path().join("Dockerfile");
         let mut command = self.command(&["build", "--tag", tag, "--platform", platform]);
         if !is_docker {
-            command.args(["--layers", "--force-rm", "--iidfile"]).arg(&id);
+            command.args(["--layers", "--force-rm", "--iidfile"]).arg(&id_file);
         } else if self.probe(&["build", "--load", "--help"]).await.is_ok() {
             // Some drivers of buildx would leave the tag at an earlier image. The legacy builder has no such flag.
             command.arg("--load");
         }
-        let rewritten = match recipe.with_cache_keys() {
+
+        // An inline Dockerfile, or one with added cache keys, goes into a temporary file.
+        let dockerfile_text = match recipe.with_cache_keys() {
             Some(keyed) if !is_docker => Some(keyed),
             _ => recipe.inline.clone(),
         };
-        if let Some(text) = &rewritten {
-            fs::write(&inline, text)?;
+        if let Some(text) = &dockerfile_text {
+            fs::write(&temp_dockerfile, text)?;
             if let Some(original) = recipe.path() {
+                // Builders look for `Dockerfile.dockerignore` beside the Dockerfile, so copy it along.
                 for kind in ["dockerignore", "containerignore"] {
                     if let Ok(patterns) = fs::read(original.with_added_extension(kind)) {
-                        fs::write(inline.with_added_extension(kind), patterns)?;
+                        fs::write(temp_dockerfile.with_added_extension(kind), patterns)?;
                     }
                 }
             }
-            command.arg("--file").arg(inline);
+            command.arg("--file").arg(temp_dockerfile);
         }
+
         if recipe.pull {
             let flag = if is_docker { "--pull" } else { "--pull-always" };
             command.arg(flag);
         }
-        command.args(recipe.flags.iter().filter(|flag| rewritten.is_none() || !flag.starts_with("--file=")));
+        // The temporary Dockerfile replaces the recipe's own `--file`.
+        command.args(
+            recipe.flags.iter().filter(|flag| dockerfile_text.is_none() || !flag.starts_with("--file=")),
+        );
         if !is_docker && recipe.has_bind_mount() {
             let effect = "so each build starts anew and restarts the service; COPY avoids that";
             observer.note(format!(
@@ -112,6 +120,7 @@ impl Builder {
             ));
             command.arg("--no-cache");
         }
+
         command.arg("--").arg(&recipe.context).envs(recipe.env.iter().cloned());
         observer.status(format!("{tag}: building with {} for {platform}", self.name()));
         // Only with the terminal itself does a builder show its progress in place.
@@ -121,7 +130,7 @@ impl Builder {
             return Err(Error::refused(text, "correct what its output above reports"));
         }
         // With containerd's store, Docker does not always find an image by the id that it reports.
-        Ok(if is_docker { tag.to_owned() } else { fs::read_to_string(id)?.trim().to_owned() })
+        Ok(if is_docker { tag.to_owned() } else { fs::read_to_string(id_file)?.trim().to_owned() })
     }
 
     /// Gives a built image a further name.
@@ -135,6 +144,8 @@ impl Builder {
         Err(Error::refused(text, "correct the image of the service"))
     }
 
+    /// Saves an image from the builder into a temporary archive, and packs it for upload. Fails if it is not for
+    /// `platform`.
     pub fn export(self, image: &str, platform: &str) -> Result<PackedImage, Error> {
         let mut command = match self {
             Self::Docker | Self::Podman => self.command(&["save", "--", image]),

@@ -48,7 +48,8 @@ pub fn with_tag(image: Image) -> Image {
     if is_bare { Image { tag: Some("latest".to_owned()), ..image } } else { image }
 }
 
-/// The nearest valid name in the store, without a digest.
+/// Turns any string into a valid image name in the cluster's store, without a tag or a digest. It keeps 200 characters
+/// in lower case, and replaces each run of illegal ones by a slash.
 pub fn stored_name(text: &str) -> Image {
     let text = format!("{text:.200}").to_ascii_lowercase();
     let parts = text.split(|c: char| !c.is_ascii_alphanumeric() && !"._-".contains(c));

@@ -121,6 +121,7 @@ impl PackedImage {
         Ok((hex, json!({ "digest": digest, "mediaType": format!("{MEDIA}.{kind}"), "size": size })))
     }
 
+    /// Writes the configuration and the OCI manifest, whose hash is the image's digest. Call it after the last layer.
     pub(crate) fn finish(self, config: &[u8]) -> io::Result<Self> {
         let (_, descriptor) = self.add_blob("config.v1+json", |file| file.write_all(config))?;
         let kind = format!("{MEDIA}.manifest.v1+json");
@@ -146,6 +147,7 @@ impl PackedImage {
         Err(Error::refused(format!("{name} is an image for {found}, not for {wanted}"), next))
     }
 
+    /// Uploads the image to the cluster's store under the repository of `name`, and reports the progress.
     pub async fn push(
         &self,
         name: &Image,

@@ -44,35 +44,37 @@ impl Recipe {
     /// label has a hash of the argument's value, which the cache of buildah 1.28 would ignore.
     pub(super) fn with_cache_keys(&self) -> Option<String> {
         let text = self.dockerfile();
-        let given = |name: &str| {
+        let build_arg = |name: &str| {
             let mut args = self.flags.iter().rev().filter_map(|flag| flag.strip_prefix("--build-arg="));
             let arg = args.find(|arg| arg.split('=').next() == Some(name))?;
+            // A `--build-arg` without a value takes it from the environment.
             if arg == name { Some(env::var(name).unwrap_or_default()) } else { Some(arg.to_owned()) }
         };
-        let keys = Dockerfile::parse(&text).configured_args(given);
-        if keys.is_empty() {
+        let args_by_line = Dockerfile::parse(&text).configured_args(build_arg);
+        if args_by_line.is_empty() {
             return None;
         }
         let mut lines = Vec::new();
         for (number, line) in (1..).zip(text.lines()) {
-            if let Some(used) = keys.get(&number) {
-                lines.push(format!("LABEL capstan.args={:.16}", hex(sha256::of(used))));
+            if let Some(args) = args_by_line.get(&number) {
+                lines.push(format!("LABEL capstan.args={:.16}", hex(sha256::of(args))));
             }
             lines.push(line.to_owned());
         }
         Some(lines.join("\n"))
     }
 
-    /// A hash of its options and of the files in its context, except those of git.
+    /// Hashes the Dockerfile, the flags, and the paths and contents of all files in the context, except those in
+    /// `.git`. The location of the context does not count, and links to directories inside it are not followed.
     pub(crate) fn sources(&self) -> io::Result<String> {
-        write_and_hash(&mut io::sink(), |to| {
-            write!(to, "{}{}", self.dockerfile(), self.flags.concat().replace(&self.context, ""))?;
+        write_and_hash(&mut io::sink(), |hasher| {
+            write!(hasher, "{}{}", self.dockerfile(), self.flags.concat().replace(&self.context, ""))?;
             let mut pending = BTreeSet::from([PathBuf::from(&self.context)]);
             while let Some(path) = pending.pop_first() {
-                write!(to, "\0{}\0", path.strip_prefix(&self.context).unwrap_or(&path).display())?;
+                write!(hasher, "\0{}\0", path.strip_prefix(&self.context).unwrap_or(&path).display())?;
                 // The builder may ignore what cannot be read.
                 if path.is_file() {
-                    let _ = fs::File::open(&path).and_then(|mut file| io::copy(&mut file, to));
+                    let _ = fs::File::open(&path).and_then(|mut file| io::copy(&mut file, hasher));
                     continue;
                 }
                 let is_inner_link = path.is_symlink() && path != Path::new(&self.context);

@@ -20,6 +20,7 @@ impl Loader<'_> {
         let mut root = Node::default();
         for mut file in files {
             self.interpolate_and_rebase(&mut file, dir);
+            // `extends` looks up its base in the file as written, while the loop replaces the services.
             let written = file.clone();
             for service in file.children_of("services") {
                 *service = self.extended(mem::take(service), &written, dir, 0)?;
@@ -45,18 +46,21 @@ impl Loader<'_> {
         let first_dir = paths.first().and_then(|path| path.parent()).ok_or_else(|| item.must_be("a path"))?;
         let dir = paths_in(item.get("project_directory"))?.pop().unwrap_or_else(|| first_dir.to_owned());
         let files = paths.iter().map(|path| self.import(path, &item.at)).collect::<KeyResult<_>>()?;
+
+        // The included files see their own defaults. Store those for each file, and restore the outer variables.
         let outer_variables = self.variables.clone();
         self.add_defaults(paths_in(item.get("env_file"))?, &dir)?;
         let mut root = self.merged(files, &dir, depth + 1)?;
         let inner_variables = mem::replace(&mut self.variables, outer_variables);
         for path in &paths {
-            self.charge(
-                inner_variables.iter().map(|(name, value)| name.len() + value.len()).sum(),
-                &item.at,
-            )?;
+            let bytes = inner_variables.iter().map(|(name, value)| name.len() + value.len()).sum();
+            self.charge(bytes, &item.at)?;
             self.included.insert(self.display_path(path), inner_variables.clone());
         }
+
+        // An included file does not name the stack.
         root.remove("name");
+        // A build without a context uses the directory of the included file.
         for build in root.children_of("services").filter_map(|service| service.entry_mut("build")) {
             if matches!(build.value, Value::Mapping(_)) && build.get("context").is_none() {
                 let context = build.with_same_location("context", Value::Text(dir.display().to_string()));
@@ -73,7 +77,9 @@ impl Loader<'_> {
         };
         check_keys_and_depth(&extends, &["service", "file"], depth)?;
         let name = extends.text().or_else(|_| extends.required("service")?.text())?;
-        let (path, mut other);
+        // Declared here, so that `file` and `dir` can borrow them after the `match`.
+        let path;
+        let mut other;
         let (file, dir) = match extends.get("file") {
             None => (file, dir),
             Some(written) => {
@@ -90,6 +96,7 @@ impl Loader<'_> {
         self.charge(base.bytes(), &extends.at)?;
         let mut base = self.extended(base.clone(), file, dir, depth + 1)?;
         base.merge(service.clone());
+        // Take only the merged value, so that the service keeps its own name and location.
         service.value = base.value;
         Ok(service)
     }
@@ -114,6 +121,8 @@ impl Loader<'_> {
         if dir == self.dir {
             return;
         }
+
+        // `prefix` is the relative path from the stack's directory to `dir`.
         let common_depth =
             self.dir.components().zip(dir.components()).take_while(|(own, other)| own == other).count();
         let up = iter::repeat_n(Component::ParentDir, self.dir.components().count() - common_depth);
@@ -133,6 +142,7 @@ impl Loader<'_> {
             Some(kind) => kind.text() == Ok("bind"),
             None => item.text().is_ok_and(|text| text.starts_with('.')),
         };
+
         for service in file.children_of("services") {
             for item in service.children_of("env_file") {
                 rebase(item, "path");

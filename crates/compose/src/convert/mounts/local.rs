@@ -65,39 +65,47 @@ impl Converter<'_> {
             let written = writable.iter().map(|dir| (dir.clone(), self.volume_name_for_dir(dir))).collect();
             return LocalVolumes { written, ..LocalVolumes::default() };
         }
-        let mut others = self.existing_volumes(mounted);
+        let mut volumes = self.existing_volumes(mounted);
         for dir in writable {
-            if !dir.ancestors().any(|outer| others.contains_key(outer)) {
-                let suffix = if others.keys().any(|inner| inner.starts_with(dir)) { REST_SUFFIX } else { "" };
-                others.insert(dir.clone(), self.volume_name_for_dir(dir) + suffix);
+            if !dir.ancestors().any(|outer| volumes.contains_key(outer)) {
+                // The suffix marks a volume that is created around older ones.
+                let suffix =
+                    if volumes.keys().any(|inner| inner.starts_with(dir)) { REST_SUFFIX } else { "" };
+                volumes.insert(dir.clone(), self.volume_name_for_dir(dir) + suffix);
             }
         }
+        // Split off the volumes that contain a writable directory.
         let written =
-            others.extract_if(.., |outer, _| writable.iter().any(|dir| dir.starts_with(outer))).collect();
-        LocalVolumes { written, others }
+            volumes.extract_if(.., |outer, _| writable.iter().any(|dir| dir.starts_with(outer))).collect();
+        LocalVolumes { written, others: volumes }
     }
 
-    /// The volumes of the record, and those that have the name of a mounted directory or of one above it.
+    /// Maps local directories to the volumes that exist for them: those in the stack's record, and those whose name is
+    /// derived from a mounted directory or from one above it.
     fn existing_volumes(&self, mounted: &BTreeSet<PathBuf>) -> DirVolumes {
-        let Loader { existing, dir: top, .. } = self.loader;
+        let Loader { existing, dir: stack_dir, .. } = self.loader;
         let is_mounted = |dir: &PathBuf| mounted.iter().any(|path| path.starts_with(dir));
         let mut volumes = DirVolumes::new();
         for (name, source) in existing.directories.get(self.name).into_iter().flatten() {
-            let mut dir = join_normalized(top, source.as_ref());
+            let mut dir = join_normalized(stack_dir, source.as_ref());
             let path_tail = source.trim_start_matches("../");
             // `source` may be relative to a compose file in another directory, so try it with other numbers of `..`.
             if !is_mounted(&dir) && !path_tail.is_empty() {
-                let mut candidates = top.ancestors().map(|above| above.join(path_tail));
-                dir = candidates.find(|moved| is_mounted(moved) && !top.starts_with(moved)).unwrap_or(dir);
+                let mut candidates = stack_dir.ancestors().map(|above| above.join(path_tail));
+                dir = candidates
+                    .find(|moved| is_mounted(moved) && !stack_dir.starts_with(moved))
+                    .unwrap_or(dir);
             }
             volumes.insert(dir, name.clone());
         }
+
         let ancestors = mounted.iter().flat_map(|path| path.ancestors());
-        for dir in ancestors.filter(|dir| mounted.contains(*dir) || dir.starts_with(top)) {
+        for dir in ancestors.filter(|dir| mounted.contains(*dir) || dir.starts_with(stack_dir)) {
             let names = [self.volume_name_for_dir(dir), self.volume_name_for_dir(dir) + REST_SUFFIX];
             if let Some(name) = names.into_iter().find(|name| existing.volumes.contains(name))
                 && !self.loader.is_file(dir)
             {
+                // If the record has this volume under a directory that is not mounted, this one replaces it.
                 volumes.retain(|other, known| *known != name || is_mounted(other));
                 volumes.insert(dir.to_owned(), name);
             }
@@ -148,45 +156,53 @@ impl LocalMount<'_> {
         let loader = self.converter.loader;
         let writable = self.writable;
         let MountItem { target, read_only, .. } = self.item;
-        let shown = loader.display_path(path);
+        let display_path = loader.display_path(path);
         let is_missing =
             may_be_missing && loader.disk.entry(path).is_err_and(|e| e.kind() == io::ErrorKind::NotFound);
         if !is_missing {
             self.copy(path, target)?;
         }
-        let outer = path.ancestors().find(|outer| writable.contains_key(*outer));
+
+        let volume_dir = path.ancestors().find(|volume_dir| writable.contains_key(*volume_dir));
         let is_file = loader.is_file(path);
         if is_file
             && !read_only
             && let Some(volume) = self.volume_with_classic_copy(target)
         {
-            self.note(format!("{shown} stays a copy in the volume {volume}"));
+            self.note(format!("{display_path} stays a copy in the volume {volume}"));
             return Ok(());
         }
+
         let is_writable_dir = !read_only && !is_file;
-        let outer = outer.filter(|outer| *outer == path || is_writable_dir || self.may_share(outer));
-        if let Some(outer) = outer {
-            let name = self.mount_volume(outer, path, target)?;
-            let verb = if outer == path { "becomes" } else { "is in" };
-            self.note(format!("{shown} {verb} the volume {name}; nothing is copied back"));
+        let volume_dir = volume_dir
+            .filter(|volume_dir| *volume_dir == path || is_writable_dir || self.may_share(volume_dir));
+        if let Some(volume_dir) = volume_dir {
+            let name = self.mount_volume(volume_dir, path, target)?;
+            let verb = if volume_dir == path { "becomes" } else { "is in" };
+            self.note(format!("{display_path} {verb} the volume {name}; nothing is copied back"));
         } else if is_file {
             self.service.options(target).mount = if *read_only { "ro" } else { "rw" }.to_owned();
             if !read_only && !self.converter.is_classic && !self.service.is_task {
-                self.note(format!("each instance keeps its own copy of {shown}, so updates stop it first; add :ro to avoid that"));
+                self.note(format!("each instance keeps its own copy of {display_path}, so updates stop it first; add :ro to avoid that"));
             } else if !read_only {
-                self.note(format!("is a copy of {shown}, and each start discards changes to it; add :ro"));
+                self.note(format!(
+                    "is a copy of {display_path}, and each start discards changes to it; add :ro"
+                ));
             }
         } else {
             if is_missing {
-                self.note(format!("{shown} does not exist, so the directory is empty"));
+                self.note(format!("{display_path} does not exist, so the directory is empty"));
             }
+            // The copied files go into a tmpfs, which is then read-only.
             add_tmpfs(&mut self.service.manifest.base.lrp, &format!("{target}:mode=755,exec"));
             "ro".clone_into(&mut self.service.options(target).mount);
         }
+
+        // Mount the volumes of the directories below this path too, where the service can share them.
         for inner in writable.keys().filter(|inner| *inner != path) {
-            let Ok(rest) = inner.strip_prefix(path) else { continue };
-            let target = format!("{target}/{}", rest.display());
-            if outer.is_some_and(|outer| !writable[outer].ends_with(REST_SUFFIX)) {
+            let Ok(relative) = inner.strip_prefix(path) else { continue };
+            let target = format!("{target}/{}", relative.display());
+            if volume_dir.is_some_and(|volume_dir| !writable[volume_dir].ends_with(REST_SUFFIX)) {
                 self.note(format!("is separate from the volume of {}", loader.display_path(inner)));
             } else if !self.is_hidden(&target) && self.may_share(inner) {
                 let name = self.mount_volume(inner, inner, &target)?;
@@ -204,8 +220,8 @@ impl LocalMount<'_> {
         if self.service.packed.contains_key(target) || !self.converter.loader.existing.copied.contains(&key) {
             return None;
         }
-        let below = lrp.volumes.iter().rfind(|mount| Path::new(target).starts_with(&mount.path))?;
-        if below.name.is_empty() { None } else { Some(&below.name) }
+        let enclosing = lrp.volumes.iter().rfind(|mount| Path::new(target).starts_with(&mount.path))?;
+        if enclosing.name.is_empty() { None } else { Some(&enclosing.name) }
     }
 
     /// Whether the service can take the volume of a directory that it does not mount itself. If not, this adds a note.
@@ -253,13 +269,15 @@ impl LocalMount<'_> {
         self.item.hidden.iter().any(|other| Path::new(target).starts_with(other))
     }
 
-    /// Adds a local file, or all files below a local directory.
+    /// Adds a local file, or all files below a local directory, to the manifest. If they do not fit, it marks them for
+    /// upload as an image instead.
     fn copy(&mut self, path: &Path, target: &str) -> KeyResult {
         let loader = self.converter.loader;
-        let before = self.service.manifest.clone();
+        let manifest_before = self.service.manifest.clone();
         let mut entries = Vec::new();
         self.walk(path, String::new(), &mut entries)?;
         if self.try_inline(&entries)? {
+            // Neither the group nor others may read it.
             let is_private = |mode: u32| mode & 0o044 == 0;
             for entry in entries.iter().filter(|entry| entry.file_mode.is_some_and(is_private)) {
                 self.note(format!(
@@ -269,7 +287,9 @@ impl LocalMount<'_> {
             }
             return Ok(());
         }
-        self.service.manifest = before;
+
+        // Undo what `try_inline` has added.
+        self.service.manifest = manifest_before;
         if self.converter.is_classic {
             let text = format!("{} does not fit into the 256 KiB of a manifest", loader.display_path(path));
             return Err(self
@@ -283,6 +303,7 @@ impl LocalMount<'_> {
             loader.display_path(path)
         ));
         let options = self.service.options(target);
+        // The first entry is the mounted path itself. The image is a placeholder until the files are packed.
         options.clone_from(&entries[0].options);
         options.image = format!("{}/not-uploaded@sha256:{:064}", Image::STORE, 0);
         self.service.packed.insert(target.to_owned(), entries);
@@ -292,7 +313,7 @@ impl LocalMount<'_> {
     /// Puts the entries into the manifest, and returns whether they fit.
     fn try_inline(&mut self, entries: &[LocalEntry]) -> KeyResult<bool> {
         let is_classic = self.converter.is_classic;
-        let mut total = 0;
+        let mut total_bytes = 0;
         for LocalEntry { path, below, file_mode, options } in entries {
             let target = format!("{}{below}", self.item.target);
             if *options != PathOptions::default() {
@@ -303,11 +324,12 @@ impl LocalMount<'_> {
                 Err(error) if error.kind() == io::ErrorKind::FileTooLarge => return Ok(false),
                 read => read.map_err(|error| self.unreadable(path, &error))?,
             };
-            total += target.len() + bytes.len();
-            if total > MANIFEST_BYTES_MAX {
+            total_bytes += target.len() + bytes.len();
+            if total_bytes > MANIFEST_BYTES_MAX {
                 return Ok(false);
             }
-            let classic_mode = if mode & 0o100 == 0 { 0o644 } else { 0o755 };
+            let is_executable = mode & 0o100 != 0;
+            let classic_mode = if is_executable { 0o755 } else { 0o644 };
             let mode = if is_classic { classic_mode } else { mode };
             let explicit_mode = if mode == 0o644 { None } else { Some(mode) };
             self.service.manifest.lrp.files.push(file(&target, bytes, explicit_mode));
@@ -318,7 +340,8 @@ impl LocalMount<'_> {
         Ok(is_classic || (has_room && bytes <= MANIFEST_BYTES_MAX))
     }
 
-    /// Lists a path, and then all that is below it in the order of the names.
+    /// Appends an entry for `path` to `entries`, and then recurses into its children in the order of their names. It
+    /// skips those that another mount hides. `below` is the part of `path` after the mounted path.
     fn walk(&self, path: &Path, below: String, entries: &mut Vec<LocalEntry>) -> KeyResult {
         let loader = self.converter.loader;
         let disk = self.converter.loader.disk;
@@ -336,6 +359,7 @@ impl LocalMount<'_> {
             Entry::Directory => (None, disk.list(path).map_err(unreadable)?),
             Entry::Special => return Err(unreadable(io::Error::other("it is not a file or a directory"))),
         };
+
         // The owner of the stack's directory maps to the container's user. Any other owner was set on purpose.
         let access = disk.access(path);
         let mut options = PathOptions::default();
@@ -346,14 +370,15 @@ impl LocalMount<'_> {
             options.uid = uid.try_into().ok();
             options.gid = gid.try_into().ok();
         }
-        let mode = access.map(|(.., mode)| mode).filter(|mode| *mode != 0o755);
+        let explicit_mode = access.map(|(.., mode)| mode).filter(|mode| *mode != 0o755);
         let is_directory = file_mode.is_none();
-        let is_implied_by_children = !children.is_empty() && mode.is_none() && owner.is_none();
+        let is_implied_by_children = !children.is_empty() && explicit_mode.is_none() && owner.is_none();
         if is_directory && !is_implied_by_children {
             options.directory = !below.is_empty();
-            options.mode = mode.map(|mode| format!("{mode:04o}")).unwrap_or_default();
+            options.mode = explicit_mode.map(|mode| format!("{mode:04o}")).unwrap_or_default();
         }
         entries.push(LocalEntry { path: path.to_owned(), below: below.clone(), file_mode, options });
+
         for child in children {
             let name = child.file_name().and_then(|name| name.to_str());
             let name = name.ok_or_else(|| unreadable(io::Error::other("a name in it is not UTF-8")))?;
