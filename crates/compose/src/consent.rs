@@ -104,8 +104,8 @@ impl ProjectPlan {
         Ok(())
     }
 
-    /// Warns about each service that is not deployed, and starts without the data that an earlier instance left in an
-    /// anonymous volume.
+    /// Warns about each service that is not deployed, and starts without the data that an earlier instance left in its
+    /// instance volume.
     fn warn_of_detached(&self, observer: &mut dyn Observer) {
         let undeployed = self
             .actions()
