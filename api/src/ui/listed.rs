@@ -47,7 +47,7 @@ pub(crate) struct RequestMatches {
     pub(crate) searched_to: Option<ArchiveCursor>,
 }
 
-/// Finds up to `limit` requests after a place, newest first.
+/// Finds up to `limit` requests after the cursor, newest first. Stops after [`STEPS_MAX`] search steps.
 pub(crate) fn find(
     view: &View,
     filter: &Filter,
@@ -55,14 +55,14 @@ pub(crate) fn find(
     limit: usize,
 ) -> Result<RequestMatches, LoadError> {
     let mut found = RequestMatches::default();
-    let mut rest = Some(Page { after, offset: 0, limit: Some(limit) });
+    let mut next_page = Some(Page { after, offset: 0, limit: Some(limit) });
     for _ in 0..STEPS_MAX {
-        let Some(page) = rest else { break };
+        let Some(page) = next_page else { break };
         let step = archive::find(view.state(), view, filter, page, archive::FIND_ROWS_MAX)?;
         found.requests.extend(step.requests);
-        rest = step.rest;
+        next_page = step.rest;
     }
-    found.searched_to = rest.and_then(|rest| rest.after);
+    found.searched_to = next_page.and_then(|page| page.after);
     Ok(found)
 }
 
@@ -92,6 +92,7 @@ impl RequestCache {
         requests.iter().map(|summary| self.listed(view, summary)).collect()
     }
 
+    /// Builds the list entry of a live or finished request, and caches the facts that cannot change.
     fn listed(&self, view: &View, summary: &RequestSummary) -> Result<ListedRequest, LoadError> {
         let id = summary.id;
         let request = shapes::summary(summary, &view.state().nodes);
@@ -100,23 +101,27 @@ impl RequestCache {
                 let chain = live.chain();
                 self.authored.add(id, authored(chain.len(), &Outline::of(chain)))
             });
+            let jobs = match steps(view, id)? {
+                Some(steps) => count_steps(&steps),
+                None => count(&authored, live.jobs().map(|(_, job)| job.state())),
+            };
+            let needs_approval =
+                view.state().requests.family(id).any(|member| member.awaiting().next().is_some());
             return Ok(ListedRequest {
                 request,
                 args: title_or_args(live.policy.title.as_deref(), &live.created.args),
-                jobs: match steps(view, id)? {
-                    Some(steps) => count_steps(&steps),
-                    None => count(&authored, live.jobs().map(|(_, job)| job.state())),
-                },
+                jobs,
                 is_paused: live.control.paused.is_some(),
                 is_queued: !live.may_begin(),
-                needs_approval: view.state().requests.family(id).any(|live| live.awaiting().next().is_some()),
+                needs_approval,
                 failure: None,
             });
         }
+
         let ended = match self.ended.get(id) {
             Some(known) => known,
             None => match read_ended(view, id)? {
-                Some(read) => self.ended.add(id, read),
+                Some(facts) => self.ended.add(id, facts),
                 // The request was removed after this view was taken.
                 None => Arc::default(),
             },
@@ -133,19 +138,19 @@ impl RequestCache {
     }
 }
 
+/// Reads the args, job counts and failure of a finished request. Returns `None` if it is not in the archive.
 fn read_ended(view: &View, id: RequestId) -> Result<Option<FinishedFacts>, LoadError> {
     let Some(detail) = archive::finished_request(view, id)? else { return Ok(None) };
     let outline = Outline::of(&detail.created.chain);
     let steps = steps(view, id)?;
     let has_failed = detail.summary.state == RequestState::Failed;
-    Ok(Some(FinishedFacts {
-        args: title_or_args(detail.summary.title.as_deref(), &detail.created.args),
-        jobs: match &steps {
-            Some(steps) => count_steps(steps),
-            None => count(&authored(detail.jobs.len(), &outline), detail.jobs.iter().map(|job| job.state)),
-        },
-        failure: if has_failed { Some(failure(view, &detail, &outline, steps.as_ref())?) } else { None },
-    }))
+    let args = title_or_args(detail.summary.title.as_deref(), &detail.created.args);
+    let jobs = match &steps {
+        Some(steps) => count_steps(steps),
+        None => count(&authored(detail.jobs.len(), &outline), detail.jobs.iter().map(|job| job.state)),
+    };
+    let failure = if has_failed { Some(failure(view, &detail, &outline, steps.as_ref())?) } else { None };
+    Ok(Some(FinishedFacts { args, jobs, failure }))
 }
 
 /// The outline of a request in the steps format, whose own chain lacks the steps of its children.
@@ -212,27 +217,30 @@ fn failure(
         let authored = outline.steps.iter().filter(|step| step.kind == StepKind::Job).map(|step| step.first);
         authored.chain(chain.places()).find(|place| detail.jobs[place.0 as usize].state == state)
     };
-    let failed = first_job_in(JobState::Failed);
+    let failed_place = first_job_in(JobState::Failed);
     // A timeout stops the running jobs. A job may also stop by itself.
-    let place = failed.or_else(|| first_job_in(JobState::Stopped));
-    let step = steps.and_then(first_failed);
-    let step_job = step.as_ref().and_then(|step| step.id.parse().ok());
-    let job = step_job.or(place.map(|place| chain.job(place).id));
-    let log = match job {
-        Some(job) => archive::newest_job_log(view, id, job)?,
+    let place = failed_place.or_else(|| first_job_in(JobState::Stopped));
+    let failed_step = steps.and_then(first_failed);
+    let step_job_id = failed_step.as_ref().and_then(|step| step.id.parse().ok());
+    let job_id = step_job_id.or(place.map(|place| chain.job(place).id));
+    let log = match job_id {
+        Some(job_id) => archive::newest_job_log(view, id, job_id)?,
         None => None,
     };
+
     let extras = archive::extras(view.state(), view, id)?;
+    let has_timed_out = failed_place.is_none() && extras.control.timed_out_at.is_some();
     let reason = match (&log, &extras.policy.timeout) {
-        (_, Some(timeout)) if failed.is_none() && extras.control.timed_out_at.is_some() => {
+        (_, Some(timeout)) if has_timed_out => {
             format!("the request timed out after {timeout}")
         }
         (Some(log), _) => reason(log),
         (None, _) => "no node continued the request in time".to_owned(),
     };
+
     // In the steps format, a job of the chain may be a group.
     let shown_place = if steps.is_some() { None } else { place };
-    let job = shown_place.map(|place| FailedJob {
+    let failed_job = shown_place.map(|place| FailedJob {
         id: chain.job(place).id.to_string(),
         name: chain.job(place).name.to_string(),
         element: element(outline, place),
@@ -240,7 +248,7 @@ fn failure(
     });
     let output = log.as_ref().map(last_lines).unwrap_or_default();
     let deploy = log.as_ref().and_then(|log| FailedDeploy::find(log.stdout.text().lines()));
-    Ok(RequestFailure { job: step.or(job), reason, output, deploy })
+    Ok(RequestFailure { job: failed_step.or(failed_job), reason, output, deploy })
 }
 
 /// Why a try failed, in one line.
@@ -262,7 +270,8 @@ fn last_lines(log: &JobLog) -> String {
     lines.join("\n")
 }
 
-/// The elements of lists to which a job belongs, the outermost first.
+/// Returns the list elements for which a job and its enclosing groups were expanded, joined by commas and with
+/// the outermost first.
 pub(super) fn element(outline: &Outline, job: JobPlace) -> String {
     let mut names = Vec::new();
     let mut next = outline.steps.iter().find(|step| step.kind == StepKind::Job && step.first == job);

@@ -102,6 +102,7 @@ impl Follower {
                 matches!(allowed, Err(StreamError::Draining))
             );
             allowed?;
+
             self.ui.watch.poll(&self.ui);
             let update = tokio::select! {
                 () = self.open.ended() => return Err(StreamError::Draining),
@@ -116,6 +117,8 @@ impl Follower {
                 self.heartbeat_at = self.open.next_heartbeat();
                 return Ok(Some((lines.into(), self)));
             }
+
+            // Nothing to send: sleep until the state changes, or until a heartbeat, poll or refresh is due.
             let wakes_at = self.heartbeat_at.min(Instant::now() + POLL_INTERVAL);
             let wakes_at = update.refreshes_at.map_or(wakes_at, |at| at.min(wakes_at));
             drop(update);

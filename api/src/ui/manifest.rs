@@ -12,11 +12,13 @@ use crate::http::{
     query,
 };
 
+/// Renders the manifest of the version in the parameter `manifest`, or of the target version if that is empty.
 pub(super) fn page(input: &PageInput, guid: &str) -> Result<Page, ApiError> {
     let state = input.view.state();
     let desired = state.lrps.desired(guid).ok_or_else(|| LrpRefusal::NoSuchLrp { guid: guid.to_owned() })?;
     let target = state.lrps.rollout(guid).map_or(version::FIRST, |rollout| rollout.wanted);
     let kept: Vec<u32> = state.lrps.versions_of(&desired.guid).map(|(number, _)| number).collect();
+
     let given = query::first(&input.query, "manifest").unwrap_or_default();
     let version = if given.is_empty() { Some(target) } else { given.parse().ok() };
     let numbered_manifest =

@@ -154,21 +154,22 @@ pub(crate) async fn show(ui: &Arc<Ui>, head: &RequestHead<'_>) -> Result<Respons
     let index = view.index();
     let is_asked = browsers::is_asked(head.headers);
     let input = PageInput::new(Arc::clone(ui), view, head.caller(), head.query.to_owned(), is_asked);
-    let shown = |page: &Page| {
+    let render_document = |page: &Page| {
         let condition = ui.watch.condition(&ui.api);
         document::document(page, &around(&input, condition, SentPage::of(page).version()))
     };
     let response = match pages::read(&input, &screen).await {
-        Ok(page) => html(StatusCode::OK, shown(&page)),
+        Ok(page) => html(StatusCode::OK, render_document(&page)),
         Err(error) => error.render(ApiFamily::Ui, &ui.api.names(), |status, _, message| {
             let page = problem::page(status.as_u16(), &message);
-            html(status, shown(&Page { section: screen.section(), ..page }))
+            html(status, render_document(&Page { section: screen.section(), ..page }))
         }),
     };
     Ok(at_index(response, index))
 }
 
-/// The same state as other reads get. Without a leader, it is the state of this node, and the page says so.
+/// Returns the state that a page shows: the one that any API read gets. Falls back to the local state if there is
+/// no leader, or if the cluster does not confirm the read within [`CONFIRMED_WITHIN`].
 async fn view(api: &Context, head: &RequestHead<'_>) -> Result<View, ApiError> {
     let cluster = &api.parts.cluster;
     if cluster.is_acknowledged()

@@ -21,6 +21,7 @@ use crate::{
     ops,
 };
 
+/// Renders the triggers that the caller may see, each with the role that the caller lacks to start its request.
 pub(super) async fn triggers(input: &PageInput) -> Result<Page, ApiError> {
     let state = input.view.state();
     let specs = input.api.specs_in_use(state).await?.specs;
@@ -28,7 +29,8 @@ pub(super) async fn triggers(input: &PageInput) -> Result<Page, ApiError> {
         state.triggers.iter().filter(|(name, _)| input.requests.has_type(&specs, request_type(name)));
     let NameMatches { name, first, more } = select(input, visible, |(name, _)| name);
     let listed = first.into_iter().map(|(name, trigger)| {
-        let entry = ops::triggers::to_wire(state, name, trigger, 1);
+        let upcoming_starts = 1;
+        let entry = ops::triggers::to_wire(state, name, trigger, upcoming_starts);
         let acl = acl_of(&specs, &entry.request, state.auth.policy());
         let project = project_of_type(&specs, &entry.request);
         ListedTrigger { entry, refused: input.missing_role(Operation::Start, acl.as_ref(), project) }

@@ -34,11 +34,13 @@ use crate::{
 /// The events on the page.
 const EVENTS_MAX: usize = 10;
 
+/// Renders the page of a node. Reads its status, cell, usage, host and work concurrently.
 pub(super) async fn page(input: &PageInput, id: &str) -> Result<Page, ApiError> {
     let state = input.view.state();
     let node = nodes::find(state, id)?;
     let machine = machines::to_wire(state, node).ok_or(InputError::NoSuchNode { id: node.to_string() })?;
     let incarnation = state.record(node).map(|record| record.incarnation);
+
     let ui = Arc::clone(&input.ui);
     let read_work =
         archive::read(input.view.clone(), move |view| Work::read(&ui.listed, view, node, incarnation));
@@ -47,6 +49,7 @@ pub(super) async fn page(input: &PageInput, id: &str) -> Result<Page, ApiError> 
     let (server, cell, usage, mut hosts, work) =
         join5(server(input, node), cell(input, node), usage, hosts, read_work).await;
     let Work { requests, events, types } = work?;
+
     let address = others(input, state).into_iter().find(|(other, _)| *other == node.0);
     Ok(ui::page(&Node {
         machine,
@@ -89,6 +92,7 @@ struct Work {
 }
 
 impl Work {
+    /// Reads the newest events of `node`, and the live requests that it owns or runs jobs for.
     fn read(
         cache: &RequestCache,
         view: &View,
@@ -99,14 +103,15 @@ impl Work {
         let requests = &view.state().requests;
         let owned = incarnation.into_iter().flat_map(|owner| requests.owned_by(owner)).take(ROWS_MAX);
         let placed = incarnation.into_iter().flat_map(|host| state.placed_under(host));
-        let hosted = placed.filter_map(|running| {
+        let hosted_roots = placed.filter_map(|running| {
             let root = requests.get(&running.id.request)?.root();
             requests.get(&root)
         });
         // Each request is listed once.
         let mut seen = BTreeSet::new();
-        let listed = owned.chain(hosted).filter(|live| seen.insert(live.id())).take(ROWS_MAX);
+        let listed = owned.chain(hosted_roots).filter(|live| seen.insert(live.id())).take(ROWS_MAX);
         let listed: Vec<RequestSummary> = listed.map(LiveRequest::summary).collect();
+
         let filter = EventFilter { node: Some(node), ..EventFilter::default() };
         let events = ops::events::past::past(view, &filter, EventPlace::Newest, EVENTS_MAX)?;
         let types = types(view, &events.events)?;

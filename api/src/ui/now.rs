@@ -71,6 +71,7 @@ struct RequestSections {
     day: Day,
 }
 
+/// Renders the start page: all that needs attention, and the running requests.
 pub(super) async fn page(input: &PageInput) -> Result<Page, ApiError> {
     let since = query::first(&input.query, "since").map_or_else(|| SINCE.to_owned(), Cow::into_owned);
     let failed_since = match when::parse(&since) {
@@ -83,6 +84,7 @@ pub(super) async fn page(input: &PageInput) -> Result<Page, ApiError> {
     let read = move |view: &View| read_requests(&ui.listed, view, &visible, failed_since, now);
     let (requests, findings) = join(archive::read(input.view.clone(), read), findings(input)).await;
     let RequestSections { failed, policy, running, day } = requests?;
+
     // Without specs, only callers with an admin role may decide or retry.
     let specs = input.api.specs_in_use(input.view.state()).await.ok().map(|in_use| in_use.specs);
     let specs = specs.as_deref();
@@ -93,6 +95,7 @@ pub(super) async fn page(input: &PageInput) -> Result<Page, ApiError> {
     let denied_retries = denied.map(|(listed, _)| listed.request.id.clone()).collect();
     let (approvals, approvals_next) = approvals(input, specs);
     let approvals = archive::read(input.view.clone(), |view| mark_superseded(view, approvals)).await?;
+
     let state = input.view.state();
     let only_problems = true;
     let lrps = ops::lrps::summary::summaries(state, &input.objects, now, only_problems, None, COUNTED_MAX);
@@ -101,6 +104,7 @@ pub(super) async fn page(input: &PageInput) -> Result<Page, ApiError> {
     let triggers = ops::triggers::list(state, specs, &input.requests).triggers;
     let attention = Attention::of(findings, updates, lrps, triggers);
     let lrps = attention.processes.into_iter().filter_map(|lrp| listed_lrp(state, lrp)).collect();
+
     Ok(ui::page(&Now {
         approvals,
         approvals_next,
@@ -118,7 +122,7 @@ pub(super) async fn page(input: &PageInput) -> Result<Page, ApiError> {
     }))
 }
 
-/// The problems that the doctor finds now.
+/// Returns the findings of the doctor. A caller with a scoped role gets only the outages of the sites that it may see.
 async fn findings(input: &PageInput) -> Vec<Finding> {
     if !input.objects.is_all() {
         let is_visible = |guid: &str| input.objects.has(ObjectKind::Lrp, guid);
@@ -148,12 +152,15 @@ async fn open_updates(
         .into_iter()
         .filter_map(|(open, lrp)| Some((state.lrps.desired(&open.process_guid)?, open.update, lrp)))
         .collect();
-    let waiting = open.iter().filter(|(_, update, _)| update.stage == UpdateStage::Waiting).count();
+
+    // Only the listed updates get output: the waiting ones, and at most `OUTPUTS_MAX` failed ones.
+    let waiting_count = open.iter().filter(|(_, update, _)| update.stage == UpdateStage::Waiting).count();
     let mut reads = Vec::new();
-    for (desired, update, _) in open.iter().take(SHOWN_MAX.min(waiting + OUTPUTS_MAX)) {
+    for (desired, update, _) in open.iter().take(SHOWN_MAX.min(waiting_count + OUTPUTS_MAX)) {
         reads.push(failed_version::last_lines(input, desired, update));
     }
     let mut last_lines = join_all(reads).await.into_iter();
+
     let has_more = open.len() == COUNTED_MAX;
     let listed = open.into_iter().map(|(desired, update, lrp)| ListedUpdate {
         process_guid: desired.guid.to_string(),
@@ -171,7 +178,7 @@ async fn open_updates(
     CountedList::of(listed.collect(), has_more)
 }
 
-/// The approvals of all requests, and the cursor behind those on the page.
+/// Returns one page of the pending approvals that the caller may see, and the cursor of the next page.
 fn approvals(input: &PageInput, specs: Option<&Specs>) -> (CountedList<Approval>, Option<String>) {
     let state = input.view.state();
     let after = query::first(&input.query, "approvals");
@@ -180,21 +187,17 @@ fn approvals(input: &PageInput, specs: Option<&Specs>) -> (CountedList<Approval>
     let rest =
         page.next.as_deref().map(|next| approvals::pending(state, &input.requests, Some(next), COUNTED_MAX));
     let rest = rest.unwrap_or_default();
+
     let first = page.approvals.into_iter().map(|awaited| {
         let live = awaited.request_id.parse::<RequestId>().ok().and_then(|id| state.requests.get(&id));
         let acl = live.and_then(|live| acl(input, specs, &awaited.request_type, format_of(&live.policy)));
-        Approval {
-            refused: input.refusal(
-                Operation::Start,
-                acl.as_ref(),
-                live.and_then(|live| live.policy.project.as_deref()),
-            ),
-            args: live
-                .map(|live| listed::title_or_args(live.policy.title.as_deref(), &live.created.args))
-                .unwrap_or_default(),
-            awaited,
-            passed_by: None,
-        }
+        let project = live.and_then(|live| live.policy.project.as_deref());
+        let refused = input.refusal(Operation::Start, acl.as_ref(), project);
+        let args = live
+            .map(|live| listed::title_or_args(live.policy.title.as_deref(), &live.created.args))
+            .unwrap_or_default();
+        // `mark_superseded` fills in `passed_by`.
+        Approval { refused, args, awaited, passed_by: None }
     });
     let first: Vec<Approval> = first.collect();
     let count = first.len() + rest.approvals.len();
@@ -224,23 +227,26 @@ fn read_requests(
     now: Timestamp,
 ) -> Result<RequestSections, LoadError> {
     let present_hour = now.before(Duration::from_nanos(now.0 % nanos(HOUR)));
-    let from = present_hour.before(HOUR * (HOURS as u32 - 1));
-    let ended = |state: RequestState, since: Timestamp| {
+    let chart_start = present_hour.before(HOUR * (HOURS as u32 - 1));
+    let find_ended = |state: RequestState, since: Timestamp| {
         let filter = Filter { states: vec![state], since: Some(since), ..Filter::default() };
         find(view, &visible.narrow(filter), None, COUNTED_MAX)
     };
-    let failed = ended(RequestState::Failed, failed_since.min(from))?;
-    let stopped = ended(RequestState::Stopped, from)?;
-    let is_open = |request: &&RequestSummary| {
+    let failed = find_ended(RequestState::Failed, failed_since.min(chart_start))?;
+    let stopped = find_ended(RequestState::Stopped, chart_start)?;
+
+    let is_recent_and_not_retried = |request: &&RequestSummary| {
         request.finished_at > Some(failed_since) && !model::is_retried(view, request.id)
     };
-    let mut open = Vec::new();
-    for request in failed.requests.iter().filter(is_open) {
+    let mut open_failures = Vec::new();
+    for request in failed.requests.iter().filter(is_recent_and_not_retried) {
         if model::superseded_by(view.state(), view, request)?.is_none() {
-            open.push(request.clone());
+            open_failures.push(request.clone());
         }
     }
-    open.sort_by_key(|request| Reverse(request.finished_at));
+    open_failures.sort_by_key(|request| Reverse(request.finished_at));
+    let listed_failures = &open_failures[..open_failures.len().min(SHOWN_MAX)];
+
     let live = &view.state().requests;
     let roots = || {
         live.iter().filter(|request| {
@@ -248,16 +254,16 @@ fn read_requests(
         })
     };
     let oldest: Vec<RequestSummary> = roots().take(SHOWN_MAX).map(LiveRequest::summary).collect();
-    let policy = open.iter().take(SHOWN_MAX).map(|request| model::policy(view.state(), view, request.id));
+    let policy = listed_failures.iter().map(|request| model::policy(view.state(), view, request.id));
     Ok(RequestSections {
         policy: policy.collect::<Result<_, _>>()?,
         failed: CountedList {
-            first: cache.list(view, &open[..open.len().min(SHOWN_MAX)])?,
-            count: open.len(),
+            first: cache.list(view, listed_failures)?,
+            count: open_failures.len(),
             has_more: is_truncated(&failed),
         },
         running: CountedList { first: cache.list(view, &oldest)?, count: roots().count(), has_more: false },
-        day: hourly_counts(view, visible, from, &failed, &stopped)?,
+        day: hourly_counts(view, visible, chart_start, &failed, &stopped)?,
     })
 }
 
@@ -281,16 +287,17 @@ fn hourly_counts(
 ) -> Result<Day, LoadError> {
     let archive = view.state().archive;
     let mut hours = Vec::with_capacity(HOURS);
-    let mut first = archive.first_ended_since(view, from)?;
-    let mut start = from;
+    let mut first_number = archive.first_ended_since(view, from)?;
+    let mut hour_end = from;
     while hours.len() < HOURS {
-        start = start.after(HOUR);
+        hour_end = hour_end.after(HOUR);
         // The last hour has all that ended since its start, whatever the clock of this node says.
         let is_last = hours.len() + 1 == HOURS;
-        let next = if is_last { archive.next() } else { archive.first_ended_since(view, start)? };
-        hours.push(Hour { ended: next.saturating_sub(first), ..Hour::default() });
-        first = next;
+        let end_number = if is_last { archive.next() } else { archive.first_ended_since(view, hour_end)? };
+        hours.push(Hour { ended: end_number.saturating_sub(first_number), ..Hour::default() });
+        first_number = end_number;
     }
+
     let hour_of = |request: &RequestSummary| {
         let nanos_since_start = request.finished_at?.0.checked_sub(from.0)?;
         let hour = nanos_since_start / nanos(HOUR);

@@ -128,7 +128,7 @@ impl OpenPages {
         VERSION_EVERY * u32::try_from(1 + readers / READERS_AT_FULL_PACE).unwrap_or(u32::MAX)
     }
 
-    /// The open page at this address for a reader with these rights.
+    /// Returns the open page at `address`, which readers with the same name and roles share. Creates it if needed.
     ///
     /// # Errors
     /// [`InputError::TooManyPages`].
@@ -167,8 +167,8 @@ impl OpenPages {
 }
 
 impl OpenPage {
-    /// The newest version, with all data that this node has at the time of the call. May wait until a new
-    /// version is allowed.
+    /// Returns a version of the page with all data that this node has at the time of the call. If the cached version
+    /// is out of date, waits for the throttle, renders a new one and caches it.
     pub(super) async fn poll(&self, ui: &Arc<Ui>) -> PageUpdate {
         let called_at = Instant::now();
         let mut newest = self.newest.lock().await;
@@ -180,6 +180,7 @@ impl OpenPage {
             sleep_until(known.rendered_at + VERSION_EVERY).await;
             ui.open_pages.wait_for_turn(known.cost).await;
         }
+
         // Only the first version needs a memory permit. The throttle spreads later versions over time.
         let account = Account::Caller(Arc::clone(&self.caller.name));
         let _permit = match *newest {
@@ -188,13 +189,14 @@ impl OpenPage {
         };
         let rendered_at = Instant::now();
         let input = self.page_input(ui);
-        let (read, cost) = measured(pages::read(&input, &self.screen)).await;
+        let (page_result, cost) = measured(pages::read(&input, &self.screen)).await;
         let state = input.view.state().clone();
-        let refresh = match &read {
+        let refresh_after = match &page_result {
             Ok(_) => self.screen.refreshes_after(&state),
             Err(_) => Some(RETRY_AFTER),
         };
-        let page = read.unwrap_or_else(|error| error::page(&error, &state.names()));
+        let page = page_result.unwrap_or_else(|error| error::page(&error, &state.names()));
+
         let version = Version::after((*newest).as_ref().map(|newest| &newest.version), page);
         let condition = ui.watch.condition(&ui.api);
         let known = newest.insert(NewestVersion {
@@ -202,7 +204,7 @@ impl OpenPage {
             version,
             state,
             rendered_at,
-            refreshes_at: refresh.map(|time| rendered_at + time),
+            refreshes_at: refresh_after.map(|delay| rendered_at + delay),
             cost,
             condition,
         });
@@ -249,7 +251,7 @@ impl NewestVersion {
 }
 
 impl Version {
-    /// The version with this content. It is `before` if nothing in it differs.
+    /// Creates the version that shows `page`, with the diff from `before`. Returns `before` itself if nothing differs.
     fn after(before: Option<&Arc<Self>>, page: Page) -> Arc<Self> {
         let sent = Arc::new(SentPage::of(&page));
         let change = match before {

@@ -50,14 +50,16 @@ pub(crate) use self::{output::Tails, past::HistoryCache};
 /// The most instances whose last lines are on the page because they crash again and again.
 const CRASHING_MAX: usize = 3;
 
+/// Renders the page of a process: its instances, history, versions and output.
 pub(super) async fn page(input: &PageInput, guid: &str) -> Result<Page, ApiError> {
     let state = input.view.state();
     let no_such_lrp = || InputError::from(LrpRefusal::NoSuchLrp { guid: guid.to_owned() });
     let guid: ProcessGuid = guid.parse().map_err(|_| no_such_lrp())?;
     let mut explanation = explain::explained(state, &guid).ok_or_else(no_such_lrp)?;
-    let first = explanation.records.first().map_or(0, |record| record.index);
-    let index = query::index(&input.query)?.unwrap_or(first);
+    let first_index = explanation.records.first().map_or(0, |record| record.index);
+    let index = query::index(&input.query)?.unwrap_or(first_index);
     let indices = ui::indices_around(index);
+
     let (past, versions) = try_join(past::read(input, &guid, &indices), versions(input, &guid)).await?;
     let crashing = crashing(state, &guid, timestamp(input.now));
     let key = ActualKey::new(&guid, index);
@@ -72,12 +74,14 @@ pub(super) async fn page(input: &PageInput, guid: &str) -> Result<Page, ApiError
         Some((desired, update)) => failed_version::last_lines(input, desired, update).await,
         None => String::new(),
     };
+
     let nodes = named_nodes(&explanation, &indices, &past);
     let names = nodes.iter().filter_map(|node| Some((node.0, machines::name(state, *node)?))).collect();
+    let desired = state.lrps.desired(guid.as_str());
     Ok(ui::page(&Process {
         explanation,
-        desired: state.lrps.desired(guid.as_str()).map(|desired| shapes::desired(desired)),
-        service: state.lrps.desired(guid.as_str()).and_then(|desired| stack_service(state, desired)),
+        desired: desired.map(|desired| shapes::desired(desired)),
+        service: desired.and_then(|desired| stack_service(state, desired)),
         index,
         reachable: reachable(state, &guid, &indices),
         cells: cells::statuses(state, nodes),
@@ -96,7 +100,8 @@ pub(super) async fn page(input: &PageInput, guid: &str) -> Result<Page, ApiError
     }))
 }
 
-/// The nodes whose cells the page may name.
+/// Returns the nodes that the page may mention: those that run or ran the instances at `indices`, those with a
+/// placement verdict for one more instance, and the one to which the process is pinned.
 fn named_nodes(
     explanation: &LrpExplanation,
     indices: &Range<u32>,
@@ -108,11 +113,11 @@ fn named_nodes(
         .filter_map(|record| record.cell_id.as_ref())
         .chain(verdicts.map(|verdict| &verdict.cell_id))
         .chain(explanation.desired.iter().filter_map(|desired| desired.pinned_to.as_ref()));
-    let former = past.news.iter().filter_map(|news| match news.step {
+    let former_nodes = past.news.iter().filter_map(|news| match news.step {
         InstanceStep::Placed { node } => Some(NodeId(node)),
         _ => None,
     });
-    cells.filter_map(|cell| parse_cell_id(cell)).chain(former).collect()
+    cells.filter_map(|cell| parse_cell_id(cell)).chain(former_nodes).collect()
 }
 
 /// The newest versions with their differences; none if no manifest was applied yet.
@@ -123,8 +128,9 @@ async fn versions(input: &PageInput, guid: &ProcessGuid) -> Result<Vec<Version>,
     let view = input.view.clone();
     let guid = guid.clone();
     let compared = busy::run_blocking(move || {
-        let found = versions::versions(view.state(), &guid, VERSIONS_MAX + 1);
-        found.map(|found| Version::compared(&found)).unwrap_or_default()
+        // The oldest listed version is compared with one more.
+        let newest = versions::versions(view.state(), &guid, VERSIONS_MAX + 1);
+        newest.map(|newest| Version::compared(&newest)).unwrap_or_default()
     });
     compared.await
 }
@@ -143,16 +149,16 @@ fn crashing(state: &State, guid: &ProcessGuid, now: Timestamp) -> Vec<u32> {
 
 /// Reads the last lines of the first [`CRASHING_MAX`] of these instances.
 async fn last_lines(input: &PageInput, guid: &ProcessGuid, indices: &[u32]) -> Vec<CrashingInstance> {
-    let read = indices.iter().take(CRASHING_MAX).map(|index| async move {
-        let read = output::newest(input, guid, *index..index + 1, None, SEARCHED_LINES).await;
+    let reads = indices.iter().take(CRASHING_MAX).map(|index| async move {
+        let result = output::newest(input, guid, *index..index + 1, None, SEARCHED_LINES).await;
         // The panel with the output shows the reason for missing lines.
-        let (lines, _problems) = read.unwrap_or_default();
+        let (lines, _problems) = result.unwrap_or_default();
         CrashingInstance {
             index: *index,
             last_lines: evidence::last_lines(lines.iter().map(|line| &line.line)),
         }
     });
-    join_all(read).await
+    join_all(reads).await
 }
 
 /// The running instances with these indices.

@@ -25,38 +25,40 @@ const STEP: usize = 200;
 /// The most steps of one page. If a domain has few processes among many, its page may not be full.
 const STEPS_MAX: usize = 50;
 
+/// Renders one page of the list of processes. Above the first page, it also lists those with problems.
 pub(super) async fn page(input: &PageInput) -> Result<Page, ApiError> {
     let state = input.view.state();
     let filter = filter(&input.query)?;
-    let is_first = filter.after.is_none();
+    let is_first_page = filter.after.is_none();
     let (list, next) = find(input, &filter, ROWS_MAX);
     let problem_filter = Filter { only_problems: true, ..filter.clone() };
-    let (problems, more_problems) = if is_first && !filter.only_problems {
+    let (problems, next_problem) = if is_first_page && !filter.only_problems {
         find(input, &problem_filter, PROBLEMS_MAX)
     } else {
         (Vec::new(), None)
     };
+
     let (running, wanted) = instances(input);
     let updates = updates::of(state, problems.iter().chain(&list));
     let details = problems.iter().chain(&list).filter_map(|lrp| details(state, &lrp.process_guid)).collect();
+    let visible_tasks =
+        state.tasks.iter().filter(|task| input.objects.has(ObjectKind::Task, task.guid.as_str()));
     Ok(ui::page(&Processes {
         filter,
         running,
         wanted,
         problems,
-        has_more_problems: more_problems.is_some(),
+        has_more_problems: next_problem.is_some(),
         list,
         updates,
         details,
         next,
-        tasks: state
-            .tasks
-            .iter()
-            .filter(|task| input.objects.has(ObjectKind::Task, task.guid.as_str()))
-            .count(),
+        tasks: visible_tasks.count(),
     }))
 }
 
+/// Returns the guid of a process with its project, stack service, target version, image and URLs; `None` if the
+/// process is not desired.
 fn details(state: &State, guid: &str) -> Option<(String, Details)> {
     let desired = state.lrps.desired(guid)?;
     let details = Details {
@@ -89,16 +91,17 @@ pub(super) fn filter(query: &str) -> Result<Filter, ApiError> {
     Ok(Filter { domain: given("domain"), only_problems, after: given("after") })
 }
 
-/// The first processes that a filter selects, and the guid after which the others begin.
+/// Returns up to `limit` processes that match `filter`, and the cursor of the next page, if there may be one. Reads
+/// at most [`STEPS_MAX`] batches, so the page may not be full.
 fn find(input: &PageInput, filter: &Filter, limit: usize) -> (Vec<LrpSummary>, Option<String>) {
     let state = input.view.state();
     let now = timestamp(input.now);
     let mut found = Vec::new();
     let mut after = filter.after.clone();
     for _ in 0..STEPS_MAX {
-        let step = summaries(state, &input.objects, now, filter.only_problems, after.as_deref(), STEP);
-        let is_last = step.len() < STEP;
-        for summary in step {
+        let batch = summaries(state, &input.objects, now, filter.only_problems, after.as_deref(), STEP);
+        let is_last_batch = batch.len() < STEP;
+        for summary in batch {
             if found.len() == limit {
                 return (found, after);
             }
@@ -107,7 +110,7 @@ fn find(input: &PageInput, filter: &Filter, limit: usize) -> (Vec<LrpSummary>, O
                 found.push(summary);
             }
         }
-        if is_last {
+        if is_last_batch {
             return (found, None);
         }
     }

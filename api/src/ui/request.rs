@@ -48,6 +48,8 @@ const STATUS_WITHIN: Duration = Duration::from_millis(300);
 /// The most records of the audit that are read to find who stopped a request.
 const STOPS_MAX: usize = 1_000;
 
+/// Renders the page of a request, with the status and output of its jobs.
+///
 /// # Errors
 /// Failed reads. A request that does not exist has a page of its own.
 pub(super) async fn page(input: &PageInput, id: &str) -> Result<Page, ApiError> {
@@ -58,19 +60,23 @@ pub(super) async fn page(input: &PageInput, id: &str) -> Result<Page, ApiError> 
             RemovedRequest { id: id.to_owned(), created_at, kept_days: 0, is_old: false, request_type };
         return Ok(ui::gone(&gone));
     };
+
     let address = Address::read(query::parameters(&input.query));
-    let wanted = address.clone();
-    let read = archive::read(input.view.clone(), move |view| Rows::read(view, request, &wanted)).await?;
-    let Some(rows) = read else { return removed_request_page(input, request).await };
+    let owned_address = address.clone();
+    let rows =
+        archive::read(input.view.clone(), move |view| Rows::read(view, request, &owned_address)).await?;
+    let Some(rows) = rows else { return removed_request_page(input, request).await };
     let specs = input.api.specs_in_use(input.view.state()).await.ok().map(|in_use| in_use.specs);
     let acl = acl(input, specs.as_deref(), &rows.detail.kind, rows.format);
-    let outputs = Outputs { input, request };
+
+    let output_reader = Outputs { input, request };
     let (statuses, ends, job_output, outputs) = tokio::join!(
         statuses(input, request),
-        outputs.last_lines_by_job(&rows.outline),
-        outputs.of_job(&rows.tries, &address),
-        outputs.all(&rows.tries, &address),
+        output_reader.last_lines_by_job(&rows.outline),
+        output_reader.of_job(&rows.tries, &address),
+        output_reader.all(&rows.tries, &address),
     );
+
     let shown = RequestView {
         request: rows.detail,
         format: rows.format,
@@ -134,21 +140,25 @@ impl Rows {
         let (Some(outline), Some(tries)) = (outline(view, request)?, tries(view, request)?) else {
             return Ok(None);
         };
+
+        // Only the spec screen and the details of a job show args.
         let mut args = Vec::new();
         let mut job_args = Map::new();
         let job = address.shown_job().and_then(|job| job.parse::<JobId>().ok());
         if job.is_some() || address.view == Screen::Spec {
+            // The job may belong to a child request.
             let holder = match job {
                 Some(job) if address.view != Screen::Spec => model::holder(view, request, job)?,
                 _ => request,
             };
-            let Some(found) = model::request(view.state(), view, holder)? else { return Ok(None) };
-            let chain = &found.created.chain;
-            args = found.created.args.iter().map(shapes::arg).collect();
+            let Some(holder_detail) = model::request(view.state(), view, holder)? else { return Ok(None) };
+            let chain = &holder_detail.created.chain;
+            args = holder_detail.created.args.iter().map(shapes::arg).collect();
             if let Some(place) = job.and_then(|job| chain.place(job)) {
                 job_args = shapes::values(&chain.job(place).args);
             }
         }
+
         let events = if address.view == Screen::Events {
             let before = address.before.as_ref().and_then(|before| before.parse().ok());
             let place = before.map_or(EventPlace::Newest, EventPlace::Before);
@@ -198,7 +208,8 @@ fn stopped_by(view: &View, request: RequestId) -> Result<Option<String>, LoadErr
     Ok(stop.map(|stop| stop.caller.to_string()))
 }
 
-/// The reports of running jobs, by job.
+/// Asks the nodes for the status lines of the running jobs of a request and its children, by job id. The map is
+/// empty if they do not respond within [`STATUS_WITHIN`].
 async fn statuses(input: &PageInput, request: RequestId) -> BTreeMap<String, String> {
     let requests = &input.view.state().requests;
     let nodes = machines::nodes_to_query_for(&Vec::from_iter(requests.family(request)));
@@ -207,13 +218,13 @@ async fn statuses(input: &PageInput, request: RequestId) -> BTreeMap<String, Str
     }
     // A node reports on one request or on all, and children are requests of their own.
     let has_children = requests.children(request).next().is_some();
-    let only = if has_children { None } else { Some(request) };
-    let reported = input.api.parts.live_status.statuses(nodes, only);
+    let request_filter = if has_children { None } else { Some(request) };
+    let reported = input.api.parts.live_status.statuses(nodes, request_filter);
     let reported = timeout(STATUS_WITHIN, reported).await.unwrap_or_default();
     let of_family = reported
         .into_iter()
-        .filter(|tried| requests.get(&tried.request).map(LiveRequest::root) == Some(request));
-    of_family.map(|tried| (tried.job.to_string(), tried.status)).collect()
+        .filter(|report| requests.get(&report.request).map(LiveRequest::root) == Some(request));
+    of_family.map(|report| (report.job.to_string(), report.status)).collect()
 }
 
 /// The last lines of a try, or why they cannot be read.
@@ -237,7 +248,8 @@ impl Outputs<'_> {
         join_all(reads).await.into_iter().flatten().collect()
     }
 
-    /// The output of the open try.
+    /// Reads the output of the try that the address selects, or searches it if there is a `grep` pattern. A job that
+    /// has no try has no output.
     async fn of_job(self, tries: &[JobTry], address: &Address) -> Lines {
         match address.shown_job().filter(|job| tries.iter().any(|tried| tried.job == *job)) {
             Some(job) if address.grep.is_some() => {
@@ -270,19 +282,23 @@ impl Outputs<'_> {
 
 /// The page of a request that the cluster does not have. Its id says when it was created.
 async fn removed_request_page(input: &PageInput, request: RequestId) -> Result<Page, ApiError> {
+    // An id begins with its Unix time in seconds, in big-endian order.
     let [a, b, c, d, ..] = request.0;
     let created_secs = u32::from_be_bytes([a, b, c, d]);
     let created_at = UtcTime::from_unix_nanos(u64::from(created_secs) * 1_000_000_000);
-    let kept = input.view.state().settings.archive_age_max();
+    let retention = input.view.state().settings.archive_age_max();
     let age_nanos = input.now.unix_nanos() - created_at.unix_nanos();
-    let newest = move |view: &View| past(view, &events_of(request), EventPlace::Newest, EVENTS_MAX);
-    let events = archive::read(input.view.clone(), newest).await?.events;
+    let is_old = u128::try_from(age_nanos).is_ok_and(|age| age > retention.as_nanos());
+
+    // The remaining events of the request may still name its type.
+    let read_events = move |view: &View| past(view, &events_of(request), EventPlace::Newest, EVENTS_MAX);
+    let events = archive::read(input.view.clone(), read_events).await?.events;
     let request_type = events.iter().find_map(|event| event.data.get("type")?.as_str().map(str::to_owned));
     Ok(ui::gone(&RemovedRequest {
         id: request.to_string(),
         created_at: Some(created_at),
-        kept_days: kept.as_secs() / (24 * 3_600),
-        is_old: u128::try_from(age_nanos).is_ok_and(|age| age > kept.as_nanos()),
+        kept_days: retention.as_secs() / (24 * 3_600),
+        is_old,
         request_type,
     }))
 }

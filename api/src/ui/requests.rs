@@ -62,6 +62,7 @@ struct PageCursors {
     after: Option<ArchiveCursor>,
 }
 
+/// Renders the requests and names that match the search field or, with `?start`, the request types to start.
 pub(super) async fn page(input: &PageInput) -> Result<Page, ApiError> {
     if query::has(&input.query, "start") {
         return startable(input).await;
@@ -72,14 +73,16 @@ pub(super) async fn page(input: &PageInput) -> Result<Page, ApiError> {
         after: parse_cursor(&input.query, "after")?,
     };
     let list = match RequestSearch::read(&find, input.now) {
-        Ok(wanted) => {
+        Ok(search) => {
             let ui = Arc::clone(&input.ui);
             let visible = input.requests.clone();
-            let read = move |view: &View| list(&ui.listed, view, &visible, wanted, cursors);
+            let read = move |view: &View| list(&ui.listed, view, &visible, search, cursors);
             Ok(archive::read(input.view.clone(), read).await?)
         }
+        // The page shows an invalid search as a message.
         Err(message) => Err(message),
     };
+
     let kept_days = input.view.state().settings.archive_age_max().as_secs() / DAY_SECS;
     let names = names(input, &find);
     let specs = input.api.specs_in_use(input.view.state()).await.ok().map(|in_use| in_use.specs);
@@ -89,7 +92,8 @@ pub(super) async fn page(input: &PageInput) -> Result<Page, ApiError> {
 
 /// The processes, machines and tasks whose names contain a word, in any case. The shortest names come first.
 fn names(input: &PageInput, word: &str) -> FoundNames {
-    if word.is_empty() || word.contains(':') {
+    let is_filter = word.contains(':');
+    if word.is_empty() || is_filter {
         return FoundNames::default();
     }
     let state = input.view.state();
@@ -97,7 +101,7 @@ fn names(input: &PageInput, word: &str) -> FoundNames {
     let machines = state.labels.iter().map(|(_, labels)| (NameKind::Machine, &*labels.name));
     let tasks = state.tasks.iter().map(|task| (NameKind::Task, task.guid.as_str()));
     let has_word = |name: &str| {
-        name.as_bytes().windows(word.len()).any(|part| part.eq_ignore_ascii_case(word.as_bytes()))
+        name.as_bytes().windows(word.len()).any(|window| window.eq_ignore_ascii_case(word.as_bytes()))
     };
     let mut found: Vec<_> =
         processes.chain(machines).chain(tasks).filter(|(_, name)| has_word(name)).collect();
@@ -155,16 +159,16 @@ impl RequestSearch {
     }
 }
 
-/// Reads one page of requests. The first page keeps beginning at the cursor `first`, and only counts newer
-/// requests.
+/// Reads one page of the requests that match a search. The first page stays anchored at the cursor `first`: newer
+/// requests are counted, but not listed.
 fn list(
     cache: &RequestCache,
     view: &View,
     visible: &VisibleObjects,
-    wanted: RequestSearch,
+    search: RequestSearch,
     cursors: PageCursors,
 ) -> Result<List, LoadError> {
-    let (filter, is_of_one_type) = match wanted {
+    let (filter, is_of_one_type) = match search {
         RequestSearch::Matching { filter: Some(filter), is_of_one_type } => {
             (visible.narrow(filter), is_of_one_type)
         }
@@ -177,6 +181,7 @@ fn list(
             return Ok(List::default());
         }
     };
+
     let PageCursors { first, after } = cursors;
     // The search asks for one more row, which shows whether others follow.
     let mut found = listed::find(view, &filter, after, ROWS_MAX + 1)?;
@@ -188,13 +193,14 @@ fn list(
             found = listed::find(view, &filter, first.previous(), ROWS_MAX + 1)?;
         }
     }
+
     let has_more = found.requests.len() > ROWS_MAX;
     found.requests.truncate(ROWS_MAX);
-    let top = found.requests.first().map(RequestSummary::place);
-    let bottom = found.requests.last().map(RequestSummary::place);
-    let first = if is_first_page { first.or(top) } else { None };
+    let first_row = found.requests.first().map(RequestSummary::place);
+    let last_row = found.requests.last().map(RequestSummary::place);
+    let first = if is_first_page { first.or(first_row) } else { None };
     let searched_to = if has_more { None } else { found.searched_to };
-    let older = if has_more { bottom } else { searched_to };
+    let older = if has_more { last_row } else { searched_to };
     let cursor = |place: Option<ArchiveCursor>| place.map(|place| place.to_string());
     Ok(List {
         requests: cache.list(view, &found.requests)?,

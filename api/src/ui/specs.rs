@@ -24,6 +24,9 @@ use crate::{
     ops::specs::{find, finding, to_wire, versions},
 };
 
+/// Renders the page that the query selects: the difference between two versions, the list of versions, the files
+/// of one version, or the text of one file.
+///
 /// # Errors
 /// The address names a version or a file that is not kept.
 pub(super) async fn page(input: &PageInput) -> Result<Page, ApiError> {
@@ -35,20 +38,25 @@ pub(super) async fn page(input: &PageInput) -> Result<Page, ApiError> {
         let work = move || ui::difference_page(&difference);
         return Ok(busy::run_blocking(work).await?);
     }
+
     let Some(version) = given("version") else { return Ok(ui::page(&all(input).await)) };
     let record = find(store, &version)?;
     let Some(path) = given("file") else {
         let find = given("find").map(Cow::into_owned).unwrap_or_default();
         return Ok(ui::version_page(&one(input, record, find)));
     };
-    let text = store.files(record).find(|(known, _)| ***known == *path).map(|(_, text)| text.to_string());
+
+    let text =
+        store.files(record).find(|(file_path, _)| ***file_path == *path).map(|(_, text)| text.to_string());
     let text = text.ok_or_else(|| query::refused("file", &path, "is not a file of this version"))?;
-    let from = given("line").and_then(|line| line.parse().ok()).unwrap_or(1);
+    let first_line = given("line").and_then(|line| line.parse().ok()).unwrap_or(1);
     let version = version_to_wire(store, record);
     let path = path.into_owned();
-    Ok(ui::file_page(&SpecFile { version, path, text, from }))
+    Ok(ui::file_page(&SpecFile { version, path, text, from: first_line }))
 }
 
+/// Lists all versions of the specs, with the warnings and request types of the version in use. If that version is
+/// unusable, its error takes the place of the request types.
 async fn all(input: &PageInput) -> Specs {
     let state = input.view.state();
     let in_use = input.api.specs_in_use(state).await;
@@ -58,20 +66,21 @@ async fn all(input: &PageInput) -> Specs {
     };
     let requests = in_use.map_err(|error| error.to_string()).map(|in_use| {
         let requests = in_use.specs.sequences().filter(|sequence| sequence.is_request);
-        let request = requests.map(|request| {
+        let request_types = requests.map(|request| {
             let acl = Acl::of_request(request, input.policy());
             let refused = input.missing_role(Operation::Start, Some(&acl), request.project.as_deref());
             RequestType { name: request.name.to_string(), refused }
         });
-        request.collect()
+        request_types.collect()
     });
     Specs { list: versions(&state.specs), requests, findings }
 }
 
+/// Describes one version, with those of its files whose paths contain `find`, in any case.
 fn one(input: &PageInput, record: &VersionRecord, find: String) -> Version {
     let store = &input.view.state().specs;
-    let wanted = find.to_lowercase();
-    let files = record.files.iter().filter(|file| file.path.to_lowercase().contains(&wanted));
+    let needle = find.to_lowercase();
+    let files = record.files.iter().filter(|file| file.path.to_lowercase().contains(&needle));
     Version {
         version: version_to_wire(store, record),
         current: current(store),

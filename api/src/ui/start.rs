@@ -40,41 +40,47 @@ use crate::{
     },
 };
 
+/// Renders the form that starts a request. Its values come from the query, or from the earlier request `?from=`.
+/// Adds a preview of the plan if the user asks for one, the values are valid, and the user may start the request.
+///
 /// # Errors
 /// Unusable specs, and failed reads.
 pub(super) async fn page(input: &PageInput, request_type: &str) -> Result<Page, ApiError> {
     let in_use = input.api.specs_in_use(input.view.state()).await?;
     let mut offered = ops::requests::types::entries(&in_use.specs, &input.requests);
-    let Some(at) = offered.iter().position(|entry| entry.name == request_type) else {
+    let Some(position) = offered.iter().position(|entry| entry.name == request_type) else {
         let near = nearest(request_type, offered.iter().map(|entry| entry.name.as_str()));
         return Ok(start::unknown(request_type, near));
     };
-    let declared = offered.swap_remove(at).args;
+    let declared = offered.swap_remove(position).args;
     let start_refusal = input.missing_role(
         Operation::Start,
         acl_of(&in_use.specs, request_type, input.view.state().auth.policy()).as_ref(),
         project_of_type(&in_use.specs, request_type),
     );
+
     let from = query::first(&input.query, "from").and_then(|id| id.parse::<RequestId>().ok());
-    let (given, mut wrong) = match from {
+    let (given, mut arg_errors) = match from {
         Some(from) => (args_of(input, from).await?, HashMap::new()),
         None => start::given(query::parameters(&input.query)),
     };
+
     // Without args there is only one plan, so the call needs no `?plan`. Job types may run a program for it.
     let asks_for_plan = query::has(&input.query, "plan") || declared.is_empty();
     let wants_plan = input.is_asked && asks_for_plan;
     let specs = Arc::clone(&in_use.specs);
-    let plan = if wants_plan && wrong.is_empty() && start_refusal.is_none() {
+    let plan = if wants_plan && arg_errors.is_empty() && start_refusal.is_none() {
         Some(plan(input, in_use, request_type, &given).await.map_err(|error| error.to_string()))
     } else {
         None
     };
+
     let sequence = specs.sequence(request_type);
     let args = declared.into_iter().map(|arg| FormArg {
         is_list: sequence.is_some_and(|sequence| is_list(sequence, &arg.name)),
         accepts: sequence.and_then(|sequence| accepted(sequence, &arg.name)).unwrap_or_default(),
         value: given.get(&arg.name).cloned(),
-        wrong: wrong.remove(&arg.name),
+        wrong: arg_errors.remove(&arg.name),
         declared: arg,
     });
     let form = Form {

@@ -36,24 +36,29 @@ use crate::{
 /// The most lines of output on the page of a task.
 const LINES_MAX: usize = 200;
 
+/// Renders one page of the tasks that match the filter in the query, and that the caller may see.
 pub(super) fn list(input: &PageInput) -> Result<Page, ApiError> {
     let state = input.view.state();
     let filter = filter(&input.query)?;
     let is_wanted = |task: &Task| {
         let has_problem =
             task.phase == TaskPhase::Pending || task.completed().is_some_and(|end| end.outcome.failed);
-        filter.after.as_deref().is_none_or(|after| task.guid.as_str() > after)
-            && filter.domain.as_deref().is_none_or(|domain| *task.definition.domain == *domain)
+        let is_after_cursor = filter.after.as_deref().is_none_or(|after| task.guid.as_str() > after);
+        let is_in_domain = filter.domain.as_deref().is_none_or(|domain| *task.definition.domain == *domain);
+        is_after_cursor
+            && is_in_domain
             && (has_problem || !filter.only_problems)
             && input.objects.has(ObjectKind::Task, task.guid.as_str())
     };
     let wanted = state.tasks.iter().filter(|task| is_wanted(task));
+    // One more row shows whether others follow.
     let mut list: Vec<ListedTask> = wanted.take(ROWS_MAX + 1).map(|task| listed(state, task)).collect();
     let has_more = list.len() > ROWS_MAX;
     list.truncate(ROWS_MAX);
     Ok(ui::page(&Tasks { filter, list, has_more, now: input.now }))
 }
 
+/// Renders the page of a task with its last output. A removed task has a page as long as its output exists.
 pub(super) async fn one(input: &PageInput, guid: &str) -> Result<Page, ApiError> {
     let state = input.view.state();
     let no_such_task = || LrpRefusal::NoSuchTask { guid: guid.to_owned() };
@@ -61,10 +66,12 @@ pub(super) async fn one(input: &PageInput, guid: &str) -> Result<Page, ApiError>
     let task = state.tasks.get(guid);
     let key = ActualKey::new(&parsed, ReadOutput::TASK_INDEX);
     let output = match task.map(|task| (task, task.cell())) {
+        // The task has no cell to read from.
         Some((_, None)) => Ok(Vec::new()),
         Some((task, Some(cell))) => newest(&input.api, task.created_at, cell.node, key)
             .await
             .map_err(|error| error.message(&state.names())),
+        // The task is not in the state, but its output may remain.
         None => {
             let lines = instance_output::last_lines(&input.api, &input.view, &key, None, LINES_MAX).await?;
             if lines.is_empty() {

@@ -31,10 +31,11 @@ use crate::{
 /// The most changes on the page of a variable.
 const CHANGES_MAX: usize = 10;
 
+/// Renders the variable `?name=` with its last changes or, without a name, one page of the list of variables.
 pub(super) async fn page(input: &PageInput) -> Result<Page, ApiError> {
     let variables = &input.view.state().variables;
-    let text = |name: &str| query::first(&input.query, name).map(Cow::into_owned).unwrap_or_default();
-    let name = text("name").trim().to_owned();
+    let parameter = |name: &str| query::first(&input.query, name).map(Cow::into_owned).unwrap_or_default();
+    let name = parameter("name").trim().to_owned();
     let refused =
         input.missing_role(Operation::WriteVariables, None, input.owner(ObjectKind::Variable, &name));
     if !name.is_empty() {
@@ -43,14 +44,17 @@ pub(super) async fn page(input: &PageInput) -> Result<Page, ApiError> {
         let (entry, changes) = match name.parse::<VariableName>() {
             Ok(name) => {
                 let entry = variables.get(&name).map(|variable| entry(&name, variable));
-                (Ok(entry), archive::read(input.view.clone(), move |view| changes(view, &name)).await?)
+                let last_changes =
+                    archive::read(input.view.clone(), move |view| changes(view, &name)).await?;
+                (Ok(entry), last_changes)
             }
             Err(error) => (Err(error.to_string()), Vec::new()),
         };
         return Ok(ui::variable_page(&Variable { name, entry, changes, refused }));
     }
-    let prefix = text("prefix");
-    let after = text("after");
+
+    let prefix = parameter("prefix");
+    let after = parameter("after");
     let may_write_somewhere =
         authorise_somewhere(input.policy(), &input.caller, Operation::WriteVariables).is_ok();
     let refused = if may_write_somewhere { None } else { refused };

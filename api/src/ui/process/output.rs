@@ -54,7 +54,8 @@ struct Tail {
     problems: BTreeMap<(u32, u64), String>,
 }
 
-/// The output that the address selects: without `index` or with `all`, that of all instances on the page.
+/// Reads the output that the query selects: that of the instance `key` or, without `index` or with `all`, that of all
+/// instances on the page. A failed read becomes an entry of `problems`.
 pub(super) async fn selected(input: &PageInput, key: &ActualKey) -> Result<Output, InputError> {
     let version = output_query::version(&input.query)?;
     let is_all = !query::has(&input.query, "index") || query::bare_flag(&input.query, "all")?;
@@ -63,26 +64,34 @@ pub(super) async fn selected(input: &PageInput, key: &ActualKey) -> Result<Outpu
         Output { is_merged: is_all && version.is_none(), version, grep: pattern, ..Output::default() };
     let indices =
         if output.is_merged { indices_around(key.index) } else { key.index..key.index.saturating_add(1) };
-    // The page keeps its search field, so that the reader can correct the pattern.
-    let read = match (output_query::grep(&input.query), version) {
+
+    // An invalid pattern does not fail the page, so that the reader can correct it in the search field.
+    let lines_and_problems = match (output_query::grep(&input.query), version) {
         (Err(error), _) => Err(error.to_string()),
         (Ok(grep), None) => {
             newest(input, &key.guid, indices, grep, LINES_MAX).await.map_err(|error| error.to_string())
         }
         (Ok(grep), Some(_)) => {
-            let read = last_matches(&input.api, &input.view, key, version, LINES_MAX, grep).await;
-            read.map_err(|error| error.message(&input.api.names())).map(|(node, lines)| {
+            let matches = last_matches(&input.api, &input.view, key, version, LINES_MAX, grep).await;
+            matches.map_err(|error| error.message(&input.api.names())).map(|(node, lines)| {
                 let lines =
                     lines.into_iter().map(|line| InstanceLine { index: key.index, node: node.0, line });
                 (lines.collect(), Vec::new())
             })
         }
     };
-    (output.lines, output.problems) = read.unwrap_or_else(|problem| (Vec::new(), vec![problem]));
+    match lines_and_problems {
+        Ok((lines, problems)) => {
+            output.lines = lines;
+            output.problems = problems;
+        }
+        Err(problem) => output.problems = vec![problem],
+    }
     Ok(output)
 }
 
-/// The last lines of these indices, the oldest first, and the reasons why some are missing.
+/// Returns the last output lines of the instances at `indices`, oldest first, and the reasons why some are missing.
+/// Caches the merge of their output, so that the next call reads only the new lines.
 pub(in crate::ui) async fn newest(
     input: &PageInput,
     guid: &ProcessGuid,
@@ -95,9 +104,10 @@ pub(in crate::ui) async fn newest(
     let query =
         MergeQuery { guid: guid.clone(), indices, since: None, tail, stream: None, grep, follow: true };
     let shared = input.ui.tails.get_or_insert(&query);
-    let mut kept = shared.lock().await;
+    let mut cached = shared.lock().await;
     let now = input.api.parts.clock.wall();
-    let mut tail = match kept.take().filter(|tail| now.since(tail.used_at) < STALE_AFTER) {
+    let fresh_tail = cached.take().filter(|tail| now.since(tail.used_at) < STALE_AFTER);
+    let mut tail = match fresh_tail {
         Some(mut tail) => {
             tail.merge.poll(&input.view, now).await?;
             tail
@@ -108,15 +118,17 @@ pub(in crate::ui) async fn newest(
             Tail { merge, used_at: now, lines: Vec::new(), problems: BTreeMap::new() }
         }
     };
+
     tail.catch_up(lines_max).await;
     tail.used_at = input.api.parts.clock.wall();
     let newest = (tail.lines.clone(), tail.described_problems(&guid));
     // If the instances write faster than the page reads, the next version skips to their last lines.
-    *kept = if tail.merge.is_caught_up() { Some(tail) } else { None };
+    *cached = if tail.merge.is_caught_up() { Some(tail) } else { None };
     Ok(newest)
 }
 
-/// As [`newest`], for the first lines from a time on.
+/// Returns the first output lines that the instances at `indices` wrote from `since` on, and the reasons why some
+/// are missing. Unlike [`newest`], it uses no cache.
 pub(in crate::ui) async fn first_since(
     input: &PageInput,
     guid: &ProcessGuid,
@@ -152,6 +164,7 @@ impl Tail {
         self.problems.iter().map(|((index, _), problem)| format!("{guid}/{index}: {problem}")).collect()
     }
 
+    /// Appends the next batch of merged lines, and tracks which instances are unreadable.
     async fn read_round(&mut self) {
         for record in self.merge.next().await {
             match record {

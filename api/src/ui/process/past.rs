@@ -71,7 +71,7 @@ struct PageHistory {
     searches: u32,
 }
 
-/// The events about instances of an LRP.
+/// Returns the last day's history of the instances at `indices`, and updates its cache entry.
 pub(super) async fn read(
     input: &PageInput,
     guid: &ProcessGuid,
@@ -80,6 +80,7 @@ pub(super) async fn read(
     let subject = Subject { guid: guid.clone(), indices: indices.clone() };
     let cached = input.ui.pasts.get_or_insert(&subject);
     let mut cached = cached.lock().await;
+    // The closure must own the history. If the read fails, the cache entry stays empty.
     let mut history = std::mem::take(&mut *cached);
     let now = timestamp(input.now);
     let (updated, past) = archive::read(input.view.clone(), move |view| {
@@ -113,12 +114,13 @@ impl PageHistory {
     fn refresh(&mut self, view: &View, subject: &Subject, now: Timestamp) -> Result<UtcTime, LoadError> {
         let stored = view.state().history.range();
         let day_ago = now.before(DAY);
-        let first = history::first_since(view, &stored, day_ago)?;
+        let first_of_day = history::first_since(view, &stored, day_ago)?;
         let search = |range: Range<u64>, place: EventPlace| {
             history::find_events(view, range, place, NEWS_MAX, |event| subject.matches_event(event))
         };
+
         // `self.next` may be beyond this view, because another rendering of the page may have read a newer state.
-        let from = self.next.unwrap_or(first).clamp(first, stored.end);
+        let from = self.next.unwrap_or(first_of_day).clamp(first_of_day, stored.end);
         let newest = search(from..stored.end, EventPlace::Newest)?;
         if newest.older.is_some() || self.next.is_none() {
             // On the first search, or if it left a gap after the cached events, start again from the newest events.
@@ -126,11 +128,11 @@ impl PageHistory {
         } else if let Some(older) = self.older
             && self.may_search()
         {
-            let found = search(first..stored.end, EventPlace::Before(older))?;
-            for news in steps(&found.events).into_iter().rev() {
+            let older_page = search(first_of_day..stored.end, EventPlace::Before(older))?;
+            for news in steps(&older_page.events).into_iter().rev() {
                 self.news.push_front(news);
             }
-            self.older = found.older;
+            self.older = older_page.older;
             self.searches += 1;
         }
         self.next = self.next.max(Some(stored.end));
@@ -138,11 +140,13 @@ impl PageHistory {
         while self.news.front().is_some_and(|news| news.at < utc(day_ago)) {
             self.news.pop_front();
         }
+
         Ok(match (self.older, self.news.front()) {
+            // Older events are still unread.
             (Some(_), oldest) => oldest.map_or(utc(now), |news| news.at),
-            (None, _) if first == stored.start && first > 0 => {
+            (None, _) if first_of_day == stored.start && first_of_day > 0 => {
                 // Earlier events were deleted.
-                let oldest_stored = history::events_from(view, first, 1)?;
+                let oldest_stored = history::events_from(view, first_of_day, 1)?;
                 utc(oldest_stored.first().map_or(now, |event| event.at).max(day_ago))
             }
             (None, _) => utc(day_ago),
@@ -168,8 +172,9 @@ impl Subject {
     }
 }
 
-/// The steps of instances in events, the oldest first. The events are newest first.
+/// Converts events, newest first, to the lifecycle steps of instances, oldest first.
 fn steps(events: &[RecordedEvent]) -> Vec<InstanceNews> {
+    // The instance whose evacuating record the previous LRP event created.
     let mut evacuating_key: Option<&ActualKey> = None;
     let mut steps = Vec::new();
     for event in events.iter().rev() {
@@ -184,8 +189,8 @@ fn steps(events: &[RecordedEvent]) -> Vec<InstanceNews> {
     steps
 }
 
-/// The index, the version and the step. `evacuating_key` is the index whose running instance was kept on its drained
-/// cell by the event before this one.
+/// Returns the index and version of the instance that an event is about, and its lifecycle step; `None` if the event
+/// is not such a step. `evacuating_key` is the instance that the previous event kept running on its drained cell.
 fn step(
     event: &LrpEvent,
     at: Timestamp,
