@@ -44,8 +44,10 @@ impl ArchiveCheck {
                 bytes = rest;
                 continue;
             }
-            let (start, rest) = bytes.split_at(bytes.len().min(BLOCK_BYTES - self.header.len()));
-            self.header.extend_from_slice(start);
+
+            let header_left = BLOCK_BYTES - self.header.len();
+            let (header_bytes, rest) = bytes.split_at(bytes.len().min(header_left));
+            self.header.extend_from_slice(header_bytes);
             bytes = rest;
             if self.header.len() == BLOCK_BYTES {
                 let header = std::mem::take(&mut self.header);
@@ -65,7 +67,10 @@ impl ArchiveCheck {
         if self.zero_blocks < 2 { Err(ArchiveFault::Truncated) } else { Ok(self.files) }
     }
 
+    /// Checks one header block, notes how much content follows it, and counts its entry. Rejects entries that a
+    /// volume cannot hold.
     fn read_header(&mut self, header: &tar::Header) -> Result<(), ArchiveFault> {
+        // The PAX header before this one has lines of `LENGTH KEY=VALUE`, and may override the size of this entry.
         if let Some(records) = self.records.take() {
             let text = String::from_utf8_lossy(&records);
             self.next_size = text.lines().find_map(|line| {
@@ -73,16 +78,19 @@ impl ArchiveCheck {
                 record.strip_prefix("size=")?.parse().ok()
             });
         }
+
         if header.as_bytes().iter().all(|byte| *byte == 0) {
             self.zero_blocks += 1;
             return Ok(());
         }
-        let mut summed = header.clone();
-        summed.set_cksum();
-        let has_wrong_checksum = header.cksum().ok() != summed.cksum().ok();
-        if self.zero_blocks > 0 || has_wrong_checksum {
+        let mut recomputed = header.clone();
+        recomputed.set_cksum();
+        let has_wrong_checksum = header.cksum().ok() != recomputed.cksum().ok();
+        let follows_zero_block = self.zero_blocks > 0;
+        if follows_zero_block || has_wrong_checksum {
             return Err(ArchiveFault::NoArchive);
         }
+
         let kind = header.entry_type();
         let size = header.entry_size().map_err(|_| ArchiveFault::NoArchive)?;
         let is_extension = kind.is_pax_local_extensions()

@@ -157,7 +157,8 @@ impl IndexedPart {
         }
     }
 
-    /// The part of an image, for another backup that shares it.
+    /// Converts the entry of an image back to a [`Part`], so that another backup can share its snapshot. Returns
+    /// `None` if its checksum or time is invalid.
     pub fn to_image(&self) -> Option<Part> {
         Some(Part {
             kind: PartKind::Image,
@@ -170,15 +171,16 @@ impl IndexedPart {
         })
     }
 
+    /// Checks the fields that become paths or ids: the name, the directory, the snapshot and the file.
     fn is_valid(&self) -> bool {
-        let has_name = match self.kind {
+        let has_valid_name = match self.kind {
             PartKind::State => true,
             PartKind::Image => self.name.parse::<ImageId>().is_ok(),
             PartKind::Volume => self.name.parse::<VolumeName>().is_ok(),
         };
-        let stays_inside =
-            self.directory.is_empty() || self.directory.split('/').all(|it| !matches!(it, "" | "." | ".."));
-        has_name
+        let stays_inside = self.directory.is_empty()
+            || self.directory.split('/').all(|component| !matches!(component, "" | "." | ".."));
+        has_valid_name
             && stays_inside
             && self.snapshot.parse::<SnapshotId>().is_ok()
             && self.file == file_name(self.kind, &self.name)
@@ -261,12 +263,13 @@ impl Listing {
         cluster: ClusterId,
         first_open_job: u64,
     ) -> Vec<SnapshotId> {
-        let parts_of = |is_expired: bool| {
+        let parts_of_indexes = |is_expired: bool| {
             let indexes = self.indexes().filter(move |(id, _)| expired.contains(id) == is_expired);
             BTreeSet::from_iter(indexes.flat_map(|(_, tags)| tags.values("part")))
         };
-        let needed = parts_of(false);
-        let of_expired_indexes = parts_of(true);
+        let live_parts = parts_of_indexes(false);
+        let expired_parts = parts_of_indexes(true);
+
         let is_garbage = |id: SnapshotId, tags: &Tags| {
             if tags.is_index() {
                 return expired.contains(&id);
@@ -274,8 +277,8 @@ impl Listing {
             let key = part_key(id);
             let is_orphan = tags.cluster() == Some(cluster)
                 && tags.parsed("job").is_some_and(|job: u64| job < first_open_job);
-            let is_needed = needed.contains(&*key) && !capstan_model::mutant!("shared-part-forgotten");
-            !is_needed && (of_expired_indexes.contains(&*key) || is_orphan)
+            let is_needed = live_parts.contains(&*key) && !capstan_model::mutant!("shared-part-forgotten");
+            !is_needed && (expired_parts.contains(&*key) || is_orphan)
         };
         self.0.iter().filter(|(id, tags)| is_garbage(**id, tags)).map(|(id, _)| *id).collect()
     }

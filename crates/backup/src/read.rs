@@ -49,9 +49,10 @@ impl<R: Read> BackupReader<R> {
     pub fn new(input: R) -> Result<Self, BackupError> {
         let mut input = BufReader::new(input);
         let mut lines = Vec::new();
-        let is_whole = read_line(&mut input, &mut lines)?;
-        let format = if is_whole { lines.strip_prefix(MAGIC) } else { None };
+        let has_first_line = read_line(&mut input, &mut lines)?;
+        let format = if has_first_line { lines.strip_prefix(MAGIC) } else { None };
         let Some(format) = format else {
+            // If the file is compressed, archived or encrypted, name the tool that unwraps it.
             let wrapper = WRAPPERS.iter().find(|(offset, signature, ..)| {
                 lines.get(*offset..).is_some_and(|rest| rest.starts_with(signature))
             });
@@ -64,12 +65,14 @@ impl<R: Read> BackupReader<R> {
             let found = format.trim_ascii_end().escape_ascii().to_string();
             return Err(BackupError::NewerFormat { found });
         }
+
         let header_start = lines.len();
         if !read_line(&mut input, &mut lines)? {
             return Err(BackupError::Incomplete { rows: 0 });
         }
         let header = serde_json::from_slice(&lines[header_start..])
             .map_err(|error| damaged(format!("its second line is not a header: {error}")))?;
+
         let mut reader = Self {
             header,
             keys: Vec::new(),
@@ -104,6 +107,8 @@ impl<R: Read> BackupReader<R> {
         }
     }
 
+    /// Returns the next row, and reads frames until it is complete. After the last row, checks the rows against the
+    /// summary in the last frame, and returns `None`.
     fn read_row(&mut self) -> Result<Option<Row>, BackupError> {
         loop {
             if let Some((key, value)) = take(&mut self.stream) {
@@ -126,6 +131,7 @@ impl<R: Read> BackupReader<R> {
         }
     }
 
+    /// Reads the next frame, and stores its content by kind: bytes of rows, the keys of secrets, or the final summary.
     fn read_frame(&mut self) -> Result<(), BackupError> {
         let content = match self.frames.read() {
             Ok(content) => content,
@@ -140,9 +146,9 @@ impl<R: Read> BackupReader<R> {
             Err(error) => return Err(error),
         };
         match content.split_first() {
-            Some((&ROWS, part)) => {
-                self.digest.hash(part);
-                self.stream.extend_from_slice(part);
+            Some((&ROWS, row_bytes)) => {
+                self.digest.hash(row_bytes);
+                self.stream.extend_from_slice(row_bytes);
                 Ok(())
             }
             Some((&KEYS, keys)) => {

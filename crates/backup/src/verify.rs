@@ -30,6 +30,7 @@ pub fn verify(input: impl Read) -> Result<VerifiedBackup, BackupError> {
     if header.version > versions::NEWEST {
         return Err(BackupError::NewerVersion { found: header.version, known: versions::NEWEST });
     }
+
     let mut row_checks = RowChecks::default();
     let mut failure = None;
     // The rows end at the first error, which `failure` keeps.
@@ -48,7 +49,9 @@ pub fn verify(input: impl Read) -> Result<VerifiedBackup, BackupError> {
         return Err(failure);
     }
     let state = state.map_err(invalid)?;
-    compare(&header, &state, state.checksum().wrapping_add(row_checks.checksum))?;
+
+    let checksum = state.checksum().wrapping_add(row_checks.checksum);
+    compare(&header, &state, checksum)?;
     invariant::check_loaded(&state).map_err(invalid)?;
     invariant::check_revisions(row_checks.revisions, state.variables.revision()).map_err(invalid)?;
     Ok(VerifiedBackup {
@@ -68,7 +71,8 @@ struct RowChecks {
 }
 
 impl RowChecks {
-    /// Checks a row that refers to no others, and returns `None`. Returns any other row unchecked.
+    /// Checks a row that refers to no others, adds it to the totals if it is not an archive row, and returns `None`.
+    /// Returns any other row unchecked. `index` is the last log index of the backup.
     fn check(&mut self, (key, value): Row, index: u64) -> Result<Option<Row>, BackupError> {
         match Table::of(&key) {
             Some(table) if table as u8 >= ARCHIVE_FROM => {

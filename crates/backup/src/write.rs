@@ -59,12 +59,13 @@ impl<W: Write> Writer<W> {
         Ok(self.frames.output)
     }
 
-    fn append(&mut self, mut part: &[u8]) -> io::Result<()> {
-        while !part.is_empty() {
+    /// Buffers bytes of rows, and writes a frame whenever the buffer is full.
+    fn append(&mut self, mut bytes: &[u8]) -> io::Result<()> {
+        while !bytes.is_empty() {
             let room = self.content_bytes_max - self.content.len();
-            let (now, later) = part.split_at(part.len().min(room));
-            self.content.extend_from_slice(now);
-            part = later;
+            let (chunk, rest) = bytes.split_at(bytes.len().min(room));
+            self.content.extend_from_slice(chunk);
+            bytes = rest;
             if self.content.len() == self.content_bytes_max {
                 self.end_frame()?;
             }
