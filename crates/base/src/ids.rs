@@ -183,9 +183,9 @@ impl fmt::Display for RequestId {
         let mut text = [0_u8; 20];
         for (place, digit) in text.iter_mut().enumerate() {
             let value = (0..5).fold(0_usize, |acc, bit| {
-                let at = place * 5 + bit;
-                let set = at < 96 && self.0[at / 8] & (0x80 >> (at % 8)) != 0;
-                acc << 1 | usize::from(set)
+                let bit_index = place * 5 + bit;
+                let is_set = bit_index < 96 && self.0[bit_index / 8] & (0x80 >> (bit_index % 8)) != 0;
+                acc << 1 | usize::from(is_set)
             });
             *digit = XID_DIGITS[value];
         }
@@ -202,15 +202,17 @@ impl FromStr for RequestId {
         if text.len() != 20 {
             return Err(refused());
         }
+
+        // Each digit carries five bits, the highest first. The four bits beyond the 96 of an id must be zero.
         let mut bytes = [0_u8; 12];
         for (place, digit) in text.bytes().enumerate() {
             let value = XID_DIGITS.iter().position(|d| *d == digit).ok_or_else(refused)?;
             for bit in 0..5 {
-                let at = place * 5 + bit;
-                let set = value & (0x10 >> bit) != 0;
-                if at < 96 {
-                    bytes[at / 8] |= if set { 0x80 >> (at % 8) } else { 0 };
-                } else if set {
+                let bit_index = place * 5 + bit;
+                let is_set = value & (0x10 >> bit) != 0;
+                if bit_index < 96 {
+                    bytes[bit_index / 8] |= if is_set { 0x80 >> (bit_index % 8) } else { 0 };
+                } else if is_set {
                     return Err(refused());
                 }
             }

@@ -100,9 +100,11 @@ impl Filter {
         self.own_rules.is_some() || self.scope.restricts(!self.diego_rules.is_empty())
     }
 
+    /// Decides whether the container may make `call`. If several reasons deny it, the verdict names the first.
     pub fn decide(&self, call: Call) -> Verdict {
         let is_mapped_port = self.is_foreign_mapped_port(call);
-        let is_outside =
+        // A list of rules denies all that none of its rules allows. `None` denies nothing.
+        let is_denied_by =
             |rules: Option<&[Rule]>| rules.is_some_and(|rules| !rules.iter().any(|rule| rule.allows(call)));
         let has_diego_rules = self.scope.enforces_diego_fields && !self.diego_rules.is_empty();
         let diego_rules = has_diego_rules.then_some(&*self.diego_rules);
@@ -112,16 +114,18 @@ impl Filter {
             // Clouds give out the credentials of the machine there.
             (call.address.is_link_local() && !self.allows_link_local, Denial::LinkLocal),
             (is_mapped_port && self.scope.mapped_ports == MappedPorts::Closed, Denial::MappedPort),
-            (is_outside(self.ceiling.as_deref()), Denial::Ceiling),
-            (is_outside(self.own_rules.as_deref()), Denial::OwnRules),
-            (is_outside(diego_rules), Denial::DiegoRules),
+            (is_denied_by(self.ceiling.as_deref()), Denial::Ceiling),
+            (is_denied_by(self.own_rules.as_deref()), Denial::OwnRules),
+            (is_denied_by(diego_rules), Denial::DiegoRules),
         ];
         if let Some((_, denial)) = denials.into_iter().find(|(applies, _)| *applies) {
             return Verdict::Deny(denial);
         }
+
         if is_mapped_port {
             return Verdict::AllowMappedPort;
         }
+        // Only TCP connections are logged, and the last matching rule decides.
         let last_match = diego_rules.and_then(|rules| rules.iter().rfind(|rule| rule.allows(call)));
         let is_logged = last_match.is_some_and(|rule| rule.log) && matches!(call.service, Service::Tcp(_));
         if is_logged { Verdict::AllowAndLog } else { Verdict::Allow }

@@ -51,15 +51,17 @@ pub enum RuleError {
 
 impl Rule {
     pub fn allows(&self, call: Call) -> bool {
-        let has_port = |ranges: &[RangeInclusive<u16>], port| ranges.iter().any(|it| it.contains(&port));
-        let matches = |wanted: Option<i32>, value: u8| wanted.is_none_or(|wanted| wanted == value.into());
+        let has_port =
+            |ranges: &[RangeInclusive<u16>], port| ranges.iter().any(|range| range.contains(&port));
+        let icmp_field_matches =
+            |wanted: Option<i32>, value: u8| wanted.is_none_or(|wanted| wanted == value.into());
         let has_service = match (&self.services, call.service) {
             (Services::All, _) => true,
             (Services::Tcp(ports), Service::Tcp(port)) | (Services::Udp(ports), Service::Udp(port)) => {
                 has_port(ports, port)
             }
             (Services::Icmp { kind, code }, Service::Icmp { kind: sent_kind, code: sent_code }) => {
-                matches(*kind, sent_kind) && matches(*code, sent_code)
+                icmp_field_matches(*kind, sent_kind) && icmp_field_matches(*code, sent_code)
             }
             _ => false,
         };
@@ -77,6 +79,7 @@ impl FromStr for Rule {
     type Err = RuleError;
 
     fn from_str(text: &str) -> Result<Self, RuleError> {
+        // After the last slash comes a protocol, as in `/udp`, or a prefix length, as in `/8`.
         let is_word = |part: &str| part.starts_with(|first: char| first.is_ascii_alphabetic());
         let (target, protocol) = match text.rsplit_once('/') {
             Some((target, protocol)) if is_word(protocol) => (target, Some(protocol)),
@@ -89,6 +92,7 @@ impl FromStr for Rule {
             Some((addresses, ports)) => (addresses, Some(ports)),
             None => (target, None),
         };
+
         let addresses = vec![parse_addresses(addresses)?];
         let services = match (protocol, ports.map(parse_ports).transpose()?) {
             (None, None) => Services::All,
