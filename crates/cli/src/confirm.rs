@@ -41,12 +41,13 @@ pub(crate) fn ask_hidden(label: &str, console: &mut Console) -> io::Result<Resul
     let keys = (console.take_keys)()?;
     write!(console.err, "{label}: ")?;
     console.err.flush()?;
-    let mut nowhere = io::sink();
-    let input = answer::read(&mut console.input, keys.is_some().then_some(&mut nowhere as _))?;
+    let mut discarded_echo = io::sink();
+    let input = answer::read(&mut console.input, keys.is_some().then_some(&mut discarded_echo as _))?;
     writeln!(console.err)?;
     Ok(match input {
         PromptInput::Text(text) => Ok(text),
         PromptInput::Interrupted => {
+            // Restore the terminal before the signal is raised.
             drop(keys);
             keys::interrupt();
             Err("nothing was entered")

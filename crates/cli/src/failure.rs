@@ -179,7 +179,7 @@ pub(crate) fn conclude(result: Result<(), Failure>, console: &mut Console) -> Ex
     };
     let error = console.painted_for_error(Shade::Bad, "error:");
     let next = console.painted_for_error(Shade::Strong, "next:");
-    // The text may quote an arg, and has line breaks of its own.
+    // The text may quote user input, so escape it, and indent any line that looks like the real `next:` line.
     let text = escape::lines(&message.text).replace("\nnext:", "\n  next:");
     let next_step = escape::lines(&message.next);
     // Standard error may be closed.

@@ -56,8 +56,9 @@ pub(crate) struct BuilderChoice {
 }
 
 fn builder_parser() -> impl TypedValueParser<Value = Builder> {
-    PossibleValuesParser::new(Builder::ALL.map(Builder::name))
-        .try_map(|name| Builder::ALL.into_iter().find(|it| it.name() == name).ok_or("it is no builder"))
+    PossibleValuesParser::new(Builder::ALL.map(Builder::name)).try_map(|name| {
+        Builder::ALL.into_iter().find(|builder| builder.name() == name).ok_or("it is no builder")
+    })
 }
 
 pub(crate) async fn run(
@@ -70,9 +71,8 @@ pub(crate) async fn run(
     match command {
         ImageCommand::Push(push) => {
             let packed = push.pack(&platform(&client).await?, console).await?;
-            let entry = packed
-                .push(&stored_name(&push.image.repository), &client, &mut Reporter::new(console))
-                .await?;
+            let name = stored_name(&push.image.repository);
+            let entry = packed.push(&name, &client, &mut Reporter::new(console)).await?;
             if is_json { console.json(&entry)? } else { console.line(entry.image)? }
         }
         ImageCommand::Ls if is_json => console.json(&client.images().await?)?,
@@ -88,19 +88,21 @@ pub(crate) async fn run(
 }
 
 impl Push {
+    /// Packs the image for upload: exports it from the local builder or, with `--archive`, reads that archive and
+    /// checks its platform.
     async fn pack(&self, default_platform: &str, console: &mut Console) -> Result<PackedImage, Failure> {
         let platform = self.platform.as_deref().unwrap_or(default_platform);
         let Some(path) = &self.archive else {
-            // For a bare name, Docker would save all tags.
+            // Add a tag unless this is an image id: for a bare name, Docker would save all tags.
             let is_id = self.image.repository.len() >= 12
                 && self.image.repository.bytes().all(|b| b.is_ascii_hexdigit());
             let image = if is_id { self.image.clone() } else { with_tag(self.image.clone()) };
             return Ok(Builder::find(self.builder.builder).await?.export(&image.to_string(), platform)?);
         };
-        let packed = match path == Path::new("-") {
-            true => read_stream(&mut console.input),
-            false => File::open(path).and_then(read_stream),
-        };
+
+        let is_stdin = path == Path::new("-");
+        let packed =
+            if is_stdin { read_stream(&mut console.input) } else { File::open(path).and_then(read_stream) };
         let packed = packed.map_err(|error| {
             let text = format!("cannot read the archive {}: {error}", path.display());
             Failure::new(Exit::Refused, text, "write it again with docker save or podman save")

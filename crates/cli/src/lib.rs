@@ -252,6 +252,8 @@ pub fn describe(command: &ReferenceCommand, definitions: clap::Command) -> ExitC
     failure::conclude(result, &mut console).into()
 }
 
+/// Selects the context, exchanges an ID token for a session if there is one, runs the command, and ends that session.
+/// `login` and `context` manage the contexts themselves, and skip these steps.
 async fn execute(
     mut command: Command,
     tools: &dyn SpecTools,
@@ -266,10 +268,10 @@ async fn execute(
     options.select_context(store);
     let exchanged = options.exchange_id_token().await;
     // `capstan ui` keeps its token, because the session of the browser would end with it.
-    let signed_in = if is_ui { None } else { exchanged };
+    let session_to_end = if is_ui { None } else { exchanged };
     let options = options.clone();
     let result = dispatch(command, tools, store, console).await;
-    if let Some(client) = signed_in {
+    if let Some(client) = session_to_end {
         // Unused tokens would displace those of other jobs with the same name. If this fails, the token expires.
         let _ = tokio::time::timeout(Duration::from_secs(3), client.end_session()).await;
     }

@@ -35,6 +35,7 @@ pub struct Audit {
 /// The most records in one page of the server.
 const PAGE_MAX: u64 = 1_000;
 
+/// Prints up to `--limit` records of the audit log, which may take several pages.
 pub(crate) async fn run(audit: Audit, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     let client = options.client()?;
     let Audit { caller, operation, after, limit } = audit;
@@ -50,6 +51,7 @@ pub(crate) async fn run(audit: Audit, options: &CallOptions, console: &mut Conso
             break;
         }
     }
+
     match options.output {
         Output::Json => console.json(&merged)?,
         Output::Table if merged.records.is_empty() => console.note_dim("no records")?,

@@ -34,6 +34,8 @@ pub(super) async fn set(set: Set, options: &CallOptions, console: &mut Console) 
     change(AuthChange { required, strict, admin_roles, confine_monitoring }, options, console).await
 }
 
+/// Applies a change of the auth rules, and prints the result. Refuses to require tokens unless the caller has an
+/// admin role.
 async fn change(change: AuthChange, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     let client = options.client()?;
     if change.required == Some(true) {

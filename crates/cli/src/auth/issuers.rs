@@ -18,6 +18,8 @@ pub struct Apply {
     file: PathBuf,
 }
 
+/// Replaces all issuers with those of a file, whose `ca` fields may be paths of PEM files. Reports the issuers that
+/// were changed or removed, and prints the new list.
 pub(super) async fn apply(
     apply: &Apply,
     options: &CallOptions,
@@ -36,6 +38,7 @@ pub(super) async fn apply(
             config.ca.push('\n');
         }
     }
+
     let client = options.client()?;
     let before = client.issuers().await?;
     for warning in client.set_issuers(&issuers).await? {
@@ -49,9 +52,10 @@ pub(super) async fn apply(
             return if options.output == Output::Json { Ok(console.json(&issuers)?) } else { Ok(()) };
         }
     };
+
     for (name, _) in before.iter().filter(|(name, config)| after.get(*name) != Some(*config)) {
-        let done = if after.contains_key(name) { "changed" } else { "removed" };
-        console.note(&format!("{done} the issuer {name}, and revoked its tokens"))?;
+        let verb = if after.contains_key(name) { "changed" } else { "removed" };
+        console.note(&format!("{verb} the issuer {name}, and revoked its tokens"))?;
     }
     match options.output {
         Output::Json => console.json(&after)?,

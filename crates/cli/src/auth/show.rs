@@ -10,17 +10,19 @@ use crate::{
     text::{escape, facts},
 };
 
+/// Prints the auth rules and the caller's identity, and also the issuers if the caller may read them.
 pub(super) async fn run(options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     let client = options.client()?;
     let status = client.auth().await?;
-    let may_read =
+    let may_read_issuers =
         !status.required || status.caller.roles.iter().any(|role| status.admin_roles.contains(role));
-    let issuers = if may_read { client.issuers().await } else { Ok(Issuers::new()) };
+    let issuers = if may_read_issuers { client.issuers().await } else { Ok(Issuers::new()) };
     let issuers = match issuers {
         // Older nodes lack the route, and callers with scoped roles may never use it.
         Err(error) if matches!(error.status(), Some(403 | 404)) => Issuers::new(),
-        read => read?,
+        result => result?,
     };
+
     if issuers.is_empty() {
         return print(&status, options, console);
     }

@@ -43,17 +43,19 @@ pub struct Enable {
     consent: Consent,
 }
 
+/// Enables backups, shows how each volume will be backed up, and waits for the first backups unless `--no-wait`.
 pub(super) async fn run(args: &Enable, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     let client = options.client()?;
     let current = client.backups().await?.repository;
     let setup = args.setup(current.as_ref(), console)?;
-    let is_new =
+    let is_new_repository =
         args.repository.as_ref().is_some_and(|address| !is_current_repository(address, current.as_ref()));
-    let repository = if is_new && setup.password.is_none() {
+    let repository = if is_new_repository && setup.password.is_none() {
         enable_without_password(setup, &client, console).await?
     } else {
         client.enable_backups(&setup).await.map_err(with_next_step)?
     };
+
     if repository.created && current.is_some() {
         console.note("warning: the repository is new, so the earlier backups are no longer listed")?;
     }
@@ -63,6 +65,7 @@ pub(super) async fn run(args: &Enable, options: &CallOptions, console: &mut Cons
     if options.output == Output::Table && !coverage.is_empty() {
         console.line(list::coverage_table(&coverage).render(console))?;
     }
+
     let jobs = if args.no_wait { Vec::new() } else { first_backups(&client, console).await? };
     list::overview(&client, options.output, console).await?;
     jobs::conclude(&jobs, console)
@@ -96,6 +99,8 @@ pub(super) async fn disable(options: &CallOptions, console: &mut Console) -> Res
 }
 
 impl Enable {
+    /// Builds the settings to send from the flags and the environment. For the first repository, asks whether
+    /// backups may pause services, unless a flag decides that.
     fn setup(
         &self,
         current: Option<&BackupRepository>,
@@ -116,7 +121,8 @@ impl Enable {
         if is_first_repository && setup.allow_pauses.is_none() {
             let question = "A consistent copy of most databases needs a pause: each backup freezes the service \
                             for up to two seconds. Allow that?";
-            setup.allow_pauses = Some(confirm::ask(question, self.consent, console).is_ok());
+            let is_confirmed = confirm::ask(question, self.consent, console).is_ok();
+            setup.allow_pauses = Some(is_confirmed);
         }
         Ok(setup)
     }
@@ -175,7 +181,8 @@ fn read_secret(name: &str, console: &mut Console) -> Result<String, Failure> {
     confirm::ask_hidden(&name, console)?.map_err(|reason| Failure::new(Exit::Usage, reason, next))
 }
 
-/// Turns an error into a failure with a next step. A server's message about its repository ends with one.
+/// Converts an error to a failure with a next step. If the server's message ends with a `next:` line, that line
+/// moves out of the message and becomes the next step.
 fn with_next_step(mut error: CallError) -> Failure {
     if let CallError::Refused { message, .. } = &mut error
         && let Some((cause, next)) = message.clone().rsplit_once("\nnext: ")
@@ -183,16 +190,17 @@ fn with_next_step(mut error: CallError) -> Failure {
         cause.clone_into(message);
         return Failure::from(error).suggesting(escape::line(next));
     }
-    let is_password = error.code() == Some("wrong_password");
+    let is_wrong_password = error.code() == Some("wrong_password");
     let next = format!("set {PASSWORD_VARIABLE} to its password, or name another repository");
-    Failure::from(error).suggesting_if(is_password, next)
+    Failure::from(error).suggesting_if(is_wrong_password, next)
 }
 
 /// Waits until the cluster has read the list of the backups that the repository already has.
 pub(super) async fn wait_for_scan(client: &Client) -> Result<BackupOverview, Failure> {
     loop {
         let overview = client.backups().await?;
-        match overview.repository.as_ref().filter(|repository| !repository.scanned) {
+        let unscanned = overview.repository.as_ref().filter(|repository| !repository.scanned);
+        match unscanned {
             None => return Ok(overview),
             Some(BackupRepository { failure: Some(failure), .. }) => {
                 let text = format!("cannot list the backups of the repository: {}", failure.message);

@@ -26,6 +26,7 @@ const OBJECTS: [(Table, &str); 9] = [
     (Table::JobLog, "logs of tries"),
 ];
 
+/// Prints the header of a backup file, and the number of objects of each kind in it.
 pub(super) fn run(source: &Source, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     let (header, summary) = read(source, console)?;
     let objects =

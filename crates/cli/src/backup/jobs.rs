@@ -98,6 +98,7 @@ pub(super) fn job_request(kind: BackupJobKind, subject: BackupSubject) -> Backup
     start
 }
 
+/// Runs the jobs one after the other, and shows their logs. Fails at the end if any of them has failed.
 async fn run_all(
     starts: Vec<BackupJobStart>,
     client: &Client,
@@ -127,7 +128,8 @@ async fn run_all(
 pub(super) fn conclude(jobs: &[BackupJob], console: &mut Console) -> Result<(), Failure> {
     let mut result = Ok(());
     for failure in jobs.iter().filter_map(failure_of) {
-        result = Err(Failure::Shown(failure::conclude(Err(failure), console)));
+        let exit = failure::conclude(Err(failure), console);
+        result = Err(Failure::Shown(exit));
     }
     result
 }
@@ -162,6 +164,7 @@ pub(super) async fn follow(
     ended
 }
 
+/// Polls a job and reports its progress until it has ended. Keeps polling while the cluster is unavailable.
 async fn wait_for_end(
     number: u64,
     client: &Client,

@@ -80,7 +80,8 @@ pub(super) async fn overview(client: &Client, output: Output, console: &mut Cons
     Ok(())
 }
 
-/// The jobs that have not ended, and each problem with its next step.
+/// Returns the notes below the table: that backups are disabled, the unfinished jobs, and each problem with its next
+/// step.
 fn remarks(overview: &BackupOverview) -> Vec<String> {
     let mut remarks = Vec::new();
     if overview.repository.as_ref().is_some_and(|repository| !repository.enabled) {
@@ -153,7 +154,7 @@ fn catalog_table(backups: &[BackupEntry], now: UtcTime) -> Table {
 pub(super) fn coverage_table(volumes: &[VolumeCoverage]) -> Table {
     let mut table = Table::new(&["VOLUME", "SUBJECT", "METHOD", "EVERY", "DETAIL"]);
     for volume in volumes {
-        let is_taken = volume.method.is_some_and(|method| method != BackupMethod::Off);
+        let is_backed_up = volume.method.is_some_and(|method| method != BackupMethod::Off);
         let method = match volume.method {
             Some(method) => Cell::text(method.name()),
             None => Cell::text("none").shaded(Shade::Bad),
@@ -163,7 +164,7 @@ pub(super) fn coverage_table(volumes: &[VolumeCoverage]) -> Table {
             Cell::text(&volume.volume),
             Cell::text(&volume.subject),
             method,
-            Cell::maybe(is_taken.then_some(interval)),
+            Cell::maybe(is_backed_up.then_some(interval)),
             Cell::text(&volume.detail).or_dash(),
         ]);
     }

@@ -58,6 +58,7 @@ enum Method {
     Off,
 }
 
+/// Sets the backup policy of a volume, and prints how it will be backed up. Refuses if a compose file declares it.
 pub(super) async fn run(args: &Set, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     let client = options.client()?;
     let volume = client.volume(&args.volume).await?.name;

@@ -90,13 +90,14 @@ impl RestoreChoice {
         let subjects = wait_for_scan(client).await?.subjects;
         let has_images =
             |summary: &BackupSummary| summary.subject == BackupSubject::Cluster && summary.count > 0;
-        let mut lost =
-            Vec::from_iter(subjects.into_iter().filter(|it| has_images(it) || !it.lost_volumes.is_empty()));
+        let needs_restore = |summary: &BackupSummary| has_images(summary) || !summary.lost_volumes.is_empty();
+        let mut lost = Vec::from_iter(subjects.into_iter().filter(needs_restore));
         if lost.is_empty() {
             console.note("nothing is lost")?;
         }
         // Stacks come last: a stack may mount a volume that is not its own, and needs its images.
         lost.sort_by_key(|summary| summary.subject.stack().is_some());
+
         let mut jobs = Vec::new();
         let mut outcome = Ok(());
         for summary in lost {
@@ -108,7 +109,11 @@ impl RestoreChoice {
             };
             match restored {
                 Ok(job) => jobs.push(job),
-                Err(failure) => outcome = Err(Failure::Shown(failure::conclude(Err(failure), console))),
+                Err(failure) => {
+                    // Print the failure at once, and keep its exit code for the end.
+                    let exit = failure::conclude(Err(failure), console);
+                    outcome = Err(Failure::Shown(exit));
+                }
             }
         }
         outcome?;
@@ -151,6 +156,7 @@ impl RestoreChoice {
         Ok(request)
     }
 
+    /// Starts a restore and follows its job. If the job has started a release of a stack, also waits for that.
     async fn execute(
         &self,
         request: &RestoreRequest,
@@ -162,6 +168,7 @@ impl RestoreChoice {
         if let Some(failure) = jobs::failure_of(&job) {
             return Err(failure);
         }
+
         if job.release.is_none() {
             return Ok(job);
         }
@@ -185,7 +192,7 @@ async fn check_still_lost(client: &Client, console: &mut Console) -> Result<(), 
     let lost = client.volumes().await?.into_iter().filter(|volume| volume.state == VolumeState::Lost);
     let (unused, needed): (Vec<_>, Vec<_>) = lost.partition(|volume| volume.lrps.is_empty());
     let names = |volumes: &[VolumeEntry]| {
-        escape::line(&Vec::from_iter(volumes.iter().map(|it| &*it.name)).join(", "))
+        escape::line(&Vec::from_iter(volumes.iter().map(|volume| &*volume.name)).join(", "))
     };
     if !unused.is_empty() {
         console.note(&format!(
@@ -202,25 +209,27 @@ async fn check_still_lost(client: &Client, console: &mut Console) -> Result<(), 
     Err(Failure::new(Exit::Refused, text, next))
 }
 
+/// Describes a restore plan: a headline with the backup, then the affected volumes and services, then the warnings.
 fn plan_lines(plan: &RestorePlan, console: &Console) -> Vec<String> {
     let backup = &plan.backup;
-    let mut first = match &plan.target {
+    let mut headline = match &plan.target {
         BackupSubject::Cluster => format!("any stored image that is lost comes from backup {}", backup.id),
         target => format!("{} gets backup {}, of {}", target.described(), backup.id, size(backup.bytes)),
     };
     if let Some(at) = backup.at {
-        let _ = write!(first, ", taken {}", ago(at, (console.now)()));
+        let _ = write!(headline, ", taken {}", ago(at, (console.now)()));
     }
     if let Some(release) = backup.release {
-        let _ = write!(first, ", with release {release}");
+        let _ = write!(headline, ", with release {release}");
     }
+
     let lists = [
         ("lost volumes", &plan.lost_volumes),
         ("volumes whose present data is kept under another name", &plan.replaces),
         ("stopped while the data is exchanged", &plan.stops),
     ];
     let lists = lists.into_iter().filter(|(_, names)| !names.is_empty());
-    let mut lines = vec![first];
+    let mut lines = vec![headline];
     lines.extend(lists.map(|(title, names)| format!("  {title}: {}", names.join(", "))));
     lines.extend(plan.warnings.iter().map(|warning| format!("warning: {warning}")));
     lines

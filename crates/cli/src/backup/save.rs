@@ -64,6 +64,7 @@ impl Target {
     }
 }
 
+/// Writes a backup of the cluster's state to a file, a FIFO, a device or standard output, but never to a terminal.
 pub(super) async fn run(save: &Save, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     let file = save.file.display().to_string();
     let target = Target::of(&save.file).map_err(|error| cannot_write(&file, &error))?;
@@ -76,8 +77,10 @@ pub(super) async fn run(save: &Save, options: &CallOptions, console: &mut Consol
         let message = "a backup is not text, and the output is a terminal";
         return Err(Failure::new(Exit::Usage, message, "name a file, or pipe the output to a program"));
     }
+
     let backup = open_backup_stream(save, options).await?;
     let bytes = match &target {
+        // No summary follows, because it would become part of the backup.
         Target::Standard => return copy(backup, &mut console.out, "to standard output").await.map(drop),
         Target::Stream(stream) => copy(backup, &mut &*stream, &file).await?,
         Target::File(path) => write(backup, path).await?,
@@ -95,25 +98,25 @@ pub(super) async fn run(save: &Save, options: &CallOptions, console: &mut Consol
     Ok(())
 }
 
-/// Lets a follower take the backup, because the leader has more to do. If it cannot, one of the given nodes
-/// takes it.
+/// Starts the download of a backup. Tries a follower first, to spare the leader. If that fails, and with `--stale`,
+/// it uses the configured nodes.
 async fn open_backup_stream(save: &Save, options: &CallOptions) -> Result<BackupStream, Failure> {
     let Save { stale, without_keys, .. } = *save;
-    let given = options.client()?;
+    let client = options.client()?;
     if !stale {
-        let status = given.cluster_status().await?;
+        let status = client.cluster_status().await?;
         if let Some(address) = follower(&status)
             && let Ok(backup) = options
                 .with_local_node_ca()
                 .await
                 .single_node_client(address)?
-                .backup(false, without_keys)
+                .backup(stale, without_keys)
                 .await
         {
             return Ok(backup);
         }
     }
-    given.backup(stale, without_keys).await.map_err(|error| {
+    client.backup(stale, without_keys).await.map_err(|error| {
         let is_without_majority = error.code() == Some("no_leader");
         let next = "add --stale to save the state of the called node, which may lack writes";
         Failure::from(error).suggesting_if(is_without_majority, next)
@@ -129,11 +132,11 @@ fn follower(status: &ClusterStatus) -> Option<&str> {
 
 /// Writes a backup to a file, which gets its name once it is complete and on the disk.
 async fn write(backup: BackupStream, path: &Path) -> Result<u64, Failure> {
-    let mut part = OsString::from(path);
-    part.push(".part");
-    let shown = part.display().to_string();
+    let mut draft_path = OsString::from(path);
+    draft_path.push(".part");
+    let shown = draft_path.display().to_string();
     let mut draft =
-        DraftFile::create(part.into(), 0o600, &[]).map_err(|error| cannot_write(&shown, &error))?;
+        DraftFile::create(draft_path.into(), 0o600, &[]).map_err(|error| cannot_write(&shown, &error))?;
     let bytes = copy(backup, &mut draft.file, &shown).await?;
     draft.commit(path).map_err(|error| cannot_write(&shown, &error))?;
     Ok(bytes)

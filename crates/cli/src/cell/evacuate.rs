@@ -32,6 +32,7 @@ pub struct Evacuate {
     wait_max: Duration,
 }
 
+/// Drains the node of a cell, and prints its state. With `--wait`, first waits until all movable work has left.
 pub(super) async fn run(
     evacuate: &Evacuate,
     options: &CallOptions,
@@ -44,10 +45,11 @@ pub(super) async fn run(
     let drain = client.drain_node(node.id, true).await?;
     print_what_stays(&drain, console)?;
     let pinned = drain.pinned;
-    let stop =
+
+    let stop_result =
         if evacuate.wait { Some(wait_until_empty(&client, node, evacuate, console).await?) } else { None };
-    let is_down = stop == Some(StopResult::NodeDown);
-    let is_empty = stop == Some(StopResult::Ended) && pinned.is_empty();
+    let is_down = stop_result == Some(StopResult::NodeDown);
+    let is_empty = stop_result == Some(StopResult::Ended) && pinned.is_empty();
     match options.output {
         Output::Json => {
             console.json(&json!({ "cell_id": cell.cell_id, "node": node.id, "empty": is_empty }))?;
@@ -57,27 +59,30 @@ pub(super) async fn run(
         Output::Table if evacuate.wait => console.line(format!("{name} has only pinned instances left"))?,
         Output::Table => console.line(format!("evacuating {name}"))?,
     }
+
     let undrain = format!("capstan node undrain {node} to let it take work again");
     let wait = format!("capstan cell evacuate {name} --wait to see instances that no other node takes");
     let next = if evacuate.wait { undrain } else { format!("{wait}, or {undrain}") };
     options.output.suggest(&next, console)
 }
 
+/// Waits until all movable work has left the node, and then until its processes have stopped. Fails if the work has
+/// not left within `--wait-max`.
 async fn wait_until_empty(
     client: &Client,
     node: &NamedNode,
     evacuate: &Evacuate,
     console: &mut Console,
 ) -> Result<StopResult, Failure> {
-    let processes = StopWait::begin(client, StopSubject::Node(node.id), evacuate.wait_max).await;
+    let stop_wait = StopWait::begin(client, StopSubject::Node(node.id), evacuate.wait_max).await;
     let mut evacuation = Evacuation::new(node);
-    let empty = async {
+    let poll_until_empty = async {
         while !evacuation.poll(client, console).await? {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())
     };
-    let ended = tokio::time::timeout(evacuate.wait_max, empty).await;
-    ended.unwrap_or_else(|_| Err(evacuation.unfinished(evacuate.wait_max)))?;
-    stopping::finish(processes, console).await
+    let outcome = tokio::time::timeout(evacuate.wait_max, poll_until_empty).await;
+    outcome.unwrap_or_else(|_elapsed| Err(evacuation.unfinished(evacuate.wait_max)))?;
+    stopping::finish(stop_wait, console).await
 }

@@ -39,16 +39,19 @@ impl<'a> Evacuation<'a> {
     pub(crate) async fn poll(&mut self, client: &Client, console: &mut Console) -> Result<bool, Failure> {
         let id = format!("cell-{}", self.node.id);
         let CellDetail { status, hosted, .. } = client.cell(&id).await.map_err(suggest_cell_ls)?;
-        let (pinned, hosted): (Vec<_>, Vec<_>) = hosted.into_iter().partition(|instance| instance.pinned);
-        let left = (status.instances.saturating_sub(pinned.len() as u64), status.tasks);
+        let (pinned, movable): (Vec<_>, Vec<_>) = hosted.into_iter().partition(|instance| instance.pinned);
+        let instances_left = status.instances.saturating_sub(pinned.len() as u64);
+        let left = (instances_left, status.tasks);
         let is_empty = left == (0, 0);
         let has_changed = self.left != Some(left);
         self.left = Some(left);
         if has_changed && !is_empty {
             console.note(&format!("{} has {} left", self.node.cell(), describe_counts(left)))?;
         }
+
+        // Report each instance that no other cell takes, once for each reason.
         self.without_cell =
-            hosted.into_iter().filter(|instance| !instance.replacement_error.is_empty()).collect();
+            movable.into_iter().filter(|instance| !instance.replacement_error.is_empty()).collect();
         for instance in &self.without_cell {
             let HostedInstance { process_guid, index, replacement_error, .. } = instance;
             let is_new = self.reported.insert((process_guid.clone(), *index, replacement_error.clone()));

@@ -19,6 +19,7 @@ pub(super) async fn run(
     let client = options.client()?;
     let query = filter.query();
     if !filter.selects_all() {
+        // Fetch one machine to check that the filter matches any.
         // This call also fails at a node of an older release, which would ignore the filter.
         let first = client.machine_page(&query, None, 1, ReadOptions::default()).await?;
         machines::check_matched(first.unmatched.as_deref())?;
@@ -55,8 +56,8 @@ fn table(cells: &[CellStatus], now: UtcTime) -> Table {
             row.push(Cell::text(if cell.runs_images() { "yes" } else { "no" }));
         }
         row.push(Cell::text(restart(cell, now)));
-        let added = machines::columns(cell.name.as_deref(), cell.kind, &cell.labels, cell.reserved);
-        table.row_with_extra_columns(row, has_names.then_some(added));
+        let machine_columns = machines::columns(cell.name.as_deref(), cell.kind, &cell.labels, cell.reserved);
+        table.row_with_extra_columns(row, has_names.then_some(machine_columns));
     }
     table
 }

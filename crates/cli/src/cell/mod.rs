@@ -64,12 +64,15 @@ fn restart(cell: &CellStatus, now: UtcTime) -> String {
         return "its node restarts".to_owned();
     }
     let Some(CellRestart { at, kept, lost }) = cell.restarted else { return String::new() };
-    let kept = match (kept, kept.saturating_add(lost)) {
-        (_, 0) => String::new(),
-        (kept, all) if kept == all => format!(" and kept all {all}"),
-        (kept, all) => format!(" and kept {kept} of {all}"),
+    let total = kept.saturating_add(lost);
+    let suffix = if total == 0 {
+        String::new()
+    } else if kept == total {
+        format!(" and kept all {total}")
+    } else {
+        format!(" and kept {kept} of {total}")
     };
-    format!("its node restarted {}{kept}", ago(at, now))
+    format!("its node restarted {}{suffix}", ago(at, now))
 }
 
 /// The use of memory, disk and containers, as in `100 of 1024 MiB`.

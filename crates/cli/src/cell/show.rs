@@ -40,21 +40,22 @@ pub(super) async fn run(show: &Show, options: &CallOptions, console: &mut Consol
     Ok(())
 }
 
+/// Formats the facts of a cell, followed by the name, kind and labels of its machine if the status has them.
 fn described(cell: &CellDetail, console: &Console) -> String {
     let status = &cell.status;
     let state = console.painted(shade_of(status.state), status.state.name());
     let restart = restart(status, (console.now)());
     let [memory, disk, containers] = used(status);
-    let provided = status.rootfs_providers.iter().map(|(scheme, names)| match &names[..] {
+    let rootfs_providers = status.rootfs_providers.iter().map(|(scheme, names)| match &names[..] {
         [] if scheme == "preloaded" => "nothing preloaded".to_owned(),
         [] => format!("{scheme}:…"),
         names => names.iter().map(|name| format!("{scheme}:{name}")).collect::<Vec<_>>().join(", "),
     });
-    let machine = status.name.as_deref().zip(status.kind).map(|(name, kind)| {
+    let machine_facts = status.name.as_deref().zip(status.kind).map(|(name, kind)| {
         let labels = labels(&status.labels, status.reserved);
         [("name", escape::line(name)), ("kind", kind.name().to_owned()), ("labels", or_dash(&labels))]
     });
-    let of_cell = [
+    let cell_facts = [
         ("cell", escape::line(&status.cell_id)),
         ("node", status.node.to_string()),
         ("zone", or_dash(&status.zone)),
@@ -64,11 +65,11 @@ fn described(cell: &CellDetail, console: &Console) -> String {
         ("containers", containers),
         ("network", network(&status.isolation).to_owned()),
         ("not limited", unlimited(&status.isolation)),
-        ("rootfs", or_dash(&provided.collect::<Vec<_>>().join(", "))),
+        ("rootfs", or_dash(&rootfs_providers.collect::<Vec<_>>().join(", "))),
         ("instances", status.instances.to_string()),
         ("tasks", or_dash(&cell.task_guids.join(", "))),
     ];
-    facts(of_cell.into_iter().chain(machine.into_iter().flatten()))
+    facts(cell_facts.into_iter().chain(machine_facts.into_iter().flatten()))
 }
 
 fn network(isolation: &CellIsolation) -> &'static str {

@@ -48,6 +48,7 @@ pub(super) async fn statuses(options: &CallOptions) -> Result<Vec<NodeResponse>,
     if missing.is_empty() {
         return Ok(responses);
     }
+
     let relay =
         responses.iter().find(|response| response.result.is_ok() && response.node_id == Some(best.node_id));
     let Some(relay) = relay else { return Ok(responses) };
@@ -56,6 +57,7 @@ pub(super) async fn statuses(options: &CallOptions) -> Result<Vec<NodeResponse>,
     for NodeView { id, status, .. } in views {
         if let (Some(address), Some(status)) = (missing.get(&id), status) {
             responses.retain(|response| response.node_id != Some(id));
+            // Keep the responses in the order of the ids.
             let place = responses.partition_point(|response| response.node_id < Some(id));
             responses.insert(
                 place,
@@ -66,7 +68,8 @@ pub(super) async fn statuses(options: &CallOptions) -> Result<Vec<NodeResponse>,
     Ok(responses)
 }
 
-/// Makes an API call to all nodes. The responses are in the order of the ids.
+/// Makes an API call to the configured nodes, and then to all others that their responses name. Returns the responses
+/// in the order of the node ids.
 pub(super) async fn of_all_nodes<T, F>(
     options: &CallOptions,
     call: impl Fn(Client) -> F,
@@ -87,6 +90,7 @@ where
     Ok(responses)
 }
 
+/// Makes the API call to all addresses concurrently, and returns the responses in any order.
 async fn call_all<T, F>(
     options: &CallOptions,
     addresses: Vec<String>,

@@ -37,6 +37,7 @@ impl HasStatus for NodeBundle {
     }
 }
 
+/// Collects the bundle of every node, and writes them to one archive. Fails if no node sends one.
 pub(super) async fn run(
     bundle: &Bundle,
     options: &CallOptions,
@@ -44,21 +45,25 @@ pub(super) async fn run(
 ) -> Result<(), Failure> {
     let responses =
         answers::of_all_nodes(options, |client| async move { client.node_bundle().await }).await?;
-    // By node id and by address.
     let mut nodes = BTreeMap::new();
-    let mut failures = BTreeMap::new();
+    let mut errors_by_address = BTreeMap::new();
     for NodeResponse { address, result, .. } in responses {
         match result {
-            Ok(bundle) => drop(nodes.insert(bundle.status.node_id, bundle)),
-            Err(error) => drop(failures.insert(address, error)),
+            Ok(node_bundle) => {
+                nodes.insert(node_bundle.status.node_id, node_bundle);
+            }
+            Err(error) => {
+                errors_by_address.insert(address, error);
+            }
         }
     }
     if nodes.is_empty() {
-        let (_address, error) = failures.pop_first().expect("each call has a response or a failure");
+        let (_address, error) = errors_by_address.pop_first().expect("each call has a response or a failure");
         return Err(error.into());
     }
+
     let failures: BTreeMap<_, _> =
-        failures.into_iter().map(|(address, error)| (address, answers::reason(&error))).collect();
+        errors_by_address.into_iter().map(|(address, error)| (address, answers::reason(&error))).collect();
     let written = archive(&nodes, &failures).and_then(|archive| fs::write(&bundle.file, archive));
     written.map_err(|error| cannot_write(&bundle.file, &error))?;
 
@@ -80,7 +85,7 @@ pub(super) async fn run(
 /// Packs three files for each node, and one with the reasons of nodes that did not respond.
 fn archive(nodes: &BTreeMap<u64, NodeBundle>, failures: &BTreeMap<String, String>) -> io::Result<Vec<u8>> {
     let mut archive = tar::Builder::new(GzEncoder::new(Vec::new(), Compression::default()));
-    let mut newest = 0;
+    let mut newest_modified = 0;
     for (node, bundle) in nodes {
         let NodeBundle { program, time, status, settings, configuration, metrics, log } = bundle;
         let about = json!({
@@ -91,15 +96,15 @@ fn archive(nodes: &BTreeMap<u64, NodeBundle>, failures: &BTreeMap<String, String
             "configuration": configuration,
         });
         let about = format!("{about:#}\n");
-        let seconds = u64::try_from(time.unix_nanos() / 1_000_000_000).unwrap_or(0);
-        newest = newest.max(seconds);
+        let modified = u64::try_from(time.unix_nanos() / 1_000_000_000).unwrap_or(0);
+        newest_modified = newest_modified.max(modified);
         for (name, text) in [("about.json", &about), ("metrics.txt", metrics), ("log.txt", log)] {
             let path = format!("{DIRECTORY}/node-{node}/{name}");
-            add(&mut archive, &path, text.as_bytes(), seconds)?;
+            add(&mut archive, &path, text.as_bytes(), modified)?;
         }
     }
     let failures: String = failures.iter().map(|(address, error)| format!("{address}: {error}\n")).collect();
-    add(&mut archive, &format!("{DIRECTORY}/no-answer.txt"), failures.as_bytes(), newest)?;
+    add(&mut archive, &format!("{DIRECTORY}/no-answer.txt"), failures.as_bytes(), newest_modified)?;
     archive.into_inner()?.finish()
 }
 

@@ -69,7 +69,8 @@ fn waits(responses: &[NodeResponse]) -> Vec<ClusterWait> {
     facts.iter().flat_map(|facts| &facts.waits).filter(|wait| !wait.needs_operator).cloned().collect()
 }
 
-/// Asks all servers, and again if a problem may pass by itself.
+/// Gets the status of all servers, and returns the problems that last. If a problem may be transient, waits and checks
+/// again. A caller with only scoped roles gets just the outages and the problems of backups.
 pub(crate) async fn examine(options: &CallOptions, now: UtcTime) -> Result<DoctorReport, Failure> {
     let mut responses = answers::statuses(options).await?;
     if DoctorReport::is_redacted(&responses) {
@@ -79,31 +80,35 @@ pub(crate) async fn examine(options: &CallOptions, now: UtcTime) -> Result<Docto
         let findings = outages.chain(backups).collect();
         return Ok(DoctorReport { responses, findings });
     }
-    let first = doctor::findings(&statuses_of(&responses), now);
-    if first.iter().any(|finding| finding.code.may_pass()) {
+
+    let first_findings = doctor::findings(&statuses_of(&responses), now);
+    if first_findings.iter().any(|finding| finding.code.may_pass()) {
         sleep(doctor::LASTS_MIN).await;
         responses = answers::statuses(options).await?;
     }
-    let findings = doctor::lasting(&first, doctor::findings(&statuses_of(&responses), now));
+    let findings = doctor::lasting(&first_findings, doctor::findings(&statuses_of(&responses), now));
     Ok(DoctorReport { responses, findings })
 }
 
+/// Examines the cluster, and prints its warnings, pending operations and problems. Fails if there is a problem.
 pub(super) async fn run(options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     let DoctorReport { responses, mut findings } = examine(options, (console.now)()).await?;
-    let nodes = statuses_of(&responses).len();
-    if nodes == 0 {
+    let node_count = statuses_of(&responses).len();
+    if node_count == 0 {
         return Err(answers::no_status_failure(responses));
     }
     if DoctorReport::is_redacted(&responses) {
         let message = "the doctor examines the whole cluster, so it takes the unscoped role read";
         return Err(Failure::new(Exit::Refused, message, "capstan status"));
     }
+
     // Without a leader, the list of certificates would only time out.
     let has_leader =
         statuses_of(&responses).iter().filter_map(|status| status.diagnosis.as_ref()).any(|facts| facts.led);
     if has_leader {
         findings.extend(check_certificates(options, console).await?);
     }
+
     let warnings = doctor::warnings(&statuses_of(&responses), (console.now)());
     match options.output {
         Output::Json if warnings.is_empty() => console.json(&json!({ "findings": findings }))?,
@@ -120,7 +125,7 @@ pub(super) async fn run(options: &CallOptions, console: &mut Console) -> Result<
                     escape::line(&wait.next)
                 ))?;
             }
-            render(&doctor::fold(findings.clone()), nodes, console)?;
+            render(&doctor::fold(findings.clone()), node_count, console)?;
         }
     }
     for response in &responses {
@@ -130,16 +135,22 @@ pub(super) async fn run(options: &CallOptions, console: &mut Console) -> Result<
     if findings.is_empty() { Ok(()) } else { Err(Failure::Shown(Exit::Refused)) }
 }
 
+/// Tests the certificates of the ingress with TLS handshakes, and returns the problem, if any. Prints a note if some
+/// could not be checked.
 async fn check_certificates(
     options: &CallOptions,
     console: &mut Console,
 ) -> Result<Option<Finding>, Failure> {
-    let (finding, unchecked) = match Handshakes::run(&options.client()?).await {
-        Ok(done) if done.unreachable.is_empty() => return Ok(done.finding()),
-        Ok(done) => (done.finding(), format!("this machine does not reach {}", done.unreachable.join(", "))),
+    let (finding, why_unchecked) = match Handshakes::run(&options.client()?).await {
+        Ok(handshakes) if handshakes.unreachable.is_empty() => return Ok(handshakes.finding()),
+        Ok(handshakes) => (
+            handshakes.finding(),
+            format!("this machine does not reach {}", handshakes.unreachable.join(", ")),
+        ),
         Err(error) => (None, answers::reason(&error)),
     };
-    console.note(&escape::line(&format!("not all certificates of the ingress were checked: {unchecked}")))?;
+    console
+        .note(&escape::line(&format!("not all certificates of the ingress were checked: {why_unchecked}")))?;
     Ok(finding)
 }
 

@@ -23,6 +23,7 @@ pub struct Finalize {
     without: Vec<String>,
 }
 
+/// Finalizes the next cluster version and waits until it is in effect or, with `--hold`, keeps the current one.
 pub(super) async fn run(
     finalize: &Finalize,
     options: &CallOptions,
@@ -36,8 +37,10 @@ pub(super) async fn run(
     }
     let change = VersionChange { finalize: !hold, hold, without };
     let mut changed = client.change_version(change).await.map_err(with_next_step)?;
+
     let VersionChanged { version, to, held } = changed;
-    if !held && to > version {
+    let is_in_progress = !held && to > version;
+    if is_in_progress {
         let has_changed = |status: &ClusterStatus| Ok(version_of(status) >= to);
         if !view::until(options, options.timeout, has_changed).await? {
             let waited = humantime::format_duration(options.timeout);
@@ -49,6 +52,7 @@ pub(super) async fn run(
         }
         changed.version = to;
     }
+
     match options.output {
         Output::Json => console.json(&changed)?,
         Output::Table if held => {

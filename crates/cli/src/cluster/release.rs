@@ -28,6 +28,7 @@ pub struct Release {
     consent: Consent,
 }
 
+/// Lets a restored cluster start running work. With `--restore`, then restores the lost data from backups.
 pub(super) async fn run(args: &Release, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     let client = options.client()?;
     if args.restore && client.backups().await?.repository.is_none() {
@@ -71,6 +72,7 @@ async fn check_workers(client: &Client) -> Result<(), Failure> {
     Err(Failure::new(Exit::Refused, text, next))
 }
 
+/// Releases the restored cluster, and prints the nodes that take work.
 async fn release(client: &Client, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     let release = client.release().await?;
     if options.output == Output::Json {

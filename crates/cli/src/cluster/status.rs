@@ -48,6 +48,8 @@ fn as_json(NodeResponse { address, node_id, result }: &NodeResponse) -> Value {
     }
 }
 
+/// Prints the summary of the cluster as the node with the highest term sees it, then the table of servers and their
+/// problems. Leaves out the summary if no node has sent its status.
 fn render(responses: &[NodeResponse], console: &mut Console) -> Result<(), Failure> {
     let statuses = statuses_of(responses);
     let Some(newest) = statuses.iter().copied().max_by_key(|status| (status.term, status.leader_id)) else {
@@ -55,8 +57,10 @@ fn render(responses: &[NodeResponse], console: &mut Console) -> Result<(), Failu
         console.line(table.render(console))?;
         return render_remarks(responses, console);
     };
-    let leader =
-        statuses.iter().copied().find(|s| s.state == Role::Leader && Some(s.node_id) == newest.leader_id);
+    let leader = statuses
+        .iter()
+        .copied()
+        .find(|status| status.state == Role::Leader && Some(status.node_id) == newest.leader_id);
     // The leader knows more about members and versions than the others.
     let best_status = leader.unwrap_or(newest);
     console.line(format!("cluster  {}", newest.cluster_id.as_deref().unwrap_or("not bootstrapped yet")))?;
@@ -91,6 +95,7 @@ fn leader_line(newest: &ClusterStatus, console: &Console) -> String {
     }
 }
 
+/// Lists the voters, and says whether a majority of them has responded.
 fn voter_line(newest: &ClusterStatus, statuses: &[&ClusterStatus], console: &Console) -> String {
     let has_responded = |id: u64| statuses.iter().any(|status| status.node_id == id);
     let answered = newest.voters.iter().filter(|id| has_responded(**id)).count();
@@ -170,7 +175,7 @@ fn node_table(responses: &[NodeResponse], leader: Option<&ClusterStatus>) -> Tab
     ];
     let mut table = Table::with(&header, &["NAME"], !names.is_empty());
     for response in responses {
-        let seen =
+        let seen_by_leader =
             leader.and_then(|leader| leader.nodes.iter().find(|node| Some(node.id) == response.node_id));
         let id = Cell::maybe(response.node_id);
         let address = Cell::text(&response.address);
@@ -178,15 +183,15 @@ fn node_table(responses: &[NodeResponse], leader: Option<&ClusterStatus>) -> Tab
             Ok(status) => vec![
                 id,
                 address,
-                Cell::text(role_text(status, seen)).shaded(shade_of(status.state)),
+                Cell::text(role_text(status, seen_by_leader)).shaded(shade_of(status.state)),
                 Cell::number(status.term),
                 Cell::number(status.last_log),
                 Cell::number(status.committed),
                 Cell::number(status.applied),
                 Cell::number(status.snapshot),
-                seen_cell(seen),
-                skew_cell(seen),
-                Cell::maybe(seen.map(|node| node.requests)),
+                seen_cell(seen_by_leader),
+                skew_cell(seen_by_leader),
+                Cell::maybe(seen_by_leader.map(|node| node.requests)),
                 specs_cell(status),
                 if status.ready { Cell::text("yes") } else { Cell::text("no").shaded(Shade::Bad) },
             ],

@@ -17,18 +17,23 @@ pub(crate) async fn of_leader(options: &CallOptions) -> Result<ClusterStatus, Fa
     if status.leader_id == Some(status.node_id) {
         return Ok(status);
     }
+
     let leader = status.nodes.iter().find(|node| Some(node.id) == status.leader_id);
-    let client = leader.and_then(|leader| options.single_node_client(&leader.http).ok());
-    let by_leader = match client {
+    let leader_client = leader.and_then(|leader| options.single_node_client(&leader.http).ok());
+    let direct_status = match leader_client {
         Some(client) => client.cluster_status().await.ok(),
         None => None,
     };
-    if let Some(by_leader) = by_leader.filter(|other| Some(other.node_id) == status.leader_id) {
-        return Ok(by_leader);
+    if let Some(direct_status) = direct_status
+        && Some(direct_status.node_id) == status.leader_id
+    {
+        return Ok(direct_status);
     }
+
+    // Ask the reachable node to relay the status of the leader.
     let views = reachable.nodes().await.unwrap_or_default();
-    let by_leader = views.into_iter().find(|view| Some(view.id) == status.leader_id);
-    Ok(by_leader.and_then(|view| view.status).unwrap_or(status))
+    let leader_view = views.into_iter().find(|view| Some(view.id) == status.leader_id);
+    Ok(leader_view.and_then(|view| view.status).unwrap_or(status))
 }
 
 /// Polls the status until `is_done` returns true or `wait_max` is over. Returns whether it is done.
@@ -39,13 +44,13 @@ pub(crate) async fn until(
 ) -> Result<bool, Failure> {
     let client = options.client()?;
     let started = Instant::now();
-    let mut others = Vec::new();
+    let mut fallback_addresses = Vec::new();
     loop {
-        if let Some(status) = poll(&client, &others, options).await? {
+        if let Some(status) = poll(&client, &fallback_addresses, options).await? {
             if is_done(&status)? {
                 return Ok(true);
             }
-            others = status.nodes.into_iter().map(|node| node.http).collect();
+            fallback_addresses = status.nodes.into_iter().map(|node| node.http).collect();
         }
         if started.elapsed() + POLL_INTERVAL >= wait_max {
             return Ok(false);
@@ -54,8 +59,8 @@ pub(crate) async fn until(
     }
 }
 
-/// The status from one of the given nodes. If none responds, from one of the `others`, because a removed node
-/// stops.
+/// Gets the status through `client`. If its nodes are unavailable, as after their removal, tries the addresses in
+/// `others`. Returns `None` if no node responds.
 async fn poll(
     client: &Client,
     others: &[String],

@@ -36,6 +36,8 @@ pub(crate) fn script(shell: Shell, mut definitions: clap::Command) -> io::Result
         Shell::Fish => Fish.try_generate(&definitions, &mut script),
     }?;
     let script = String::from_utf8_lossy(&script);
+
+    // In bash and zsh, the generated function first tries to complete a name.
     let entry = "_capstan() {\n";
     let names_first =
         |names| script.replacen(entry, &format!("{names}\n{entry}    _capstan_names \"$@\" && return\n"), 1);
@@ -68,22 +70,24 @@ pub fn complete(words: impl Iterator<Item = OsString>, definitions: clap::Comman
 /// Lists the names for the last word; `None` if it is not a name. To find its argument, this parses the command
 /// line with [`CURSOR`] in place of the word.
 async fn candidates(words: &[String], definitions: clap::Command, store: &Store) -> Option<Vec<String>> {
-    let (word, before) = words.split_last()?;
+    let (word, earlier_words) = words.split_last()?;
     let (cursor, prefix) = match word.split_once('=') {
         Some((option, value)) if option.starts_with("--") => (format!("{option}={CURSOR}"), value),
         _ if word.starts_with('-') => return None,
         _ => (CURSOR.to_owned(), word.as_str()),
     };
     let mut definitions = definitions.ignore_errors(true);
-    let line = ["capstan"].into_iter().chain(before.iter().map(String::as_str)).chain([cursor.as_str()]);
+    let line =
+        ["capstan"].into_iter().chain(earlier_words.iter().map(String::as_str)).chain([cursor.as_str()]);
     let matches = definitions.try_get_matches_from_mut(line).ok()?;
 
+    // Descend to the innermost subcommand.
     let mut command = &definitions;
     let mut matches = &matches;
     let mut path = Vec::new();
-    while let Some((name, below)) = matches.subcommand() {
+    while let Some((name, sub_matches)) = matches.subcommand() {
         command = command.find_subcommand(name)?;
-        matches = below;
+        matches = sub_matches;
         path.push(name);
     }
     let arg = command.get_arguments().find(|arg| has_cursor(matches, arg))?;

@@ -67,11 +67,12 @@ pub(super) async fn list(kind: Kind, prefix: &str, options: &CallOptions, store:
     names.into_iter().filter(|(name, _)| is_offered(name)).map(line).collect()
 }
 
-/// The names, each with its description.
+/// Fetches the names of one kind from the cluster, each with an optional description.
 async fn read(kind: Kind, client: &Client) -> Result<Vec<(String, Option<String>)>, CallError> {
     // A stale read needs no leader.
     let stale = ReadOptions { consistency: Consistency::Stale, at_least: None };
     Ok(match kind {
+        // Contexts are stored on this machine, and `list` reads them itself.
         Kind::Context => Vec::new(),
         Kind::RequestType => {
             client.request_list().await?.into_iter().map(|entry| (entry.name, None)).collect()
@@ -84,7 +85,13 @@ async fn read(kind: Kind, client: &Client) -> Result<Vec<(String, Option<String>
                 .collect()
         }
         Kind::Process => {
-            client.lrp_summaries(false).await?.into_iter().map(|lrp| (lrp.process_guid, None)).collect()
+            let only_problems = false;
+            client
+                .lrp_summaries(only_problems)
+                .await?
+                .into_iter()
+                .map(|lrp| (lrp.process_guid, None))
+                .collect()
         }
         Kind::MachineName => {
             let machines = client.machines(&MachineQuery::default(), stale).await?.machines.into_iter();

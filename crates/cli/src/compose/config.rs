@@ -28,6 +28,7 @@ pub(super) struct ShowConfig {
     format: Option<String>,
 }
 
+/// Prints the merged compose file or, with a flag, only its services, volumes or images. `--quiet` only checks it.
 pub(super) fn run(
     config: &ShowConfig,
     selection: &Selection,
@@ -41,7 +42,7 @@ pub(super) fn run(
         ShowConfig { services: true, .. } => entries("services").map(|(name, _)| &**name).collect(),
         ShowConfig { volumes: true, .. } => entries("volumes").map(|(name, _)| &**name).collect(),
         ShowConfig { images: true, .. } => {
-            entries("services").filter_map(|(_, keys)| keys["image"].as_str()).collect()
+            entries("services").filter_map(|(_, service)| service["image"].as_str()).collect()
         }
         _ if output == Output::Json || config.format.as_deref() == Some("json") => {
             return Ok(console.json(&file)?);

@@ -45,6 +45,7 @@ impl From<Start> for Stop {
     }
 }
 
+/// Starts, restarts or stops the selected services, and then lists the services of the stack.
 pub(super) async fn run(
     args: Stop,
     verb: Verb,
@@ -65,7 +66,8 @@ pub(super) async fn run(
     match verb {
         Verb::Stop => control::stop(&targets, &project, &client, reporter).await?,
         Verb::Start | Verb::Restart => {
-            control::start(&targets, verb == Verb::Restart, &project, &client, reporter).await?;
+            let is_restart = verb == Verb::Restart;
+            control::start(&targets, is_restart, &project, &client, reporter).await?;
         }
     }
     ps::run(&project, options, console).await

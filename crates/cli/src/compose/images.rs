@@ -99,6 +99,7 @@ pub(super) async fn pull(
     show(&images, args.quiet, options.output, console)
 }
 
+/// Prints the image of each service. `images` maps the names of services to their rootfs URLs.
 fn show(
     images: &BTreeMap<String, String>,
     is_quiet: bool,

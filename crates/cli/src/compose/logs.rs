@@ -98,6 +98,8 @@ enum LogItem {
     Notice(LrpOutputRecord),
 }
 
+/// Prints the output of the selected services: one after the other or, with `--follow`, interleaved as it arrives.
+/// If some output cannot be read, prints the rest, and fails at the end.
 pub(super) async fn run(
     logs: &Logs,
     project: &str,
@@ -110,7 +112,8 @@ pub(super) async fn run(
     let until = period::end(logs.since, logs.until, (console.now)())?;
     let mut window = LineWindow::new(until, logs.tail.flatten());
     let sources = log_sources(&client, project, &logs.services, since).await?;
-    let mut width = sources.iter().map(|source| source.label(Some(0)).len()).max().unwrap_or(0);
+    let mut label_width = sources.iter().map(|source| source.label(Some(0)).len()).max().unwrap_or(0);
+
     let mut reads = FuturesUnordered::new();
     let mut outcome = Ok(());
     // Without `--follow`, the lines of one service stay together.
@@ -120,15 +123,15 @@ pub(super) async fn run(
         while let Some((source, read)) = reads.next().await {
             let service = escape::line(&source.service);
             match read {
-                Ok(Some((received, opened))) => {
-                    match received {
+                Ok(Some((item, stream))) => {
+                    match item {
                         LogItem::Line(fields, index) => {
-                            width = width.max(source.label(index).len());
+                            label_width = label_width.max(source.label(index).len());
                             let at = fields["at"].as_str().and_then(UtcTime::parse);
-                            if let Some((source, fields, index)) =
-                                window.push_line(index.unwrap_or(0), at, (source, fields, index))
-                            {
-                                show(source, fields, index, width, logs, options.output, console)?;
+                            // The window may drop the line, or hold it back until `finish`.
+                            let printable = window.push_line(index.unwrap_or(0), at, (source, fields, index));
+                            if let Some((source, fields, index)) = printable {
+                                show(source, fields, index, label_width, logs, options.output, console)?;
                             }
                         }
                         LogItem::Notice(notice) => {
@@ -139,7 +142,7 @@ pub(super) async fn run(
                             }
                         }
                     }
-                    reads.push(receive(&client, source, logs, Some(opened)));
+                    reads.push(receive(&client, source, logs, Some(stream)));
                 }
                 Ok(None) if logs.follow => console.note(&format!("{service} has ended"))?,
                 Ok(None) => {}
@@ -157,7 +160,7 @@ pub(super) async fn run(
             }
         }
         for (source, fields, index) in window.finish() {
-            show(source, fields, index, width, logs, options.output, console)?;
+            show(source, fields, index, label_width, logs, options.output, console)?;
         }
     }
     outcome
@@ -182,10 +185,11 @@ impl LogSource {
     /// the command is `new`, because its lines are printed before its outcome is known.
     fn version_outcome(&self, line: &OutputLine) -> Option<&'static str> {
         let LrpVersions { update, versions, .. } = self.versions.as_ref()?;
+        // `versions` has the newest first.
         if line.version? > versions.first()?.version {
             return Some("new");
         }
-        let version = versions.iter().find(|it| Some(it.version) == line.version)?;
+        let version = versions.iter().find(|version| Some(version.version) == line.version)?;
         if line.at < versions.last()?.created_at {
             // It belongs to a removed LRP with the same guid.
             None
@@ -206,6 +210,8 @@ impl LogSource {
     }
 }
 
+/// Returns the LRPs and tasks of the `wanted` services, or of all if it is empty. Each LRP comes with its versions and
+/// their releases. Fails if a wanted service does not exist, or if the stack has none.
 async fn log_sources(
     client: &Client,
     project: &str,
@@ -234,6 +240,7 @@ async fn log_sources(
             });
         }
     }
+
     let missing = wanted.iter().find(|name| sources.iter().all(|source| source.service != **name));
     if missing.is_some() || sources.is_empty() {
         let text = format!("{project} runs no service {}", missing.map_or("", String::as_str));
@@ -244,6 +251,7 @@ async fn log_sources(
         ));
     }
     sources.retain(|source| wanted.is_empty() || wanted.contains(&source.service));
+
     for source in sources.iter_mut().filter(|source| !source.is_task) {
         // An error is ignored: the versions only mark lines, and the output is useful without the marks.
         source.versions = client.lrp_versions(&source.guid, None).await.ok();
@@ -302,6 +310,8 @@ async fn receive<'a>(
     (source, read.await)
 }
 
+/// Prints one line of output: as JSON, or as text with the label of its service, its time, and a mark if its version
+/// did not succeed. `width` is the width of the label column.
 fn show(
     source: &LogSource,
     mut fields: Value,

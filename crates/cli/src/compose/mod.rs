@@ -115,14 +115,13 @@ impl Compose {
 
 impl From<SelectionArgs> for Selection {
     fn from(args: SelectionArgs) -> Self {
+        let SelectionArgs { files, project_name, project_directory, env_files, profiles } = args;
         let mut selection = Self::default();
-        SelectionArgs {
-            files: selection.files,
-            project_name: selection.project_name,
-            project_directory: selection.project_directory,
-            env_files: selection.env_files,
-            profiles: selection.profiles,
-        } = args;
+        selection.files = files;
+        selection.project_name = project_name;
+        selection.project_directory = project_directory;
+        selection.env_files = env_files;
+        selection.profiles = profiles;
         selection
     }
 }

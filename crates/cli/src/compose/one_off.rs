@@ -112,6 +112,7 @@ impl Invocation {
     }
 }
 
+/// Runs a command in a running instance of a service.
 pub(super) async fn exec(
     args: &ExecInService,
     project: &str,
@@ -120,13 +121,15 @@ pub(super) async fn exec(
 ) -> Result<(), Failure> {
     let ExecInService { index, invocation } = args;
     invocation.command().first().ok_or(Error::NoCommand)?;
-    let deployed =
-        deployed::named(&options.client()?, project, slice::from_ref(&invocation.words[0])).await?.remove(0);
+    let service = &invocation.words[0];
+    let deployed = deployed::named(&options.client()?, project, slice::from_ref(service)).await?.remove(0);
     let records = options.client()?.explain_lrp(&deployed.lrp.process_guid).await?.records;
     if !deployed::is_running(&records) {
         let text = format!("{} is not running", deployed.marker.service);
         return Err(Failure::new(Exit::Refused, text, deployed.how_to_start()));
     }
+
+    // `Exec` has no working directory and no environment, so wrap the command in `sh` and `env` to set them.
     let mut command = Vec::new();
     if let Some(dir) = &invocation.workdir {
         command.extend(["sh", "-c", r#"cd -- "$0" && exec "$@""#, dir].map(str::to_owned));
@@ -136,10 +139,15 @@ pub(super) async fn exec(
     }
     command.extend(invocation.variables().map(|(name, value)| format!("{name}={value}")));
     command.extend_from_slice(invocation.command());
-    let exec = invocation.exec(&deployed.lrp.process_guid, index.map(|number| number - 1), command);
+
+    // `--index` counts from 1, as in Docker.
+    let index = index.map(|number| number - 1);
+    let exec = invocation.exec(&deployed.lrp.process_guid, index, command);
     crate::exec::run(exec, options, console).await
 }
 
+/// Runs a command in a new container of a service, and removes the container afterwards. With `--detach`, only starts
+/// it and prints its guid.
 pub(super) async fn run(
     args: RunOnce,
     selection: &Selection,
@@ -161,6 +169,7 @@ pub(super) async fn run(
         images: args.images.into(),
         wait_max: args.patience.limit(),
     };
+
     let reporter = &mut Reporter::with_consent(console, args.consent);
     let mut container = OneOffContainer::prepare(&wanted, selection, &client, reporter).await?;
     let guid = &container.guid().to_owned();
@@ -168,6 +177,8 @@ pub(super) async fn run(
         container.detach(reporter).await?;
         return Ok(console.line(guid)?);
     }
+
+    // A signal ends the wait for the start with the exit code of a shell: 128 plus its number.
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
     let started = tokio::select! {
@@ -179,6 +190,7 @@ pub(super) async fn run(
         Ok(command) => crate::exec::run(invocation.exec(guid, None, command), options, console).await,
         Err(failure) => Err(failure),
     };
+
     // The container is removed after a failure too.
     let removed = container.remove(&mut Reporter::new(console)).await;
     ended.and(removed.map_err(|error| match error {

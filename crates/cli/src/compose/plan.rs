@@ -80,6 +80,7 @@ impl From<PlanArgs> for UpOptions {
     }
 }
 
+/// Prints what `up` would do to volumes, secrets, services and orphans, without changing anything.
 pub(super) async fn run(
     args: PlanArgs,
     selection: &Selection,
@@ -92,6 +93,7 @@ pub(super) async fn run(
     if options.output == Output::Json {
         return Ok(console.json(&as_json(&plan))?);
     }
+
     for (volume, (_, machine)) in &plan.new_volumes {
         console.line(format!("{volume}: a new volume on {machine}"))?;
     }
@@ -103,6 +105,7 @@ pub(super) async fn run(
         if let Some(effect) = effect {
             show_plan(effect, &client, console).await?;
         }
+        // Only tasks have no `effect`.
         match action {
             ServiceAction::Keep if effect.is_none() => {
                 console.line(format!("{guid}: no change; the task has run"))?;
@@ -123,6 +126,8 @@ pub(super) async fn run(
     Ok(())
 }
 
+/// Converts a plan to JSON: the effect on each service, the tasks that would run, and the services that would start
+/// or restart.
 fn as_json(plan: &Preview) -> Value {
     let mut services = BTreeMap::new();
     let mut tasks = BTreeSet::new();

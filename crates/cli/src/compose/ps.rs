@@ -85,6 +85,7 @@ pub(super) async fn run(project: &str, options: &CallOptions, console: &mut Cons
     list(&Ps::default(), project, options, console).await
 }
 
+/// Prints the statuses of the selected services in the requested format, after notes on problems of their routes.
 pub(super) async fn list(
     ps: &Ps,
     project: &str,
@@ -99,11 +100,11 @@ pub(super) async fn list(
     if options.output == Output::Json {
         return Ok(console.json(&services)?);
     } else if ps.format.as_deref() == Some("json") {
-        return Ok(services.iter().try_for_each(|it| console.line(it.to_docker_json(project)))?);
+        return Ok(services.iter().try_for_each(|status| console.line(status.to_docker_json(project)))?);
     } else if ps.only_names {
-        return Ok(services.iter().try_for_each(|it| console.line(escape::line(&it.service)))?);
+        return Ok(services.iter().try_for_each(|status| console.line(escape::line(&status.service)))?);
     } else if ps.quiet {
-        return Ok(services.iter().try_for_each(|it| console.line(&it.guid))?);
+        return Ok(services.iter().try_for_each(|status| console.line(&status.guid))?);
     }
     if services.is_empty() {
         return Ok(console.note(&format!("{project} has no services"))?);
@@ -111,6 +112,7 @@ pub(super) async fn list(
     show_table(services, &client, console).await
 }
 
+/// Prints the address at which a healthy instance publishes a port of its container. `--index` counts from 1.
 pub(super) async fn port(
     args: &Port,
     project: &str,
@@ -138,6 +140,7 @@ fn open_ports(lrp: &DesiredLrpCreate, instance: &ActualLrp) -> Vec<(String, u16,
     if instance.state != ActualLrpState::Running {
         return Vec::new();
     }
+    // Without a specific bind address, the port is reached at the address of the instance.
     let address = |address: Option<IpAddr>, port: u16| {
         let address = address.filter(|address| !address.is_unspecified());
         let host = address.map_or_else(|| instance.address.clone(), |address| address.to_string());
@@ -147,8 +150,11 @@ fn open_ports(lrp: &DesiredLrpCreate, instance: &ActualLrp) -> Vec<(String, u16,
         .publish
         .iter()
         .filter_map(|port| port.parse::<Publish>().ok())
-        .map(|it| (address(it.address, it.host_port), it.port, it.is_udp));
-    let mapped = instance.ports.iter().map(|it| (address(None, it.host_port), it.container_port, false));
+        .map(|publish| (address(publish.address, publish.host_port), publish.port, publish.is_udp));
+    let mapped = instance
+        .ports
+        .iter()
+        .map(|mapping| (address(None, mapping.host_port), mapping.container_port, false));
     fixed.chain(mapped).collect()
 }
 
@@ -156,7 +162,7 @@ impl ServiceStatus {
     /// Adds the fields that scripts read from `docker compose ps --format json`.
     fn to_docker_json(&self, project: &str) -> serde_json::Value {
         let mut fields = json!(self);
-        let image = Image::from_rootfs(&self.rootfs).and_then(Result::ok).map(|it| it.to_string());
+        let image = Image::from_rootfs(&self.rootfs).and_then(Result::ok).map(|image| image.to_string());
         let (state, health) = match self.shade {
             _ if self.has_ended => ("exited", ""),
             Shade::Good => ("running", "healthy"),
@@ -191,17 +197,19 @@ pub(super) async fn statuses(
         services.push(lrp_status(deployed, &actual, client).await?);
     }
     services.extend(deployed::tasks(client, project).await?.into_iter().map(task_status));
+    // Add the tasks that the cluster has removed, from the record of their last runs.
     for (service, run) in record::read(client, project).await?.record.tasks {
-        if services.iter().all(|it| it.service != service) {
+        if services.iter().all(|status| status.service != service) {
             let guid = guid_of(project, &service);
             let has_ended = true;
             services.push(task_run_status(service, guid, run, has_ended));
         }
     }
-    if let Some(name) = wanted.iter().find(|name| services.iter().all(|it| it.service != **name)) {
+
+    if let Some(name) = wanted.iter().find(|name| services.iter().all(|status| status.service != **name)) {
         return Err(deployed::no_service(project, name).into());
     }
-    services.retain(|it| wanted.is_empty() || wanted.contains(&it.service));
+    services.retain(|status| wanted.is_empty() || wanted.contains(&status.service));
     services.sort_by(|one, other| one.service.cmp(&other.service));
     Ok(services)
 }
@@ -231,6 +239,8 @@ async fn show_table(
     Ok(console.line(table.render(console))?)
 }
 
+/// Builds the row of a service that runs as an LRP: its state in words, its nodes, ports and URLs. `actual` has the
+/// instances of the whole stack.
 async fn lrp_status(
     deployed: DeployedLrp,
     actual: &[ActualLrp],
@@ -242,6 +252,7 @@ async fn lrp_status(
     instances.sort_by(|one, other| one.cell_id.cmp(&other.cell_id));
     let rollout = Rollout::of_lrp(&lrp, &instances);
     let LrpExplanation { records, routes, now, .. } = client.explain_lrp(&lrp.process_guid).await?;
+
     let (state, shade) = match rollout {
         Rollout { wanted: 0, leaving: 0, .. } => ("stopped".to_owned(), Shade::Dim),
         _ if rollout.is_done() && records.iter().all(|record| record.idle) => {
@@ -262,6 +273,7 @@ async fn lrp_status(
         Some(waiting) => format!("{state} ({})", waiting.placement_error),
         None => state,
     };
+
     let ports = instances.iter().flat_map(|instance| open_ports(&lrp, instance));
     let ports = ports
         .map(|(address, port, is_udp)| format!("{address}->{port}{}", if is_udp { "/udp" } else { "" }))
@@ -299,6 +311,16 @@ fn task_run_status(service: String, guid: String, run: ComposeTask, has_ended: b
         None => ("running".to_owned(), Shade::Busy),
     };
     let cells = [run.cell_id].into_iter().filter(|cell| !cell.is_empty()).collect();
-    let (ports, urls, routes) = Default::default();
-    ServiceStatus { service, guid, state, shade, has_ended, cells, rootfs: run.rootfs, ports, urls, routes }
+    ServiceStatus {
+        service,
+        guid,
+        state,
+        shade,
+        has_ended,
+        cells,
+        rootfs: run.rootfs,
+        ports: Vec::new(),
+        urls: Vec::new(),
+        routes: Vec::new(),
+    }
 }

@@ -45,6 +45,7 @@ pub(super) struct Rollback {
     consent: Consent,
 }
 
+/// Lists the stacks, each with the number of its ready services and its newest release.
 pub(super) async fn list(args: &Ls, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     let client = options.client()?;
     let projects =
@@ -52,6 +53,7 @@ pub(super) async fn list(args: &Ls, options: &CallOptions, console: &mut Console
     let mut table = Table::new(&["NAME", "SERVICES", "RELEASE", "RESULT", "DEPLOYED", "BY"]);
     for project in &projects {
         let ComposeProject { name, record, running, unready, stopped, mixed, .. } = project;
+        // Services that are scaled to zero count neither as ready nor as not ready.
         let idle = running.values().filter(|service| service.instances == Some(0)).count();
         let active = running.len() - idle;
         let not_ready = (unready.len() + stopped.len()).saturating_sub(idle);
@@ -69,7 +71,7 @@ pub(super) async fn list(args: &Ls, options: &CallOptions, console: &mut Console
     match options.output {
         Output::Json => console.json(&projects)?,
         Output::Table if args.quiet => {
-            projects.iter().try_for_each(|it| console.line(escape::line(&it.name)))?;
+            projects.iter().try_for_each(|project| console.line(escape::line(&project.name)))?;
         }
         Output::Table if projects.is_empty() => console.note("no stacks")?,
         Output::Table => console.line(table.render(console))?,
@@ -77,6 +79,8 @@ pub(super) async fn list(args: &Ls, options: &CallOptions, console: &mut Console
     Ok(())
 }
 
+/// Lists the releases of a stack. Then names the last failure, the rollbacks that are impossible, and the services that
+/// have changed since the newest release.
 pub(super) async fn history(name: &str, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     let project = options.client()?.compose_project(name).await?;
     if options.output == Output::Json {
@@ -86,6 +90,7 @@ pub(super) async fn history(name: &str, options: &CallOptions, console: &mut Con
         return Ok(console
             .note(&format!("{name} has no releases; from cluster version 6 on, its next up makes one"))?);
     };
+
     let mut table = Table::new(&["RELEASE", "RESULT", "DEPLOYED", "BY", "COMMIT", "CHANGED", "MESSAGE"]);
     for release in &project.record.releases {
         let services_and_tasks = &project.record.changed_by(release) | &release.tasks;
@@ -96,8 +101,13 @@ pub(super) async fn history(name: &str, options: &CallOptions, console: &mut Con
         table.row([number, result, at, by, commit, changed, message]);
     }
     console.line(table.render(console))?;
-    let last_failure =
-        project.record.releases.iter().rev().find_map(|it| Some((it.number, it.failure.as_ref()?)));
+
+    let last_failure = project
+        .record
+        .releases
+        .iter()
+        .rev()
+        .find_map(|release| Some((release.number, release.failure.as_ref()?)));
     if let Some((number, failure)) = last_failure {
         console.line(escape::line(&format!("release {number} has failed: {}", failure.headline())))?;
     }

@@ -59,7 +59,8 @@ impl<'a> Reporter<'a> {
         }
     }
 
-    /// Moves the bar. Without a terminal it returns the time since `self.since` instead.
+    /// Updates the progress bar, creating it if needed, and returns `None`. Without a terminal there is no bar: then
+    /// it returns the time since `self.since`, which it sets on the first call.
     fn update_progress(&mut self, doing: String, count: u64, total: u64, unit: &str) -> Option<Duration> {
         self.bar = self.bar.take().or_else(|| bar(self.console, unit));
         let Some(bar) = &self.bar else {
@@ -87,10 +88,11 @@ impl Observer for Reporter<'_> {
                     self.print(&format!("{} {text}", self.console.painted_for_error(shade, word)));
                 }
             }
-            Event::Steps(ReleaseStatus { ready: count, steps: total @ 1.., .. }) => {
-                let state = format!("{count} of {total} services are ready");
+            Event::Steps(ReleaseStatus { ready, steps: total @ 1.., .. }) => {
+                let state = format!("{ready} of {total} services are ready");
                 let waited =
-                    self.update_progress("starting".to_owned(), (*count).into(), (*total).into(), "services");
+                    self.update_progress("starting".to_owned(), (*ready).into(), (*total).into(), "services");
+                // Without a progress bar, print each new state once.
                 if let Some(waited) = waited
                     && self.printed.insert(state.clone())
                 {
@@ -101,7 +103,8 @@ impl Observer for Reporter<'_> {
             Event::Transfer { name, bytes, total } => self.show_bytes("copying", name, *bytes, *total),
             Event::Idle => {
                 self.bar.take().inspect(ProgressBar::finish_and_clear);
-                (self.since, self.printed) = Default::default();
+                self.since = None;
+                self.printed.clear();
             }
             // `capstan compose logs` shows the output of tasks.
             Event::TaskOutput { .. } => {}
@@ -129,6 +132,7 @@ impl Observer for Reporter<'_> {
         let (Ok(interrupts), Ok(terminations)) =
             (signal(SignalKind::interrupt()), signal(SignalKind::terminate()))
         else {
+            // Without handlers, the stream never yields.
             return stream::pending().boxed_local();
         };
         let signals =

@@ -62,6 +62,7 @@ impl WaitOptions {
     }
 }
 
+/// Deploys the stack, waits for the certificates of its sites, and lists its services, even if that wait fails.
 pub(super) async fn run(
     args: Up,
     selection: &Selection,

@@ -78,6 +78,7 @@ pub(crate) fn run(
         ContextCommand::Use { name } => {
             store.update(|stored| {
                 if name != LOCAL {
+                    // Fails if there is no such context.
                     stored.get(&name)?;
                 }
                 stored.current = if name == LOCAL { None } else { Some(name.clone()) };
@@ -117,6 +118,7 @@ fn list(store: &Store, output: Output, console: &mut Console) -> Result<(), Fail
     Ok(console.line(table.render(console))?)
 }
 
+/// Deletes a context. If it was the current one, [`LOCAL`] takes its place. Does not revoke its token.
 fn remove(name: &str, store: &Store, output: Output, console: &mut Console) -> Result<(), Failure> {
     if name == LOCAL {
         let message = format!("the context {LOCAL} is built in, and cannot be deleted");
@@ -135,7 +137,8 @@ fn remove(name: &str, store: &Store, output: Output, console: &mut Console) -> R
     if was_current {
         console.note(&format!("the current context is {LOCAL}"))?;
     }
-    if let Some((id, _)) = token.as_ref().and_then(|token| token.0.split_once('.')) {
+    // A token has the form `ID.SECRET`.
+    if let Some((id, _secret)) = token.as_ref().and_then(|token| token.0.split_once('.')) {
         let id = escape::line(id);
         console.note(&format!("its token stays valid; an admin ends it with: capstan token revoke {id}"))?;
     }

@@ -57,6 +57,7 @@ impl Store {
         Self { directory: config.map(|config| config.join("capstan")) }
     }
 
+    /// Reads the stored contexts; there are none without a file. Rejects a file that another user owns or can access.
     pub(crate) fn read(&self) -> Result<Contexts, Failure> {
         let Some(path) = self.directory.as_ref().map(|directory| directory.join(FILE)) else {
             return Ok(Contexts::default());
@@ -69,6 +70,7 @@ impl Store {
         let unreadable = |error: io::Error| refused(&error.to_string(), format!("ls -l {shell_path}"));
         let damaged =
             |problem: &str| refused(problem, "fix the file, or delete it and log in again".to_owned());
+
         // After `sudo -u`, HOME may be the closed directory of another user.
         let absent = [ErrorKind::NotFound, ErrorKind::NotADirectory, ErrorKind::PermissionDenied];
         let metadata = match fs::metadata(&path) {
@@ -84,6 +86,7 @@ impl Store {
         if metadata.mode() & 0o077 != 0 {
             return Err(refused("other users have access to its tokens", format!("chmod 600 {shell_path}")));
         }
+
         // The message of the parser could quote a token.
         serde_json::from_slice(&fs::read(&path).map_err(unreadable)?).map_err(|error| {
             damaged(&format!("it is malformed at line {}, column {}", error.line(), error.column()))

@@ -32,14 +32,15 @@ pub(super) fn replace(path: &Path, text: &str) -> io::Result<bool> {
     draft.sync()?.rename(&path).map(|()| true)
 }
 
-/// The file to which a link leads, so that the link stays. That file need not exist yet.
+/// Returns the target of a symlink, so that replacing the file keeps the link. The target need not exist yet. A missing
+/// path that is not a link is returned as it is.
 fn resolve_symlinks(path: &Path) -> io::Result<PathBuf> {
     match path.canonicalize() {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(match path.read_link() {
             Ok(target) => path.parent().unwrap_or(Path::new("")).join(target),
             Err(_) => path.to_owned(),
         }),
-        found => found,
+        resolved => resolved,
     }
 }
 

@@ -40,7 +40,7 @@ pub(super) async fn follow(
     client: &Client,
     wanted: &Endpoints,
     path: &Path,
-    text: impl Fn(Vec<Endpoint>) -> Result<String, Failure>,
+    render: impl Fn(Vec<Endpoint>) -> Result<String, Failure>,
     console: &mut Console,
 ) -> Result<(), Failure> {
     let name = &*wanted.name;
@@ -71,14 +71,16 @@ pub(super) async fn follow(
             }
         };
         is_unreachable = false;
+
         match (wrong_port(wanted, &list), &known) {
             (Some(problem), None) => return Err(Failure::new(Exit::NotFound, problem, CHOOSE_PORT)),
             // An update has removed the port, and a revert may bring it back.
             (Some(problem), Some(known)) if *known != list => console.note(&escape::line(&problem))?,
             _ => {}
         }
+
         let count = list.endpoints.len();
-        let has_changed = replace(path, &text(list.endpoints.clone())?).map_err(|error| {
+        let has_changed = replace(path, &render(list.endpoints.clone())?).map_err(|error| {
             let next = "choose another file, or run the command as a user who may replace this one";
             Failure::new(Exit::Refused, format!("cannot write {}: {error}", path.display()), next)
         })?;
@@ -87,6 +89,7 @@ pub(super) async fn follow(
             console.note(&format!("{} has changed: {count} endpoints", path.display()))?;
             must_run = true;
         }
+
         if must_run && let Some(command) = command {
             let problem = execute(command, RUN_MAX).await;
             must_run = problem.is_some();
@@ -120,7 +123,8 @@ async fn wait_for_change(
     Ok(long_poll(client, name, &changed, Duration::ZERO).await.unwrap_or(changed))
 }
 
-/// The newest list within the wait. It is empty once no LRP has the name.
+/// Waits up to `wait` for a list that is newer than `known`, and returns `known` if there is none. The list is empty
+/// once no LRP has the name.
 async fn long_poll(
     client: &Client,
     name: &str,

@@ -45,6 +45,8 @@ pub struct Endpoints {
     run: Option<String>,
 }
 
+/// Prints the endpoints under a name: as a filled-in template, as one random endpoint, or as a list. With `--write`,
+/// keeps a file up to date instead.
 pub(crate) async fn run(
     wanted: &Endpoints,
     options: &CallOptions,
@@ -52,10 +54,11 @@ pub(crate) async fn run(
 ) -> Result<(), Failure> {
     let client = options.client()?;
     let template = wanted.template.as_deref().map(Template::read).transpose()?;
-    let text = |endpoints| text(wanted, template.as_ref(), endpoints);
+    let render = |endpoints| text(wanted, template.as_ref(), endpoints);
     if let Some(path) = &wanted.write {
-        return follow(&client, wanted, path, text, console).await;
+        return follow(&client, wanted, path, render, console).await;
     }
+
     let list = client.endpoints(&wanted.name, EndpointQuery::default()).await?;
     if let Some(age) = list.stale_for {
         console.note(&format!("note: the node last heard from a leader {age} s ago"))?;
@@ -63,8 +66,9 @@ pub(crate) async fn run(
     if let Some(problem) = wrong_port(wanted, &list) {
         return Err(Failure::new(Exit::NotFound, problem, CHOOSE_PORT));
     }
+
     if template.is_some() {
-        console.bytes(text(list.endpoints)?.as_bytes())?;
+        console.bytes(render(list.endpoints)?.as_bytes())?;
     } else if wanted.one {
         let endpoint = pick_random(one_per_instance(list.endpoints, wanted.port)).ok_or_else(|| {
             let next = "capstan lrp ls shows the state of all LRPs";

@@ -60,6 +60,7 @@ pub struct Ls {
 /// The most events in one page of the server.
 const PAGE_MAX: u64 = 1_000;
 
+/// Prints up to `--limit` past events that match the filters, newest first, which may take several pages.
 pub(super) async fn run(ls: Ls, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     let now = (console.now)();
     let client = options.client()?;
@@ -71,11 +72,13 @@ pub(super) async fn run(ls: Ls, options: &CallOptions, console: &mut Console) ->
     };
     let since = since.map(|when| when.from(now));
     let at = around.map(|when| when.from(now));
+    // The API has no `until`, so start before the first event from that time on.
     let before = match until {
         Some(until) if before.is_none() => first_event_from(&client, until).await?,
         _ => before,
     };
-    let page_limit = |left: u64| Some(left.min(PAGE_MAX));
+
+    let page_limit = |events_left: u64| Some(events_left.min(PAGE_MAX));
     let mut query = EventQuery {
         kinds,
         request,
@@ -89,19 +92,20 @@ pub(super) async fn run(ls: Ls, options: &CallOptions, console: &mut Console) ->
     };
     let mut listing = client.past_events(&query, ReadOptions::default()).await?;
     loop {
-        let left = limit.saturating_sub(listing.events.len() as u64);
+        let events_left = limit.saturating_sub(listing.events.len() as u64);
         // `--around` reads only one page, because the next one would have only older events.
-        if left == 0 || at.is_some() {
+        if events_left == 0 || at.is_some() {
             break;
         }
         let Some(next) = listing.next.clone() else { break };
         query.before = Some(next);
-        query.limit = page_limit(left);
+        query.limit = page_limit(events_left);
         let page = client.past_events(&query, ReadOptions::default()).await?;
         listing.events.extend(page.events);
         listing.next = page.next;
     }
     listing.events.retain(|event| until.is_none_or(|until| !is_at_or_after(event, until)));
+
     match options.output {
         Output::Json => console.json(&listing)?,
         Output::Table if listing.events.is_empty() => console.note_dim("no events")?,

@@ -52,6 +52,8 @@ pub struct Exec {
     pub(crate) command: Vec<String>,
 }
 
+/// Runs a command in an instance, connected to the standard streams of this process. Ends with the exit code of the
+/// command, or with [`FAILED`] if it could not be started or was lost.
 pub(crate) async fn run(exec: Exec, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     let client = options.client()?;
     let is_interactive = console.terminal.input && console.terminal.out;
@@ -63,13 +65,16 @@ pub(crate) async fn run(exec: Exec, options: &CallOptions, console: &mut Console
         terminal: has_terminal.then(stdio::size),
         term: has_terminal.then(|| env::var("TERM").unwrap_or_else(|_| "xterm".to_owned())),
     };
+
     let started =
         client.start_exec(&exec.name, &start).await.map_err(|error| start_failure(&exec.name, error))?;
     let session = Session { client, id: started.session, has_terminal };
-    let followed = follow(&session, has_terminal && console.terminal.input).await;
+    let uses_raw_mode = has_terminal && console.terminal.input;
+    let outcome = follow(&session, uses_raw_mode).await;
     session.close().await;
+
     let instance = format!("{}/{}", exec.name, started.index);
-    let reason = match followed {
+    let reason = match outcome {
         Ok(ExecEnd::ExitCode(0)) => return Ok(()),
         Ok(ExecEnd::ExitCode(code)) => return Err(Failure::Shown(Exit::Code(code))),
         Err(Failure::Io(error)) if error.kind() == io::ErrorKind::BrokenPipe => {

@@ -39,8 +39,9 @@ impl Session {
         let _ = timeout(CLOSE_MAX, self.client.write_exec(&self.id, &close)).await;
     }
 
+    /// Copies the output of the command to the standard streams. Returns how it ended, once all output is written.
     async fn copy_output(&self) -> Result<ExecEnd, Failure> {
-        let (outputs, written) = stdio::write_output();
+        let (output_sender, written) = stdio::write_output();
         let read = async move {
             let mut offset = 0;
             loop {
@@ -48,7 +49,7 @@ impl Session {
                 let end = output.end.take();
                 offset = output.offset;
                 // If the writer has ended, `written` has the reason.
-                let _ = outputs.send(output).await;
+                let _ = output_sender.send(output).await;
                 if let Some(end) = end {
                     return Ok::<_, Failure>(end);
                 }
@@ -70,13 +71,16 @@ impl Session {
                     None => input.eof = true,
                 }
             }
+            // Add the input that is already waiting, as far as one call has room.
             while data.len() + PIECE_BYTES_MAX <= EXEC_BYTES_MAX
                 && let Ok(piece) = pieces.try_recv()
             {
                 data.extend(piece?);
             }
+
             let accepted = self.client.write_exec(&self.id, &input).await?;
             if accepted.closed {
+                // The command takes no more input, but its output may continue.
                 return pending().await;
             }
             let accepted_bytes =
@@ -91,6 +95,7 @@ impl Session {
     async fn keep_alive(&self) -> Result<Infallible, Failure> {
         let mut resized = signal(SignalKind::window_change())?;
         loop {
+            // A resize and a timeout both lead to the same call.
             let _ = timeout(EXEC_IDLE_MAX / 5, resized.recv()).await;
             let input = ExecInput { resize: self.has_terminal.then(stdio::size), ..ExecInput::default() };
             self.client.write_exec(&self.id, &input).await?;

@@ -57,6 +57,7 @@ pub(super) fn read_input(for_terminal: bool) -> mpsc::Receiver<io::Result<Vec<u8
         let mut is_mid_line = false;
         let last = loop {
             match stdin().read(&mut buffer) {
+                // In the middle of a line, the first Ctrl-D only flushes that line.
                 Ok(0) if for_terminal && is_mid_line => break Ok(vec![CTRL_D, CTRL_D]),
                 Ok(0) if for_terminal => break Ok(vec![CTRL_D]),
                 Ok(0) => return,
@@ -77,7 +78,8 @@ pub(super) fn read_input(for_terminal: bool) -> mpsc::Receiver<io::Result<Vec<u8
     pieces
 }
 
-/// Writes all output that the sender gets. The future is ready after the sender is dropped, or after an error.
+/// Starts a thread that writes all output from the returned sender to standard output and standard error.
+/// The future is ready after the sender is dropped, or after an error.
 pub(super) fn write_output() -> (mpsc::Sender<ExecOutput>, impl Future<Output = io::Result<()>>) {
     let (sender, mut outputs) = mpsc::channel::<ExecOutput>(1);
     let (done, written) = oneshot::channel();

@@ -109,6 +109,7 @@ impl Enable {
         config.ui_host = self.ui_host.unwrap_or_default();
         config.tcp_ports = self.tcp_port.into_iter().flatten().collect();
         config.close_plain_ports = self.close_plain_ports;
+
         let before = client.ingress_config().await?;
         if before.as_ref().is_some_and(|before| before.close_plain_ports) && !config.close_plain_ports {
             console
@@ -120,12 +121,13 @@ impl Enable {
             console.note("warning: IPv6 visitors will appear with a private address; repeat this command after the upgrade of all machines")?;
         }
 
+        // With `based_on`, `ReadIngress::replace` writes the configuration, after its conditional write.
         if based_on.is_none() {
             client.set_ingress_config(&config).await?;
         }
         let mut has_set_config = based_on.is_none();
         let mut applied_version = None;
-        let started = async {
+        let start_proxies = async {
             let present_secret = plan.before.and_then(|mut before| before.lrp.secrets.remove(TOKEN_VARIABLE));
             let secret = ensure_token(client, present_secret).await?;
             manifest.lrp.secrets.insert(TOKEN_VARIABLE.to_owned(), secret.clone());
@@ -137,8 +139,8 @@ impl Enable {
                         client.apply_extended_lrp(&manifest, if_version, origin).await?;
                     applied
                 }
-                Some(read) => {
-                    let applied = read.replace(&manifest, &config, client).await?;
+                Some(read_ingress) => {
+                    let applied = read_ingress.replace(&manifest, &config, client).await?;
                     has_set_config = true;
                     applied
                 }
@@ -149,10 +151,11 @@ impl Enable {
 
             Ok::<_, Failure>(secret)
         };
-        match started.await {
+
+        match start_proxies.await {
             Ok(secret) => remove_tokens(client, Some(&secret)).await,
             Err(Failure::Message(message)) if message.exit != Exit::Unknown && has_set_config => {
-                // The configuration is then that of the other command, and must stay.
+                // If another command has replaced the proxies, the configuration is its own, and must stay.
                 if let Some(version) = applied_version
                     && is_replaced(version, client).await
                 {
@@ -172,13 +175,16 @@ impl Enable {
 }
 
 impl Disable {
+    /// Removes the configuration, the proxies and their tokens. Asks first if that takes sites offline.
     pub(super) async fn run(self, client: &Client, console: &mut Console) -> Result<(), Failure> {
-        if client.ingress_routes().await?.iter().any(|route| route.url.is_some()) {
+        let serves_sites = client.ingress_routes().await?.iter().any(|route| route.url.is_some());
+        if serves_sites {
             if client.ingress_config().await?.is_some_and(|config| config.close_plain_ports) {
                 console.note("warning: without the ingress, everybody can call the routed ports again")?;
             }
             confirm::ask("Take all sites offline?", self.consent, console)?;
         }
+
         client.delete_ingress_config().await?;
         ignore_missing(client.remove_lrp(PROXY).await)?;
         let kept_secret = None;
@@ -228,8 +234,8 @@ async fn plan(
 async fn ensure_token(client: &Client, present: Option<String>) -> Result<String, CallError> {
     if let Some(secret) = present
         && client.tokens().await?.iter().any(|token| token_secret(&token.id) == secret)
-        && client.secrets(ReadOptions::default()).await?.secrets.iter().any(|it| it.name == secret)
-        && client.instances_of(PROXY).await?.iter().any(|it| it.state == ActualLrpState::Running)
+        && client.secrets(ReadOptions::default()).await?.secrets.iter().any(|stored| stored.name == secret)
+        && client.instances_of(PROXY).await?.iter().any(|proxy| proxy.state == ActualLrpState::Running)
     {
         return Ok(secret);
     }
@@ -249,7 +255,8 @@ async fn remove_tokens(client: &Client, kept_secret: Option<&str>) -> Result<(),
         }
     }
     for secret in client.secrets(ReadOptions::default()).await?.secrets {
-        let id = secret.name.strip_prefix(&token_secret(""));
+        let prefix = token_secret("");
+        let id = secret.name.strip_prefix(&prefix);
         let holds_proxy_token = id.is_some_and(|id| id.parse::<TokenId>().is_ok());
         if holds_proxy_token && kept_secret != Some(secret.name.as_str()) {
             ignore_missing(client.delete_secret(&secret.name).await)?;

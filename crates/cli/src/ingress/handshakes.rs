@@ -42,6 +42,7 @@ impl Handshakes {
         Ok(second)
     }
 
+    /// Describes the first wrong handshake as a finding of the doctor; `None` if there was none.
     pub(crate) fn finding(&self) -> Option<Finding> {
         let ((host, address), behaviour) = self.mismatches.first_key_value()?;
         let problem = format!("visitors of {host} do not get its certificate");
@@ -72,9 +73,9 @@ impl Handshakes {
 
         let connect =
             async |address: &str| timeout(TIMEOUT, TcpStream::connect((address, config.https_port))).await?;
-        let reached = join_all(proxies.iter().map(|proxy| connect(&proxy.address))).await;
-        for (proxy, reached) in proxies.iter().zip(reached) {
-            if reached.is_err() {
+        let connections = join_all(proxies.iter().map(|proxy| connect(&proxy.address))).await;
+        for (proxy, connection) in proxies.iter().zip(connections) {
+            if connection.is_err() {
                 handshakes.unreachable.push(proxy.address.clone());
                 continue;
             }

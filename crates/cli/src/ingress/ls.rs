@@ -2,7 +2,7 @@
 
 use capstan_client::{
     Client,
-    cluster::{IngressConfig, IngressRoute},
+    cluster::{HostCertificate, IngressConfig, IngressRoute},
     doctor,
     receptor::ActualLrpState,
 };
@@ -20,6 +20,7 @@ use crate::{
     },
 };
 
+/// Prints the state of the proxies in one line, and then a table of the routes with their certificates and problems.
 pub(super) async fn run(client: &Client, output: Output, console: &mut Console) -> Result<(), Failure> {
     let config = client.ingress_config().await?;
     let mut routes = client.ingress_routes().await?;
@@ -36,13 +37,14 @@ pub(super) async fn run(client: &Client, output: Output, console: &mut Console) 
             json!({ "config": config, "proxies": proxies, "routes": routes, "certificates": certificates });
         return Ok(console.json(&listing)?);
     }
+
     if !is_scoped && let Some(config) = &config {
         routes.extend(routes_to_servers(config));
     }
     let nodes = if is_scoped { Vec::new() } else { client.nodes().await? };
-    let mut servers = nodes.iter().filter_map(|node| node.status.as_ref()?.diagnosis.as_ref());
-    let problem = doctor::proxy_problem(servers.clone())
-        .or_else(|| doctor::dead_proxies(servers.find(|facts| facts.led)?));
+    let mut server_facts = nodes.iter().filter_map(|node| node.status.as_ref()?.diagnosis.as_ref());
+    let problem = doctor::proxy_problem(server_facts.clone())
+        .or_else(|| doctor::dead_proxies(server_facts.find(|facts| facts.led)?));
     let summary = match (config, problem) {
         (None, _) => "the ingress is disabled".to_owned(),
         _ if is_scoped => "only the routes of your projects are listed".to_owned(),
@@ -62,9 +64,15 @@ pub(super) async fn run(client: &Client, output: Output, console: &mut Console) 
     if routes.is_empty() {
         return Ok(console.note("no LRP has routes.hosts, and no service has x-capstan.hosts")?);
     }
+    Ok(console.line(route_table(routes, &certificates, console).render(console))?)
+}
+
+/// Builds a row for each route, with the certificate of its host and its most important problem.
+fn route_table(routes: Vec<IngressRoute>, certificates: &[HostCertificate], console: &Console) -> Table {
     let mut table = Table::new(&["URL", "LRP", "INSTANCES", "ISSUER", "EXPIRES", "PROBLEM"]);
     for route in routes {
-        let certificate = certificates.iter().find(|it| route.host.as_ref() == Some(&it.host));
+        let certificate =
+            certificates.iter().find(|certificate| route.host.as_ref() == Some(&certificate.host));
         let expires = certificate.map(|certificate| {
             let expires = match certificate.expires_at {
                 Some(at) => ago(at, (console.now)()),
@@ -75,9 +83,15 @@ pub(super) async fn run(client: &Client, output: Output, console: &mut Console) 
                 None => expires,
             }
         });
+        // Hosts share only certificates that the user has supplied.
+        let issuer = certificate.map(|certificate| {
+            if certificate.shared_with.is_some() { "own" } else { certificate.issuer.name() }
+        });
+
         let leads_to_instances = route.redirect.is_none() && !route.process_guid.is_empty();
         let redirect = route.redirect.map(|host| format!(" (redirects to {host})")).unwrap_or_default();
         let restriction = if route.restricted { " (restricted)" } else { "" };
+
         let problem = route.problem.or_else(|| certificate?.error.clone());
         let no_instances_text = if route.uses_unreachable_nodes {
             "requests go to instances on unreachable nodes, which may be down"
@@ -92,18 +106,15 @@ pub(super) async fn run(client: &Client, output: Output, console: &mut Console) 
             Cell::maybe(route.url.map(|url| format!("{url}{redirect}{restriction}"))),
             Cell::text(route.process_guid).or_dash(),
             if leads_to_instances { Cell::number(route.instances) } else { Cell::maybe(None::<String>) },
-            // Hosts share only certificates that the user has supplied.
-            Cell::maybe(
-                certificate.map(|it| if it.shared_with.is_some() { "own" } else { it.issuer.name() }),
-            ),
+            Cell::maybe(issuer),
             Cell::maybe(expires),
             Cell::maybe(problem).shaded(shade),
         ]);
     }
-    Ok(console.line(table.render(console))?)
+    table
 }
 
-/// The hosts that lead to the servers.
+/// Returns the routes of the hosts for webhooks and for the web UI, which lead to the servers.
 fn routes_to_servers(config: &IngressConfig) -> Vec<IngressRoute> {
     let Ok(stored) = Config::try_from(config.clone()) else { return Vec::new() };
     let hosts_and_paths = [(&stored.hooks_host, "/cluster/v1/hooks"), (&stored.ui_host, "/ui")].into_iter();

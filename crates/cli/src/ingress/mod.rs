@@ -39,7 +39,8 @@ pub(crate) async fn run(
     let client = options.client()?;
     let (json, text) = match command {
         IngressCommand::Enable(enable) => {
-            enable.run(None, &client, console).await?;
+            let based_on = None;
+            enable.run(based_on, &client, console).await?;
             return ls::run(&client, options.output, console).await;
         }
         IngressCommand::Set(set) => {
@@ -66,17 +67,16 @@ pub(crate) async fn run(
     options.output.print(&json, escape::lines(text.trim_end()), console)
 }
 
-/// Shows what has become of the hosts in `routes`, which were just stored.
+/// Prints the URLs and the problems of an LRP whose `routes` were just stored, if they have hosts or TCP routes.
 pub(crate) async fn note_routes(
     client: &Client,
     guid: &str,
     routes: &Routes,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    // The caller may lack the role `read`.
-    if (routes.contains_key(HOSTS) || routes.contains_key(TCP_ROUTER))
-        && let Ok(explained) = client.explain_lrp(guid).await
-    {
+    let uses_ingress = routes.contains_key(HOSTS) || routes.contains_key(TCP_ROUTER);
+    // An error is ignored, because the caller may lack the role `read`.
+    if uses_ingress && let Ok(explained) = client.explain_lrp(guid).await {
         for url in explained.routes.iter().filter_map(|route| route.url.as_ref()) {
             console.note(&escape::line(&format!("{guid}: {url}")))?;
         }
@@ -93,7 +93,7 @@ pub(crate) async fn note_problems(
 ) -> Result<(), Failure> {
     let hosts: Vec<&String> = routes.iter().filter_map(|route| route.host.as_ref()).collect();
     let certificates = if hosts.is_empty() { Vec::new() } else { client.ingress_certificates().await? };
-    for certificate in certificates.iter().filter(|it| hosts.contains(&&it.host)) {
+    for certificate in certificates.iter().filter(|certificate| hosts.contains(&&certificate.host)) {
         let host = &certificate.host;
         let line = match (&certificate.error, certificate.expires_at) {
             (Some(error), _) => format!("warning: {host} gets no new certificate: {error}"),

@@ -57,10 +57,11 @@ impl ReadIngress {
         if client.ingress_config().await?.as_ref() != Some(&self.config) {
             return Err(changed());
         }
-        let (applied, _) = match client.apply_extended_lrp(manifest, Some(self.version), None).await {
-            Err(error) if error.status() == Some(412) => return Err(changed()),
-            applied => applied?,
-        };
+        let (applied, _not_enforced) =
+            match client.apply_extended_lrp(manifest, Some(self.version), None).await {
+                Err(error) if error.status() == Some(412) => return Err(changed()),
+                applied => applied?,
+            };
         client.set_ingress_config(config).await?;
         Ok(applied)
     }
@@ -119,6 +120,7 @@ impl FromArgMatches for Set {
 }
 
 impl Set {
+    /// Reads the present options of the ingress, keeps those that the command line does not name, and runs `enable`.
     pub(super) async fn run(mut self, client: &Client, console: &mut Console) -> Result<(), Failure> {
         let not_enabled =
             || Failure::new(Exit::Refused, "the ingress is not enabled", "capstan ingress enable --help");
@@ -155,6 +157,7 @@ impl Set {
         self.options.run(Some(&read), client, console).await
     }
 
+    /// Copies the `present` configuration into the options that the command line neither gives nor unsets.
     fn keep_config(&mut self, present: IngressConfig) {
         let changed = &self.changed;
         // It names every field, so that a new option cannot be forgotten here.
@@ -196,7 +199,8 @@ impl Set {
         keep_unless_changed(changed, "close-plain-ports", close_plain_ports, present.close_plain_ports);
     }
 
-    /// Reads back what [`ProxyOptions::manifest`] has written.
+    /// Recovers the options of the proxies from their `present` manifest, which [`ProxyOptions::manifest`] has built.
+    /// Sets those that the command line neither gives nor unsets.
     fn keep_proxy(&mut self, present: &DesiredLrpCreate, has_own_certificate: bool) {
         let changed = &self.changed;
         let ProxyOptions {
@@ -225,6 +229,7 @@ impl Set {
                 _ => *program = run.and_then(|run| run.args.last()).cloned(),
             }
         }
+        // `kind=server` is the default, which is the same as no `--where`.
         let machines = present.everywhere.clone().filter(|selector| selector.to_string() != "kind=server");
         keep_unless_changed(changed, "where", selector, machines);
         let ca = if has_own_certificate { text(&transport["rootCAs"][0]) } else { None };
@@ -241,7 +246,7 @@ impl Set {
             changed,
             "metrics",
             metrics,
-            variable("ENTRYPOINTS_METRICS_ADDRESS").and_then(|it| it.parse().ok()),
+            variable("ENTRYPOINTS_METRICS_ADDRESS").and_then(|address| address.parse().ok()),
         );
     }
 }

@@ -87,6 +87,7 @@ impl ProxyOptions {
             checked.map_err(|error| Failure::new(Exit::Usage, error.to_string(), "correct the options"));
         // An invalid configuration fails here only if it has TCP ports. Otherwise the servers validate it.
         let tcp_ports = if config.tcp_ports.is_empty() { Vec::new() } else { checked?.tcp_ports };
+
         let mut ports = BTreeMap::from([
             ("web".to_owned(), config.http_port),
             ("websecure".to_owned(), config.https_port),
@@ -108,19 +109,24 @@ impl ProxyOptions {
             ports.insert("metrics".to_owned(), address.port());
             publish.push(format!("{address}:{}", address.port()));
         }
+
+        // The port at which Traefik polls itself: the first from 8082 on that no other entry point uses.
         let own_port = (8082..).find(|port| ports.values().all(|other| other != port));
         let file = if self.program.is_some() { "servers.yml" } else { "/etc/capstan/servers.yml" };
         // A relay calls a container at its own address.
         let start = START.replace("HOST", if has_sockets { "127.0.0.1" } else { "" });
+        let machines = self.machines(client).await?;
+        let dynamic_config = self.route_to_servers(config, has_sockets, client).await?;
+
         let mut manifest = json!({
             "name": PROXY,
             "domain": PROXY,
-            "everywhere": self.machines(client).await?,
+            "everywhere": machines,
             "run": ["/bin/sh", "-c", start, self.program.as_deref().unwrap_or("traefik")],
             "env": self.variables(config, file, has_sockets),
             "ports": [own_port],
             "publish": publish,
-            "files": [{ "path": file, "text": self.route_to_servers(config, has_sockets, client).await?.to_string() }],
+            "files": [{ "path": file, "text": dynamic_config.to_string() }],
             "health": { "http": "/ready" },
             "start_timeout": 60,
             "stop": { "after": "0s" },
@@ -136,7 +142,7 @@ impl ProxyOptions {
             .map_err(|error| Failure::new(Exit::Usage, error.to_string(), "correct the options"))
     }
 
-    /// The static configuration of Traefik.
+    /// Builds Traefik's static configuration, as environment variables. `file` is the path of the dynamic one.
     fn variables(&self, config: &IngressConfig, file: &str, has_sockets: bool) -> BTreeMap<String, String> {
         let mut variables = BTreeMap::new();
         let mut set =
@@ -149,6 +155,7 @@ impl ProxyOptions {
         set("PROVIDERS_HTTP_POLLINTERVAL", "1s");
         set("PROVIDERS_HTTP_POLLTIMEOUT", "40s");
         set("PROVIDERS_PROVIDERSTHROTTLEDURATION", "100ms");
+
         let trusted = config.trusted_proxies.join(",");
         for (entry, port) in [("WEB", config.http_port), ("WEBSECURE", config.https_port)] {
             let mut set = |name: &str, value: &str| set(&format!("ENTRYPOINTS_{entry}_{name}"), value);
@@ -173,6 +180,7 @@ impl ProxyOptions {
                 set("PROXYPROTOCOL_TRUSTEDIPS", &trusted);
             }
         }
+
         if self.access_log {
             set("ACCESSLOG", "true");
             set("ENTRYPOINTS_CAPSTAN_OBSERVABILITY_ACCESSLOGS", "false");
@@ -205,7 +213,7 @@ impl ProxyOptions {
         let capable_cells = cells
             .iter()
             .filter(|cell| self.program.is_some() || cell.rootfs_providers.contains_key("docker"));
-        let names: Vec<_> = capable_cells
+        let capable_names: Vec<_> = capable_cells
             .map(|cell| cell.name.clone().unwrap_or_else(|| format!("node-{}", cell.node)))
             .collect();
         if cells.is_empty() {
@@ -214,11 +222,11 @@ impl ProxyOptions {
                 format!("no node has {selector}"),
                 "choose machines with --where",
             ))
-        } else if names.is_empty() {
+        } else if capable_names.is_empty() {
             let next = "install the package capstan-containers, or name an installed Traefik with --program";
             Err(Failure::new(Exit::Refused, format!("no node with {selector} runs images"), next))
-        } else if self.selector.is_none() && names.len() < cells.len() {
-            Ok(selector_of("name", names))
+        } else if self.selector.is_none() && capable_names.len() < cells.len() {
+            Ok(selector_of("name", capable_names))
         } else {
             Ok(selector)
         }
@@ -233,7 +241,8 @@ impl ProxyOptions {
     ) -> Result<Value, Failure> {
         let mut addresses: Vec<String> =
             client.cluster_status().await?.nodes.into_iter().map(|node| node.http).collect();
-        let is_loopback = |address: &str| address.parse::<SocketAddr>().is_ok_and(|it| it.ip().is_loopback());
+        let is_loopback =
+            |address: &str| address.parse::<SocketAddr>().is_ok_and(|socket| socket.ip().is_loopback());
         let shares_network = has_sockets || self.program.is_some();
         // A proxy with its own network reaches neither loopback nor IPv6 addresses.
         let is_routable = |address: &str| !is_loopback(address) && !address.starts_with('[');
@@ -252,13 +261,15 @@ impl ProxyOptions {
         let servers: Vec<_> = addresses
             .iter()
             .chain([&own_address])
-            .map(|at| json!({ "url": format!("https://{at}") }))
+            .map(|address| json!({ "url": format!("https://{address}") }))
             .collect();
         let ca = match &self.server_ca {
+            // Traefik reads the file as a Go template, in which `{{` begins an action.
             Some(ca) => ca.replace('{', ""),
             None => client.ca().await?,
         };
         let name = self.server_name.as_deref().unwrap_or_default();
+
         // `sniStrict` refuses handshakes for hosts without a certificate: Traefik's self-signed one would alarm
         // visitors.
         let mut file = json!({ "tls": { "options": { "default": { "sniStrict": true } } }, "http": {

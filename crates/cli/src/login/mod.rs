@@ -62,6 +62,7 @@ fn fingerprint(text: &str) -> Result<KeyHash, String> {
     text.trim().to_lowercase().parse().map_err(|_| "it is not sha256: and 64 hexadecimal digits".to_owned())
 }
 
+/// Logs in: decides which CA to trust, gets a token, checks both with the cluster, and stores them as a context.
 pub(crate) async fn run(
     login: &Login,
     options: &CallOptions,
@@ -80,13 +81,15 @@ pub(crate) async fn run(
         }
     };
     let urls = urls(&url, login.ca_fingerprint.is_some())?;
+
+    // Name the context.
     let stored = store.read()?;
     let same_cluster = stored.contexts.iter().filter(|(_, context)| context.url_of(&urls[0]).is_some());
     // The current context wins among them.
-    let earlier = same_cluster.max_by_key(|(name, _)| stored.current.as_ref() == Some(*name));
+    let earlier_context = same_cluster.max_by_key(|(name, _)| stored.current.as_ref() == Some(*name));
     let has_context_flag = options.sources.context == Some(ValueSource::CommandLine);
     let context_flag = if has_context_flag { options.context.as_ref() } else { None };
-    let name = match login.name.as_ref().or(context_flag).or(earlier.map(|(name, _)| name)) {
+    let name = match login.name.as_ref().or(context_flag).or(earlier_context.map(|(name, _)| name)) {
         Some(name) => validate_context_name(name)?,
         None if stored.contexts.contains_key(&name_of(&urls[0])) => {
             let message = format!("the context {} has other addresses", quoted(&name_of(&urls[0])));
@@ -94,6 +97,7 @@ pub(crate) async fn run(
         }
         None => name_of(&urls[0]),
     };
+
     let ca = match login.ca_fingerprint {
         Some(hash) => Some(Ca::Hash(hash.to_string())),
         None => options.given_ca()?,
@@ -101,8 +105,8 @@ pub(crate) async fn run(
     let ca = match ca {
         Some(ca) => Some(ca),
         None => {
-            let known = earlier.and_then(|(_, context)| context.ca.as_deref()).map(ca_of);
-            trust::choose_ca(&urls, known, options, console).await?
+            let known_ca = earlier_context.and_then(|(_, context)| context.ca.as_deref()).map(ca_of);
+            trust::choose_ca(&urls, known_ca, options, console).await?
         }
     };
     let anonymous = client(&urls, ca.clone(), options)?;
@@ -117,11 +121,12 @@ pub(crate) async fn run(
         Some(token) => with_token(anonymous, token)?,
         None => anonymous,
     };
-    let caller = client.auth().await.map_err(|error| match error.status() {
+    let auth_status = client.auth().await.map_err(|error| match error.status() {
         Some(401) => Failure::from(error).suggesting("ask an admin for a new token: capstan token create"),
         _ => error.into(),
     })?;
-    let caller = caller.caller;
+    let caller = auth_status.caller;
+
     let mut context = Context {
         addresses: urls,
         ca: ca.map(|ca| match ca {
@@ -147,16 +152,19 @@ pub(crate) async fn run(
     context::note_overrides(options, console)
 }
 
-/// The URLs of the nodes; at least one. Other machines are always called with HTTPS.
+/// Converts addresses, separated by commas, to at least one URL, with the default port and scheme where they are
+/// missing. Rejects plain HTTP to other machines, or together with a fingerprint.
 fn urls(given: &str, has_fingerprint: bool) -> Result<Vec<String>, Failure> {
     let mut urls = Vec::new();
     for address in given.split(',').map(str::trim) {
         let is_bare = !address.contains("://");
+        // Colons inside the brackets of an IPv6 address do not count.
         let has_port = address.rsplit(']').next().is_some_and(|end| end.contains(':'));
         let address = if has_port { address.to_owned() } else { format!("{address}:{DEFAULT_PORT}") };
         let needs_tls = has_fingerprint || !is_on_this_machine(&address);
         let is_secure = is_bare && needs_tls;
         let address = if is_secure { format!("https://{address}") } else { address };
+
         let options = ClientOptions { ca: Some(trust::empty_ca()), ..ClientOptions::default() };
         let client = Client::with_options(vec![address], options)
             .map_err(|error| Failure::from(error).suggesting("capstan login https://HOST:8641"))?;
@@ -173,7 +181,8 @@ fn urls(given: &str, has_fingerprint: bool) -> Result<Vec<String>, Failure> {
     Ok(urls)
 }
 
-/// The host of a URL, with its port if that is unusual.
+/// Derives the name of a context from a URL: its host, with its port if that is unusual or the host is [`LOCAL`].
+/// Colons become hyphens, and the brackets of IPv6 are dropped.
 fn name_of(url: &str) -> String {
     let address = url.split_once("://").map_or(url, |(_, address)| address);
     let name = match address.rsplit_once(':') {
@@ -202,7 +211,8 @@ fn client(urls: &[String], ca: Option<Ca>, options: &CallOptions) -> Result<Clie
     Ok(Client::with_options(urls.to_vec(), options)?)
 }
 
-/// The token of the user; `None` if they have given none, and the cluster requires none.
+/// Returns the token from the options, or else asks for it at the terminal or reads it from standard input. Returns
+/// `None` if none was given and the cluster requires none.
 async fn token(
     anonymous: &Client,
     options: &CallOptions,
@@ -244,7 +254,7 @@ async fn add_other_servers(context: &mut Context, client: &Client, options: &Cal
     // With the cluster's own CA, TLS proves at each call that a server is one of the cluster. Without it, a
     // server must show that now.
     let is_own_ca = ca.as_ref().is_some_and(|ca| certificates.contains(ca.trim()));
-    let verified = async |address: &str| {
+    let verified_url = async |address: &str| {
         let is_local = is_plain && is_on_this_machine(address);
         let url = format!("{}://{address}", if is_local { "http" } else { "https" });
         let trust = ClientOptions { ca: ca.as_deref().map(ca_of), ..options.one_attempt(PROBE_PATIENCE) };
@@ -253,8 +263,9 @@ async fn add_other_servers(context: &mut Context, client: &Client, options: &Cal
         let belongs = is_proved_by_tls || other.ca().await.is_ok_and(|theirs| theirs == certificates);
         if belongs { Some(other.addresses().concat()) } else { None }
     };
+
     let others = status.nodes.iter().filter(|node| node.id != status.node_id);
-    let verified_urls = join_all(others.map(|node| verified(&node.http))).await;
+    let verified_urls = join_all(others.map(|node| verified_url(&node.http))).await;
     for url in verified_urls.into_iter().flatten() {
         if url.starts_with("https://") {
             context.ca.clone_from(&ca);
@@ -289,7 +300,8 @@ fn print(
     ]))?)
 }
 
-/// The command with which a user on another machine logs in, if the cluster can name it.
+/// Returns the command with which a user on another machine logs in, with the fingerprint of the cluster's CA.
+/// Returns `None` if a call fails, if the node has an operator's certificate, or if its address is on this machine.
 pub(crate) async fn command_line(client: &Client) -> Option<String> {
     let status = client.cluster_status().await.ok()?;
     let node = status.nodes.iter().find(|node| node.id == status.node_id)?;

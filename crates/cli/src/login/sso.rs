@@ -20,7 +20,8 @@ use crate::{
 const SIGN_IN_WAIT_MAX: Duration = Duration::from_secs(5 * 60);
 const HEAD_BYTES_MAX: u64 = 64 * 1024;
 
-/// Returns the new token.
+/// Opens the issuer's sign-in page in a browser, waits for its redirect to `port` on loopback, and returns the new
+/// token.
 pub(super) async fn sign_in(
     client: &Client,
     issuer: &str,
@@ -34,6 +35,7 @@ pub(super) async fn sign_in(
     let port = listener.local_addr()?.port();
     let redirect_uri = format!("http://127.0.0.1:{port}/callback");
     let flow = client.start_sso(issuer, &redirect_uri).await?;
+
     // With another URL scheme, `xdg-open` could start a program that is not a browser.
     if !is_secure_url(&flow.url) {
         return Err(Failure::new(Exit::Refused, "the provider's page has no HTTPS", "capstan auth show"));
@@ -43,6 +45,7 @@ pub(super) async fn sign_in(
         let tunnel = format!("ssh -L {port}:127.0.0.1:{port}");
         console.note(&format!("no browser was opened: {reason}; one on another machine needs {tunnel}"))?;
     }
+
     let received =
         timeout(SIGN_IN_WAIT_MAX, accept_callback(&listener, &flow.state)).await.map_err(|_| {
             let next = format!("check that the provider allows the redirect URI {redirect_uri}");
