@@ -36,14 +36,14 @@ pub fn shortened(text: &str, chars_max: usize) -> String {
 /// The value of an arg as people write it: a string without quotes, and a list as `web-01,web-02`. The number
 /// of elements follows a long list.
 pub fn readable(value: &Value) -> String {
-    let is_word = |element: &Value| match element {
+    let needs_no_quotes = |element: &Value| match element {
         Value::String(text) => !text.is_empty() && !text.contains([',', ' ']),
         Value::Number(_) | Value::Bool(_) => true,
         _ => false,
     };
     match value {
         Value::String(text) => text.clone(),
-        Value::Array(elements) if !elements.is_empty() && elements.iter().all(is_word) => {
+        Value::Array(elements) if !elements.is_empty() && elements.iter().all(needs_no_quotes) => {
             let mut shown: Vec<String> = elements.iter().take(ELEMENTS_MAX).map(readable).collect();
             if elements.len() > ELEMENTS_MAX {
                 shown.push(format!("… ({})", elements.len()));

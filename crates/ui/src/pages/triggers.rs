@@ -25,6 +25,7 @@ pub struct ListedTrigger {
     pub refused: Option<String>,
 }
 
+/// Renders the table of triggers: for each, its condition, its next and last run, and its buttons.
 pub fn page(shown: &NameMatches<ListedTrigger>, now: UtcTime) -> Page {
     let none =
         "Triggers start requests on a schedule, on a webhook or after an end. The specs declare none yet.";
@@ -60,11 +61,13 @@ fn next_run(entry: &TriggerEntry, now: UtcTime) -> Markup {
     }
 }
 
-/// The last request, after the starts that were missed since then.
+/// Renders the last request of a trigger. If a start was missed since then, a warning comes first.
 fn last_run(entry: &TriggerEntry) -> Markup {
     let started_at = entry.last.as_ref().map(|last| last.created_at);
+    // `None` is less than any time, so every miss counts for a trigger that never ran.
+    let missed_since = entry.missed.as_ref().filter(|missed| started_at <= Some(missed.at));
     html! {
-        @if let Some(missed) = entry.missed.as_ref().filter(|missed| started_at <= Some(missed.at)) {
+        @if let Some(missed) = missed_since {
             p.bad {
                 (icon(StatusStyle::Bad, "missed")) " missed " (count(missed.count.into(), "start"))
                 " at " (at(missed.at)) ": " (shortened(&missed.reason, REASON_CHARS_MAX))
@@ -100,13 +103,14 @@ fn deliveries(entry: &TriggerEntry) -> Markup {
     }
 }
 
+/// Renders the buttons that pause or resume a trigger, and that run it now. `name` is `REQUEST/TRIGGER`.
 fn buttons(ListedTrigger { entry, refused }: &ListedTrigger, name: &str) -> Markup {
     let action = |label: &str, verb: &str, ask: String| {
         let path =
             format!("/cluster/v1/triggers/{}/{}/{verb}", encoded(&entry.request), encoded(&entry.name));
         Action { refused: refused.clone(), ..Action::post(label, path, ask) }
     };
-    let pause = match entry.paused {
+    let pause_or_resume = match entry.paused {
         None => {
             action("Pause", "pause", format!("Pause {name}? Starts during the pause do not happen later."))
         }
@@ -114,7 +118,7 @@ fn buttons(ListedTrigger { entry, refused }: &ListedTrigger, name: &str) -> Mark
     };
     let run = action("Run now", "run", format!("Start {} now, with the args of {name}?", entry.request));
     let run = Action { then: Some("/ui/requests/{id}".to_owned()), ..run };
-    html! { (pause.button()) (run.button()) }
+    html! { (pause_or_resume.button()) (run.button()) }
 }
 
 #[cfg(test)]

@@ -23,12 +23,13 @@ pub(super) fn state(update: &LrpUpdate) -> Option<(StatusStyle, &'static str)> {
     }
 }
 
-/// The last failure, unless a later update has made it unimportant.
+/// Returns the failure to show: the one that has halted the update, or the one from which the process reverts or has
+/// reverted. While a new update runs, there is none.
 pub(super) fn failure(update: &LrpUpdate) -> Option<&FailedVersion> {
     let failed = update.failed.as_ref()?;
     let matters = match update.stage {
         UpdateStage::Halted => true,
-        // A failure of the present version itself halts the update.
+        // A failure of the target version itself would have halted the update.
         UpdateStage::Reverting | UpdateStage::Complete => failed.version != update.version,
         UpdateStage::Canaries | UpdateStage::Waiting | UpdateStage::Rolling | UpdateStage::Unknown => false,
     };
@@ -88,7 +89,7 @@ pub(super) fn buttons(guid: &str, update: &LrpUpdate, refused: Option<&String>) 
         stage,
         UpdateStage::Canaries | UpdateStage::Waiting | UpdateStage::Rolling | UpdateStage::Halted
     );
-    let good = update.good.filter(|good| may_revert && *good != version);
+    let revert_target = update.good.filter(|good| may_revert && *good != version);
     let promote = Action {
         is_main: true,
         ..action(
@@ -99,7 +100,8 @@ pub(super) fn buttons(guid: &str, update: &LrpUpdate, refused: Option<&String>) 
             format!("Promote version {version} of {guid}? It replaces the other instances too."),
         )
     };
-    let again = Action {
+    // A retry is a revert to the target version itself.
+    let try_again = Action {
         body: Some(json!({ "to": version })),
         ..action(
             "Try again",
@@ -109,11 +111,11 @@ pub(super) fn buttons(guid: &str, update: &LrpUpdate, refused: Option<&String>) 
             format!("Continue the update of {guid} to version {version}?"),
         )
     };
-    let shown = |action: Action| Action { refused: refused.cloned(), ..action }.button();
+    let render = |action: Action| Action { refused: refused.cloned(), ..action }.button();
     html! {
-        @if stage == UpdateStage::Waiting { (shown(promote)) }
-        @if let Some(good) = good { (shown(revert(guid, version, good))) }
-        @if stage == UpdateStage::Halted { (shown(again)) }
+        @if stage == UpdateStage::Waiting { (render(promote)) }
+        @if let Some(revert_target) = revert_target { (render(revert(guid, version, revert_target))) }
+        @if stage == UpdateStage::Halted { (render(try_again)) }
     }
 }
 

@@ -110,9 +110,10 @@ fn empty_state(shown: &Variables) -> Markup {
     }
 }
 
+/// Renders the links to the first and the next page, and the equivalent command.
 fn footer(shown: &Variables) -> Markup {
     let Variables { prefix, list, .. } = shown;
-    let same = if prefix.is_empty() {
+    let command_line = if prefix.is_empty() {
         "capstan variable ls".to_owned()
     } else {
         format!("capstan variable ls --prefix={}", quoted(prefix))
@@ -125,20 +126,21 @@ fn footer(shown: &Variables) -> Markup {
             @if let Some(next) = &list.next {
                 a.go href=(address("/ui/variables", &[("prefix", prefix), ("after", next)])) { "Next" }
             }
-            @if !list.variables.is_empty() { (command(&same)) }
+            @if !list.variables.is_empty() { (command(&command_line)) }
         }
     }
 }
 
-/// The page of one variable.
+/// Renders the page of one variable: its size, revision and buttons, or a button to create it, or why the name is
+/// invalid. Its last changes follow.
 pub fn variable_page(shown: &Variable) -> Page {
     let Variable { name, entry, changes, refused } = shown;
     let refused = refused.as_ref();
-    let all = html! { a href="/ui/variables" { "All variables" } };
+    let all_variables_link = html! { a href="/ui/variables" { "All variables" } };
     let content = match entry {
-        Err(message) => html! { (head(name, html! {}, html! {}, &[all])) (failure(message)) },
+        Err(message) => html! { (head(name, html! {}, html! {}, &[all_variables_link])) (failure(message)) },
         Ok(None) => html! {
-            (head(name, html! {}, set_button(name, None, refused), &[all, html! { "does not exist" }]))
+            (head(name, html! {}, set_button(name, None, refused), &[all_variables_link, html! { "does not exist" }]))
             (command(&format!("capstan variable put {} VALUE", quoted(name))))
         },
         Ok(Some(entry)) => {
@@ -147,7 +149,8 @@ pub fn variable_page(shown: &Variable) -> Page {
                 (set_button(name, Some(entry.revision), refused))
                 (delete_button(entry, refused))
             };
-            let facts = [all, html! { (size(entry.size)) }, html! { "revision " (entry.revision) }];
+            let facts =
+                [all_variables_link, html! { (size(entry.size)) }, html! { "revision " (entry.revision) }];
             html! {
                 (head(name, html! {}, buttons, &facts))
                 (command(&format!("capstan variable get {}", quoted(name))))
@@ -188,6 +191,7 @@ fn set_button(name: &str, revision: Option<u64>, refused: Option<&String>) -> Ma
         Some(_) => ("Change", format!("Replace the value of {name}?")),
         None => ("Create", format!("Create {name}?")),
     };
+    // The text of a field without a name is the whole body of the request.
     let field =
         Field { name: String::new(), label: "Value".to_owned(), value: String::new(), is_number: false };
     Action {

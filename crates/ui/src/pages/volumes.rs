@@ -18,6 +18,7 @@ use crate::{
 /// The most processes, and the most tasks, that a row names.
 const USERS_MAX: usize = 10;
 
+/// Renders the table of volumes: for each, its node, its state or running transfer, and the work that mounts it.
 pub fn page(shown: &NameMatches<VolumeEntry>) -> Page {
     let none = "A volume is a directory on one node that outlives instances. There is none yet.";
     let listing = ListLayout {
@@ -30,12 +31,12 @@ pub fn page(shown: &NameMatches<VolumeEntry>) -> Page {
     listing.page(shown, |volume| {
         let is_node_removed = volume.state == VolumeState::Lost;
         let node = if is_node_removed { None } else { volume.cell.strip_prefix("cell-") };
-        let cell = words::machine(&volume.cell, volume.cell_name.as_deref());
+        let machine_name = words::machine(&volume.cell, volume.cell_name.as_deref());
         let cells = html! {
             td { b { (volume.name) } }
             td {
-                @if let Some(node) = node { a href={ "/ui/nodes/" (encoded(node)) } { (cell) } }
-                @else { (cell) }
+                @if let Some(node) = node { a href={ "/ui/nodes/" (encoded(node)) } { (machine_name) } }
+                @else { (machine_name) }
             }
             td { @if volume.transfer.is_some() { (volume.activity()) } @else { (state(volume.state)) } }
             td { (users(volume)) }

@@ -61,6 +61,7 @@ impl Action {
         }
     }
 
+    /// Renders the button. Its `data-` attributes tell the script of the page which API call to make.
     pub fn button(&self) -> Markup {
         let fields: Vec<_> = self
             .fields

@@ -37,7 +37,7 @@ impl TextStyle {
         self.colour.into_iter().chain(flags).collect::<Vec<_>>().join(" ")
     }
 
-    /// Applies the parameters of "select graphic rendition".
+    /// Applies the parameters of an SGR (select graphic rendition) sequence, such as `1;31` for bold red.
     fn select(&mut self, parameters: &str) {
         let mut parameters = parameters.split(';');
         while let Some(parameter) = parameters.next() {
@@ -45,11 +45,16 @@ impl TextStyle {
             let mut values = parameter.split(':');
             match values.next().and_then(number) {
                 Some(0) => *self = Self::default(),
+                // The first code of each pair turns the attribute on, and the second turns it off.
                 Some(code @ (1 | 22)) => self.bold = code == 1,
                 Some(code @ (3 | 23)) => self.italic = code == 3,
+                // `4:0` also turns the underline off.
                 Some(code @ (4 | 24)) => self.underline = code == 4 && values.next() != Some("0"),
+                // The bright colours, from 90 on, look like the normal ones.
                 Some(code @ (30..=37 | 90..=97)) => self.colour = COLOURS[usize::from(code % 10)],
                 Some(39) => self.colour = None,
+                // An extended colour of the text, the background or the underline. Only the first is shown, but
+                // the values of all three must be consumed.
                 Some(code @ (38 | 48 | 58)) => {
                     let colour = if parameter.contains(':') {
                         nearest_basic_colour(&mut values.filter(|value| !value.is_empty()))
@@ -71,20 +76,25 @@ fn number(parameter: &str) -> Option<u8> {
     if parameter.is_empty() { Some(0) } else { parameter.parse().ok() }
 }
 
-/// The nearest basic colour to `5;N`, from the palette of xterm, or to `2;R;G;B`.
+/// Consumes an extended colour, `5;N` from xterm's palette or `2;R;G;B`, and returns the index in [`COLOURS`] of the
+/// nearest basic colour.
 fn nearest_basic_colour<'a>(values: &mut impl Iterator<Item = &'a str>) -> Option<usize> {
     let mut next = || values.next().and_then(number);
     let rgb = match next()? {
         2 => [next()?, next()?, next()?],
         5 => match next()? {
             basic @ 0..=15 => return Some(usize::from(basic % 8)),
+            // A 6×6×6 cube of red, green and blue.
             cube @ 16..=231 => [(cube - 16) / 36, (cube - 16) / 6 % 6, (cube - 16) % 6],
+            // The rest of the palette is shades of grey.
             _ => return Some(0),
         },
         _ => return None,
     };
+
+    // A channel is on if it has more than half the intensity of the brightest.
     let brightest = rgb.into_iter().max()?;
-    let [red, green, blue] = rgb.map(|part| usize::from(part > brightest / 2));
+    let [red, green, blue] = rgb.map(|channel| usize::from(channel > brightest / 2));
     Some(red | (green << 1) | (blue << 2))
 }
 
@@ -106,21 +116,22 @@ pub(super) fn pieces(text: &str) -> Vec<(TextStyle, String)> {
     pieces
 }
 
-/// Reads the sequence after an escape character.
+/// Consumes the sequence after an escape character. Only an SGR sequence, `[…m`, has an effect: it changes `style`.
 fn consume_escape_sequence(chars: &mut Peekable<Chars<'_>>, style: &mut TextStyle) {
-    let is_final = |c: &char| ('0'..='~').contains(c);
+    let is_final_byte = |c: &char| ('0'..='~').contains(c);
     if chars.next_if_eq(&'[').is_some() {
         let parameters: String = std::iter::from_fn(|| chars.next_if(|c| (' '..='?').contains(c))).collect();
         let is_private = parameters.starts_with(['<', '=', '>', '?']);
-        if chars.next_if(is_final) == Some('m') && !is_private {
+        if chars.next_if(is_final_byte) == Some('m') && !is_private {
             style.select(&parameters);
         }
     } else if chars.next_if(|c| matches!(c, ']' | 'P' | 'X' | '^' | '_')).is_some() {
         // A string, such as the title of a window. `pieces` drops the bell or sequence that ends it.
         while chars.next_if(|c| !matches!(*c, ESCAPE | BELL | '\n')).is_some() {}
     } else {
+        // Any other sequence is intermediate bytes and then a final byte.
         while chars.next_if(|c| (' '..='/').contains(c)).is_some() {}
-        chars.next_if(is_final);
+        chars.next_if(is_final_byte);
     }
 }
 

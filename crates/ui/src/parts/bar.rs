@@ -22,7 +22,8 @@ pub fn bar(parts: &[(StatusStyle, u64)], total: u64, label: &str) -> Markup {
     }
 }
 
-/// Where each part begins, and its width.
+/// Returns the style, the start and the width of each part that is not empty, in units of which the bar has
+/// [`WIDTH`].
 fn lay_out(parts: &[(StatusStyle, u64)], total: u64) -> Vec<(StatusStyle, u64, u64)> {
     let total = total.max(1);
     let mut widths: Vec<(StatusStyle, u64)> = parts

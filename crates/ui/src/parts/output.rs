@@ -36,7 +36,8 @@ pub fn output(id: &str, lines: &[OutputLine<'_>], tools: Markup, raw: Option<&st
     output_with_search(id, lines, tools, raw, end)
 }
 
-/// As [`output`], for `tools` that have their own search field.
+/// Renders a panel of output lines like [`output`], but without a filter field, for `tools` that have their own
+/// search.
 pub fn output_with_search(
     id: &str,
     lines: &[OutputLine<'_>],
@@ -45,12 +46,12 @@ pub fn output_with_search(
     end: Markup,
 ) -> Block {
     // The oldest lines leave the panel, so a line is named by its content instead of its number.
-    let mut copies: HashMap<u64, u32> = HashMap::new();
+    let mut repeats_by_hash: HashMap<u64, u32> = HashMap::new();
     let rows = lines.iter().map(|line| {
         let content = format!("{:?} {}{}", line.at, line.instance.unwrap_or_default(), line.text);
         let hash = xxh3_64(content.as_bytes()) >> 32;
-        let copy = copies.entry(hash).and_modify(|copy| *copy += 1).or_insert(0);
-        let id = format!("{id}-{hash:08x}-{copy}");
+        let repeat = repeats_by_hash.entry(hash).and_modify(|repeat| *repeat += 1).or_insert(0);
+        let id = format!("{id}-{hash:08x}-{repeat}");
         let markup = html! {
             div id=(id) class=[line.style.map(StatusStyle::class)] {
                 @if let Some(at) = line.at { time data-at=(at) { (clock(at)) } }
@@ -89,30 +90,30 @@ pub fn coloured(text: &str) -> Markup {
     }
 }
 
-/// The text, with links where it has the address of a web page.
+/// Renders the text with each `http://` or `https://` URL as a link.
 fn linkify(text: &str) -> Markup {
-    const OTHER_CHARS: [char; 6] = ['"', '\'', '<', '>', '`', '|'];
+    const URL_DELIMITERS: [char; 6] = ['"', '\'', '<', '>', '`', '|'];
     let mut pieces = Vec::new();
-    let mut read = 0;
-    for (at, _) in text.match_indices("http") {
-        let address = &text[at..];
-        let host = address.strip_prefix("http://").or_else(|| address.strip_prefix("https://"));
+    let mut consumed = 0;
+    for (start, _) in text.match_indices("http") {
+        let url = &text[start..];
+        let host = url.strip_prefix("http://").or_else(|| url.strip_prefix("https://"));
         let has_host = host.is_some_and(|host| host.starts_with(|c: char| c.is_alphanumeric() || c == '['));
-        let is_inside_previous_link = at < read;
+        let is_inside_previous_link = start < consumed;
         if is_inside_previous_link || !has_host {
             continue;
         }
-        let end = address.find(|c: char| c.is_whitespace() || OTHER_CHARS.contains(&c));
-        // A sentence may end after the address.
-        let address = address[..end.unwrap_or(address.len())].trim_end_matches(['.', ',', ';', ':', ')']);
-        pieces.push((&text[read..at], address));
-        read = at + address.len();
+        let end = url.find(|c: char| c.is_whitespace() || URL_DELIMITERS.contains(&c));
+        // A sentence may end after the URL.
+        let url = url[..end.unwrap_or(url.len())].trim_end_matches(['.', ',', ';', ':', ')']);
+        pieces.push((&text[consumed..start], url));
+        consumed = start + url.len();
     }
     html! {
-        @for (before, address) in pieces {
-            (before) a href=(address) rel="noreferrer" target="_blank" { (address) }
+        @for (before, url) in pieces {
+            (before) a href=(url) rel="noreferrer" target="_blank" { (url) }
         }
-        (&text[read..])
+        (&text[consumed..])
     }
 }
 

@@ -54,10 +54,11 @@ fn origin(arg: &RequestArg, user: &str) -> Markup {
     }
 }
 
+/// Renders the version of the specs that the request was built from, its creation, time limit, retries and decisions.
 fn spec(shown: &RequestView) -> Markup {
     let request = &shown.request;
     let decisions = &request.decisions[..request.decisions.len().min(ROWS_MAX)];
-    let names = names(&shown.outline.items, decisions.iter().map(|decision| &*decision.job_id));
+    let job_names = names(&shown.outline.items, decisions.iter().map(|decision| &*decision.job_id));
     html! {
         dl.args {
             dt { "Version" }
@@ -88,7 +89,7 @@ fn spec(shown: &RequestView) -> Markup {
                 dt { "Decisions" }
                 dd {
                     @for decision in decisions {
-                        (decision_line(names.get(&decision.job_id).unwrap_or(&decision.job_id), decision))
+                        (decision_line(job_names.get(&decision.job_id).unwrap_or(&decision.job_id), decision))
                     }
                 }
             }

@@ -103,16 +103,16 @@ impl Shape {
         }
     }
 
-    /// The simplest shape for a value.
+    /// Returns the simplest shape in which the value survives being written into a field and read back.
     fn of(value: Option<&Value>, is_list: bool) -> Self {
-        let is_line = |value: &Value| {
+        let fits_on_a_line = |value: &Value| {
             value.as_str().is_some_and(|text| !text.is_empty() && text.trim() == text && !text.contains('\n'))
         };
         match value {
             None if is_list => Self::Lines,
             None => Self::Text,
             Some(Value::String(_)) if !is_list => Self::Text,
-            Some(Value::Array(elements)) if !elements.is_empty() && elements.iter().all(is_line) => {
+            Some(Value::Array(elements)) if !elements.is_empty() && elements.iter().all(fits_on_a_line) => {
                 Self::Lines
             }
             Some(_) => Self::Json,
@@ -142,7 +142,7 @@ pub fn given<N: AsRef<str>, V: AsRef<str>>(
     parameters: impl Iterator<Item = (N, V)>,
 ) -> (Map<String, Value>, HashMap<String, InvalidInput>) {
     let mut args = Map::new();
-    let mut wrong = HashMap::new();
+    let mut invalid_inputs = HashMap::new();
     for (name, text) in parameters.filter(|(_, text)| !text.as_ref().is_empty()) {
         let name = name.as_ref();
         let text = text.as_ref();
@@ -154,14 +154,15 @@ pub fn given<N: AsRef<str>, V: AsRef<str>>(
                 args.insert(name.to_owned(), value);
             }
             Err(reason) => {
-                wrong.insert(name.to_owned(), InvalidInput { text: text.to_owned(), reason });
+                invalid_inputs.insert(name.to_owned(), InvalidInput { text: text.to_owned(), reason });
             }
         }
     }
-    (args, wrong)
+    (args, invalid_inputs)
 }
 
-/// `address` says which groups of the plan are open.
+/// Renders the form, the plan if the user asked for it, and the equivalent command once all args are valid. `address`
+/// says which groups of the plan are open.
 pub fn page(form: &Form, address: &Address) -> Page {
     let args = args(form);
     let mut blocks = vec![Block::new("form", fields(form))];
@@ -201,6 +202,7 @@ fn is_ready(arg: &FormArg) -> bool {
     arg.wrong.is_none() && !is_missing
 }
 
+/// Renders the heading and the form, which has an input for each arg and a button that asks for the plan.
 fn fields(form: &Form) -> Markup {
     let is_start_refused = form.start_refusal.is_some();
     html! {
@@ -211,7 +213,7 @@ fn fields(form: &Form) -> Markup {
         }
         form.start action={ "/ui/start/" (encoded(&form.request_type)) } {
             @if form.args.is_empty() { p.dim { "This type of request has no args." } }
-            @for (at, arg) in form.args.iter().enumerate() { (field(at, arg)) }
+            @for (index, arg) in form.args.iter().enumerate() { (field(index, arg)) }
             input type="hidden" name="plan" value="1";
             div.actions {
                 button type="submit" class=[form.plan.is_none().then_some("main")]
@@ -222,7 +224,9 @@ fn fields(form: &Form) -> Markup {
     }
 }
 
-fn field(at: usize, arg: &FormArg) -> Markup {
+/// Renders the input for one arg: a checkbox, a select, a text field or a text area. `index` is the position of the
+/// arg in the form.
+fn field(index: usize, arg: &FormArg) -> Markup {
     let RequestArg { name, desc, kind, default, .. } = &arg.declared;
     let (shape, text) = match (&arg.wrong, &arg.value) {
         (Some(wrong), _) => (Shape::Json, wrong.text.clone()),
@@ -232,28 +236,30 @@ fn field(at: usize, arg: &FormArg) -> Markup {
         }
         (None, None) => (Shape::of(None, arg.is_list), String::new()),
     };
-    let id = format!("arg-{at}");
-    let field = format!("{}{name}", shape.prefix());
+    let id = format!("arg-{index}");
+    let input_name = format!("{}{name}", shape.prefix());
     let is_required = *kind == ArgKind::Required;
     let default = Some(plain(default)).filter(|text| !default.is_null() && !text.is_empty());
     let ArgConstraints { is_boolean, choices, pattern } = &arg.accepts;
+
     // A value that a checkbox or a select cannot show stays in a text field.
     let is_single = !arg.is_list && arg.wrong.is_none();
-    let as_text = format!("{}{name}", Shape::Text.prefix());
+    let text_input_name = format!("{}{name}", Shape::Text.prefix());
     if *is_boolean && is_single && ["", "true", "false"].contains(&&*text) {
         let value = if text.is_empty() { default.as_deref() } else { Some(text.as_str()) };
         let is_checked = value == Some("true");
         return html! {
             div.field {
                 // An unchecked box sends nothing. Of two fields with one name, the last counts.
-                input type="hidden" name=(as_text) value="false";
+                input type="hidden" name=(text_input_name) value="false";
                 label.plain {
-                    input type="checkbox" id=(id) name=(as_text) value="true" checked[is_checked]; b { (name) }
+                    input type="checkbox" id=(id) name=(text_input_name) value="true" checked[is_checked]; b { (name) }
                 }
                 @if !desc.is_empty() { small.dim { (desc) } }
             }
         };
     }
+
     let fits_choices = text.is_empty() || choices.contains(&text);
     let is_select = is_single && !choices.is_empty() && fits_choices;
     let default = default.map(|text| format!("default: {text}"));
@@ -262,16 +268,16 @@ fn field(at: usize, arg: &FormArg) -> Markup {
             label for=(id) { b { (name) } @if is_required { " " small.asks { "required" } } }
             @if !desc.is_empty() { small.dim { (desc) } }
             @if is_select {
-                select id=(id) name=(as_text) required[is_required] {
+                select id=(id) name=(text_input_name) required[is_required] {
                     option value="" { (default.as_deref().unwrap_or("choose…")) }
                     @for choice in choices { option value=(choice) selected[*choice == text] { (choice) } }
                 }
             } @else if shape == Shape::Text && !text.contains('\n') {
-                input type="text" id=(id) name=(field) value=(text) placeholder=[&default]
+                input type="text" id=(id) name=(input_name) value=(text) placeholder=[&default]
                     required[is_required] autocomplete="off";
             } @else {
                 @let rows = text.lines().count().clamp(3, 12);
-                textarea id=(id) name=(field) rows=(rows) placeholder=[&default] required[is_required] {
+                textarea id=(id) name=(input_name) rows=(rows) placeholder=[&default] required[is_required] {
                     (text)
                 }
                 small.dim {
@@ -302,16 +308,17 @@ impl Columns for Args {
     }
 }
 
+/// Renders the plan: a summary with the start button, and the table of steps with the args of each job.
 fn plan_blocks(
     form: &Form,
     args: &BTreeMap<&str, &Value>,
     plan: &PlanPreview,
     address: &Address,
 ) -> Vec<Block> {
-    let (items, names) = with_stable_ids(&plan.outline.items);
-    let of_jobs =
-        plan.jobs.iter().filter_map(|(id, args)| Some((names.get(id)?.clone(), args_summary(args))));
-    let columns = Args(of_jobs.collect());
+    let (items, stable_ids) = with_stable_ids(&plan.outline.items);
+    let args_by_job =
+        plan.jobs.iter().filter_map(|(id, args)| Some((stable_ids.get(id)?.clone(), args_summary(args))));
+    let columns = Args(args_by_job.collect());
     let address = Address { others: query(form), ..address.clone() };
     let content = html! {
         h2 { "Plan" }
@@ -327,26 +334,26 @@ fn plan_blocks(
 /// Gives the steps ids that stay the same when the request is planned again. Returns these steps, and each new id
 /// by its old one.
 fn with_stable_ids(items: &[OutlineItem]) -> (Vec<OutlineItem>, HashMap<String, String>) {
-    fn rename(items: &mut [OutlineItem], names: &mut HashMap<String, String>) {
+    fn rename(items: &mut [OutlineItem], stable_ids: &mut HashMap<String, String>) {
         for item in items {
-            let name = format!("p{}", names.len());
-            let old_id = std::mem::replace(&mut item.id, name.clone());
-            names.insert(old_id, name);
-            rename(&mut item.items, names);
+            let stable_id = format!("p{}", stable_ids.len());
+            let old_id = std::mem::replace(&mut item.id, stable_id.clone());
+            stable_ids.insert(old_id, stable_id);
+            rename(&mut item.items, stable_ids);
         }
     }
     let mut items = items.to_vec();
-    let mut names = HashMap::new();
-    rename(&mut items, &mut names);
-    (items, names)
+    let mut stable_ids = HashMap::new();
+    rename(&mut items, &mut stable_ids);
+    (items, stable_ids)
 }
 
 /// The number of jobs by type, such as `3 jobs: 2 shell-command, 1 approval`.
 fn job_count_summary(items: &[OutlineItem]) -> String {
     let mut types = BTreeMap::<&str, usize>::new();
-    let mut left = items.iter().collect::<Vec<_>>();
-    while let Some(item) = left.pop() {
-        left.extend(&item.items);
+    let mut unvisited = items.iter().collect::<Vec<_>>();
+    while let Some(item) = unvisited.pop() {
+        unvisited.extend(&item.items);
         if !is_group(item) {
             *types.entry(&item.called).or_default() += 1;
         }
@@ -361,18 +368,21 @@ fn args_summary(args: &Map<String, Value>) -> String {
     shortened(&args.join(" "), ARGS_CHARS_MAX)
 }
 
+/// Builds the button that starts the request after a confirmation, and then opens the request's page.
 fn start_action(form: &Form, args: &BTreeMap<&str, &Value>) -> Action {
-    let with: Vec<String> = args
+    let assignments: Vec<String> = args
         .iter()
         .map(|(name, value)| format!("{name}={}", shortened(&plain(value), ASKED_CHARS_MAX)))
         .collect();
-    let with = if with.is_empty() { String::new() } else { format!(" with {}", with.join(", ")) };
+    let with_args =
+        if assignments.is_empty() { String::new() } else { format!(" with {}", assignments.join(", ")) };
+    let question = format!("Start {}{with_args}?", form.request_type);
     Action {
         body: Some(json!({ "type": form.request_type, "args": args })),
         refused: form.start_refusal.clone(),
         is_main: true,
         then: Some("/ui/requests/{id}".to_owned()),
-        ..Action::post("Start", "/api/v1/requests".to_owned(), format!("Start {}{with}?", form.request_type))
+        ..Action::post("Start", "/api/v1/requests".to_owned(), question)
     }
 }
 

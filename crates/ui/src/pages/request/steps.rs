@@ -38,6 +38,8 @@ pub(super) fn find<'a>(
     found
 }
 
+/// Appends the jobs that fit to `found`, depth first, until it has `found_max`. `groups` is the stack of the groups
+/// around `items`.
 fn search<'a>(
     items: &'a [OutlineItem],
     found_max: usize,
@@ -135,15 +137,22 @@ pub(in crate::pages) fn state_word(state: &str) -> &'static str {
     }
 }
 
-/// The status style of a step, with its word.
+/// Returns the status style of a step and its label. For a step that has not ended, a wait overrides the state.
 pub(in crate::pages) fn style(item: &OutlineItem) -> (StatusStyle, &'static str) {
-    match &*item.state {
-        _ if item.skipped => return (StatusStyle::Idle, "skipped"),
-        "COMPLETE" | "FAIL" | "UNKNOWN" | "STOPPED" => {}
-        _ if needs_approval(item) => return (StatusStyle::Asks, "needs approval"),
-        _ if waits_for(item, WaitReason::Retry) => return (StatusStyle::Again, "waits for its next try"),
-        _ if item.waits.is_some() => return (StatusStyle::Idle, "waits"),
-        _ => {}
+    if item.skipped {
+        return (StatusStyle::Idle, "skipped");
+    }
+    let has_ended = matches!(&*item.state, "COMPLETE" | "FAIL" | "UNKNOWN" | "STOPPED");
+    if !has_ended {
+        if needs_approval(item) {
+            return (StatusStyle::Asks, "needs approval");
+        }
+        if waits_for(item, WaitReason::Retry) {
+            return (StatusStyle::Again, "waits for its next try");
+        }
+        if item.waits.is_some() {
+            return (StatusStyle::Idle, "waits");
+        }
     }
     (StatusStyle::of_state(&item.state), state_word(&item.state))
 }

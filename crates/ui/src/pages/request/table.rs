@@ -56,7 +56,7 @@ pub(super) struct StepTable<'a> {
 }
 
 impl StepTable<'_> {
-    /// The table, with `panel` below the row of the open job.
+    /// Renders the table. A non-empty `panel` splits it in two, and goes below the row of the open job.
     pub(super) fn blocks(&self, panel: Vec<Block>) -> Vec<Block> {
         let mut blocks = Vec::new();
         if let Some(part) = &self.choice.part {
@@ -68,13 +68,14 @@ impl StepTable<'_> {
             blocks.push(self.table("steps", rows, true));
             return blocks;
         }
+
         let is_open = |line: &Line<'_>| matches!(line, Line::Step { item, .. } if self.is_open_job(item));
         // If the shown part of a long list does not have the job, the panel is above the rows.
         let rows_above = self.choice.lines.iter().position(is_open).map_or(0, |at| at + 1);
-        let below = rows.split_off(rows_above);
+        let rows_below = rows.split_off(rows_above);
         blocks.push(self.table("steps", rows, true));
         blocks.extend(panel);
-        blocks.push(self.table("more-steps", below, false));
+        blocks.push(self.table("more-steps", rows_below, false));
         blocks
     }
 
@@ -102,6 +103,8 @@ impl StepTable<'_> {
         }
     }
 
+    /// Renders the row of a step. The name of a group is a link that opens or closes it. `number` is the position in
+    /// a list, and `level` the depth of the indent.
     fn step(&self, item: &OutlineItem, number: Option<usize>, level: usize) -> Row {
         let id = format!("s-{}", item.id);
         let (style, word) = self.columns.style(item);
@@ -141,7 +144,7 @@ impl StepTable<'_> {
         Address { open: Some(open), ..address }
     }
 
-    /// Says which steps the page shows, and leads to the others.
+    /// Renders the range of steps that this page shows, with links to all steps and to the previous page.
     fn part(&self, part: &StepRange<'_>) -> Markup {
         html! {
             nav.part aria-label="Part" {
@@ -149,8 +152,9 @@ impl StepTable<'_> {
                 @if let Some(group) = part.group { " › " b { (group.name) } }
                 " · " (part.from + 1) "–" (part.to) " of " (part.total)
                 @if part.from > 0 {
-                    @let from = part.from.saturating_sub(part.to - part.from);
-                    " · " a href=(self.part_from(part, from)) { "Previous" }
+                    @let page_size = part.to - part.from;
+                    @let previous_from = part.from.saturating_sub(page_size);
+                    " · " a href=(self.part_from(part, previous_from)) { "Previous" }
                 }
             }
         }

@@ -44,9 +44,9 @@ impl<'a> Tries<'a> {
     /// The tries of all jobs of a step.
     fn of(&self, step: &OutlineItem) -> Vec<&'a JobTry> {
         let mut tries = Vec::new();
-        let mut left = vec![step];
-        while let Some(step) = left.pop() {
-            left.extend(&step.items);
+        let mut unvisited = vec![step];
+        while let Some(step) = unvisited.pop() {
+            unvisited.extend(&step.items);
             if !is_group(step) {
                 tries.extend(self.of_job(&step.id));
             }
@@ -76,28 +76,22 @@ pub(super) fn blocks(
 ) -> Vec<Block> {
     let waiting = waiting_jobs(&shown.outline.items);
     let kept = shown.request.jobs.iter().filter(|job| job.kept).map(|job| &*job.id).collect();
-    let lanes = Lanes {
-        tries,
-        axis: Axis::new(&shown.tries, &waiting, shown.request.finished_at, shown.now),
-        address,
-        statuses: &shown.statuses,
-        kept,
-        now: shown.now,
-    };
+    let axis = Axis::new(&shown.tries, &waiting, shown.request.finished_at, shown.now);
+    let lanes = Lanes { tries, axis, address, statuses: &shown.statuses, kept, now: shown.now };
     StepTable { choice, address, columns: &lanes }.blocks(panel)
 }
 
-/// The jobs that only let time pass.
+/// Returns the ids of the jobs that only wait: approvals and sleeps.
 fn waiting_jobs(items: &[OutlineItem]) -> HashSet<&str> {
-    let mut found = HashSet::new();
-    let mut left = items.iter().collect::<Vec<_>>();
-    while let Some(item) = left.pop() {
-        left.extend(&item.items);
+    let mut ids = HashSet::new();
+    let mut unvisited = items.iter().collect::<Vec<_>>();
+    while let Some(item) = unvisited.pop() {
+        unvisited.extend(&item.items);
         if matches!(&*item.called, "approval" | "sleep") && !is_group(item) {
-            found.insert(&*item.id);
+            ids.insert(&*item.id);
         }
     }
-    found
+    ids
 }
 
 impl Columns for Lanes<'_> {
@@ -108,6 +102,7 @@ impl Columns for Lanes<'_> {
         }
     }
 
+    /// Renders the duration of a step, from the start of its first try to the end of its last, and its lane.
     fn cells(&self, step: &OutlineItem) -> Markup {
         let tries = self.tries.of(step);
         let begun = tries.iter().map(|tried| tried.started_at).min();
@@ -115,6 +110,7 @@ impl Columns for Lanes<'_> {
         let is_over = matches!(&*step.state, "COMPLETE" | "FAIL" | "STOPPED" | "UNKNOWN")
             && tries.iter().all(|tried| tried.finished_at.is_some());
         let finished_at = if is_over { ended } else { None };
+        let (status_style, _label) = style(step);
         html! {
             td.took {
                 @if let Some(begun) = begun { (took(begun, finished_at, self.now)) }
@@ -122,7 +118,7 @@ impl Columns for Lanes<'_> {
             td.track {
                 @if let Some(axis) = &self.axis {
                     @if is_group(step) { (lane::of_group(axis, &tries)) }
-                    @else { (lane::of_job(axis, &tries, style(step).0, waits_for_try(step))) }
+                    @else { (lane::of_job(axis, &tries, status_style, waits_for_try(step))) }
                 }
             }
         }

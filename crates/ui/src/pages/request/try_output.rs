@@ -28,18 +28,22 @@ const EVERY_LINE: &str = "^";
 pub(super) fn block(shown: &RequestView, tried: &JobTry, address: &Address, bytes_max: usize) -> Block {
     let is_search = address.grep.is_some();
     let id = format!("{}-{}-{}", if is_search { "found" } else { "out" }, tried.job, tried.try_no);
-    let read = shown.job_output.as_deref().unwrap_or_default();
-    let wanted = |line: &&JobOutputLine| address.stream.is_none_or(|stream| line.stream == stream);
-    let chosen: Vec<_> =
-        read.iter().filter(wanted).map(|line| (line, shortened(&line.text, LINE_CHARS_MAX))).collect();
-    let texts = chosen.iter().map(|(_, text)| text.as_str());
+    let lines_read = shown.job_output.as_deref().unwrap_or_default();
+    let is_in_stream = |line: &&JobOutputLine| address.stream.is_none_or(|stream| line.stream == stream);
+    let stream_lines: Vec<_> = lines_read
+        .iter()
+        .filter(is_in_stream)
+        .map(|line| (line, shortened(&line.text, LINE_CHARS_MAX)))
+        .collect();
+    let texts = stream_lines.iter().map(|(_, text)| text.as_str());
+
     // A search shows the first lines that fit. Otherwise the page shows the last ones.
     let fitting = if is_search {
         let dropped_at_end = first_fitting(texts.rev(), bytes_max);
-        &chosen[..chosen.len() - dropped_at_end]
+        &stream_lines[..stream_lines.len() - dropped_at_end]
     } else {
         let dropped_at_start = first_fitting(texts, bytes_max);
-        &chosen[dropped_at_start..]
+        &stream_lines[dropped_at_start..]
     };
     let lines: Vec<OutputLine<'_>> = fitting
         .iter()
@@ -51,13 +55,14 @@ pub(super) fn block(shown: &RequestView, tried: &JobTry, address: &Address, byte
             style: line_style(tried, line),
         })
         .collect();
-    let is_cut = !is_search && read.iter().any(|line| line.is_note);
-    let has_more = is_cut || read.len() >= LINES_MAX || fitting.len() < chosen.len();
-    let end = match &shown.job_output {
+
+    let is_cut = !is_search && lines_read.iter().any(|line| line.is_note);
+    let has_more = is_cut || lines_read.len() >= LINES_MAX || fitting.len() < stream_lines.len();
+    let footer_or_error = match &shown.job_output {
         Ok(_) => footer(tried, address, lines.is_empty(), has_more),
         Err(reason) => failure(reason),
     };
-    output_with_search(&id, &lines, toolbar(shown, tried, address), None, end)
+    output_with_search(&id, &lines, toolbar(shown, tried, address), None, footer_or_error)
 }
 
 /// The choice of streams, the search field and the download.
@@ -65,33 +70,37 @@ fn toolbar(shown: &RequestView, tried: &JobTry, address: &Address) -> Markup {
     let request = &shown.request.id;
     let job = &tried.job;
     let try_no = tried.try_no;
-    let file = format!("/cluster/v1/requests/{request}/jobs/{job}/output?try={try_no}&download");
-    let kept = address.parameters().filter(|(name, _)| *name != "grep");
+    let download_url = format!("/cluster/v1/requests/{request}/jobs/{job}/output?try={try_no}&download");
+    let other_parameters = address.parameters().filter(|(name, _)| *name != "grep");
     html! {
         (streams(address))
         form role="search" aria-label="Output" {
-            @for (name, value) in kept { input type="hidden" name=(name) value=(value); }
+            @for (name, value) in other_parameters { input type="hidden" name=(name) value=(value); }
             input type="search" id="find-grep" name="grep" value=[address.grep.as_deref()]
                 placeholder="Search (regex)" aria-label="Search the whole output with a regular expression";
         }
-        a href=(file) download { "Download" }
+        a href=(download_url) download { "Download" }
     }
 }
 
-/// Says which lines these are, and leads to the others.
+/// Renders the text below the output: whether it is complete, and links to the first lines, the last lines, or the
+/// context of matches.
 fn footer(tried: &JobTry, address: &Address, is_empty: bool, has_more: bool) -> Markup {
-    let searching = |grep: Option<&str>| Address { grep: grep.map(str::to_owned), ..address.clone() };
+    let address_with_grep = |grep: Option<&str>| Address { grep: grep.map(str::to_owned), ..address.clone() };
     let with_context = Address { context: Some(CONTEXT_LINES), ..address.clone() };
+    let offers_context =
+        !is_empty && address.context.is_none() && address.grep.as_deref() != Some(EVERY_LINE);
+    let has_no_output = is_empty && !has_more;
     html! {
         @if address.grep.is_some() {
             @if is_empty { "No line matches. " }
             @if has_more { "More lines follow these; the download has all. " }
-            @if !is_empty && address.context.is_none() && address.grep.as_deref() != Some(EVERY_LINE) {
+            @if offers_context {
                 a href=(with_context) { "Show the lines around each match" } " · "
             }
-            a href=(searching(None)) { "Show the last lines" }
+            a href=(address_with_grep(None)) { "Show the last lines" }
         } @else {
-            @match (tried.finished_at, is_empty && !has_more) {
+            @match (tried.finished_at, has_no_output) {
                 (None, true) => "No output yet.",
                 (None, false) => "New lines follow.",
                 (Some(_), true) => "The try ended without output.",
@@ -99,7 +108,7 @@ fn footer(tried: &JobTry, address: &Address, is_empty: bool, has_more: bool) -> 
             }
             @if has_more {
                 " These are the last lines; search and download cover the whole output. "
-                a href=(searching(Some(EVERY_LINE))) { "Show the first lines" }
+                a href=(address_with_grep(Some(EVERY_LINE))) { "Show the first lines" }
             }
         }
     }
@@ -113,7 +122,7 @@ pub(super) fn line_style(tried: &JobTry, line: &JobOutputLine) -> Option<StatusS
     (is_failure(tried) && line.stream == OutputStream::Stderr).then_some(StatusStyle::Bad)
 }
 
-/// The place of the first line from which on all lines fit into a page.
+/// Returns how many lines to drop from the start so that the rest, with their markup, fit into `bytes_max`.
 pub(super) fn first_fitting<'a>(
     lines: impl DoubleEndedIterator<Item = &'a str> + ExactSizeIterator,
     bytes_max: usize,

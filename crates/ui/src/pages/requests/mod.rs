@@ -92,11 +92,14 @@ fn address_at(find: &str, name: &str, cursor: &str) -> String {
     format!("{address}{separator}{name}={cursor}")
 }
 
+/// Renders the result of a search: only the matching names if no request matches, or else the error with help on the
+/// filters, or the list of requests.
 pub fn page(shown: &Requests) -> Page {
     let title: &str = if shown.find.is_empty() { "Requests" } else { &shown.find };
     let has_requests = shown.list.as_ref().is_ok_and(|list| !list.requests.is_empty());
+    let only_names_match = !has_requests && !shown.names.first.is_empty();
     let blocks = match &shown.list {
-        _ if !has_requests && !shown.names.first.is_empty() => vec![
+        _ if only_names_match => vec![
             Block::new("top", top(shown, &[])),
             names::block(&shown.names),
             Block::new("requests", html! { p { (type_search_link(&shown.find)) } }),
@@ -111,8 +114,8 @@ pub fn page(shown: &Requests) -> Page {
             },
         )],
         Ok(list) => {
-            let has_runs = list.is_of_one_type && list.requests.len() > 1;
-            let runs = if has_runs {
+            let shows_chart = list.is_of_one_type && list.requests.len() > 1;
+            let runs = if shows_chart {
                 runs::runs(&list.requests)
             } else {
                 html! {}
@@ -144,9 +147,11 @@ fn top(shown: &Requests, facts: &[Markup]) -> Markup {
     )
 }
 
+/// Returns the notes under the heading: the order or a link to newer requests, and the page size if there are several
+/// pages.
 fn facts(find: &str, list: &List) -> Vec<Markup> {
-    let is_a_part = list.older.is_some() || list.after.is_some();
-    if list.requests.is_empty() && list.newer == 0 && !is_a_part {
+    let has_other_pages = list.older.is_some() || list.after.is_some();
+    if list.requests.is_empty() && list.newer == 0 && !has_other_pages {
         return Vec::new();
     }
     let order = match list.newer {
@@ -158,7 +163,7 @@ fn facts(find: &str, list: &List) -> Vec<Markup> {
     // The script of the page puts this address into the address bar.
     let first = list.first.as_ref().map(|first| address_at(find, "first", first));
     let mut facts = vec![html! { span data-address=[first] { (order) } }];
-    if is_a_part {
+    if has_other_pages {
         facts.push(html! { (ROWS_MAX) " on a page" });
     }
     facts
@@ -181,7 +186,7 @@ fn cluster_has_no_requests(shown: &Requests, list: &List) -> bool {
     shown.find.is_empty() && list.after.is_none() && list.requests.is_empty()
 }
 
-/// In place of an empty list.
+/// Explains why the list is empty: the search stopped early, the cluster has no requests, or none matches.
 fn empty_state(shown: &Requests, list: &List) -> Markup {
     let find = &shown.find;
     if list.searched_to.is_some() {
@@ -190,9 +195,10 @@ fn empty_state(shown: &Requests, list: &List) -> Markup {
     if cluster_has_no_requests(shown, list) {
         return empty("No request has been started yet.", Some("capstan request start TYPE ARG=TEXT"));
     }
-    let kept = format!("No request matches. Finished requests are removed after {} days.", shown.kept_days);
+    let message =
+        format!("No request matches. Finished requests are removed after {} days.", shown.kept_days);
     html! {
-        (empty(&kept, None))
+        (empty(&message, None))
         p {
             @if has_no_filter(find) { (type_search_link(find)) " · " }
             a href="/ui/requests" { "All requests" }
@@ -210,12 +216,13 @@ fn type_search_link(find: &str) -> Markup {
     html! { a href=(address(&format!("type:{}", search_word(find)))) { "Requests of type " (find) } }
 }
 
+/// Renders the footer of the list: the link to older requests, how far the search got, and the equivalent command.
 fn bottom(shown: &Requests, list: &List) -> Markup {
     let find = &*shown.find;
     if cluster_has_no_requests(shown, list) {
         return html! {};
     }
-    let same = match &list.after {
+    let command_line = match &list.after {
         // The search is an id prefix, but `request show` needs a whole id. So use that of the first match.
         _ if has_no_filter(find) => {
             format!("capstan request show {}", quoted(list.requests.first().map_or(find, id)))
@@ -229,7 +236,7 @@ fn bottom(shown: &Requests, list: &List) -> Markup {
                 a.go href=(address_at(find, "after", older)) { "Older" }
             }
             @if let Some(moment) = list.searched_to { span { "Searched back to " (at(moment)) "." } }
-            (command(&same))
+            (command(&command_line))
         }
     }
 }

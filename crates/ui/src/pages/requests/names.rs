@@ -28,6 +28,7 @@ pub enum NameKind {
     Machine,
 }
 
+/// Renders the table of the processes, tasks and machines whose names match, each with a link to its page.
 pub(super) fn block(found: &FoundNames) -> Block {
     if found.first.is_empty() {
         return Block::new("names", html! {});

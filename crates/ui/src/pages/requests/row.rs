@@ -90,20 +90,22 @@ impl RequestFailure {
     }
 }
 
-/// A block with a table of requests, the first one first. `around` adds its headline.
+/// Renders the requests as a table, in the given order. `around` wraps the table, for example to add a heading.
 pub(crate) fn table(
     id: &str,
     listed: &[ListedRequest],
     now: UtcTime,
     around: impl Fn(Markup) -> Markup,
 ) -> Block {
-    Block::list(id, listed.iter().map(|listed| row(listed, now)).collect(), |rows| {
+    let has_titles = listed.iter().any(|listed| listed.request.title.is_some());
+    let rows = listed.iter().map(|listed| row(listed, now)).collect();
+    Block::list(id, rows, |rows| {
         around(html! {
             table.requests {
                 thead {
                     tr {
                         th.name { "Request" }
-                        th.about { @if listed.iter().any(|it| it.request.title.is_some()) { "Title or args" } @else { "Args" } }
+                        th.about { @if has_titles { "Title or args" } @else { "Args" } }
                         th.user { "User" }
                         th.created { "Created" }
                         th.took { "Took" }
@@ -116,22 +118,24 @@ pub(crate) fn table(
     })
 }
 
+/// Renders the row of a request: its state and type, its args or failure, user, times, and a progress bar of its
+/// jobs.
 fn row(listed: &ListedRequest, now: UtcTime) -> Row {
     let ListedRequest { request, args, jobs, failure, .. } = listed;
     let (style, word) = listed.style();
-    let parts = [
+    let bar_segments = [
         (StatusStyle::Good, u64::from(jobs.complete)),
         (StatusStyle::Runs, u64::from(jobs.running)),
         (StatusStyle::Bad, u64::from(jobs.failed)),
     ];
-    let failed = if jobs.failed > 0 { format!(", {} failed", jobs.failed) } else { String::new() };
-    let progress = format!("{} of {} jobs are complete{failed}", jobs.complete, jobs.total);
+    let failed_suffix = if jobs.failed > 0 { format!(", {} failed", jobs.failed) } else { String::new() };
+    let progress = format!("{} of {} jobs are complete{failed_suffix}", jobs.complete, jobs.total);
     let id = format!("r-{}", request.id);
     let markup = html! {
         tr id=(id) {
             td.name {
                 (icon(style, word)) " " a href=(listed.address()) { (request.kind) } " "
-                small { (word) @if !request.state.is_final() { span.bad { (failed) } } }
+                small { (word) @if !request.state.is_final() { span.bad { (failed_suffix) } } }
             }
             td.about {
                 div {
@@ -145,7 +149,7 @@ fn row(listed: &ListedRequest, now: UtcTime) -> Row {
                 @if let Some(started) = request.started_at { (took(started, request.finished_at, now)) }
             }
             td.jobs {
-                div { (bar(&parts, jobs.total.into(), &progress)) span { (jobs.complete) "/" (jobs.total) } }
+                div { (bar(&bar_segments, jobs.total.into(), &progress)) span { (jobs.complete) "/" (jobs.total) } }
             }
         }
     };

@@ -13,11 +13,12 @@ const HEIGHT: u64 = 48;
 /// The height of the shortest run.
 const BAR_HEIGHT_MIN: u64 = 3;
 
-/// `listed` has the newest run first. The chart has it on the right, as time runs.
+/// Renders a bar chart of the durations of requests, with their counts by result as its caption. `listed` has the
+/// newest request first; the chart has it on the right.
 pub(super) fn runs(listed: &[ListedRequest]) -> Markup {
-    let took = || listed.iter().filter_map(|listed| took_ms(&listed.request));
-    let shortest = took().min().unwrap_or(0);
-    let longest = took().max().unwrap_or(0);
+    let durations_ms = || listed.iter().filter_map(|listed| took_ms(&listed.request));
+    let shortest = durations_ms().min().unwrap_or(0);
+    let longest = durations_ms().max().unwrap_or(0);
     let count = |state: State| listed.iter().filter(|listed| listed.request.state == state).count();
     let complete = count(State::Complete);
     let failed = count(State::Fail);
@@ -33,8 +34,8 @@ pub(super) fn runs(listed: &[ListedRequest]) -> Markup {
         figure.last-runs {
             // The bars of a short list are as wide as those of a long one.
             svg width=(width * 3 / 2) viewBox={ "0 0 " (width) " " (HEIGHT) } aria-hidden="true" {
-                @for (place, listed) in listed.iter().rev().enumerate() {
-                    (bar(listed, STEP * place, longest))
+                @for (index, listed) in listed.iter().rev().enumerate() {
+                    (bar(listed, STEP * index, longest))
                 }
             }
             figcaption.ended {
@@ -47,8 +48,9 @@ pub(super) fn runs(listed: &[ListedRequest]) -> Markup {
     }
 }
 
-/// A run that has not ended has the full height, because its duration is not known. The rows below have the
-/// same links, so the keyboard skips these.
+/// Renders one request as a bar that links to it. `longest` is the duration, in milliseconds, of a bar of full
+/// height. An unfinished request has the full height, because its duration is not known. The keyboard skips the bars,
+/// because the rows below have the same links.
 fn bar(listed: &ListedRequest, x: usize, longest: u64) -> Markup {
     let (style, word) = listed.style();
     let took = took_ms(&listed.request);

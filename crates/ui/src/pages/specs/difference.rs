@@ -50,6 +50,8 @@ struct Line {
     text: String,
 }
 
+/// Renders the diff between two versions of the specs. A diff from the current version to another one is the preview
+/// of a revert, and has the button for it.
 pub fn difference_page(shown: &Difference) -> Page {
     let Difference { from, to, current, files, .. } = shown;
     let is_revert = from.version == *current && to.version != *current;
@@ -68,26 +70,27 @@ pub fn difference_page(shown: &Difference) -> Page {
         format!("Changes of {}", short(&to.version))
     };
     let button = html! { @if let Some(revert) = &revert { (revert.button()) } };
-    let same = if revert.is_some() {
+    let command_line = if revert.is_some() {
         format!("capstan spec revert {}", short(&to.version))
     } else {
         format!("capstan spec diff --from {} --to {}", short(&from.version), short(&to.version))
     };
-    let mut left = LINES_MAX;
+
+    let mut lines_left = LINES_MAX;
     let content = html! {
         @if files.is_empty() { (empty("Both versions have the same files.", None)) }
-        @for changed in files { (file(changed, &mut left)) }
+        @for changed in files { (file(changed, &mut lines_left)) }
     };
     let top = html! { (head(&title, html! {}, button, &facts)) };
     let blocks = vec![
         Block::new("top", top),
         Block::new("difference", content),
-        Block::new("command", command(&same)),
+        Block::new("command", command(&command_line)),
     ];
     page_of(title, blocks)
 }
 
-/// Makes the older version current, if no other was pushed since the page was made.
+/// Builds the button that makes version `to` current. The revert fails if `from` is not the current version any more.
 fn revert(shown: &Difference) -> Action {
     let from = &shown.from.version;
     let to = &shown.to.version;
@@ -109,23 +112,24 @@ fn revert(shown: &Difference) -> Action {
     }
 }
 
-/// The changes of a file. `left` is the number of lines that the page may still have.
-fn file(changed: &ChangedFile, left: &mut usize) -> Markup {
+/// Renders the diff of a file, and subtracts its lines from `lines_left`, the budget of the page. A file that is too
+/// large to compare gets only a note.
+fn file(changed: &ChangedFile, lines_left: &mut usize) -> Markup {
     let ChangedFile { path, old, new } = changed;
     let old_text = old.as_deref().unwrap_or_default();
     let new_text = new.as_deref().unwrap_or_default();
-    let what = match (old, new) {
+    let change_kind = match (old, new) {
         (None, _) => "new",
         (_, None) => "removed",
         _ => "changed",
     };
-    let is_long = old_text.len() + new_text.len() > COMPARED_BYTES_MAX;
-    let mut lines = if is_long || *left == 0 { Vec::new() } else { compare(old_text, new_text) };
-    let is_cut = is_long || lines.len() > *left || *left == 0;
-    lines.truncate(*left);
-    *left -= lines.len();
+    let is_too_large = old_text.len() + new_text.len() > COMPARED_BYTES_MAX;
+    let mut lines = if is_too_large || *lines_left == 0 { Vec::new() } else { compare(old_text, new_text) };
+    let is_truncated = is_too_large || lines.len() > *lines_left || *lines_left == 0;
+    lines.truncate(*lines_left);
+    *lines_left -= lines.len();
     html! {
-        h3 { (path) " " small.dim { (what) } }
+        h3 { (path) " " small.dim { (change_kind) } }
         @if !lines.is_empty() {
             div.difference {
                 @for Line { sign, text } in &lines {
@@ -133,7 +137,7 @@ fn file(changed: &ChangedFile, left: &mut usize) -> Markup {
                 }
             }
         }
-        @if is_cut { p.dim { "The command below shows all changes of this file." } }
+        @if is_truncated { p.dim { "The command below shows all changes of this file." } }
     }
 }
 
@@ -146,14 +150,15 @@ fn class(sign: char) -> Option<&'static str> {
     }
 }
 
+/// Returns the lines of a unified diff, with a line of `…` between the hunks.
 fn compare(old: &str, new: &str) -> Vec<Line> {
     let diff = TextDiff::from_lines(old, new);
     let mut lines = Vec::new();
-    for (number, group) in diff.grouped_ops(CONTEXT_LINES).iter().enumerate() {
-        if number > 0 {
+    for (index, hunk) in diff.grouped_ops(CONTEXT_LINES).iter().enumerate() {
+        if index > 0 {
             lines.push(Line { sign: '…', text: String::new() });
         }
-        for change in group.iter().flat_map(|operation| diff.iter_changes(operation)) {
+        for change in hunk.iter().flat_map(|operation| diff.iter_changes(operation)) {
             let sign = match change.tag() {
                 ChangeTag::Equal => ' ',
                 ChangeTag::Delete => '-',

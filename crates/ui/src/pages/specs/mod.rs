@@ -61,6 +61,7 @@ fn page_of(title: String, blocks: Vec<Block>) -> Page {
     Page { title, section: Section::More, blocks }
 }
 
+/// Renders the overview of the specs: the requests that can be started, the linter's findings, and the versions.
 pub fn page(shown: &Specs) -> Page {
     let versions = &shown.list.versions;
     let mut blocks = vec![Block::new("top", top(shown)), Block::new("requests", requests(shown))];
@@ -82,11 +83,11 @@ pub fn page(shown: &Specs) -> Page {
             }
         }));
     }
-    let others = html! {
+    let footer = html! {
         @if versions.len() > ROWS_MAX { p { "and " (versions.len() - ROWS_MAX) " older" } }
         div.actions { (command("capstan spec ls")) (command("capstan spec push DIRECTORY")) }
     };
-    blocks.push(Block::new("others", others));
+    blocks.push(Block::new("others", footer));
     page_of("Specs".to_owned(), blocks)
 }
 
@@ -118,6 +119,7 @@ fn push_facts(version: &SpecsVersion) -> Vec<Markup> {
     facts
 }
 
+/// Renders the request types of the specs in use, with a link to start each one that the reader may start.
 fn requests(shown: &Specs) -> Markup {
     let requests = match &shown.requests {
         Ok(requests) => requests,
@@ -177,15 +179,16 @@ fn finding_address(finding: &SpecFinding, version: &str) -> String {
     }
 }
 
+/// Renders the row of a version, with links to its diff from its parent and to the preview of a revert to it.
 fn row(version: &SpecsVersion, list: &SpecsList) -> Row {
     let SpecsVersion { number, version: id, parent, pushed_at, pushed_by, file_count, .. } = version;
     let current = list.current.as_deref();
     let is_newest = list.versions.first().is_some_and(|newest| newest.number == *number);
     // An old version may be removed while its successor is kept.
     let parent = parent.as_deref().filter(|parent| list.versions.iter().any(|kept| kept.version == *parent));
-    let row = format!("version-{number}");
+    let row_id = format!("version-{number}");
     let markup = html! {
-        tr id=(row) {
+        tr id=(row_id) {
             td {
                 a href=(version_address(id)) { code { (short(id)) } }
                 @if is_newest { " " (badge(StatusStyle::Good, "in use")) }
@@ -203,5 +206,5 @@ fn row(version: &SpecsVersion, list: &SpecsList) -> Row {
             }
         }
     };
-    Row::new(row, markup)
+    Row::new(row_id, markup)
 }

@@ -70,11 +70,13 @@ fn file_page_address(version: &str, file: &str, line: u64) -> String {
     address(PATH, &[("version", version), ("file", file), ("line", &line)])
 }
 
+/// Renders the page of one version: its heading with links to diffs, a search field if it has many files, and the
+/// list of its files.
 pub fn version_page(shown: &Version) -> Page {
     let Version { version, current, files, find, may_revert } = shown;
     let id = &*version.version;
     let is_current = id == current;
-    let state = if is_current {
+    let in_use_badge = if is_current {
         badge(StatusStyle::Good, "in use")
     } else {
         html! {}
@@ -86,9 +88,10 @@ pub fn version_page(shown: &Version) -> Page {
     let mut facts = vec![all_versions_link()];
     facts.extend(push_facts(version));
     facts.push(html! { (count(version.file_count, "file")) ", " (size(version.bytes)) });
+
     let title = format!("Specs {}", short(id));
     let top = html! {
-        (head(&title, state, links, &facts))
+        (head(&title, in_use_badge, links, &facts))
         @if version.file_count >= FILES_TO_SEARCH || !find.is_empty() {
             form.find action=(PATH) role="search" {
                 input type="hidden" name="version" value=(id);
@@ -97,6 +100,7 @@ pub fn version_page(shown: &Version) -> Page {
             }
         }
     };
+
     let list = html! {
         @if files.is_empty() { (empty("No file has such a path.", None)) }
         ul.files id="files-rows" {
@@ -111,33 +115,44 @@ pub fn version_page(shown: &Version) -> Page {
             p.dim { "and " (files.len() - FILES_MAX) " more: find them by their paths" }
         }
     };
-    let same = command(&format!("capstan spec show --version {}", short(id)));
-    page_of(title, vec![Block::new("top", top), Block::new("files", list), Block::new("command", same)])
+    let command_line = command(&format!("capstan spec show --version {}", short(id)));
+    page_of(
+        title,
+        vec![Block::new("top", top), Block::new("files", list), Block::new("command", command_line)],
+    )
 }
 
+/// Renders up to `LINES_MAX` numbered lines of a file, with links to the previous and the next page.
 pub fn file_page(shown: &SpecFile) -> Page {
     let SpecFile { version, path, text, from } = shown;
     let id = &*version.version;
-    let lines = text.lines().count() as u64;
-    let from = (*from).clamp(1, lines.max(1));
-    let end = from + LINES_MAX;
+    let line_count = text.lines().count() as u64;
+    let from = (*from).clamp(1, line_count.max(1));
+    let next_page_line = from + LINES_MAX;
     let version_link = html! { "version " a href=(version_address(id)) { code { (short(id)) } } };
-    let facts =
-        [all_versions_link(), version_link, html! { (count(lines, "line")) ", " (size(text.len() as u64)) }];
+    let facts = [
+        all_versions_link(),
+        version_link,
+        html! { (count(line_count, "line")) ", " (size(text.len() as u64)) },
+    ];
+
     let skipped = usize::try_from(from - 1).unwrap_or(usize::MAX);
     let content = html! {
         @if from > 1 {
             p { a href=(file_page_address(id, path, from.saturating_sub(LINES_MAX).max(1))) { "Lines before" } }
         }
         ol.code start=(from) {
-            @for (line, number) in text.lines().skip(skipped).zip(from..end) {
+            @for (line, number) in text.lines().skip(skipped).zip(from..next_page_line) {
                 li id={ "L" (number) } { (shortened(line, LINE_CHARS_MAX)) }
             }
         }
-        @if end <= lines { p { a href=(file_page_address(id, path, end)) { "Lines after" } } }
+        @if next_page_line <= line_count {
+            p { a href=(file_page_address(id, path, next_page_line)) { "Lines after" } }
+        }
     };
-    let same = command(&format!("capstan spec show {} --version {}", quoted(path), short(id)));
+    let command_line = command(&format!("capstan spec show {} --version {}", quoted(path), short(id)));
     let top = html! { (head(path, html! {}, html! {}, &facts)) };
-    let blocks = vec![Block::new("top", top), Block::new("file", content), Block::new("command", same)];
+    let blocks =
+        vec![Block::new("top", top), Block::new("file", content), Block::new("command", command_line)];
     page_of(path.clone(), blocks)
 }

@@ -71,19 +71,20 @@ impl ListedTask {
     }
 }
 
+/// Renders one page of the list of tasks, with its filters and a link to the next page.
 pub fn page(shown: &Tasks) -> Page {
     let filter = &shown.filter;
     let top = html! { (head("Tasks", html! {}, html! {}, &[])) div.choices { (filter.choices(PATH)) } };
     let last = if shown.has_more { shown.list.last() } else { None };
-    let next = last.map(|last| Filter { after: Some(last.guid.clone()), ..filter.clone() });
-    let others = html! {
+    let next_page = last.map(|last| Filter { after: Some(last.guid.clone()), ..filter.clone() });
+    let footer = html! {
         div.actions {
-            @if let Some(next) = next { a.go href=(next.address_of(PATH)) { "More" } }
+            @if let Some(next_page) = next_page { a.go href=(next_page.address_of(PATH)) { "More" } }
             (command("capstan task ls"))
             a href="/ui/events?kind=task" { "Events of removed tasks" }
         }
     };
-    let blocks = vec![Block::new("top", top), list(shown), Block::new("others", others)];
+    let blocks = vec![Block::new("top", top), list(shown), Block::new("others", footer)];
     Page { title: "Tasks".to_owned(), section: Section::More, blocks }
 }
 

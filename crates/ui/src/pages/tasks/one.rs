@@ -44,12 +44,13 @@ pub fn task_page(shown: &TaskDetail) -> Page {
     Page { title: format!("Task {guid}"), section: Section::More, blocks }
 }
 
+/// Renders the heading of a task with its state, domain, cell and times, or a note that the task was removed.
 fn top(shown: &TaskDetail) -> Markup {
     let name = format!("Task {}", shown.guid);
-    let all = html! { a.go href=(PATH) { "All tasks" } };
+    let all_tasks_link = html! { a.go href=(PATH) { "All tasks" } };
     let Some(task) = &shown.task else {
         let fact = html! { "The cluster has removed the task. Its node still has the output." };
-        return head(&name, badge(StatusStyle::Stopped, "removed"), all, &[fact]);
+        return head(&name, badge(StatusStyle::Stopped, "removed"), all_tasks_link, &[fact]);
     };
     let (style, word) = task.style();
     let facts = [
@@ -58,24 +59,25 @@ fn top(shown: &TaskDetail) -> Markup {
         Some(html! { "created " (at(task.created_at)) }),
         shown.ended_at.map(|ended| html! { "ended " (at(ended)) }),
     ];
-    head(&name, badge(style, word), all, &facts.into_iter().flatten().collect::<Vec<_>>())
+    head(&name, badge(style, word), all_tasks_link, &facts.into_iter().flatten().collect::<Vec<_>>())
 }
 
+/// Renders the output panel. Its footer says whether more lines will follow, or why there are none.
 fn lines(shown: &TaskDetail) -> Block {
-    let read = shown.output.as_deref().unwrap_or_default();
-    let texts: Vec<String> = read.iter().map(|line| shortened(&line.text, LINE_CHARS_MAX)).collect();
-    let lines = read.iter().zip(&texts).map(|(line, text)| OutputLine {
+    let lines_read = shown.output.as_deref().unwrap_or_default();
+    let texts: Vec<String> = lines_read.iter().map(|line| shortened(&line.text, LINE_CHARS_MAX)).collect();
+    let lines = lines_read.iter().zip(&texts).map(|(line, text)| OutputLine {
         at: Some(line.at),
         text,
         is_stderr: line.stream == OutputStream::Stderr,
         ..OutputLine::default()
     });
-    let end = match (&shown.output, shown.task.as_ref().map(|task| task.state)) {
+    let footer = match (&shown.output, shown.task.as_ref().map(|task| task.state)) {
         (Err(reason), _) => failure(reason),
         (_, Some(TaskState::Pending)) => html! { "The task waits for a node." },
         (_, Some(TaskState::Running)) => html! { "New lines appear here." },
-        _ => html! { @if read.is_empty() { "The task wrote nothing." } },
+        _ => html! { @if lines_read.is_empty() { "The task wrote nothing." } },
     };
-    let raw = (!read.is_empty()).then(|| format!("/v1/tasks/{}/logs", encoded(&shown.guid)));
-    output("out", &lines.collect::<Vec<_>>(), html! { h2 { "Output" } }, raw.as_deref(), end)
+    let raw_url = (!lines_read.is_empty()).then(|| format!("/v1/tasks/{}/logs", encoded(&shown.guid)));
+    output("out", &lines.collect::<Vec<_>>(), html! { h2 { "Output" } }, raw_url.as_deref(), footer)
 }

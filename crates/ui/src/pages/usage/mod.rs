@@ -57,32 +57,36 @@ pub(super) fn graphs(history: &UsageHistory) -> Markup {
     }
 }
 
+/// Renders the history of one resource as an SVG graph, with its current value, peak and limit as the caption.
 fn graph(resource: &Resource, history: &UsageHistory, limit: Option<u64>) -> Markup {
     let Resource { name, value, format, scale_min } = *resource;
-    let slots = |minutes: u64| (minutes * 60 / u64::from(history.interval_seconds.max(1))).max(1) as usize;
-    let minutes = SPANS.into_iter().find(|minutes| slots(*minutes) >= history.samples.len()).unwrap_or(60);
-    let width = slots(minutes);
+    let samples_in =
+        |minutes: u64| (minutes * 60 / u64::from(history.interval_seconds.max(1))).max(1) as usize;
+    let minutes =
+        SPANS.into_iter().find(|minutes| samples_in(*minutes) >= history.samples.len()).unwrap_or(60);
+    let width = samples_in(minutes);
     let shown = &history.samples[history.samples.len().saturating_sub(width)..];
     let values: Vec<Option<u64>> = shown.iter().map(|sample| sample.map(value)).collect();
 
     let current = values.last().copied().flatten().map_or("no data".to_owned(), format);
     let peak = values.iter().flatten().copied().max().unwrap_or(0);
     let near_limit = limit.filter(|limit| peak >= limit / LIMIT_SHOWN_FROM);
-    let top = match near_limit {
+    let scale_max = match near_limit {
         Some(limit) => limit.max(peak),
+        // Leave a quarter of headroom above the peak.
         None => peak.saturating_add(peak / 4).max(scale_min),
     };
-    let of_limit = limit.map(|limit| format!(", limit {}", format(limit))).unwrap_or_default();
-    let rest = format!("peak {}{of_limit}", format(peak));
-    let label = format!("{name} in the last {minutes} minutes: now {current}, {rest}");
-    let (line, area) = paths(&values, width, top);
+    let limit_suffix = limit.map(|limit| format!(", limit {}", format(limit))).unwrap_or_default();
+    let peak_and_limit = format!("peak {}{limit_suffix}", format(peak));
+    let label = format!("{name} in the last {minutes} minutes: now {current}, {peak_and_limit}");
+    let (line, area) = paths(&values, width, scale_max);
     html! {
         figure {
-            figcaption { (name) " " b { (current) } " " span.dim { (rest) } }
-            small.dim aria-hidden="true" { (format(top)) }
+            figcaption { (name) " " b { (current) } " " span.dim { (peak_and_limit) } }
+            small.dim aria-hidden="true" { (format(scale_max)) }
             svg viewBox={ "0 0 " (width) " " (HEIGHT) } preserveAspectRatio="none" role="img" aria-label=(label) {
                 path.area d=(area) {}
-                @if let Some(limit) = near_limit { path.limit d={ "M0 " (y(limit, top)) "h" (width) } {} }
+                @if let Some(limit) = near_limit { path.limit d={ "M0 " (y(limit, scale_max)) "h" (width) } {} }
                 path.curve d=(line) {}
             }
             small.dim aria-hidden="true" { span { (minutes) " min ago" } span { "now" } }
@@ -101,15 +105,19 @@ pub(super) fn paths(values: &[Option<u64>], width: usize, top: u64) -> (String, 
     let heights: Vec<Option<u64>> = values.iter().map(|value| value.map(|value| y(value, top))).collect();
     let mut line = String::new();
     let mut area = String::new();
+    // Each value is one unit wide.
     let mut x = width - values.len();
-    for run in heights.chunk_by(|one, next| one.is_some() == next.is_some()) {
-        if let Some(first) = run[0] {
-            let step = |level: &[Option<u64>]| level[0].map(|y| format!("V{y}h{}", level.len()));
-            let steps: String = run.chunk_by(PartialEq::eq).filter_map(step).collect();
+    for segment in heights.chunk_by(|one, next| one.is_some() == next.is_some()) {
+        if let Some(first) = segment[0] {
+            // `V` moves vertically to a height, and `h` moves right for as long as the height stays the same.
+            let step_command = |equal_heights: &[Option<u64>]| {
+                equal_heights[0].map(|y| format!("V{y}h{}", equal_heights.len()))
+            };
+            let steps: String = segment.chunk_by(PartialEq::eq).filter_map(step_command).collect();
             line += &format!("M{x} {first}{steps}");
             area += &format!("M{x} {HEIGHT}{steps}V{HEIGHT}z");
         }
-        x += run.len();
+        x += segment.len();
     }
     (line, area)
 }
