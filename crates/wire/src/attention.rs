@@ -52,11 +52,16 @@ impl Attention {
         processes.retain(|lrp| {
             findings.iter().all(|finding| finding.outage_of.as_ref() != Some(&lrp.process_guid))
         });
+
+        // Group the findings by cause. A process that a cause blocks moves to the consequences of that cause.
         let mut findings = doctor::fold(findings);
         for cause in &mut findings {
             let blocked = processes.extract_if(.., |lrp| cause.blocked_lrps.contains(&lrp.process_guid));
             cause.consequences.extend(blocked.map(|lrp| blocked_lrp_finding(&lrp)));
         }
+
+        // Updates that wait for a promotion come first, then the newest failures. A failing update takes its process
+        // out of `processes`.
         updates.sort_by_key(|OpenUpdate { update, .. }| {
             Reverse((update.stage == UpdateStage::Waiting, update.failed.as_ref().map(|failed| failed.at)))
         });

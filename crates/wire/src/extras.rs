@@ -205,10 +205,12 @@ impl Extras {
         self.paths.values().map(|options| &*options.image).filter(|image| !image.is_empty())
     }
 
-    /// The paths of `image_volumes` that these fields of the same manifest do not cover.
+    /// Returns the paths of `image_volumes` that need a volume of their own: those that are neither inside one of
+    /// `volumes` nor a tmpfs of `container`.
     pub fn kept_paths(&self, volumes: &[Mount], container: Option<&Container>) -> Vec<&str> {
         let is_covered = |path: &Path| {
             let tmpfs = container.iter().flat_map(|container| &container.tmpfs);
+            // An entry is `PATH` or `PATH:OPTIONS`.
             let mut tmpfs_paths = tmpfs.filter_map(|entry| entry.split(':').next());
             let is_tmpfs = tmpfs_paths.any(|tmpfs| path == Path::new(tmpfs));
             let is_in_volume = volumes.iter().any(|mount| path.starts_with(&mount.path));

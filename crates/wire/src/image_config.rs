@@ -104,6 +104,7 @@ impl ImageConfig {
             (kind, script) if kind == "CMD-SHELL" => vec!["/bin/sh".into(), "-c".into(), script.join(" ")],
             _ => return None,
         };
+        // Zero selects Docker's default: 30 seconds for the interval and the timeout, and 3 retries.
         let ms = |ns: u64| if ns == 0 { 30_000 } else { ns.div_ceil(1_000_000) };
         let retries = if check.retries == 0 { 3 } else { check.retries };
         Some(ImageHealth { command, every_ms: ms(check.interval), timeout_ms: ms(check.timeout), retries })

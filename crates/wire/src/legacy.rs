@@ -20,15 +20,18 @@ pub fn placement_error(message: &str) -> PlacementError {
     PlacementError::new(kind, names.map(str::to_owned).collect())
 }
 
-/// Reads why an update has failed or waits; `None` if the reason names no instance.
+/// Parses the message about why an update has failed or waits. Returns `None` if it names no instance.
 pub(crate) fn update_failure(reason: &str, guid: &str) -> Option<UpdateFailure> {
+    // Only a reason that begins with `no cell` is about placement. A lack of resources is rewritten into the form
+    // that `placement_error` reads.
     let placement = if let Some(rest) = reason.strip_prefix("no cell has enough ") {
         Some(placement_error(&format!("insufficient resources: {}", rest.split(" for ").next()?)))
     } else {
         let error = reason.split_once(": ").map_or("", |(_, error)| error);
         reason.starts_with("no cell ").then(|| placement_error(error))
     };
-    Some(UpdateFailure::new(index(reason, guid)?, placement, reason.contains(" beside its old copy")))
+    let has_old_copy = reason.contains(" beside its old copy");
+    Some(UpdateFailure::new(index(reason, guid)?, placement, has_old_copy))
 }
 
 /// Reads the index of the instance that a reason names, as `GUID/4` or `index 4`.

@@ -108,6 +108,7 @@ impl ShortForms {
             monitor,
             ..
         } = lrp;
+        // `setup` runs before the command, which then cannot be process 1 of the container.
         let needs_action = setup.is_some();
         let guid_field = "process_guid";
         let other_actions = setup.iter_mut().chain(monitor).collect();
@@ -133,6 +134,7 @@ impl ShortForms {
         if self.per_node.is_some() {
             return Err(invalid("per_node", "a task runs once, so it has no per_node; remove it".to_owned()));
         }
+        // The result file is read after the command, which then cannot be process 1 of the container.
         let needs_action = !task.result_file.is_empty();
         let TaskCreate { task_guid: guid, domain, rootfs, cell, env, container, action, .. } = task;
         let guid_field = "task_guid";
@@ -151,6 +153,8 @@ impl ShortForms {
         })
     }
 
+    /// Writes the short fields and the defaults into the long form. It fails if a field is set in both forms. `run`
+    /// becomes the entrypoint of the container if possible, and otherwise the action.
     fn expand(self, long: LongForm<'_>) -> Result<(), InvalidShortForm> {
         let Self { name, image, run, user, env, node, per_node: _ } = self;
         if let Some(node) = node {
@@ -244,6 +248,7 @@ fn expand_container(
     Ok(())
 }
 
+/// Sets `user` in the action and in all actions nested in it, wherever no user is named yet.
 fn set_default_user(action: &mut Action, user: &str) {
     let Action { download, upload, run, timeout, emit_progress, try_, parallel, serial, codependent } =
         action;
@@ -252,9 +257,10 @@ fn set_default_user(action: &mut Action, user: &str) {
         upload.as_mut().map(|upload| &mut upload.user),
         run.as_mut().map(|run| &mut run.user),
     ];
-    for named in users.into_iter().flatten() {
-        set_default(named, user);
+    for user_field in users.into_iter().flatten() {
+        set_default(user_field, user);
     }
+
     let wrapped = [
         timeout.as_mut().and_then(|timeout| timeout.action.as_deref_mut()),
         emit_progress.as_mut().and_then(|progress| progress.action.as_deref_mut()),

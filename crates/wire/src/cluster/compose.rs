@@ -307,31 +307,33 @@ impl ComposeRecord {
         self.releases.iter().rfind(|it| it.number < number && it.result == ReleaseResult::Succeeded)
     }
 
-    /// The default target of a rollback. A second rollback goes further back, not to the release that the first has left.
+    /// Returns the default target of a rollback: the last good release before the one in effect. After a successful
+    /// rollback, the release in effect is its target, so a second rollback goes further back.
     pub fn previous(&self) -> Option<&ComposeRelease> {
-        let mut present = self.releases.last()?.number;
+        let mut in_effect = self.releases.last()?.number;
         for release in self.releases.iter().rev() {
-            if release.number == present
+            if release.number == in_effect
                 && let Some(target) = release.rollback_to
             {
                 if release.result != ReleaseResult::Succeeded {
                     // Try the same rollback again.
                     return self.release(target);
                 }
-                present = target;
+                in_effect = target;
             }
         }
-        self.good_before(present)
+        self.good_before(in_effect)
     }
 
-    /// Gives a release the next number, and returns that. Failed releases never displace the last good one.
+    /// Appends a release with the next number, and returns that number. A full history drops its oldest release,
+    /// unless that is the target of this rollback or else the last good release.
     pub fn add_release(&mut self, release: ComposeRelease) -> u32 {
         let number = self.releases.last().map_or(1, |last| last.number.saturating_add(1));
         if self.releases.len() >= Self::RELEASES_MAX {
-            let needed = release.rollback_to.or(self.good_before(number).map(|good| good.number));
-            let is_oldest_needed = needed == Some(self.releases[0].number);
-            let dropped = if is_oldest_needed { 1 } else { 0 };
-            self.releases.remove(dropped);
+            let protected = release.rollback_to.or(self.good_before(number).map(|good| good.number));
+            let is_oldest_protected = protected == Some(self.releases[0].number);
+            let dropped_index = if is_oldest_protected { 1 } else { 0 };
+            self.releases.remove(dropped_index);
         }
         self.releases.push(ComposeRelease { number, ..release });
         number
@@ -360,10 +362,14 @@ impl ComposeRelease {
         self.rollback_to.map_or_else(|| self.message.clone(), |to| format!("rollback to {to}"))
     }
 
-    /// The services that differ from these, or that only one side has.
+    /// Returns the services that differ between this release and `others`, or that only one side has. It ignores the
+    /// version number and the id of the manifest.
     pub fn differences(&self, others: &BTreeMap<String, ReleasedService>) -> BTreeSet<String> {
-        let content =
-            |it: &ReleasedService| ReleasedService { version: 0, manifest: String::new(), ..it.clone() };
+        let content = |service: &ReleasedService| ReleasedService {
+            version: 0,
+            manifest: String::new(),
+            ..service.clone()
+        };
         let names = self.services.keys().chain(others.keys());
         names
             .filter(|name| self.services.get(*name).map(content) != others.get(*name).map(content))
@@ -398,8 +404,9 @@ impl ComposeProject {
         self.record.previous().map(|release| release.number)
     }
 
-    /// Whether the services need a release of their own before the next one, because another program has deployed
-    /// them. An atomic release returns to what it finds, so there the remains of a failed release count too.
+    /// Returns whether healthy services run versions other than those of the last good release, and so need a release
+    /// of their own before the next one. What an unsuccessful release has left counts only if the next release
+    /// `is_atomic`, because its undo returns to that state.
     pub fn has_unknown_release(&self, is_atomic: bool) -> bool {
         if self.running.is_empty() {
             return false;
@@ -407,8 +414,9 @@ impl ComposeProject {
         let Some(last) = self.record.releases.last() else { return true };
         let last_good = self.record.good_before(u32::MAX);
         let is_recorded = last_good.is_some_and(|good| good.has_versions(&self.running));
-        let last_counts = is_atomic || last.result == ReleaseResult::Succeeded;
-        last_counts && self.unready.is_empty() && !is_recorded
+        let is_left_by_failure = last.result != ReleaseResult::Succeeded;
+        let is_healthy = self.unready.is_empty();
+        (is_atomic || !is_left_by_failure) && is_healthy && !is_recorded
     }
 }
 

@@ -32,7 +32,7 @@ impl LrpUpdate {
         }
     }
 
-    /// The course of the update to `version`, which a call has begun.
+    /// Returns how the update to `version` is going. A failed update counts as running until its revert has ended.
     pub fn course_of(&self, version: u32) -> Course<'_> {
         let failed = self.failed.as_ref().filter(|failed| failed.version == version);
         match (self.stage, failed) {
@@ -78,8 +78,8 @@ impl fmt::Display for LrpUpdate {
         let label = self.label.as_ref().map(|label| format!(" ({label})")).unwrap_or_default();
         write!(f, "{back}version {version}{label} on {updated} of {instances} instances")?;
         if *replacing > 0 {
-            let is_first = *version == 1 && self.good.is_none();
-            write!(f, ", {replacing} {}", if is_first { "starting" } else { "being replaced" })?;
+            let is_first_deployment = *version == 1 && self.good.is_none();
+            write!(f, ", {replacing} {}", if is_first_deployment { "starting" } else { "being replaced" })?;
         }
         match self.stage {
             UpdateStage::Waiting => f.write_str(", waiting for a promotion"),

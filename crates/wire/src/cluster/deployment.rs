@@ -43,12 +43,14 @@ pub enum DeploymentFailure {
 }
 
 impl Deployment {
-    /// Judges `version` by the clock of the server. `None` if the LRP was removed, or has no versions.
+    /// Decides whether the deployment of `version` has succeeded, has failed or still runs, by the server's clock.
+    /// Returns `None` if the LRP was removed, or has no versions.
     pub fn of(explained: LrpExplanation, version: u32) -> Option<Self> {
         let LrpExplanation { update, mut records, desired, now, .. } = explained;
         let update = update?;
         let is_down = records.iter().all(|record| record.state != ActualLrpState::Running);
         records.retain(|record| record.version == version && !record.stopping);
+
         let crashed = records.iter().find(|record| record.state == ActualLrpState::Crashed);
         let no_machine_reason = desired.and_then(ExplainedDesire::lack_of_machines);
         let failure = match (update.course_of(version), no_machine_reason) {
@@ -66,6 +68,7 @@ impl Deployment {
             (Course::Runs | Course::Waits, _) if update.good.is_some() => None,
             _ => crashed.map(|record| DeploymentFailure::Crashed(Box::new(record.clone()))),
         };
+
         // A complete update stays complete when an instance crashes later, or when a caller adds one.
         let has_succeeded = failure.is_none()
             && update.course_of(version) == Course::Complete
@@ -96,7 +99,8 @@ impl Deployment {
         })
     }
 
-    /// The command that helps after its failure.
+    /// Returns the advice to show after a failure: a remedy if the instance found no cell, or else the command that
+    /// shows the logs or the history.
     pub fn next_step(&self, guid: &str, version: u32) -> String {
         match (&self.failure, self.update.cause(guid, version)) {
             (Some(DeploymentFailure::NoMachine(_)), _) => words::AWAITS_MACHINE.to_owned(),
@@ -104,7 +108,8 @@ impl Deployment {
                 format!("capstan lrp logs {guid} --index {}", record.index)
             }
             (Some(DeploymentFailure::Update(_)), Some(cause)) => {
-                match cause.placement.map(|error| error.kind) {
+                let placement_error = cause.placement.map(|error| error.kind);
+                match placement_error {
                     Some(PlacementErrorKind::Labels) => LABELS.to_owned(),
                     Some(_) if cause.beside_old_copy => MORE_ROOM.to_owned(),
                     Some(_) => ROOM.to_owned(),

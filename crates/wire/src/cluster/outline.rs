@@ -241,14 +241,16 @@ impl JobWait {
 
     /// Describes a wait for a lock, a limit, a time or a machine; `None` for other reasons.
     pub fn turn(&self, now: UtcTime) -> Option<String> {
-        let held = if self.holders.is_empty() {
+        let holders_suffix = if self.holders.is_empty() {
             String::new()
         } else {
             format!(", held by {}", self.holders.join(", "))
         };
         match self.reason {
-            WaitReason::Lock => Some(format!("waits for lock {}{held}", self.lock.as_ref()?)),
-            WaitReason::Limit => Some(format!("waits for the limit of {}{held}", self.lock.as_ref()?)),
+            WaitReason::Lock => Some(format!("waits for lock {}{holders_suffix}", self.lock.as_ref()?)),
+            WaitReason::Limit => {
+                Some(format!("waits for the limit of {}{holders_suffix}", self.lock.as_ref()?))
+            }
             WaitReason::Start => Some(format!("starts {}", crate::words::when(self.until?, now))),
             WaitReason::Machine => Some(format!("waits: {}", self.detail.as_ref()?)),
             _ => None,

@@ -212,14 +212,15 @@ macro_rules! with_whole_manifests {
                 if $(self.$extras.is_empty())&&+ {
                     return Self::serialize(self, serializer);
                 }
-                let whole = || -> serde_json::Result<_> {
+                // `Self::serialize` is the derived function, because of `serde(remote = "Self")`.
+                let with_whole_manifests = || -> serde_json::Result<_> {
                     let mut json = Vec::new();
                     Self::serialize(self, &mut serde_json::Serializer::new(&mut json))?;
                     let mut fields: BTreeMap<String, Box<RawValue>> = serde_json::from_slice(&json)?;
                     $(fields.insert($field.to_owned(), to_raw_value(&self.$whole())?);)+
                     Ok(fields)
                 };
-                whole().map_err(serde::ser::Error::custom)?.serialize(serializer)
+                with_whole_manifests().map_err(serde::ser::Error::custom)?.serialize(serializer)
             }
         }
 

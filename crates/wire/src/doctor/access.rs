@@ -8,6 +8,7 @@ use crate::{cluster::CertificateStatus, words};
 /// The time that an operator may need to get a new certificate.
 const EXPIRES_IN: Duration = Duration::from_secs(14 * 24 * 3_600);
 
+/// Reports weak authentication, tokens with too many rights, expiring certificates and unencrypted calls.
 pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
     let certificates = seen.diagnoses().filter_map(|(node, facts)| {
         let certificate = facts.certificate.as_ref()?;
@@ -35,8 +36,9 @@ fn auth_off(seen: &Observations<'_>) -> Option<Finding> {
     })
 }
 
+/// Reports the nodes whose jobs, tasks or instances can read the node's keys.
 fn work_is_admin(seen: &Observations<'_>) -> Option<Finding> {
-    // In a development cluster every process of the machine is an admin anyway.
+    // In a development cluster without authentication, every process of the machine is an admin anyway.
     let nodes =
         seen.nodes_where(|facts| facts.work_is_admin && (facts.auth_required || !seen.is_dev_cluster()));
     (!nodes.is_empty()).then(|| {
@@ -61,6 +63,7 @@ fn unconfined_monitoring_tokens(seen: &Observations<'_>) -> Option<Finding> {
     })
 }
 
+/// Reports the tokens with a role that misspells its project, and advises to revoke the first.
 fn misspelt_roles(seen: &Observations<'_>) -> Option<Finding> {
     let tokens = &seen.best.diagnosis.as_ref()?.misspelt_tokens;
     // Each entry is `ID (ROLE)`.
@@ -73,18 +76,19 @@ fn misspelt_roles(seen: &Observations<'_>) -> Option<Finding> {
     ))
 }
 
+/// Reports a certificate of a node that has expired, or expires within [`EXPIRES_IN`].
 fn expiring_certificate(
     node: u64,
     certificate: &CertificateStatus,
     seen: &Observations<'_>,
 ) -> Option<Finding> {
     let CertificateStatus { file, expires_at } = certificate;
-    let left = words::between(seen.now, *expires_at);
-    let named = seen.node_names(&[node]);
-    let problem = match left {
-        None => format!("the certificate of {named} has expired: callers refuse it"),
-        Some(left) if left < EXPIRES_IN => {
-            format!("the certificate of {named} expires in {}", words::duration(left))
+    let time_left = words::between(seen.now, *expires_at);
+    let node_name = seen.node_names(&[node]);
+    let problem = match time_left {
+        None => format!("the certificate of {node_name} has expired: callers refuse it"),
+        Some(time_left) if time_left < EXPIRES_IN => {
+            format!("the certificate of {node_name} expires in {}", words::duration(time_left))
         }
         Some(_) => return None,
     };
@@ -93,9 +97,9 @@ fn expiring_certificate(
             Problem::CertificateExpires,
             problem,
             format!("{file} is valid until {}", words::when(*expires_at, seen.now)),
-            format!("on {named}, put a new certificate into {file}: the node reads it within a minute"),
+            format!("on {node_name}, put a new certificate into {file}: the node reads it within a minute"),
         )
-        .with_facts(super::certificates::expiry_facts(&named, left)),
+        .with_facts(super::certificates::expiry_facts(&node_name, time_left)),
     )
 }
 

@@ -2,7 +2,7 @@
 
 use super::{Finding, Problem, seen::Observations};
 
-/// The alarms that none of the findings explains.
+/// Returns a finding for each alarm of a node whose problem code none of the findings in `found` has.
 pub(super) fn unexplained(seen: &Observations<'_>, found: &[Finding]) -> Vec<Finding> {
     let mut unexplained = Vec::new();
     for status in seen.statuses {

@@ -13,7 +13,8 @@ impl<'a> Observations<'a> {
         self.blocker(&format!("lrp/{guid}"))
     }
 
-    /// The node that explains all of some waiting LRPs, of which only one is known by name.
+    /// Returns the node that blocks all of the waiting LRPs. Only `waiting.example` is known by name, so this checks
+    /// that its blocker blocks at least `waiting.count` LRPs.
     pub(super) fn blocker_of_all(&self, waiting: &Waiting) -> Option<&'a str> {
         let node = self.blocker_of_lrp(&waiting.example)?;
         let blocks_all = self.blocked_lrps(node).count() as u64 >= waiting.count;
@@ -59,22 +60,23 @@ pub(super) fn advise_undrain(seen: &Observations<'_>, findings: &mut [Finding]) 
     }
 }
 
-/// Moves each consequence below its cause. A cause takes the place of its first consequence, so the worst stay first.
+/// Moves each finding into the `consequences` of the finding that causes it. A cause moves up to its first
+/// consequence, if that comes earlier, so that the worst problems stay first.
 pub fn fold(findings: Vec<Finding>) -> Vec<Finding> {
-    let cause_of = |place: usize| findings.iter().position(|cause| cause.explains(&findings[place]));
-    // Each finding at the top level, with its place in `findings`.
+    let cause_of = |index: usize| findings.iter().position(|cause| cause.explains(&findings[index]));
+    // Each finding at the top level, with its index in `findings`.
     let mut folded: Vec<(usize, Finding)> = Vec::new();
-    for (place, finding) in findings.iter().enumerate() {
-        let root = cause_of(place).unwrap_or(place);
-        let at = match folded.iter().position(|(known, _)| *known == root) {
-            Some(at) => at,
+    for (index, finding) in findings.iter().enumerate() {
+        let root_index = cause_of(index).unwrap_or(index);
+        let folded_index = match folded.iter().position(|(known_index, _)| *known_index == root_index) {
+            Some(folded_index) => folded_index,
             None => {
-                folded.push((root, findings[root].clone()));
+                folded.push((root_index, findings[root_index].clone()));
                 folded.len() - 1
             }
         };
-        if root != place {
-            let (_, cause) = &mut folded[at];
+        if root_index != index {
+            let (_, cause) = &mut folded[folded_index];
             cause.consequences.push(finding.clone());
         }
     }

@@ -12,11 +12,13 @@ use crate::{cluster::ImagePull, words};
 /// Registries ask for pauses of some minutes when a client has reached their rate limit.
 const PULL_FAILS_MAX: Duration = Duration::from_secs(5 * 60);
 
+/// Reports volumes that are lost or left behind, LRPs pinned to a node that takes no work, instances for which no
+/// node runs images, and failing pulls.
 pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
     let pulls = seen.diagnoses().flat_map(|(node, facts)| facts.pulls.iter().map(move |pull| (node, pull)));
     let pulls = pulls.filter_map(|(node, pull)| failing_pull(node, pull, seen));
     let Some(facts) = &seen.best.diagnosis else { return pulls.collect() };
-    let volumes = facts.lost_volumes.as_ref().map(|lost| {
+    let lost_volumes = facts.lost_volumes.as_ref().map(|lost| {
         let problem = format!("{} on a removed node", count_phrase(lost, "volume is", "volumes are"));
         let next = NextStep::run(format!("capstan volume rm {}", lost.example)).after(format!(
             "if another node has its directory: capstan volume move {0} --node NODE; add --empty to restore a \
@@ -50,9 +52,10 @@ pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
                     set cell.images = true, and restart it";
         Finding::new(Problem::UnplacedInstances, problem, example_reason(waiting), next)
     });
-    volumes.into_iter().chain(left_behind).chain(stranded).chain(imageless).chain(pulls).collect()
+    lost_volumes.into_iter().chain(left_behind).chain(stranded).chain(imageless).chain(pulls).collect()
 }
 
+/// Reports a pull of an image that has an error, and began more than [`PULL_FAILS_MAX`] ago.
 fn failing_pull(node: u64, pull: &ImagePull, seen: &Observations<'_>) -> Option<Finding> {
     let error = pull.error.as_ref()?;
     let node = seen.best.name_of(node);

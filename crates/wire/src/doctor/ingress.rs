@@ -7,13 +7,15 @@ use super::{
 };
 use crate::cluster::{Diagnosis, Outage};
 
+/// Reports routes that the ingress leaves out, and proxies that do not follow their routes, are down, or do not use
+/// the network of their machines.
 pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
     let Some(facts) = &seen.best.diagnosis else { return Vec::new() };
-    let routes = facts.wrong_routes.as_ref().map(|wrong| {
+    let omitted_routes = facts.wrong_routes.as_ref().map(|wrong| {
         let problem = format!("the ingress leaves out {}", count_phrase(wrong, "route", "routes"));
         Finding::new(Problem::Alarm, problem, example_reason(wrong), NextStep::run("capstan ingress ls"))
     });
-    let proxy = proxy_problem(seen.diagnoses().map(|(_, facts)| facts)).map(|evidence| {
+    let stale_proxies = proxy_problem(seen.diagnoses().map(|(_, facts)| facts)).map(|evidence| {
         let next = NextStep::run("capstan lrp logs capstan-ingress --all")
             .after("run capstan ingress set, which repairs the proxies; for the errors");
         Finding::new(Problem::Alarm, "the ingress does not follow its routes", evidence, next)
@@ -35,7 +37,7 @@ pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
         let next = "upgrade their machines, and run capstan ingress set";
         Finding::new(Problem::Alarm, "the proxies do not use the network of their machines", evidence, next)
     });
-    proxy.into_iter().chain(dead).chain(routes).chain(relayed).collect()
+    stale_proxies.into_iter().chain(dead).chain(omitted_routes).chain(relayed).collect()
 }
 
 impl Outage {
@@ -45,7 +47,7 @@ impl Outage {
         if stack.is_empty() { process_guid.clone() } else { format!("service {service} of {stack}") }
     }
 
-    /// Describes it for people.
+    /// Returns the finding for this outage. It names the sites that are down, or the LRP if it has no site.
     pub fn finding(&self) -> Finding {
         let Self { process_guid: guid, sites, reason, during, .. } = self;
         let name = self.name();
@@ -56,17 +58,19 @@ impl Outage {
         };
         let during = during.as_ref().map(|occasion| format!(", during {occasion}")).unwrap_or_default();
         let problem = problem + &during;
-        let evidence =
-            format!("{name} has no healthy instance{}{reason}", if reason.is_empty() { "" } else { ": " });
+        let separator = if reason.is_empty() { "" } else { ": " };
+        let evidence = format!("{name} has no healthy instance{separator}{reason}");
         let next = self.next_step();
         Finding { outage_of: Some(guid.clone()), ..Finding::new(Problem::Alarm, problem, evidence, next) }
     }
 
+    /// Advises to revert a running update, to restart instances that have exited, or else to inspect them. A service
+    /// of a stack gets the `compose` form of the command.
     fn next_step(&self) -> NextStep {
         let Self { process_guid: guid, stack, service, .. } = self;
-        let command = |of_lrp: &str, of_stack: &str| match stack.is_empty() {
-            true => NextStep::run(format!("capstan lrp {of_lrp} {guid}")),
-            false => NextStep::run(format!("capstan compose -p {stack} {of_stack}")),
+        let command = |lrp_subcommand: &str, compose_subcommand: &str| match stack.is_empty() {
+            true => NextStep::run(format!("capstan lrp {lrp_subcommand} {guid}")),
+            false => NextStep::run(format!("capstan compose -p {stack} {compose_subcommand}")),
         };
         if self.is_updating {
             let noun = if stack.is_empty() { "update" } else { "release" };
@@ -87,7 +91,8 @@ pub fn dead_proxies(facts: &Diagnosis) -> Option<String> {
     (!all.is_empty()).then(|| format!("the proxy is down or unreachable at {}", all.join(", ")))
 }
 
-/// What is wrong with the proxies of the ingress, by the facts of all servers. A proxy needs only one of them.
+/// Returns what is wrong with the proxies of the ingress, according to the servers that have a leader. A proxy needs
+/// routes from only one server, so it is stale only if all of them list it.
 pub fn proxy_problem<'a>(servers: impl Iterator<Item = &'a Diagnosis>) -> Option<String> {
     let mut servers = servers.filter(|facts| facts.led);
     let first = servers.next()?;

@@ -10,13 +10,14 @@ use crate::{
 
 const NODES_NAMED: usize = 5;
 
-/// The findings about the setting `log_collector`, which are among the [`findings`](super::findings): that nodes cannot
-/// send now, and the lines that the last hour has lost.
+/// Returns the findings about the setting `log_collector`: first the outage, if nodes cannot send now, and then those
+/// about lines that were dropped or refused in the last hour. [`findings`](super::findings) includes both.
 pub fn log_findings(statuses: &[&ClusterStatus]) -> (Option<Finding>, Vec<Finding>) {
     let facts = statuses.iter().filter_map(|status| status.diagnosis.as_ref());
     let by_node: BTreeMap<&String, &ForwardingHealth> = facts.flat_map(|facts| &facts.forwarding).collect();
     let nodes_where = |holds: fn(&ForwardingHealth) -> bool| {
-        let names: Vec<&String> = by_node.iter().filter(|(_, it)| holds(it)).map(|(name, _)| *name).collect();
+        let names: Vec<&String> =
+            by_node.iter().filter(|(_, health)| holds(health)).map(|(name, _)| *name).collect();
         describe_nodes(&names)
     };
     let total = |amount: fn(&ForwardingHealth) -> u64| {
@@ -24,15 +25,16 @@ pub fn log_findings(statuses: &[&ClusterStatus]) -> (Option<Finding>, Vec<Findin
     };
 
     let outage = by_node.values().find_map(|health| health.failure.as_ref()).map(|failure| {
-        let evidence = format!("{} cannot send: {failure}", nodes_where(|it| it.failure.is_some()));
+        let evidence = format!("{} cannot send: {failure}", nodes_where(|health| health.failure.is_some()));
         let next = NextStep::run("capstan settings ls").after(
             "repair the collector or its secret, and the nodes continue where they stopped; for its address",
         );
         Finding::new(Problem::Alarm, "the log collector gets no logs", evidence, next)
     });
-    let mut found = Vec::new();
-    let dropped_lines = total(|it| it.dropped_lines);
-    let gaps = total(|it| it.gaps);
+
+    let mut losses = Vec::new();
+    let dropped_lines = total(|health| health.dropped_lines);
+    let gaps = total(|health| health.gaps);
     let mut missing = Vec::new();
     if dropped_lines > 0 {
         missing.push(count(dropped_lines, "line"));
@@ -42,24 +44,25 @@ pub fn log_findings(statuses: &[&ClusterStatus]) -> (Option<Finding>, Vec<Findin
     }
     if !missing.is_empty() {
         let amounts = list(&missing);
-        let nodes = nodes_where(|it| it.dropped_lines > 0 || it.gaps > 0);
-        found.push(Finding::new(
+        let nodes = nodes_where(|health| health.dropped_lines > 0 || health.gaps > 0);
+        losses.push(Finding::new(
             Problem::Alarm,
             "some logs were deleted before the collector got them",
             format!("{nodes} had no room to keep {amounts}"),
             "give the collector more capacity, or the nodes more disk space; this finding ends an hour after the last loss",
         ));
     }
+
     if let Some(refused) = by_node.values().find(|health| health.refused_lines > 0) {
-        let lines = count(total(|it| it.refused_lines), "line");
-        found.push(Finding::new(
+        let lines = count(total(|health| health.refused_lines), "line");
+        losses.push(Finding::new(
             Problem::Alarm,
             "the log collector has refused some logs",
-            format!("{lines} of {}: {}", nodes_where(|it| it.refused_lines > 0), refused.refusal),
+            format!("{lines} of {}: {}", nodes_where(|health| health.refused_lines > 0), refused.refusal),
             "change the limits of the collector; this finding ends an hour after the last refusal",
         ));
     }
-    (outage, found)
+    (outage, losses)
 }
 
 fn describe_nodes(nodes: &[&String]) -> String {

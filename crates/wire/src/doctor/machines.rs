@@ -20,30 +20,37 @@ const STATE_PERCENT_MAX: u64 = 80;
 /// A usual disk syncs within a few milliseconds.
 const FSYNC_MS_MAX: u64 = 200;
 
+/// Reports wrong clocks, disks that fill or are slow, and problems with the cluster's state and version.
 pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
-    let disks = seen
+    let data_disks = seen
         .diagnoses()
         .filter_map(|(node, facts)| filling_disk(seen, &seen.best.name_of(node), facts.disk.as_ref()?));
-    let disks = disks.chain(
-        machines(seen)
-            .flat_map(|(name, facts)| facts.disks.iter().filter_map(|it| filling_disk(seen, name, it))),
-    );
-    // A machine for development is busy with other work too, so the speed of its disk says little.
-    let slow = seen.diagnoses().filter(|(node, _)| !seen.is_dev_cluster() && seen.disk_hang(*node).is_none());
-    let slow = slow.filter_map(|(node, facts)| slow_disk(seen, node, facts.fsync_ms?));
-    let of_cluster = [
+    let machine_disks = machines(seen)
+        .flat_map(|(name, facts)| facts.disks.iter().filter_map(|disk| filling_disk(seen, name, disk)));
+    let filling_disks = data_disks.chain(machine_disks);
+    // A machine for development is busy with other work too, so the speed of its disk says little. A disk
+    // that hangs has its own finding.
+    let slow_disks =
+        seen.diagnoses().filter(|(node, _)| !seen.is_dev_cluster() && seen.disk_hang(*node).is_none());
+    let slow_disks = slow_disks.filter_map(|(node, facts)| slow_disk(seen, node, facts.fsync_ms?));
+    let cluster_wide = [
         time_ahead(seen),
         state_nearly_full(seen),
         diverged_state(seen),
         commands_failed_by_bug(seen),
         pending_version(seen),
     ];
-    skewed_clocks(seen).chain(disks).chain(slow).chain(of_cluster.into_iter().flatten()).collect()
+    skewed_clocks(seen)
+        .chain(filling_disks)
+        .chain(slow_disks)
+        .chain(cluster_wide.into_iter().flatten())
+        .collect()
 }
 
-/// Problems without a code of their own.
+/// Reports machines that have lost their announced address, and cells that cannot enforce memory limits. Neither
+/// problem has a code of its own.
 pub(super) fn find_others(seen: &Observations<'_>) -> Vec<Finding> {
-    let moved = machines(seen).filter_map(|(name, facts)| {
+    let lost_addresses = machines(seen).filter_map(|(name, facts)| {
         let problem = format!("node {name} no longer has the address {}", facts.lost_address.as_ref()?);
         let next = NextStep::run("systemctl restart capstan").after(format!(
             "give it that address again, or correct any setting that names it and run on {name}"
@@ -69,7 +76,7 @@ pub(super) fn find_others(seen: &Observations<'_>) -> Vec<Finding> {
                     units of the package";
         Finding::new(Problem::Alarm, problem, example_reason(cells), next)
     });
-    moved.chain(unenforced).collect()
+    lost_addresses.chain(unenforced).collect()
 }
 
 fn machines<'a>(seen: &Observations<'a>) -> impl Iterator<Item = (&'a String, &'a MachineFacts)> {
@@ -112,6 +119,8 @@ fn time_ahead(seen: &Observations<'_>) -> Option<Finding> {
     )
 }
 
+/// Reports a cluster state that takes at least [`STATE_PERCENT_MAX`] of its memory budget, with its three largest
+/// parts.
 fn state_nearly_full(seen: &Observations<'_>) -> Option<Finding> {
     let StateBudget { used_bytes, budget_bytes, node, parts, remedy } =
         seen.best.diagnosis.as_ref()?.state_budget.as_ref()?;
@@ -120,6 +129,7 @@ fn state_nearly_full(seen: &Observations<'_>) -> Option<Finding> {
         percent @ STATE_PERCENT_MAX.. => format!("the cluster state takes {percent} % of its budget"),
         _ => return None,
     };
+
     let mut parts: Vec<_> = parts.iter().collect();
     parts.sort_by_key(|(_, bytes)| Reverse(**bytes));
     let largest: Vec<_> =
@@ -128,6 +138,7 @@ fn state_nearly_full(seen: &Observations<'_>) -> Option<Finding> {
         format!("{} of {}: {}", words::size(*used_bytes), words::size(*budget_bytes), largest.join(", "));
     let remedy = remedy.as_ref().map(|remedy| format!("{remedy}, or ")).unwrap_or_default();
     let next = format!("{remedy}give {} more memory and restart it", seen.node_names(&[*node]));
+
     let is_full = used_bytes >= budget_bytes;
     let mut facts = vec!["the state is nearly full"];
     if is_full {
@@ -155,37 +166,43 @@ fn skewed_clocks(seen: &Observations<'_>) -> impl Iterator<Item = Finding> {
     })
 }
 
+/// Reports a disk that is full, nearly full, or will be full within [`FULL_IN_HOURS`].
 fn filling_disk(seen: &Observations<'_>, node: &str, disk: &DiskSpace) -> Option<Finding> {
     let DiskSpace { path, free_bytes, total_bytes, reserve_bytes, full_in_hours } = disk;
-    let named = format!("node {node}");
-    let (level, problem) = if free_bytes < reserve_bytes {
-        (3, format!("the disk of {named} is full: its work may fail, and the node may stop"))
+    let node_name = format!("node {node}");
+    let (severity, problem) = if free_bytes < reserve_bytes {
+        (3, format!("the disk of {node_name} is full: its work may fail, and the node may stop"))
     } else if disk.is_nearly_full() {
-        (2, format!("the disk of {named} is nearly full"))
+        (2, format!("the disk of {node_name} is nearly full"))
     } else {
         let hours = (*full_in_hours)?;
         if hours >= FULL_IN_HOURS || seen.is_dev_cluster() {
             return None;
         }
-        let left = Duration::from_secs(hours * 3_600);
-        (1, format!("the disk of {named} will be full in {}", words::duration(left)))
+        let time_left = Duration::from_secs(hours * 3_600);
+        (1, format!("the disk of {node_name} will be full in {}", words::duration(time_left)))
     };
-    // The finding gets the first `level` of these facts.
-    let facts = ["fills", "is nearly full", "is full"].map(|state| format!("{path} on {named} {state}"));
+    // The finding gets the first `severity` of these facts.
+    let facts = ["fills", "is nearly full", "is full"].map(|state| format!("{path} on {node_name} {state}"));
+
     let inodes =
         machines(seen).filter(|(name, _)| *name == node).find_map(|(_, facts)| facts.scarce_inodes.get(path));
     let [free, total, reserve] = [*free_bytes, *total_bytes, *reserve_bytes].map(words::size);
-    let (room, inodes_flag) = match inodes {
+    let (shortage, inodes_flag) = match inodes {
         Some(inodes) => (format!("there are too many files, and {inodes} inodes are free"), " --inodes"),
         None => (format!("{free} of {total} are free, and {reserve} must stay free"), ""),
     };
-    let evidence = format!("at {path}, {room}; see capstan node show {node}");
+    let evidence = format!("at {path}, {shortage}; see capstan node show {node}");
     let next = format!(
-        "on {named}, find what fills the disk: \
+        "on {node_name}, find what fills the disk: \
          du -xh{inodes_flag} --max-depth=3 \"$(df --output=target {} | tail -1)\" | sort -h | tail",
         quoted(path)
     );
-    Some(Finding::new(Problem::DiskFills, problem, evidence, next).on_node(node).with_facts(&facts[..level]))
+    Some(
+        Finding::new(Problem::DiskFills, problem, evidence, next)
+            .on_node(node)
+            .with_facts(&facts[..severity]),
+    )
 }
 
 fn slow_disk(seen: &Observations<'_>, node: u64, fsync_ms: u64) -> Option<Finding> {
@@ -226,6 +243,7 @@ fn commands_failed_by_bug(seen: &Observations<'_>) -> Option<Finding> {
     })
 }
 
+/// Reports a next cluster version that waits for nodes with an old binary, or that an operator holds back.
 fn pending_version(seen: &Observations<'_>) -> Option<Finding> {
     let NextVersion { to, at: _, missing, held_by } = seen.best.next_version.as_ref()?;
     // A node that is down has its own finding.

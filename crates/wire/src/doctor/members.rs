@@ -13,6 +13,8 @@ use crate::{
     words,
 };
 
+/// Reports why the cluster has no leader. If it has one, reports the nodes that have failed or could not be checked,
+/// and weaknesses of the set of voters.
 pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
     let voters = &seen.best.voters;
     let (up, down): (Vec<u64>, Vec<u64>) = voters.iter().copied().partition(|voter| seen.is_up(*voter));
@@ -22,16 +24,18 @@ pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
         let outage = if has_majority { no_leader(seen, &up) } else { no_majority(seen, &up, &down) };
         return [outage].into_iter().chain(hanging_disks(seen).into_values()).collect();
     }
+
     let has_no_spare_voter = up.len() == majority;
     let stalled =
         seen.best.members.iter().filter_map(|member| Some((member.id, stalled_replication(seen, member)?)));
-    let silent = seen
+    let unreachable = seen
         .best
         .nodes
         .iter()
         .filter_map(|node| Some((node.id, unreachable_node(seen, node, has_no_spare_voter)?)));
     // One finding for each node. A later one replaces an earlier one, because it has the cause.
-    let failed: BTreeMap<u64, Finding> = silent.chain(stalled).chain(hanging_disks(seen)).collect();
+    let failed: BTreeMap<u64, Finding> = unreachable.chain(stalled).chain(hanging_disks(seen)).collect();
+
     let unchecked = unchecked_nodes(seen, &failed);
     let voter_advice = if seen.is_dev_cluster() {
         None
@@ -58,30 +62,32 @@ fn hanging_disks(seen: &Observations<'_>) -> BTreeMap<u64, Finding> {
     seen.diagnoses().filter_map(|(node, _)| Some((node, finding(node)?))).collect()
 }
 
-/// A member that does not get the log, although it runs or has never reported.
+/// Reports a member that does not replicate the log, although it responds or has never reported. Returns `None` for
+/// one that is down, which [`unreachable_node`] reports.
 fn stalled_replication(seen: &Observations<'_>, member: &MemberStatus) -> Option<Finding> {
     let MemberStatus { id, address, .. } = member;
     let evidence = member.replication_error.as_ref()?;
     let name = seen.best.name_of(*id);
     let leader = seen.best.node_id;
-    let mtu = format!("that large packets (MTU) reach {}", quoted(address));
-    let check = if seen.is_connected(leader, *id) {
-        format!("{}, and {mtu}", slow_link_advice(&name))
+    let mtu_advice = format!("that large packets (MTU) reach {}", quoted(address));
+    let network_advice = if seen.is_connected(leader, *id) {
+        format!("{}, and {mtu_advice}", slow_link_advice(&name))
     } else {
         seen.dns_repair_advice(leader, *id)
-            .unwrap_or_else(|| format!("{}, and check {mtu}", open_port_advice(&name)))
+            .unwrap_or_else(|| format!("{}, and check {mtu_advice}", open_port_advice(&name)))
     };
-    let (problem, next) = if seen.node(*id).is_none() {
+    let has_never_reported = seen.node(*id).is_none();
+    let (problem, next) = if has_never_reported {
         (
             format!("node {name} has joined, but does not replicate the log"),
             NextStep::run(format!("capstan node remove {name} --lost"))
-                .after(format!("start node {name}, {check}; to give it up")),
+                .after(format!("start node {name}, {network_advice}; to give it up")),
         )
     } else if seen.has_responded(*id) {
         (
             format!("{} runs, but does not replicate the log", seen.node_names(&[*id])),
             NextStep::run(format!("capstan node invite --replaces {name}"))
-                .after(format!("{check}; if its data directory is a copy")),
+                .after(format!("{network_advice}; if its data directory is a copy")),
         )
     } else {
         return None;
@@ -136,11 +142,13 @@ fn no_leader(seen: &Observations<'_>, up: &[u64]) -> Finding {
     )
 }
 
-/// Names the first cause that the voters in `up` know.
+/// Returns the advice for a cluster whose voters in `up` elect no leader. It names the first cause that applies: a
+/// hanging disk, timeouts if a majority is connected, DNS, or else the firewall.
 fn advice_without_leader(seen: &Observations<'_>, up: &[u64]) -> String {
     if let Some(node) = up.iter().find(|node| seen.disk_hang(**node).is_some()) {
         return format!("check the storage of {}", seen.node_names(&[*node]));
     }
+    // Together with the voter itself, this many peers are a majority.
     let peers_needed = (seen.best.voters.len() / 2).max(1);
     let connected_peers = |from: u64| up.iter().filter(|to| seen.is_connected(from, **to)).count();
     if up.iter().any(|from| connected_peers(*from) >= peers_needed) {
@@ -168,6 +176,8 @@ fn unreachable_node(seen: &Observations<'_>, node: &NodeStatus, has_no_spare_vot
         None => "it has not reported to this leader".to_owned(),
     };
     let leader = seen.best.node_id;
+
+    // The node responds to the doctor, so the fault is between it and the leader.
     if seen.has_responded(id) {
         // A node that has not reported is not a problem yet: the leader may have begun to lead just now. It
         // declares a node lost only after a long outage.
@@ -175,16 +185,18 @@ fn unreachable_node(seen: &Observations<'_>, node: &NodeStatus, has_no_spare_vot
             return None;
         }
         let problem = format!("node {name} serves API calls, but does not reach the leader");
-        let check = if seen.is_connected(leader, id) && seen.is_connected(id, leader) {
+        let network_advice = if seen.is_connected(leader, id) && seen.is_connected(id, leader) {
             format!("{}, and the MTU", slow_link_advice(&name))
         } else {
             let repair = seen.dns_repair_advice(id, leader).or_else(|| seen.dns_repair_advice(leader, id));
             repair.unwrap_or_else(|| open_port_advice(&name))
         };
         let next = NextStep::run(format!("capstan node invite --replaces {name}"))
-            .after(format!("{check}; if a copy of its data directory has run, stop both"));
+            .after(format!("{network_advice}; if a copy of its data directory has run, stop both"));
         return Some(Finding::new(Problem::SilentNode, problem, evidence, next).on_node(&name));
     }
+
+    // The node responds neither to the leader nor to the doctor.
     let is_voter = seen.best.voters.contains(&id);
     let problem = if is_voter && has_no_spare_voter {
         format!("node {name} is down, and the loss of another voter would stop the cluster")
@@ -199,15 +211,15 @@ fn unreachable_node(seen: &Observations<'_>, node: &NodeStatus, has_no_spare_vot
     let next = if member.is_some_and(|member| member.role == MemberRole::Leaving) {
         NextStep::run(format!("capstan node remove {name} --lost"))
     } else if seen.has_members() {
-        let check = if seen.is_connected(leader, id) {
+        let network_advice = if seen.is_connected(leader, id) {
             format!("{}, and the MTU", slow_link_advice(&name))
         } else {
             let repair = seen.dns_repair_advice(leader, id);
-            let check = repair.as_deref().unwrap_or("check the firewall and the MTU on its way");
-            format!("if node {name} runs, {check}")
+            let network_advice = repair.as_deref().unwrap_or("check the firewall and the MTU on its way");
+            format!("if node {name} runs, {network_advice}")
         };
         NextStep::run(format!("capstan node invite --replaces {name}"))
-            .after(format!("{check}; else start node {name}; if its disk is lost"))
+            .after(format!("{network_advice}; else start node {name}; if its disk is lost"))
     } else {
         format!(
             "start node {name}; if its disk is lost: capstan cluster finalize --without {name}, and then \

@@ -283,6 +283,7 @@ pub fn findings(statuses: &[&ClusterStatus], now: UtcTime) -> Vec<Finding> {
     found.extend(work::waits_for_operator(&seen));
     let (log_outage, log_losses) = log_findings(statuses);
     found.extend(log_outage.into_iter().chain(log_losses));
+
     // Without a leader, the facts about instances are old, and nothing else can be repaired.
     let outages = match &seen.best.diagnosis {
         Some(facts) if seen.has_leader() => facts.outages.as_slice(),
@@ -301,7 +302,7 @@ pub fn warnings(statuses: &[&ClusterStatus], now: UtcTime) -> Vec<Finding> {
     Observations::of(statuses, now).map(|seen| privacy::warn(&seen)).unwrap_or_default()
 }
 
-/// The findings of a second poll whose problems the first one had found too.
+/// Returns the findings of the `second` poll whose kind of problem the `first` poll had found too.
 pub fn lasting(first: &[Finding], mut second: Vec<Finding>) -> Vec<Finding> {
     // A failing node can cause one of these codes in the first poll and another in the second, so they count as one.
     let kind = |finding: &Finding| match finding.code {

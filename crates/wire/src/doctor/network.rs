@@ -83,6 +83,7 @@ fn truncated_list(all: Vec<&str>) -> String {
     }
 }
 
+/// Reports that leaders have lost at least [`LOST_TERMS_MIN`] terms within [`LOST_TERMS_WINDOW`].
 fn frequent_elections(seen: &Observations<'_>) -> Option<Finding> {
     let count = seen.diagnoses().map(|(_, facts)| facts.lost_terms).fold(0, u64::saturating_add);
     if count < LOST_TERMS_MIN {

@@ -7,7 +7,7 @@ use super::{
 };
 use crate::cluster::Waiting;
 
-/// Rules that have no effect.
+/// Reports the LRPs with instances whose egress rules are not enforced.
 pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
     let unfiltered = seen.best.diagnosis.iter().filter_map(|facts| facts.network.unfiltered.as_ref());
     let finding = |lrps: &Waiting| {
@@ -20,7 +20,8 @@ pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
     unfiltered.map(finding).collect()
 }
 
-/// What works as it did in earlier releases, and could be more private.
+/// Returns the warnings about a healthy cluster's privacy: unencrypted traffic, fields of Diego that are not
+/// enforced, and sites that admit every container of a node.
 pub(super) fn warn(seen: &Observations<'_>) -> Vec<Finding> {
     let Some(facts) = seen.best.diagnosis.as_ref().map(|facts| &facts.network) else { return Vec::new() };
     let in_clear = facts.in_clear.as_ref().map(|lrps| {

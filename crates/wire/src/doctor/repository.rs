@@ -3,9 +3,11 @@
 use super::{Finding, NextStep, Problem, seen::Observations};
 use crate::{cluster::BackupHealth, words};
 
+/// Reports failed and overdue backups, each with the node that blocks it, and servers without restic.
 pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
     let mut findings = Vec::new();
     if let Some(health) = health(seen) {
+        // `backup_findings` returns one finding for each problem, in the same order.
         for (subject, finding) in health.problems.keys().zip(backup_findings(health)) {
             let blocker = seen.blocker(&format!("backup/{subject}"));
             findings.push(finding.caused_by(blocker));

@@ -23,16 +23,18 @@ pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
     [backups(seen), repository::find(seen), waiting].concat()
 }
 
+/// Reports that no node makes backups, or else the backups that are out of date and the volumes that have none.
 fn backups(seen: &Observations<'_>) -> Vec<Finding> {
     let makes_backups =
         seen.diagnoses().any(|(_, facts)| facts.backups.is_some()) || repository::is_enabled(seen);
     // A node that did not respond may make backups.
     let all_answered = seen.best.nodes.iter().all(|node| seen.has_responded(node.id));
-    let is_known = seen.diagnoses().next().is_some() && all_answered;
-    if is_known && !makes_backups && !seen.is_dev_cluster() {
+    let has_all_facts = seen.diagnoses().next().is_some() && all_answered;
+    if has_all_facts && !makes_backups && !seen.is_dev_cluster() {
         if let Some(finding) = repository::not_enabled(seen) {
             return vec![finding];
         }
+        // The cluster version is too old for a repository, so advise `backup.directory`.
         return vec![Finding::new(
             Problem::NoBackups,
             "no node makes backups",
@@ -41,11 +43,14 @@ fn backups(seen: &Observations<'_>) -> Vec<Finding> {
                 .after("set backup.directory on a node, and restart it; for a single backup"),
         )];
     }
-    let made = seen.diagnoses().filter_map(|(node, facts)| Some((node, facts.backups.as_ref()?)));
-    let old = made.filter_map(|(node, backups)| old_backup(node, backups, seen));
-    old.chain(repository::unprotected_volumes(seen)).collect()
+
+    let backup_statuses = seen.diagnoses().filter_map(|(node, facts)| Some((node, facts.backups.as_ref()?)));
+    let out_of_date = backup_statuses.filter_map(|(node, backups)| old_backup(node, backups, seen));
+    out_of_date.chain(repository::unprotected_volumes(seen)).collect()
 }
 
+/// Reports a node whose newest backup is older than [`INTERVALS_MAX`] intervals, or that has an alarm about its
+/// backups.
 fn old_backup(node: u64, backups: &BackupStatus, seen: &Observations<'_>) -> Option<Finding> {
     let BackupStatus { directory, every_seconds, newest_at, problem } = backups;
     let age_max = Duration::from_secs(*every_seconds) * INTERVALS_MAX;
@@ -80,6 +85,8 @@ fn not_released() -> Finding {
     )
 }
 
+/// Reports nodes that have been drained for long, requests, jobs and instances that no node takes, and schedules that
+/// have missed a start.
 fn waiting_work(seen: &Observations<'_>) -> Vec<Finding> {
     let drained = long_drained_nodes(seen);
     let Some(facts) = &seen.best.diagnosis else { return drained.collect() };

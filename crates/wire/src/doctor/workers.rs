@@ -6,30 +6,34 @@ use crate::cluster::{WorkerCount, WorkerHealth};
 /// The share of the limit of servers from which the doctor warns.
 const SERVERS_PERCENT: u64 = 80;
 
+/// Reports the problems of workers, and a cluster that is near its limit of servers.
 pub(super) fn find(seen: &Observations<'_>) -> Vec<Finding> {
     let Some(facts) = &seen.best.diagnosis else { return Vec::new() };
-    let of_workers = facts.workers.iter().flat_map(|health| worker_findings(health, seen.best.workers));
+    let worker_problems = facts.workers.iter().flat_map(|health| worker_findings(health, seen.best.workers));
     // A worker that has named the cause of its alarm has a finding of its own.
-    let are_explained = facts.workers.as_ref().is_some_and(|WorkerHealth { alarmed, .. }| {
+    let all_alarms_explained = facts.workers.as_ref().is_some_and(|WorkerHealth { alarmed, .. }| {
         let explained = alarmed.names.iter().filter(|name| facts.machines.contains_key(*name));
         explained.count() as u64 == alarmed.count
     });
-    let of_workers = of_workers.filter(|finding| finding.code != Problem::WorkerAlarm || !are_explained);
-    let of_servers = facts.servers_max.and_then(|max| many_servers(seen.best.members.len() as u64, max));
-    of_workers.chain(of_servers).collect()
+    let worker_problems =
+        worker_problems.filter(|finding| finding.code != Problem::WorkerAlarm || !all_alarms_explained);
+    let server_limit = facts.servers_max.and_then(|max| many_servers(seen.best.members.len() as u64, max));
+    worker_problems.chain(server_limit).collect()
 }
 
-/// Returns a finding for each kind of problem that workers have. `all` is the number of workers in the cluster.
-fn worker_findings(health: &WorkerHealth, all: u64) -> impl Iterator<Item = Finding> {
-    let finding = |code, workers: &WorkerCount, [one, many]: [&str; 2], next: NextStep| {
+/// Returns a finding for each kind of problem that workers have. `total_workers` counts the whole cluster.
+fn worker_findings(health: &WorkerHealth, total_workers: u64) -> impl Iterator<Item = Finding> {
+    let finding = |code, workers: &WorkerCount, [singular, plural]: [&str; 2], next: NextStep| {
         let WorkerCount { count, names } = workers;
-        let problem = format!("{count} of {all} workers {}", if *count == 1 { one } else { many });
-        let more = count.saturating_sub(names.len() as u64);
-        let named = if more == 0 { list(names) } else { format!("{} and {more} more", names.join(", ")) };
-        let facts = names.iter().map(|name| format!("worker {name} {one}"));
+        let problem =
+            format!("{count} of {total_workers} workers {}", if *count == 1 { singular } else { plural });
+        let unnamed = count.saturating_sub(names.len() as u64);
+        let evidence =
+            if unnamed == 0 { list(names) } else { format!("{} and {unnamed} more", names.join(", ")) };
+        let facts = names.iter().map(|name| format!("worker {name} {singular}"));
         (*count > 0).then(|| Finding {
             nodes: names.clone(),
-            ..Finding::new(code, problem, named, next).with_facts(facts)
+            ..Finding::new(code, problem, evidence, next).with_facts(facts)
         })
     };
     let brake = health.brake.then(|| {

@@ -65,7 +65,8 @@ pub fn search_word(text: &str) -> String {
     format!("'{}'", text.replace('\'', r#"'"'"'"#))
 }
 
-/// The text as one word for a shell. Every command that users may paste quotes their strings with this.
+/// Quotes the text as one word for a shell. Text with invisible characters gets the form `$'…'`, with octal escapes.
+/// Every command that users may paste quotes its strings with this.
 pub fn quoted(text: &str) -> String {
     if !text.contains(is_invisible) {
         return search_word(text);
@@ -111,8 +112,9 @@ fn parse_id_prefix(word: &str) -> Result<Search, String> {
     Err(format!("{word} does not begin an id; for requests of a type, use type:{}", search_word(word)))
 }
 
-/// Adds the filter that a word names.
+/// Parses a word such as `type:stop-host`, and adds it to `filter`. An error begins with the word.
 fn add_filter(filter: &mut RequestFilter, word: &str, now: UtcTime) -> Result<(), String> {
+    // A word without a colon gets an empty name, which is no filter.
     let (name, value) = word.split_once(':').unwrap_or(("", word));
     let moment = || when::parse(value).map(|when| when.from(now));
     let added = match name {
@@ -142,12 +144,12 @@ fn set_once<T>(filter: &mut Option<T>, value: T) -> Result<(), String> {
 fn split_words(text: &str) -> Result<Vec<String>, String> {
     let mut words = Vec::new();
     let mut word = None::<String>;
-    let mut quote = None;
+    let mut open_quote = None;
     for c in text.chars() {
-        match quote {
-            Some(open) if open == c => quote = None,
+        match open_quote {
+            Some(open) if open == c => open_quote = None,
             None if matches!(c, '"' | '\'') => {
-                quote = Some(c);
+                open_quote = Some(c);
                 // Two quotes alone are an empty word.
                 word.get_or_insert_default();
             }
@@ -155,7 +157,7 @@ fn split_words(text: &str) -> Result<Vec<String>, String> {
             _ => word.get_or_insert_default().push(c),
         }
     }
-    if let Some(open) = quote {
+    if let Some(open) = open_quote {
         return Err(format!("a second {open} is missing"));
     }
     words.extend(word);

@@ -48,23 +48,23 @@ pub fn parse(text: &str) -> Result<When, String> {
         _ => {}
     }
     let age = || humantime::parse_duration(given.strip_suffix(" ago").unwrap_or(given)).ok();
-    let found = time(given).map(When::At).or_else(|| age().map(When::Ago));
-    found.ok_or_else(|| format!("not a time; give {FORMS}"))
+    let parsed = time(given).map(When::At).or_else(|| age().map(When::Ago));
+    parsed.ok_or_else(|| format!("not a time; give {FORMS}"))
 }
 
-/// Reads a day, or a day with a time, in UTC unless an offset follows.
+/// Parses a day, or a day with a time, in UTC unless an offset follows. It completes the text to RFC 3339.
 fn time(text: &str) -> Option<UtcTime> {
     let (day, rest) = text.split_once(['T', 't', ' ']).unwrap_or((text, "00:00"));
     let clock_end = rest.find(|c: char| !c.is_ascii_digit() && !matches!(c, ':' | '.')).unwrap_or(rest.len());
     let (clock, zone) = rest.split_at(clock_end);
-    let seconds = if clock.matches(':').count() == 1 { ":00" } else { "" };
+    let missing_seconds = if clock.matches(':').count() == 1 { ":00" } else { "" };
     let zone = match zone.trim_start() {
         "" | "UTC" | "GMT" | "Z" | "z" => "Z".to_owned(),
         // +0100, as `date` and logs write it.
         offset if offset.len() == 5 && offset.is_ascii() => format!("{}:{}", &offset[..3], &offset[3..]),
         offset => offset.to_owned(),
     };
-    UtcTime::parse(&format!("{day}T{clock}{seconds}{zone}"))
+    UtcTime::parse(&format!("{day}T{clock}{missing_seconds}{zone}"))
 }
 
 #[cfg(test)]

@@ -36,13 +36,14 @@ impl Rollout {
         }
         // With `everywhere` the indexes are node ids, so an index does not show whether its instance is leaving.
         // Only the number of leaving instances is known. They are CLAIMED or RUNNING.
-        let all = Self::count(wanted, instances, |_| false);
-        let leaving = (all.starting + all.running + all.unplaced + all.crashed).saturating_sub(wanted);
+        let counted = Self::count(wanted, instances, |_| false);
+        let leaving =
+            (counted.starting + counted.running + counted.unplaced + counted.crashed).saturating_sub(wanted);
         // Subtract them from the starting instances first, and the rest from the running ones.
-        let starting = all.starting.saturating_sub(leaving);
-        let leaving_and_running = leaving.saturating_sub(all.starting);
-        let running = all.running.saturating_sub(leaving_and_running);
-        Self { leaving, running, starting, ..all }
+        let starting = counted.starting.saturating_sub(leaving);
+        let leaving_and_running = leaving.saturating_sub(counted.starting);
+        let running = counted.running.saturating_sub(leaving_and_running);
+        Self { leaving, running, starting, ..counted }
     }
 
     fn count(wanted: u32, instances: &[ActualLrp], is_leaving: impl Fn(u32) -> bool) -> Self {

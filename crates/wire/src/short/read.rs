@@ -11,8 +11,8 @@ use serde_json::value::RawValue;
 use super::{CommandLine, EnvMap};
 use crate::EnvironmentVariable;
 
-/// A JSON object as the long form reads it: an `env` that is a map becomes an empty list of the same length, so
-/// that all other values keep their lines and columns. Returns any other text as it is.
+/// Replaces an `env` that is a map by an empty list, padded with spaces, so that the long form can parse the JSON
+/// object and errors keep their lines and columns. Returns any other text as it is.
 pub fn without_env_map(object: &[u8]) -> Cow<'_, [u8]> {
     #[derive(Deserialize)]
     struct Fields<'a> {

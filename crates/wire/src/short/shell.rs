@@ -17,19 +17,22 @@ pub(super) fn with_exec(script: String) -> String {
     if is_program && is_simple(command) { format!("exec {}", script.trim_start()) } else { script }
 }
 
-/// Whether it has no list, pipeline, comment or command substitution (POSIX, "Shell Command Language", 2.9.1).
+/// Returns whether the script is one simple command: it has no list, pipeline, comment, command substitution or
+/// unclosed quote (POSIX, "Shell Command Language", 2.9.1).
 fn is_simple(command: &str) -> bool {
-    let mut quote = None;
+    let mut open_quote = None;
     let mut previous = ' ';
     let mut characters = command.chars();
     while let Some(character) = characters.next() {
-        match (quote, character) {
-            (Some(open), _) if open == character => quote = None,
+        match (open_quote, character) {
+            (Some(open), _) if open == character => open_quote = None,
+            // Nothing is special within single quotes.
             (Some('\''), _) => {}
             (_, '\\') => _ = characters.next(),
+            // Command substitutions also work within double quotes.
             (_, '`') => return false,
             (_, '(') if previous == '$' => return false,
-            (None, '\'' | '"') => quote = Some(character),
+            (None, '\'' | '"') => open_quote = Some(character),
             // As in `2>&1`.
             (None, '&') if matches!(previous, '<' | '>') => {}
             (None, ';' | '&' | '|' | '(' | '#' | '\n') => return false,
@@ -37,5 +40,5 @@ fn is_simple(command: &str) -> bool {
         }
         previous = character;
     }
-    quote.is_none()
+    open_quote.is_none()
 }

@@ -16,14 +16,14 @@ pub fn of_lrp(manifest: &LrpManifest) -> String {
     of_extended_lrp(&manifest.clone().into())
 }
 
-/// The same with further fields.
+/// Prints the file for `capstan lrp apply`, including the fields of [`Extras`](crate::Extras).
 pub fn of_extended_lrp(manifest: &Extended<LrpManifest>) -> String {
     let mut manifest = manifest.clone();
     // The cluster sets this number in a system LRP.
     if manifest.lrp.everywhere.is_some() {
         manifest.own.instances = None;
     }
-    // JSON is YAML, so routes keep their text.
+    // The routes are printed separately, as the JSON that was sent, which is valid YAML.
     let routes = std::mem::take(&mut manifest.lrp.routes);
     let mut yaml = document(json!(manifest), "process_guid", &manifest.lrp.env);
     if !routes.is_empty() {
@@ -53,11 +53,13 @@ pub fn of_value(value: &Value) -> String {
 fn document(manifest: Value, guid_field: &str, env: &[EnvironmentVariable]) -> String {
     let mut fields = if let Value::Object(fields) = manifest { fields } else { Map::new() };
     let empty = [json!(null), json!(0), json!(false), json!(""), json!([]), json!({})];
+    // For these fields, an empty value means something other than an absent one.
     let kept_if_empty = ["instances", "everywhere", "max_restarts", "image_volumes"];
     fields.retain(|name, value| kept_if_empty.contains(&name.as_str()) || !empty.contains(value));
     if let Some(guid) = fields.remove(guid_field) {
         fields.insert("name".to_owned(), guid);
     }
+
     let rootfs = fields.get("rootfs").and_then(Value::as_str).unwrap_or_default().to_owned();
     let image = Image::from_rootfs(&rootfs).and_then(Result::ok).map(|image| image.to_string());
     // The short form of `docker://host/web` would name an image of Docker Hub.
@@ -75,36 +77,40 @@ fn document(manifest: Value, guid_field: &str, env: &[EnvironmentVariable]) -> S
     });
     let are_names_unique =
         env.iter().map(|variable| &variable.name).collect::<BTreeSet<_>>().len() == env.len();
-    let variable = |variable: &EnvironmentVariable| field(&variable.name, &json!(variable.value), "  ");
+    let print_variable = |variable: &EnvironmentVariable| field(&variable.name, &json!(variable.value), "  ");
     let printed = fields.into_iter().map(|(name, value)| match name.as_str() {
-        // The order of the variables is part of a version.
-        "env" if are_names_unique => format!("env:\n{}", env.iter().map(variable).collect::<String>()),
+        // `env` becomes a map if it can. It is not sorted, because its order is part of a version.
+        "env" if are_names_unique => format!("env:\n{}", env.iter().map(print_variable).collect::<String>()),
         _ => field(name, value, ""),
     });
     printed.collect()
 }
 
+/// Prints `name: value`. Maps, multi-line strings, and lists that contain either get block style. All else stays on
+/// one line.
 fn field(name: &str, value: &Value, indent: &str) -> String {
-    let inner = format!("{indent}  ");
+    let inner_indent = format!("{indent}  ");
     let value = match value {
-        Value::Object(fields) if !fields.is_empty() => format!("\n{}", mapping(fields, &inner)),
+        Value::Object(fields) if !fields.is_empty() => format!("\n{}", mapping(fields, &inner_indent)),
         Value::Array(items)
             if items.iter().any(|item| item.is_object() || item.as_str().is_some_and(fits_literal_block)) =>
         {
-            format!("\n{}", items.iter().map(|value| sequence_item(value, &inner)).collect::<String>())
+            format!("\n{}", items.iter().map(|value| sequence_item(value, &inner_indent)).collect::<String>())
         }
-        Value::String(text) if fits_literal_block(text) => format!(" {}", literal_block(text, &inner)),
+        Value::String(text) if fits_literal_block(text) => format!(" {}", literal_block(text, &inner_indent)),
         value => format!(" {}\n", flow_style(value)),
     };
     format!("{indent}{}:{value}", string(name))
 }
 
+/// Prints the fields in block style, `name` and `path` first.
 fn mapping(fields: &Map<String, Value>, indent: &str) -> String {
     let mut fields: Vec<_> = fields.iter().collect();
     fields.sort_by_key(|(name, _)| !matches!(name.as_str(), "name" | "path"));
     fields.into_iter().map(|(name, value)| field(name, value, indent)).collect()
 }
 
+/// Prints one item of a list in block style. The first field of a map shares the line of the dash.
 fn sequence_item(value: &Value, indent: &str) -> String {
     match value {
         Value::Object(fields) if !fields.is_empty() => {

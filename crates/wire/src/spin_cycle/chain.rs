@@ -72,12 +72,14 @@ impl JobChain {
     /// The jobs in the order of their dependencies, then of their ids. Leaves out jobs of a cycle, which no
     /// server creates.
     pub fn in_order(&self) -> Vec<&Job> {
+        // Kahn's algorithm: a job joins the next layer once all its predecessors are in the result.
         let mut in_degrees: BTreeMap<&str, usize> = self.jobs.keys().map(|id| (id.as_str(), 0)).collect();
         for successor in self.adjacency_list.values().flatten() {
             if let Some(count) = in_degrees.get_mut(successor.as_str()) {
                 *count += 1;
             }
         }
+
         let mut layer: Vec<&str> =
             in_degrees.iter().filter(|(_, count)| **count == 0).map(|(id, _)| *id).collect();
         let mut ordered = Vec::with_capacity(self.jobs.len());
