@@ -104,6 +104,8 @@ impl IndexValues {
         5 + self.args.len()
     }
 
+    /// Writes one row for each index. Each has the request's fingerprint, and that of the duration index also the
+    /// time of its end.
     pub(super) fn write(&self, sink: &mut RowSink) {
         let fingerprint = Fingerprint::of(self.state, &self.request_type, &self.user);
         for index in self.indexes() {

@@ -9,20 +9,20 @@ impl LiveRequest {
     /// The jobs that `differs` selects by their state in an earlier version of this request and in this one,
     /// in the order of the chain. It is not called for jobs that did not change.
     pub(super) fn changed_jobs(&self, before: &Self, differs: impl Fn(&Job, &Job) -> bool) -> Vec<JobPlace> {
-        let mut earlier = before.jobs.focus();
+        let mut earlier_jobs = before.jobs.focus();
         let mut changed = Vec::new();
-        let mut first = 0;
-        for part in self.jobs.leaves() {
-            let (_, earlier_part) = earlier.chunk_at(first);
-            let is_shared = std::ptr::eq(earlier_part, part);
+        let mut chunk_start = 0;
+        for chunk in self.jobs.leaves() {
+            let (_, earlier_chunk) = earlier_jobs.chunk_at(chunk_start);
+            let is_shared = std::ptr::eq(earlier_chunk, chunk);
             if !is_shared {
-                for (at, now) in (first..).zip(part) {
-                    if differs(earlier.index(at), now) {
+                for (at, now) in (chunk_start..).zip(chunk) {
+                    if differs(earlier_jobs.index(at), now) {
                         changed.push(JobPlace(u32::try_from(at).expect("a chain is bounded")));
                     }
                 }
             }
-            first += part.len();
+            chunk_start += chunk.len();
         }
         changed
     }

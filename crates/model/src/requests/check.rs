@@ -20,6 +20,7 @@ pub(crate) fn check(state: &State) -> Result<(), Violation> {
     check_requests(state).map_err(|found| Violation { invariant, found })
 }
 
+/// Checks the indexes and each live request, and that no job waits for a lock, a limit or a slot that is free.
 fn check_requests(state: &State) -> Result<(), String> {
     let requests = &state.requests;
     if requests.indexes != requests.rebuild_indexes() {
@@ -29,10 +30,12 @@ fn check_requests(state: &State) -> Result<(), String> {
         let checked = check_request(live, state).and_then(|()| check_family(requests, live));
         checked.map_err(|reason| format!("request {}: {reason}", live.id()))?;
     }
+
     let lock_takers = requests.startable_lock_waiters(state).map(|(claim, _)| claim);
     if let Some(claim) = requests.indexes.limits.next().chain(lock_takers).next() {
         return Err(format!("request {} waits for a lock or a limit that is free", claim.request));
     }
+
     for record in state.records() {
         let incarnation = record.incarnation;
         let taken = requests.slots_taken(record.incarnation);
@@ -76,6 +79,8 @@ fn check_family(requests: &LiveRequests, live: &LiveRequest) -> Result<(), Strin
     Ok(())
 }
 
+/// Checks one live request: its derived counts, its policy and hosts, and that the phase of each job agrees with
+/// those of its parents. Returns the first violation.
 fn check_request(live: &LiveRequest, state: &State) -> Result<(), String> {
     if live.tally() != live::tally(live) {
         return Err("the tally does not follow from the jobs".into());
@@ -99,6 +104,7 @@ fn check_request(live: &LiveRequest, state: &State) -> Result<(), String> {
     if live.state() == RequestState::Running && live.is_over() {
         return Err("it has an owner and nothing to do".into());
     }
+
     let mut complete_parents = vec![0; live.chain().len()];
     for (spec, job) in live.jobs().filter(|(_, job)| job.phase == JobPhase::Complete) {
         if job.parents_left > 0 {
@@ -108,6 +114,7 @@ fn check_request(live: &LiveRequest, state: &State) -> Result<(), String> {
             complete_parents[successor.0 as usize] += 1;
         }
     }
+
     let may_start = live.progress.owner.is_some_and(|owner| ownership::may_run(state, live, owner));
     for (place, (spec, job)) in live.chain().places().zip(live.jobs()) {
         if job.parents_left + complete_parents[place.0 as usize] != live.chain().parents(place) {
@@ -121,7 +128,8 @@ fn check_request(live: &LiveRequest, state: &State) -> Result<(), String> {
         if job.phase.runs() && live.runs_on(place).is_none() {
             return Err(format!("job {} runs nowhere", spec.id));
         }
-        check_phase(live, may_start && live.policy.lock(place).is_none(), &spec.job_type, job.phase)
+        let may_start_without_lock = may_start && live.policy.lock(place).is_none();
+        check_phase(live, may_start_without_lock, &spec.job_type, job.phase)
             .map_err(|reason| format!("job {}: {:?}: {reason}", spec.id, job.phase))?;
         if job.parents_left > 0 && job.phase != JobPhase::Pending {
             return Err(format!("job {} is {:?} before its parents are complete", spec.id, job.phase));
@@ -157,6 +165,8 @@ fn check_hosts(live: &LiveRequest, state: &State) -> Result<(), String> {
     Ok(())
 }
 
+/// Checks that the policy fits the chain, that only requests and jobs with a timeout have timed out, and that a
+/// request which has timed out is being stopped.
 fn check_policy(live: &LiveRequest) -> Result<(), String> {
     live.policy.check(live.chain()).map_err(|invalid| invalid.to_string())?;
     let control = &live.control;
@@ -177,6 +187,8 @@ fn check_policy(live: &LiveRequest) -> Result<(), String> {
     Ok(())
 }
 
+/// Checks each parallel limit: its count of complete expansions is right, it has not admitted too many, and no
+/// expansion has started before its admission.
 fn check_parallels(live: &LiveRequest) -> Result<(), String> {
     for (place, progress) in &live.parallels {
         let spec = live.chain().parallel(*place);
@@ -188,14 +200,16 @@ fn check_parallels(live: &LiveRequest) -> Result<(), String> {
         if progress.admitted > progress.complete + spec.running_max {
             return Err(format!("{} expansions are admitted, {counted} complete", progress.admitted));
         }
-        let (_, held) = spec.expansions.split_at(progress.admitted as usize);
-        if held.iter().any(|expansion| live.job_at(expansion.first).phase != JobPhase::Pending) {
+        let (_, not_admitted) = spec.expansions.split_at(progress.admitted as usize);
+        if not_admitted.iter().any(|expansion| live.job_at(expansion.first).phase != JobPhase::Pending) {
             return Err("an expansion started before it was admitted".into());
         }
     }
     Ok(())
 }
 
+/// Checks that the phase of a job suits its type and the state of its request. `may_start` tells whether the owner
+/// may start the job and the job needs no lock.
 fn check_phase(
     live: &LiveRequest,
     may_start: bool,

@@ -112,6 +112,7 @@ struct PartKey {
 }
 
 impl Indexes {
+    /// Adds a request, but not its jobs, to all indexes that apply to it. [`Self::remove_request`] undoes that.
     pub(super) fn add_request(&mut self, live: &LiveRequest) {
         let progress = &live.progress;
         let id = live.id();
@@ -137,6 +138,7 @@ impl Indexes {
         }
     }
 
+    /// Removes a request, but not its jobs, from all indexes. `live` must be as [`Self::add_request`] last saw it.
     pub(super) fn remove_request(&mut self, live: &LiveRequest) {
         let progress = &live.progress;
         let id = live.id();
@@ -201,6 +203,8 @@ impl Indexes {
             })
     }
 
+    /// Adds a job to the indexes for its phase. A running job takes memory, its lock and a slot. A ready job queues for
+    /// its lock, a slot or a host, and one between two tries for its retry, unless the request is paused.
     pub(super) fn add_job(&mut self, key: &JobKey<'_>, job: &Job) {
         let deadline = try_deadline(job.phase, key.countdown);
         self.deadlines.extend(deadline.map(|deadline| (deadline, key.request, Some(key.job))));
@@ -245,6 +249,8 @@ impl Indexes {
         }
     }
 
+    /// Indexes a job that the scheduler places on a host: as running there, as waiting there, or, without a host yet,
+    /// among the jobs that will share one.
     fn add_placed(&mut self, key: &JobKey<'_>, part: &PartKey, job: &Job) {
         match (job.phase, key.runner) {
             (phase, Some(host)) if phase.runs() => {
@@ -259,6 +265,7 @@ impl Indexes {
         }
     }
 
+    /// Removes a placed job from the indexes of its host or, if it has none, from those of the jobs that wait for one.
     fn remove_placed(&mut self, key: &JobKey<'_>, part: &PartKey) {
         if let Some(host) = key.runner {
             self.placed.remove(&(host, key.request, key.job));
@@ -271,6 +278,8 @@ impl Indexes {
         dequeue(&mut self.unplaced, &part.needs, key.slot_order());
     }
 
+    /// Removes a job from all indexes, and frees its lock, memory and slot. `key` and `job` must be as
+    /// [`Self::add_job`] last saw them.
     pub(super) fn remove_job(&mut self, key: &JobKey<'_>, job: &Job) {
         if let Some(deadline) = try_deadline(job.phase, key.countdown) {
             self.deadlines.remove(&(deadline, key.request, Some(key.job)));
@@ -307,6 +316,7 @@ impl Indexes {
         }
     }
 
+    /// Updates `memory_taken` after the memory of a try on `node` has changed from `before_mb` to `now_mb`.
     fn resize_memory(&mut self, node: NodeId, before_mb: u32, now_mb: u32) {
         if before_mb != now_mb {
             let taken =

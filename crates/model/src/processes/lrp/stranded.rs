@@ -64,8 +64,8 @@ pub(super) fn remember(state: &State, draft: &mut LrpDraft, key: &ActualKey, pre
     let lrps = &draft.lrps;
     let Some(actual) = draft.actual(key, presence).filter(|actual| actual.is_serving()) else { return };
     let Some(InstanceKey { cell, .. }) = actual.instance() else { return };
-    let may_return =
-        !state.is_gone(cell.node) && lrps.cells.get(&cell.node).is_none_or(|now| now.incarnation == cell);
+    let may_return = !state.is_gone(cell.node)
+        && lrps.cells.get(&cell.node).is_none_or(|current_cell| current_cell.incarnation == cell);
     let is_replaced = lrps
         .group(key)
         .is_some_and(|group| group.records().any(|(_, copy)| copy.is_running() && lrps.is_hosted(copy)));
@@ -93,7 +93,7 @@ pub(super) fn restore_if_cell_returns(
     command: &LrpCommand,
     events: Vec<LrpEvent>,
 ) -> Vec<LrpEvent> {
-    let (returned, kept) = match command {
+    let (returned_cell, kept_instances) = match command {
         _ if events.is_empty() || !state.allows(versions::V6) => return events,
         LrpCommand::CellHeard { incarnation } => (*incarnation, BTreeSet::new()),
         LrpCommand::AnnounceCell(announcement) => (announcement.incarnation, BTreeSet::new()),
@@ -106,25 +106,28 @@ pub(super) fn restore_if_cell_returns(
     for event in events {
         draft.record(event);
     }
-    let Some(cell) = draft.lrps.cell_of(returned).filter(|cell| !cell.silent).cloned() else {
+
+    let Some(cell) = draft.lrps.cell_of(returned_cell).filter(|cell| !cell.silent).cloned() else {
         return draft.into_events();
     };
+
     let still_runs = |actual: &ActualRecord| {
-        actual
-            .instance()
-            .is_some_and(|instance| instance.cell == returned || kept.contains(&instance.instance_guid))
+        actual.instance().is_some_and(|instance| {
+            instance.cell == returned_cell || kept_instances.contains(&instance.instance_guid)
+        })
     };
-    for (key, actual) in take_stranded(state, &mut draft, returned, still_runs) {
+    for (key, actual) in take_stranded(state, &mut draft, returned_cell, still_runs) {
         mutant!("stranded-not-restored", continue);
         if still_runs(&actual) {
             restore(state, &mut draft, &cell, &key, &actual);
         }
     }
-    consequences::evacuate_unmatched(state, &mut draft, returned.node);
+    consequences::evacuate_unmatched(state, &mut draft, returned_cell.node);
     draft.into_events()
 }
 
-/// Removes and returns the stranded instances of a node, and those that convergence would strand next.
+/// Removes and returns the stranded instances of the node that has returned. Also takes those that convergence would
+/// strand next: the serving instances of its earlier incarnations for which `still_runs` is true.
 fn take_stranded(
     state: &State,
     draft: &mut LrpDraft,
@@ -132,9 +135,10 @@ fn take_stranded(
     still_runs: impl Fn(&ActualRecord) -> bool,
 ) -> Vec<(ActualKey, Arc<ActualRecord>)> {
     let lrps = draft.lrps.clone();
-    let earlier = lrps.unschedulable_cells().filter(|cell| cell.node == returned.node && *cell != returned);
-    let lost = earlier.flat_map(|cell| lrps.on_cell(cell));
-    let survivors = lost.filter(|record| record.actual.is_serving() && still_runs(record.actual));
+    let earlier_incarnations =
+        lrps.unschedulable_cells().filter(|cell| cell.node == returned.node && *cell != returned);
+    let lost_records = earlier_incarnations.flat_map(|cell| lrps.on_cell(cell));
+    let survivors = lost_records.filter(|record| record.actual.is_serving() && still_runs(record.actual));
     let mut taken = Vec::new();
     for KeyedRecord { key, presence, actual } in survivors {
         // The command has no random number, so the inverted epoch stands in for one.
@@ -159,20 +163,24 @@ fn restore(state: &State, draft: &mut LrpDraft, cell: &Cell, key: &ActualKey, ac
     if draft.actual(key, Presence::Evacuating).is_some() || !used.is_within(cell.capacity) {
         return;
     }
+
     system::readmit_proxy(state, draft, key, actual);
-    let is_pending_replacement = |next: &Arc<ActualRecord>| {
-        next.version == actual.version && next.stopping().is_none() && !next.is_running()
+    let is_pending_replacement = |replacement: &Arc<ActualRecord>| {
+        replacement.version == actual.version && replacement.stopping().is_none() && !replacement.is_running()
     };
-    let Some(next) = draft.actual(key, Presence::Ordinary).filter(is_pending_replacement) else { return };
+    let Some(replacement) = draft.actual(key, Presence::Ordinary).filter(is_pending_replacement) else {
+        return;
+    };
     // The record of the index is new, and each of its changes raises the tag. So this number is new too.
-    let draw = next.tag.epoch.wrapping_add(next.tag.index.into()) ^ actual.tag.epoch;
+    let draw = replacement.tag.epoch.wrapping_add(replacement.tag.index.into()) ^ actual.tag.epoch;
     let is_address_free = !draft.lrps.is_address_taken(actual);
     let mut actual = actual.adopted_by(cell.incarnation);
     // Its replacement usually gets the same address. Callers still reach it by the name of its LRP.
     if !is_address_free {
         actual.attachment = None;
     }
-    if matches!(next.phase, InstancePhase::Claimed { .. }) {
+
+    if matches!(replacement.phase, InstancePhase::Claimed { .. }) {
         if !actual.has_data_or_pin() {
             draft.keep_evacuating(key, &actual, actual.since, draw);
         }

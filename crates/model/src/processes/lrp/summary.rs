@@ -32,15 +32,15 @@ impl Lrps {
     pub fn summary(&self, desired: &DesiredRecord, at: Timestamp) -> Summary<'_> {
         let wanted = desired.instances();
         if !self.indexes.down.contains_key(&desired.guid) {
-            // Each desired index has an ordinary record.
+            // Each desired index has an ordinary record, so all of them run if none is down.
             return Summary { running: wanted, ..Summary::default() };
         }
         let start_timeout = Duration::from_secs(desired.definition.start_timeout_secs.into());
         let starts_within = STARTS_WITHIN.max(start_timeout);
         let mut summary = Summary::default();
-        let mut late = None;
-        let mut crashed = None;
-        let mut unplaced = None;
+        let mut first_late = None;
+        let mut first_crashed = None;
+        let mut first_unplaced = None;
         for (key, group) in self.desired_groups(desired) {
             let Some((presence, actual)) = group.resolved(None) else { continue };
             let record = KeyedRecord { key, presence, actual };
@@ -48,20 +48,20 @@ impl Lrps {
                 InstancePhase::Running { .. } => summary.running += 1,
                 InstancePhase::Crashed => {
                     summary.crashed += 1;
-                    crashed.get_or_insert(record);
+                    first_crashed.get_or_insert(record);
                 }
                 InstancePhase::Unclaimed { placement_error } if !placement_error.is_empty() => {
                     summary.unplaced += 1;
-                    unplaced.get_or_insert(record);
+                    first_unplaced.get_or_insert(record);
                 }
                 InstancePhase::Unclaimed { .. } | InstancePhase::Claimed { .. } => {
                     if is_late(actual, at, starts_within) {
-                        late.get_or_insert(record);
+                        first_late.get_or_insert(record);
                     }
                 }
             }
         }
-        Summary { problem: unplaced.or(crashed).or(late), ..summary }
+        Summary { problem: first_unplaced.or(first_crashed).or(first_late), ..summary }
     }
 }
 

@@ -46,6 +46,7 @@ pub(super) fn reconcile_nodes(
     if missing.is_empty() && surplus.is_empty() {
         return;
     }
+
     sometimes!("a system LRP follows a new cell", !missing.is_empty());
     sometimes!("a system LRP leaves a cell", !surplus.is_empty());
     // This stands in for a random number. It is new, because each pass raises the tag.
@@ -53,7 +54,8 @@ pub(super) fn reconcile_nodes(
     for key in &surplus {
         retire(state, draft, key);
     }
-    set_instance_count(draft, before.clone(), before.instances() as usize + missing.len() - surplus.len());
+    let instance_count = before.instances() as usize + missing.len() - surplus.len();
+    set_instance_count(draft, before.clone(), instance_count);
     rollout::scaled(draft, guid);
     for key in &missing {
         draft.create(key, None, draw);
@@ -105,6 +107,8 @@ pub(super) fn readmit_proxy(state: &State, draft: &mut LrpDraft, key: &ActualKey
     }
 }
 
+/// Stops both copies of an index that is not desired any more. If no cell hosts the ordinary record, it is removed
+/// at once, and a healthy instance is remembered as stranded.
 fn retire(state: &State, draft: &mut LrpDraft, key: &ActualKey) {
     let presence = Presence::Ordinary;
     let cause = StopCause::Retired;

@@ -27,7 +27,8 @@ impl ModificationTag {
         Self { index: self.index + 1, ..self }
     }
 
-    /// The tag of a new record. `draw` is the random number of the command, which may create many records.
+    /// Creates the tag of a new record. `draw` is the random number of the command, which may create many records, so
+    /// it is hashed with the guid and the purpose to give each record its own epoch.
     pub(super) fn drawn(draw: u128, guid: &Guid, purpose: Purpose) -> Self {
         let (kind, index) = match purpose {
             Purpose::Desired => (0, 0),

@@ -43,25 +43,30 @@ pub enum TaskConvergenceStep {
 /// The steps that are due, at most one for a task.
 pub fn steps(state: &State, at: Timestamp) -> impl Iterator<Item = TaskConvergenceStep> {
     let tasks = &state.tasks;
-    let mut gone = tasks.ended_cells.iter();
-    mutant!("lost-tasks-kept", gone.by_ref().for_each(drop));
-    let lost = gone.flat_map(|cell| tasks.on_cell(*cell)).cloned().map(TaskConvergenceStep::Lost);
+    let mut ended_cells = tasks.ended_cells.iter();
+    mutant!("lost-tasks-kept", ended_cells.by_ref().for_each(drop));
+    let lost = ended_cells.flat_map(|cell| tasks.on_cell(*cell)).cloned().map(TaskConvergenceStep::Lost);
     let not_started =
         due(state, &tasks.indexes.pending, STARTED_WITHIN, at).map(TaskConvergenceStep::NotStarted);
     let forgotten = due(state, &tasks.indexes.done, KEPT_FOR, at).map(TaskConvergenceStep::Forget);
-    let is_kept =
+    let is_within_retention =
         move |task: &Arc<Task>| task.completed().is_some_and(|done| !state.has_waited(done.at, KEPT_FOR, at));
-    let overdue_callbacks = due(state, &tasks.indexes.resolving, CALLED_WITHIN, at).filter(is_kept);
+    let overdue_callbacks =
+        due(state, &tasks.indexes.resolving, CALLED_WITHIN, at).filter(is_within_retention);
     lost.chain(not_started).chain(forgotten).chain(overdue_callbacks.map(TaskConvergenceStep::CallAgain))
 }
 
+/// Returns the earliest time at which a task exceeds a time limit, so that a step is due.
 pub fn next_due(state: &State) -> Option<Timestamp> {
     let indexes = &state.tasks.indexes;
-    let from = state.earliest_wait_start()?;
-    let ages =
+    let earliest_start = state.earliest_wait_start()?;
+    let time_limits =
         [(&indexes.pending, STARTED_WITHIN), (&indexes.done, KEPT_FOR), (&indexes.resolving, CALLED_WITHIN)];
-    let due = |since: Timestamp, age| since.max(from).after(age);
-    ages.into_iter().filter_map(|(set, age)| set.get_min().map(|(since, _)| due(*since, age))).min()
+    let deadline = |since: Timestamp, limit| since.max(earliest_start).after(limit);
+    time_limits
+        .into_iter()
+        .filter_map(|(set, limit)| set.get_min().map(|(since, _)| deadline(*since, limit)))
+        .min()
 }
 
 /// The tasks that have been in an index for `age`.

@@ -99,6 +99,8 @@ fn runs_on(phase: &TaskPhase, cell: Incarnation) -> bool {
     *on == cell
 }
 
+/// Completes a task with the outcome that its cell reports. The report is stale if the task does not run on that
+/// cell, or if `created_at` shows that it is about an earlier task with the same guid.
 fn ended(
     state: &State,
     at: Timestamp,

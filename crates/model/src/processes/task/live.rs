@@ -282,10 +282,12 @@ impl Tasks {
         }
     }
 
+    /// Stores the task `now`, or removes it if that is `None`, and updates the indexes and, with a `sink`, the rows.
     fn set(&mut self, guid: &Guid, now: Option<&Arc<Task>>, sink: Option<&mut RowSink>) {
         let before = set_or_remove(&mut self.by_guid, guid.clone(), now.cloned());
         if let Some(before) = &before {
             self.indexes.remove(before);
+            // `ended_cells` only lists cells that still run tasks.
             if let Some(cell) = before.cell().filter(|cell| !self.indexes.used.contains_key(cell)) {
                 self.ended_cells.remove(&cell);
             }

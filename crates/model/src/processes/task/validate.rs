@@ -17,7 +17,8 @@ pub fn task(task: &TaskCreate) -> Result<(Guid, TaskDefinition), Faults> {
     extended_task(task, &Extras::default())
 }
 
-/// The same with further fields.
+/// Checks a new task together with its [`Extras`], and returns its guid and its stored form. An invalid callback
+/// is reported alone; otherwise the error has all faults.
 pub fn extended_task(task: &TaskCreate, extras: &Extras) -> Result<(Guid, TaskDefinition), Faults> {
     let callback = &task.completion_callback_url;
     if !callback.is_empty() && !is_request_uri(callback) {

@@ -84,6 +84,8 @@ impl VolumeCommand {
     }
 }
 
+/// Returns the events of a volume command. If a cell reports that it has set an earlier directory aside, the event
+/// for that directory's volume comes first.
 pub(crate) fn handle(state: &State, command: &VolumeCommand) -> Result<Vec<VolumeEvent>, Rejection> {
     let set_aside = match *command {
         VolumeCommand::AdvanceTransfer { revision, node, progress: TransferProgress::SetAside, .. } => {
@@ -138,6 +140,7 @@ fn change(state: &State, command: &VolumeCommand) -> Result<Option<VolumeEvent>,
     Ok(Some(VolumeEvent { name: name.clone(), now }))
 }
 
+/// Returns the record of a new volume on `node`. If the volume exists there already, it is made permanent instead.
 pub(super) fn create(state: &State, name: &VolumeName, node: NodeId) -> Result<Volume, Rejection> {
     match state.volumes.get(name.as_str()) {
         // Its cell can no longer report the end of the removal.
@@ -154,6 +157,7 @@ pub(super) fn create(state: &State, name: &VolumeName, node: NodeId) -> Result<V
     Ok(Volume::new(node, state.index()))
 }
 
+/// Returns the record of a volume after a move to the node `to`. No data is copied.
 fn move_to(state: &State, name: &VolumeName, to: NodeId) -> Result<Volume, Rejection> {
     let volume = *state.volumes.usable(name)?;
     check_no_transfer(name, &volume)?;

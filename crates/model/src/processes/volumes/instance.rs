@@ -48,6 +48,7 @@ pub fn home(state: &State, key: &ActualKey, definition: &Definition) -> Option<N
     }
     let node = volume.node;
     let record = state.record(volume.node)?;
+
     let is_deselected =
         || !state.matches(node, definition.selector()) && changes_selector(state, key, definition);
     let may_move = record.draining
@@ -56,6 +57,7 @@ pub fn home(state: &State, key: &ActualKey, definition: &Definition) -> Option<N
         || definition.everywhere.is_some()
         || definition.sandbox.kept_paths().is_empty()
         || is_deselected();
+
     let mut waits_for_node = match state.settings.instance_volume_wait() {
         Some(wait) if has_single_instance(state, key) => {
             !record.lost || record.lost_at.is_some_and(|at| !state.has_waited(at, wait, state.log_time()))
@@ -63,6 +65,7 @@ pub fn home(state: &State, key: &ActualKey, definition: &Definition) -> Option<N
         _ => false,
     };
     mutant!("own-volume-not-awaited", waits_for_node = false);
+
     let accepts_work = state.lrps.cell_on(node).is_some_and(|cell| !cell.evacuating);
     let stays = !may_move && (accepts_work || waits_for_node);
     stays.then_some(node)
@@ -70,7 +73,7 @@ pub fn home(state: &State, key: &ActualKey, definition: &Definition) -> Option<N
 
 /// Whether an update or its revert leads from another selector to that of `definition`.
 fn changes_selector(state: &State, key: &ActualKey, definition: &Definition) -> bool {
-    let Some(rollout) = state.lrps.rollout(key.guid.as_str()).filter(|it| it.is_active()) else {
+    let Some(rollout) = state.lrps.rollout(key.guid.as_str()).filter(|rollout| rollout.is_active()) else {
         return false;
     };
     let failed = rollout.failed.as_ref().map(|failed| failed.version);
@@ -90,7 +93,8 @@ pub(crate) fn is_at_home(state: &State, key: &ActualKey, actual: &ActualRecord) 
     home(state, key, &program.definition) == Some(instance.cell.node)
 }
 
-/// The index that has just moved away from this volume. It gets its next one with the following event.
+/// If the event marks a volume as left, returns the index that owned it, provided that the index is placed and has
+/// no attached volume yet. It gets its next one with the following event.
 pub(crate) fn index_that_left(state: &State, VolumeEvent { name, now }: &VolumeEvent) -> Option<ActualKey> {
     let key = owner(name.as_str())?;
     if !now.is_some_and(|volume| volume.was_left) {
@@ -131,14 +135,16 @@ pub fn mounted(definition: &Definition, volume: &VolumeName) -> Arc<Definition> 
     Arc::new(mounted)
 }
 
-/// The changes of volumes that an event causes.
+/// Returns the changes of volumes that an event causes. The removal of an LRP detaches the volumes of its indexes,
+/// and the placement of an instance that needs its own volume attaches one.
 pub(crate) fn follow(state: &State, event: &Event) -> Vec<VolumeEvent> {
     match event {
         Event::Lrp(LrpEvent::DesiredRemoved(desired)) => {
             attached_with_prefix(&state.volumes, format!("{}.", desired.guid)).map(detach).collect()
         }
         Event::Lrp(LrpEvent::ActualChanged { key, before, after, .. })
-            if before.instance().is_none() && after.bindings.as_ref().is_some_and(|it| it.has_own_volume) =>
+            if before.instance().is_none()
+                && after.bindings.as_ref().is_some_and(|bindings| bindings.has_own_volume) =>
         {
             after.instance().map(|instance| attach(state, key, instance.cell.node)).unwrap_or_default()
         }
@@ -155,17 +161,20 @@ fn attach(state: &State, key: &ActualKey, node: NodeId) -> Vec<VolumeEvent> {
     if old.is_some_and(|(_, old)| old.node == node) || volumes.by_name.len() >= VOLUMES_MAX {
         return Vec::new();
     }
+
+    // The name ends in the first unused number from the revision on.
     let mut names =
         (revision..).map_while(|number| format!("{}.{}.{number}", key.guid, key.index).parse().ok());
     let Some(name) = names.find(|name: &VolumeName| volumes.get(name.as_str()).is_none()) else {
         return Vec::new();
     };
     let now = Some(Volume { is_attached: true, ..Volume::new(node, revision) });
-    let mut old = old.map(detach);
-    if let Some(VolumeEvent { now: Some(old), .. }) = &mut old {
+
+    let mut detach_event = old.map(detach);
+    if let Some(VolumeEvent { now: Some(old), .. }) = &mut detach_event {
         old.was_left = old.was_used && has_single_instance(state, key) && state.allows(versions::V6);
     }
-    old.into_iter().chain([VolumeEvent { name, now }]).collect()
+    detach_event.into_iter().chain([VolumeEvent { name, now }]).collect()
 }
 
 fn detach((name, volume): (&VolumeName, &Volume)) -> VolumeEvent {

@@ -221,6 +221,7 @@ pub fn placed_users(state: &State, name: &VolumeName) -> Users {
     let Some(volume) = state.volumes.get(name.as_str()) else { return Users::default() };
     let records = state.lrps.bound_to(volume.node).filter(|record| record.actual.volumes().contains(name));
     let tasks = state.tasks.on_node(volume.node).filter(|task| task.definition.sandbox.mounts(name));
+    // The volume of an instance is not among its mounts, so its user is found by the name of the volume.
     let owner = instance::owner(name.as_str()).filter(|key| {
         let Some(group) = state.lrps.group(key) else { return false };
         let mut instances = group.records().filter_map(|(_, actual)| actual.instance());
@@ -240,6 +241,8 @@ pub(crate) fn check(state: &State) -> Result<(), Violation> {
     check_all(state).map_err(|found| violation("pinned work is on its cell", found))
 }
 
+/// Checks that each placed instance and task is on the node to which it is pinned, and that no volume is mounted
+/// while a transfer holds it.
 fn check_all(state: &State) -> Result<(), String> {
     let records =
         state.lrps.groups().flat_map(|(key, group)| group.records().map(move |(_, actual)| (key, actual)));

@@ -174,6 +174,8 @@ impl Volume {
     }
 }
 
+/// Checks that a transfer of this kind may begin, and returns the volume with the transfer in its first phase.
+/// `Create` adds the record. `Restore` is refused, because it begins in [`begin_restore`].
 pub(super) fn begin(
     state: &State,
     name: &VolumeName,
@@ -190,7 +192,9 @@ pub(super) fn begin(
         _ => *state.volumes.usable(name)?,
     };
     check_no_transfer(name, &volume)?;
-    match (kind, state.is_gone(volume.node)) {
+
+    let is_lost = state.is_gone(volume.node);
+    match (kind, is_lost) {
         (TransferKind::Recover { .. }, true) => {}
         (TransferKind::Recover { .. }, false) => return Err(TransferRefusal::NotLost.of(name)),
         (_, true) => return Err(TransferRefusal::Lost.of(name)),
@@ -202,11 +206,13 @@ pub(super) fn begin(
     if kind != TransferKind::LiveExport {
         check_unmounted(state, name, &volume)?;
     }
+
     let lrps = state.lrps.mounting(name).filter_map(|guid| state.lrps.desired(guid.as_str()));
     // `None` if no LRP mounts the volume.
     let any_has_image = lrps.map(|lrp| Image::from_rootfs(&lrp.definition.rootfs).is_some()).max();
     let has_only_host_processes = any_has_image == Some(false);
     let is_for_host = is_for_host || has_only_host_processes;
+
     // An unused volume may have a directory with data that the cluster does not know, as after a restore.
     // `Import` would delete that directory, and `Recover` does not.
     let is_first_import = kind == TransferKind::Import && !volume.was_used;
@@ -223,6 +229,7 @@ pub(super) fn begin(
     Ok(Volume { transfer: Some(transfer), ..volume })
 }
 
+/// Fails unless the sender and the receiver of a transfer have reachable cells that support the cluster `version`.
 fn check_participants(
     state: &State,
     name: &VolumeName,
@@ -252,6 +259,8 @@ pub fn is_set_aside(name: &str) -> bool {
     name.rsplit_once(SET_ASIDE).is_some_and(|(_, revision)| revision.parse::<u64>().is_ok())
 }
 
+/// Returns the volume with a new transfer that stages the data of the restore `job` on the node `to`. Adds the record
+/// if it is missing, and replaces an earlier transfer of the same job.
 pub(crate) fn begin_restore(
     state: &State,
     name: &VolumeName,
@@ -288,10 +297,13 @@ pub(crate) fn begin_restore(
     Ok(Volume { transfer: Some(transfer), ..volume })
 }
 
+/// Commits the data that the restore `job` has staged: the returned volume belongs to the receiver, which installs
+/// the data next. Fails if the volume is mounted.
 pub(crate) fn commit_restore(state: &State, name: &VolumeName, job: u64) -> Result<Volume, Rejection> {
     let volume = *state.volumes.usable(name)?;
-    let staged =
-        volume.transfer.filter(|it| it.restore_job() == Some(job) && it.phase == TransferPhase::Staged);
+    let staged = volume
+        .transfer
+        .filter(|transfer| transfer.restore_job() == Some(job) && transfer.phase == TransferPhase::Staged);
     let Some((transfer, node)) = staged.and_then(|transfer| Some((transfer, transfer.receiver()?))) else {
         return Err(TransferRefusal::Ended.of(name));
     };
@@ -315,7 +327,8 @@ pub(crate) fn abort(state: &State, name: &VolumeName) -> VolumeEvent {
     VolumeEvent { name: name.clone(), now }
 }
 
-/// The record of the directory that a report says was set aside.
+/// Returns the event that records the directory which a restore has replaced, as a volume of its own. `None` if the
+/// report of `node` does not match a restore that is installing, or if that volume exists already.
 pub(super) fn set_aside(
     state: &State,
     name: &VolumeName,
@@ -359,7 +372,7 @@ pub(super) fn advance(
             Some(Volume { node, revision, was_used: true, is_imported: true, ..in_phase(Installing) })
         }
         (Installing, TransferProgress::Installed)
-            if transfer.sender().is_some_and(|it| !state.is_gone(it)) =>
+            if transfer.sender().is_some_and(|sender| !state.is_gone(sender)) =>
         {
             Some(in_phase(Discarding))
         }
@@ -373,8 +386,8 @@ pub(super) fn advance(
 /// Returns the volume without its transfer, or `None` if the transfer has added it and nothing uses it.
 /// Unlike `volume rm`, that asks no cell to delete a directory.
 fn end_transfer(state: &State, name: &VolumeName, volume: Volume) -> Option<Volume> {
-    let is_new = volume.transfer.is_some_and(|it| {
-        matches!(it.kind, TransferKind::Create { .. } | TransferKind::Restore { is_new: true, .. })
+    let is_new = volume.transfer.is_some_and(|transfer| {
+        matches!(transfer.kind, TransferKind::Create { .. } | TransferKind::Restore { is_new: true, .. })
     });
     let stays = !is_new || volume.was_used || users(state, name) != Users::default();
     stays.then_some(Volume { transfer: None, ..volume })
@@ -397,9 +410,10 @@ pub(crate) fn follow(state: &State, event: &Event) -> Vec<VolumeEvent> {
         let lost_session = |node| transfer.phase == TransferPhase::Copying && restarted_or_lost == Some(node);
         transfer.actors().any(|node| state.is_gone(node) || lost_session(node))
     };
-    let change = |(name, volume): (&VolumeName, &Volume)| {
+    let event_for = |(name, volume): (&VolumeName, &Volume)| {
         let now = match volume.transfer? {
             transfer if must_end(transfer) => end_transfer(state, name, *volume),
+            // Unlike a move, a recovery has no sender that would delete its directory.
             transfer @ Transfer { kind: TransferKind::Move { to }, .. } if is_new_cluster => {
                 let transfer = Some(Transfer { kind: TransferKind::Recover { to }, ..transfer });
                 Some(Volume { transfer, ..*volume })
@@ -408,5 +422,5 @@ pub(crate) fn follow(state: &State, event: &Event) -> Vec<VolumeEvent> {
         };
         Some(VolumeEvent { name: name.clone(), now })
     };
-    state.volumes.iter().filter_map(change).collect()
+    state.volumes.iter().filter_map(event_for).collect()
 }

@@ -61,7 +61,8 @@ struct Search<'a> {
     found: Vec<Artifact>,
 }
 
-/// By name. `None` for an unknown request.
+/// Returns the artifacts of a request, of its children, and of the steps that it has kept from the request that it
+/// retries, sorted by their unique names. `None` for an unknown request.
 pub fn artifacts(
     state: &State,
     rows: &dyn RowReader,
@@ -100,26 +101,31 @@ impl Search<'_> {
         let children = match self.children.entry(root) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(new) => {
-                let all = descendants(self.rows, root)?;
-                new.insert(all.iter().map(|child| ((child.job, child.try_no), child.id)).collect())
+                let descendant_rows = descendants(self.rows, root)?;
+                new.insert(
+                    descendant_rows.iter().map(|child| ((child.job, child.try_no), child.id)).collect(),
+                )
             }
         };
         let tries: BTreeMap<_, _> =
             results(self.rows, id)?.into_iter().map(|(job, try_no, row)| ((job, try_no), row)).collect();
+
         let mut kept = BTreeSet::new();
-        for (place, last) in chain.places().zip(&detail.jobs).filter(|(job, _)| visit.includes(frame, *job)) {
+        for (place, last_result) in
+            chain.places().zip(&detail.jobs).filter(|(job, _)| visit.includes(frame, *job))
+        {
             let Some(step) = frame.step(place) else { continue };
             let job = chain.job(place).id;
             if policy.keeps(place) {
                 kept.insert(place);
             }
-            for try_no in (1..=last.try_no.0).map(TryNo) {
-                let superseded_try = (try_no < last.try_no).then_some(try_no);
-                let inner = visit.for_try(frame, place, superseded_try);
+            for try_no in (1..=last_result.try_no.0).map(TryNo) {
+                let superseded_try = (try_no < last_result.try_no).then_some(try_no);
+                let try_visit = visit.for_try(frame, place, superseded_try);
                 if let Some(row) = tries.get(&(job, try_no))
                     && let Some(blob) = row.artifact
                 {
-                    let name = format!("{}{}{}", inner.prefix, step.name, inner.suffix);
+                    let name = format!("{}{}{}", try_visit.prefix, step.name, try_visit.suffix);
                     self.found.push(Artifact {
                         blob,
                         name: name.chars().take(NAME_BYTES).collect(),
@@ -127,20 +133,22 @@ impl Search<'_> {
                         request: root,
                         job,
                         try_no,
-                        is_superseded: inner.is_superseded,
+                        is_superseded: try_visit.is_superseded,
                         created_at: row.finished_at,
                     });
                 }
                 if let Some(child) = children.get(&(job, try_no)) {
-                    self.to_visit.push((*child, inner));
+                    self.to_visit.push((*child, try_visit));
                 }
             }
         }
+
+        // The artifacts of kept jobs belong to the request that this one retries.
         if let Some(retry_of) = &policy.retry_of
             && !kept.is_empty()
         {
-            self.to_visit
-                .push((retry_of.request, Visit { kept_by: Some((frame.clone(), kept)), ..visit.clone() }));
+            let original_visit = Visit { kept_by: Some((frame.clone(), kept)), ..visit.clone() };
+            self.to_visit.push((retry_of.request, original_visit));
         }
         Ok(())
     }

@@ -14,8 +14,8 @@ use crate::{
     requests::{FinishedRow, finished_key, request::LiveRequest, retries_key, view::RequestSummary},
 };
 
-/// The newest `limit` requests, live and finished, whose ids are in a range. An id begins with the time of
-/// creation.
+/// Returns the newest `limit` requests, live and finished, whose ids are in a range. Child requests are left out.
+/// An id begins with the time of creation, so the highest ids are the newest.
 pub fn requests_by_id(
     state: &State,
     rows: &dyn RowReader,
@@ -23,19 +23,19 @@ pub fn requests_by_id(
     limit: usize,
 ) -> Result<Vec<RequestSummary>, LoadError> {
     let [from, to] = [ids.start(), ids.end()].map(|id| finished_key(Table::FinishedRequest, *id));
-    let finished = |(key, value): &(Bytes, Bytes)| {
+    let decode_unless_child = |(key, value): &(Bytes, Bytes)| {
         let mut parts = KeyReader::new(key);
         let id = RequestId(parts.fixed()?);
         parts.end()?;
         let (_, row): (_, FinishedRow) = rows::decode_archive(key, value)?;
         Ok(row.root.is_none().then(|| summary(id, row)))
     };
-    let mut found: Vec<RequestSummary> = rows
+    let mut summaries: Vec<RequestSummary> = rows
         .scan_back(&from, &to.end(), limit)
         .iter()
-        .filter_map(|row| finished(row).transpose())
+        .filter_map(|row| decode_unless_child(row).transpose())
         .collect::<Result<_, LoadError>>()?;
-    found.extend(
+    summaries.extend(
         state
             .requests
             .with_ids(ids)
@@ -43,9 +43,9 @@ pub fn requests_by_id(
             .take(limit)
             .map(LiveRequest::summary),
     );
-    found.sort_by_key(|summary| Reverse(summary.id));
-    found.truncate(limit);
-    Ok(found)
+    summaries.sort_by_key(|summary| Reverse(summary.id));
+    summaries.truncate(limit);
+    Ok(summaries)
 }
 
 /// Whether a finished request was retried.

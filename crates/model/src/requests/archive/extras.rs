@@ -36,21 +36,23 @@ pub struct Extras {
 
 const RETRIED_BY_MAX: usize = 100;
 
-/// Empty for an unknown request.
+/// Reads the policy, the pause state, the approval decisions and the retries of a live or finished request. The
+/// decisions include those of its children. All are empty for an unknown request.
 pub fn extras(state: &State, rows: &dyn RowReader, id: RequestId) -> Result<Extras, LoadError> {
-    let read = |id| match state.requests.get(&id) {
+    let read_terms = |id| match state.requests.get(&id) {
         Some(live) => Ok(FinishedTermsRow { policy: live.policy.clone(), control: live.control.clone() }),
         None => get(rows, Table::FinishedTerms, id).map(Option::unwrap_or_default),
     };
-    let FinishedTermsRow { policy, mut control } = read(id)?;
+    let FinishedTermsRow { policy, mut control } = read_terms(id)?;
     let members = if policy.frame.is_some() { super::family::members(rows, id)? } else { vec![id] };
     // With `finally`, the first child has the timeout.
     let child_has_timeout = policy.request_timeout() != policy.timeout.as_ref();
-    if child_has_timeout && let Some(guarded) = members.get(1) {
-        control.timed_out_at = read(*guarded)?.control.timed_out_at;
+    if child_has_timeout && let Some(first_child) = members.get(1) {
+        control.timed_out_at = read_terms(*first_child)?.control.timed_out_at;
     }
-    let decided = members.into_iter().map(|member| decisions(rows, member)).collect::<Result<Vec<_>, _>>()?;
-    Ok(Extras { policy, control, decisions: decided.concat(), retried_by: retried_by(rows, id)? })
+    let decisions_by_member =
+        members.into_iter().map(|member| decisions(rows, member)).collect::<Result<Vec<_>, _>>()?;
+    Ok(Extras { policy, control, decisions: decisions_by_member.concat(), retried_by: retried_by(rows, id)? })
 }
 
 /// The newest retries of a finished request, by id. An id begins with the time of creation.

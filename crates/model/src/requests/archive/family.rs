@@ -99,9 +99,10 @@ impl<'a> EarlierChildren<'a> {
     /// only if all jobs before it were complete, and then the next retry has kept those.
     fn may_have_lost(&self, live: &LiveRequest, job: JobPlace) -> bool {
         let chain = live.chain();
-        let next = self.oldest.as_ref().unwrap_or(&live.policy);
+        let oldest_retry = self.oldest.as_ref().unwrap_or(&live.policy);
         let mut parents = chain.places().filter(|parent| chain.job(*parent).successors.contains(&job));
-        self.found.contains_key(&job) || (self.is_incomplete && parents.all(|parent| next.keeps(parent)))
+        self.found.contains_key(&job)
+            || (self.is_incomplete && parents.all(|parent| oldest_retry.keeps(parent)))
     }
 }
 
@@ -152,7 +153,7 @@ fn has_workspace(policy: &RequestPolicy) -> bool {
     policy.frame.as_ref().is_some_and(|frame| frame.workspace != Workspace::None)
 }
 
-/// The ends of the complete steps of a finished request, and of the steps in their groups.
+/// Returns, by job, how the complete steps of a finished request have ended, and the steps in their groups.
 pub(super) fn ends(
     rows: &dyn RowReader,
     detail: &RequestDetail,
@@ -163,8 +164,9 @@ pub(super) fn ends(
     all_ends(rows, detail, policy, &newest, |state| state == JobState::Complete)
 }
 
-/// Collects, by job, the ends of the steps whose state `is_wanted`, and of all steps in their groups. Plain
-/// successes are left out. `newest` is from [`newest_children`].
+/// Collects, by job, the final results of the steps whose state `is_wanted`, and recursively of all steps in their
+/// groups. A retry starts with the results that it has kept. Plain successes are left out. `newest` is from
+/// [`newest_children`].
 fn all_ends(
     rows: &dyn RowReader,
     detail: &RequestDetail,
@@ -230,6 +232,7 @@ pub(super) fn keys(rows: &dyn RowReader, root: RequestId, limit: usize) -> Resul
         if keys.len() == limit {
             break;
         }
+        // The row that lists the child comes last, so that a later call still finds the child's remaining rows.
         keys.push(key);
     }
     Ok(keys)

@@ -68,7 +68,8 @@ impl Filter {
         WantedFingerprint::of(&self.states, self.request_type.as_deref(), self.user.as_deref())
     }
 
-    /// The finished requests that it matches, from its first place on; `None` if there are none.
+    /// Builds the list of finished requests that may match, as the intersection of one index list for each condition.
+    /// `None` if the filter only accepts states that no finished request has.
     pub(super) fn finished<'a>(&self, indexes: Indexes<'a>) -> Option<SortedList<'a>> {
         let mut conditions = Vec::new();
         if let Some(wanted) = self.request_type.as_deref() {
@@ -77,14 +78,15 @@ impl Filter {
         if let Some(wanted) = self.user.as_deref() {
             conditions.push(indexes.of(Index::User(wanted)));
         }
-        let ends = RequestState::ALL.into_iter().filter(|state| state.is_end());
-        let (wanted, unwanted): (Vec<_>, Vec<_>) = ends.partition(|state| self.states.contains(state));
+        let end_states = RequestState::ALL.into_iter().filter(|state| state.is_end());
+        let (wanted, unwanted): (Vec<_>, Vec<_>) = end_states.partition(|state| self.states.contains(state));
+        // A filter that accepts all end states needs no state index.
         if !self.states.is_empty() && !unwanted.is_empty() {
             if wanted.is_empty() {
                 return None;
             }
-            let of_states = wanted.into_iter().map(|state| indexes.of(Index::State(state)));
-            conditions.push(SortedList::Any(of_states.collect()));
+            let state_lists = wanted.into_iter().map(|state| indexes.of(Index::State(state)));
+            conditions.push(SortedList::Any(state_lists.collect()));
         }
         conditions.extend(self.args.iter().map(|(name, value)| indexes.with_arg(name, value)));
         if let Some(since) = self.since {

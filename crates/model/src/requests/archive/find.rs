@@ -61,12 +61,15 @@ pub fn find(
     };
     mutant!("list-cursor-inclusive", first = page.after.or(first));
     let Some(first) = first else { return Ok(FindResult::default()) };
+
     let rows = MeteredRows::new(rows, rows_max);
     let fingerprint = filter.fingerprint();
     let list = filter.finished(Indexes { rows: &rows, fingerprint: &fingerprint });
     let live = state.requests.newest_first_from(first).filter(|live| filter.matches_live(live));
     let finished = FinishedMatches { rows: &rows, filter, list, from: Some(first) };
     let mut merged = merge(live, finished);
+
+    // `rest` is the part of the page that is still to be read. Entries within its offset are only skipped.
     let mut requests = Vec::new();
     let mut rest = page;
     // Nothing after the limit is searched.
@@ -75,7 +78,7 @@ pub fn find(
         if has_progressed && rows.is_exhausted() {
             return Ok(FindResult { requests, rest: Some(rest) });
         }
-        let found = match merged.next().transpose()? {
+        let returned_summary = match merged.next().transpose()? {
             None => return Ok(FindResult { requests, rest: None }),
             Some(ListEntry::Unread(place)) => {
                 rest.after = place.previous();
@@ -93,7 +96,7 @@ pub fn find(
             }
         };
         rest.offset = rest.offset.saturating_sub(1);
-        if let Some(request) = found {
+        if let Some(request) = returned_summary {
             rest.limit = rest.limit.map(|limit| limit - 1);
             requests.push(request);
         }
@@ -162,7 +165,7 @@ impl<'a> Iterator for FinishedMatches<'a> {
     }
 }
 
-/// Checks the parts of a filter that the indexes leave open.
+/// Checks the parts of a filter that the indexes leave open: the args of an uncertain candidate, and the project.
 fn is_match(rows: &dyn RowReader, filter: &Filter, candidate: Candidate) -> Result<bool, LoadError> {
     let id = candidate.place.id();
     if !candidate.is_certain && !created_head(rows, id)?.is_some_and(|head| filter.matches_args(&head.args)) {
@@ -175,7 +178,7 @@ fn is_match(rows: &dyn RowReader, filter: &Filter, candidate: Candidate) -> Resu
     Ok(row.is_some_and(|row| filter.matches_project(&row.policy)))
 }
 
-/// Live and finished requests as one list.
+/// Merges live and finished requests into one list in cursor order. An error of `finished` is returned at once.
 fn merge<'a>(
     live: impl Iterator<Item = &'a LiveRequest>,
     finished: FinishedMatches<'a>,

@@ -73,19 +73,20 @@ impl<'a> IndexList<'a> {
         self
     }
 
-    /// As [`SortedList::seek`](super::sorted::SortedList::seek). Reads one page at most.
+    /// Finds the first wanted request at or after `from`, like [`SortedList::seek`](super::sorted::SortedList::seek).
+    /// Searches the cached page first, and reads at most one more.
     pub(super) fn seek(&mut self, from: ArchiveCursor) -> Result<SeekResult, LoadError> {
-        let passed = self.page[self.at..].partition_point(|row| row.place < from);
-        self.at += passed;
+        let passed_rows = self.page[self.at..].partition_point(|row| row.place < from);
+        self.at += passed_rows;
         if let Some(candidate) = self.next_wanted() {
-            self.page_sizer.record_advance(passed);
+            self.page_sizer.record_advance(passed_rows);
             return Ok(SeekResult::Candidate(candidate));
         }
         match self.read_to {
             None => Ok(SeekResult::Nothing),
             Some(read_to) if from < read_to => Ok(SeekResult::NotBefore(read_to)),
             Some(read_to) => {
-                self.page_sizer.record_advance(passed + self.rows_between(read_to, from));
+                self.page_sizer.record_advance(passed_rows + self.rows_between(read_to, from));
                 self.read(from)?;
                 Ok(match (self.next_wanted(), self.read_to) {
                     (Some(candidate), _) => SeekResult::Candidate(candidate),
@@ -132,6 +133,8 @@ impl<'a> IndexList<'a> {
         Ok(())
     }
 
+    /// Whether an index row may match the filter, by its fingerprint and, with `ended_after`, by its end time. A row
+    /// without a fingerprint may match any filter.
     fn wants(&self, key: &[u8], value: &[u8]) -> Result<bool, LoadError> {
         let Some(moment) = self.ended_after else {
             let fingerprint: Option<Fingerprint> = rows::decode_archive_if_any(key, value)?;

@@ -41,6 +41,7 @@ impl ArchiveCursor {
 
     /// The place directly after this one; `None` after the last.
     pub(super) fn next(self) -> Option<Self> {
+        // Increments the id as a big-endian number. After the highest id, the next older moment begins.
         let mut id = self.id;
         for byte in id.0.iter_mut().rev() {
             *byte = byte.wrapping_add(1);
@@ -53,6 +54,7 @@ impl ArchiveCursor {
 
     /// The place directly before this one; `None` before the first.
     pub fn previous(self) -> Option<Self> {
+        // Decrements the id as a big-endian number. Before the lowest id comes the highest of the next later moment.
         let mut id = self.id;
         for byte in id.0.iter_mut().rev() {
             *byte = byte.wrapping_sub(1);

@@ -66,6 +66,8 @@ impl Archive {
         self.next += 1;
     }
 
+    /// Removes the rows that a trim names, and advances the range. `whole` lists requests that are removed entirely,
+    /// and `part` lists logs of the oldest request that stays.
     pub(crate) fn evolve_trimmed(&mut self, trimmed: &TrimRequests, sink: &mut RowSink) {
         for key in &trimmed.children {
             sink.remove_archived(&Key::of_bytes(key));

@@ -32,14 +32,15 @@ pub fn superseded_by(
     rows: &dyn RowReader,
     request: &RequestSummary,
 ) -> Result<Option<RequestId>, LoadError> {
-    let is_awaiting = state.requests.family(request.id).any(|live| live.awaiting().next().is_some());
+    let awaits_approval = state.requests.family(request.id).any(|live| live.awaiting().next().is_some());
     match request.state {
         RequestState::Stopped => return Ok(extras(state, rows, request.id)?.control.superseded_by),
         RequestState::Failed => {}
-        _ if is_awaiting => {}
+        _ if awaits_approval => {}
         _ => return Ok(None),
     }
-    let approvals = |id| {
+
+    let count_approvals = |id| {
         let decisions = extras(state, rows, id)?.decisions;
         Ok::<_, LoadError>(decisions.iter().filter(|(.., decision)| decision.approved).count())
     };
@@ -54,29 +55,32 @@ pub fn superseded_by(
     };
     let has_supersede_group = supersede_group(&request_policy).is_some();
     // A retry deploys the same revision as its original, so compare with the time of the original.
-    let is_retry = is_awaiting && request_policy.retry_of.is_some();
+    let is_retry = awaits_approval && request_policy.retry_of.is_some();
     let since = if is_retry { request_policy.scheduled_at(request.created_at) } else { request.created_at };
-    let given = own_args.iter().filter(|arg| arg.given && !is_revision(&arg.name) && !has_supersede_group);
+    let target_args =
+        own_args.iter().filter(|arg| arg.given && !is_revision(&arg.name) && !has_supersede_group);
+
     let filter = Filter {
         request_type: Some(request.request_type.to_string()),
-        states: if is_awaiting { Vec::new() } else { vec![RequestState::Complete] },
+        states: if awaits_approval { Vec::new() } else { vec![RequestState::Complete] },
         since: Some(since),
-        args: given.filter_map(|arg| Some((arg.name.to_string(), arg.value.to_text()?))).collect(),
+        args: target_args.filter_map(|arg| Some((arg.name.to_string(), arg.value.to_text()?))).collect(),
         ..Filter::default()
     };
     let candidates =
         find(state, rows, &filter, Page { limit: Some(CANDIDATES_MAX), ..Page::default() }, ROWS_MAX)?;
+
     // An ad hoc file may use any request type, so an equal type does not prove that it is the same pipeline.
     let source = |policy: &RequestPolicy| {
         let is_ad_hoc = policy.frame.as_ref().is_some_and(|frame| frame.is_ad_hoc);
         (policy.project.clone(), is_ad_hoc, supersede_group(policy))
     };
     for later in candidates.requests.iter().filter(|later| later.created_at > since) {
-        let other = policy(state, rows, later.id)?;
-        if source(&other) != source(&request_policy) {
+        let later_policy = policy(state, rows, later.id)?;
+        if source(&later_policy) != source(&request_policy) {
             continue;
         }
-        if is_awaiting && other.scheduled_at(later.created_at) <= since {
+        if awaits_approval && later_policy.scheduled_at(later.created_at) <= since {
             continue;
         }
         let has_same_target =
@@ -85,7 +89,7 @@ pub fn superseded_by(
             continue;
         }
         let is_ahead = later.state == RequestState::Complete
-            || (is_awaiting && approvals(later.id)? > approvals(request.id)?);
+            || (awaits_approval && count_approvals(later.id)? > count_approvals(request.id)?);
         if is_ahead {
             return Ok(Some(later.id));
         }

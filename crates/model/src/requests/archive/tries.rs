@@ -116,6 +116,7 @@ fn of_log(log: &JobLog, created_at: Timestamp) -> Try {
     }
 }
 
+/// Returns the current try of each running job of a live request. Approvals and child requests have no node.
 fn running(live: &LiveRequest) -> impl Iterator<Item = Try> {
     live.chain().places().zip(live.jobs()).filter_map(move |(place, (spec, job))| {
         let runs_on_node = !is_approval(&spec.job_type) && !is_child(&spec.job_type);

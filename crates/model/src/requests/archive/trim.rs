@@ -160,7 +160,8 @@ pub fn trim_requests(
     trim_requests_to(state, rows, at, state.settings.archive_requests_max())
 }
 
-/// As [`trim_requests`], but keeps at most `count_max` requests.
+/// Builds the command that removes the oldest finished requests: those beyond the newest `count_max`, and those
+/// over the age limit. It names at most [`TRIMMED_ROWS_MAX`] rows. `None` if there is nothing to remove.
 pub fn trim_requests_to(
     state: &State,
     rows: &dyn RowReader,
@@ -172,16 +173,18 @@ pub fn trim_requests_to(
     let first = archive.first();
     let mut logs_removed = archive.logs_removed();
     let mut trim = TrimRequests { first, logs_removed, whole: vec![], part: None, children: vec![] };
-    let too_many = archive.count().saturating_sub(count_max);
+    let surplus_count = archive.count().saturating_sub(count_max);
     let mut rows_left = TRIMMED_ROWS_MAX;
     for number in first..archive.next() {
         let oldest = FinishedEntry::read(rows, number)?;
         let is_old = at.since(oldest.ended_at) >= state.settings.archive_age_max();
-        let is_surplus = number - first < too_many;
+        let is_surplus = number - first < surplus_count;
         if !is_old && !is_surplus {
             break;
         }
+
         let mut trimmed = oldest.rows_to_remove(rows)?;
+        // Only a request with a policy can have children.
         if trimmed.has_policy {
             let children = family::keys(rows, oldest.id, rows_left)?;
             // A family waits for a command of its own if it does not fit here. A retry must not find half of it.
@@ -194,6 +197,8 @@ pub fn trim_requests_to(
                 break;
             }
         }
+
+        // An earlier command may have removed the first logs of the oldest request.
         let already_removed = usize::try_from(logs_removed).unwrap_or(usize::MAX).min(trimmed.logs.len());
         trimmed.logs.drain(..already_removed);
         if trimmed.rows() > rows_left {
@@ -239,15 +244,21 @@ impl FinishedEntry {
             decisions(rows, self.id)?.into_iter().map(|(job, try_no, _)| (job, try_no)).collect();
         let results: BTreeSet<(JobId, TryNo)> =
             tries::results(rows, self.id)?.into_iter().map(|(job, try_no, _)| (job, try_no)).collect();
-        let of_job = |job: JobId, tries: TryNo| (1..=tries.0).map(move |try_no| (job, TryNo(try_no)));
-        let log = |(job, try_no)| {
+        let tries_of_job = |job: JobId, tries: TryNo| (1..=tries.0).map(move |try_no| (job, TryNo(try_no)));
+        let trimmed_log = |(job, try_no)| {
             let beside =
                 CompanionRows::new(decided.contains(&(job, try_no)), results.contains(&(job, try_no)));
             TrimmedLog { job, try_no, beside }
         };
         let specs = created.chain.jobs().iter();
+        let logs = specs
+            .zip(&jobs)
+            .flat_map(|(spec, job)| tries_of_job(spec.id, job.try_no))
+            .map(trimmed_log)
+            .collect();
+
         Ok(TrimmedRequest {
-            logs: specs.zip(&jobs).flat_map(|(spec, job)| of_job(spec.id, job.try_no)).map(log).collect(),
+            logs,
             has_policy: policy.is_some(),
             has_data: !is_complete && rows.get(&finished_key(Table::FinishedData, self.id)).is_some(),
             retry_of: retry_of.map(|retry_of| retry_of.request),
@@ -262,6 +273,7 @@ pub(crate) fn trim(state: &State, trim: &TrimRequests) -> Result<Vec<Event>, Rej
         sometimes!("requests to trim were removed already");
         return Ok(vec![]);
     }
+
     let count = trim.whole.len() as u64 + u64::from(trim.part.is_some());
     if count > state.archive.count() {
         let what = "finished requests that are kept".to_owned();
@@ -279,8 +291,8 @@ pub(crate) fn trim(state: &State, trim: &TrimRequests) -> Result<Vec<Event>, Rej
             message: "a row to remove is not that of a request".to_owned(),
         });
     }
-    let part = trim.part.iter().map(|part| &part.request);
-    let mut ids = trim.whole.iter().map(|whole| &whole.indexed.id).chain(part);
+    let partly_trimmed_id = trim.part.iter().map(|part| &part.request);
+    let mut ids = trim.whole.iter().map(|whole| &whole.indexed.id).chain(partly_trimmed_id);
     if let Some(live) = ids.find(|id| state.requests.get(id).is_some()) {
         return Err(Rejection::StillLive { request: *live });
     }

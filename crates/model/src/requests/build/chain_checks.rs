@@ -2,6 +2,8 @@
 
 use super::chain::{InvalidChain, JobPlace, JobSpec, SequencePlace, SequenceSpec};
 
+/// Checks that the sequence of each job exists, that each sequence contains its first job, and that each comes
+/// after its parent. Only the first sequence has no parent.
 pub(super) fn check_sequences(jobs: &[JobSpec], sequences: &[SequenceSpec]) -> Result<(), InvalidChain> {
     let known = |place: SequencePlace| place.at() < sequences.len();
     let contains_its_first_job = |(at, sequence): (usize, &SequenceSpec)| {
@@ -44,6 +46,8 @@ pub(super) fn check_ways_in_and_out(
     if exit_counts.iter().all(|count| *count == 1) { Ok(()) } else { Err(InvalidChain::Sequences) }
 }
 
+/// Counts, for each job, the jobs on which it directly depends. Fails if the successors of a job are not strictly
+/// ascending, or are not in the chain.
 pub(super) fn count_parents(jobs: &[JobSpec]) -> Result<Vec<u32>, InvalidChain> {
     let mut parents = vec![0_u32; jobs.len()];
     for job in jobs {

@@ -16,13 +16,15 @@ pub(super) struct SequenceTree {
 impl SequenceTree {
     /// Numbers the sequences. Each comes after the one that encloses it, and the first encloses all.
     pub(crate) fn new(jobs: &[JobSpec], sequences: &[SequenceSpec]) -> Self {
+        // By sequence: the size of its subtree, including itself.
         let mut sizes = vec![1; sequences.len()];
         for (at, sequence) in sequences.iter().enumerate().rev() {
             if let Some(parent) = sequence.parent {
                 sizes[parent.at()] += sizes[at];
             }
         }
-        // By sequence: the number of the next one directly inside it.
+
+        // Numbers the sequences in pre-order. `next_inside` has, by sequence, the number for its next direct child.
         let mut next_inside = vec![0; sequences.len()];
         let mut numbers = Vec::with_capacity(sequences.len());
         for (at, sequence) in sequences.iter().enumerate() {
@@ -33,6 +35,8 @@ impl SequenceTree {
             next_inside[at] = number + 1;
             numbers.push((number, number + sizes[at]));
         }
+
+        // Sorts the jobs by the numbers of their sequences, so that the jobs of each subtree are contiguous.
         let number_of = |place: JobPlace| numbers[jobs[place.at()].sequence.at()].0;
         let mut members: Vec<JobPlace> =
             (0..u32::try_from(jobs.len()).expect("a chain is bounded")).map(JobPlace).collect();

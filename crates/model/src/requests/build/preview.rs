@@ -27,7 +27,8 @@ pub fn of_built(built: &BuiltRequest) -> Vec<PlannedJob> {
     jobs(&built.chain, &built.policy, &built.args, &BTreeSet::new()).into_iter().map(|(_, job)| job).collect()
 }
 
-/// `specs` are those from which its `request` steps would build their children.
+/// Lists the jobs that a retry would keep and run, including those of its children. `specs` are those from which
+/// its `request` steps would build their children.
 pub fn of_retry(
     rows: &dyn RowReader,
     specs: &Specs,
@@ -40,7 +41,8 @@ pub fn of_retry(
     Ok(jobs.into_iter().map(|(_, job)| job).collect())
 }
 
-/// Replaces the steps inside these jobs by the jobs of the children that they would continue.
+/// For each job that runs again and would continue an earlier child request, replaces its `steps` with the jobs of
+/// that child, recursively. So the preview shows which of them are kept. `parent` is the request that is retried.
 fn add_children(
     rows: &dyn RowReader,
     specs: &Specs,
@@ -72,6 +74,8 @@ fn add_children(
 /// Each after those that it depends on.
 type Jobs = Vec<(JobPlace, PlannedJob)>;
 
+/// Describes each job of a chain for a preview, in topological order. `kept` are the jobs that a retry keeps. Jobs
+/// that the builder has added, and that the spec does not have, are marked as `added`.
 fn jobs(chain: &ValidChain, policy: &RequestPolicy, args: &[RequestArg], kept: &BTreeSet<JobPlace>) -> Jobs {
     let args = RequestArg::by_name(args);
     let mut parents = BTreeMap::<JobPlace, Vec<String>>::new();
@@ -81,12 +85,13 @@ fn jobs(chain: &ValidChain, policy: &RequestPolicy, args: &[RequestArg], kept: &
         }
     }
     let steps = Outline::of(chain).steps.into_iter();
-    let written: BTreeSet<JobPlace> =
+    let spec_jobs: BTreeSet<JobPlace> =
         steps.filter(|step| step.kind == StepKind::Job).map(|step| step.first).collect();
-    let job = |place: JobPlace| {
+
+    let describe = |place: JobPlace| {
         let spec = chain.job(place);
         let frame = policy.frame.as_deref();
-        let item = if written.contains(&place) { frame.and_then(|frame| frame.item(place)) } else { None };
+        let item = if spec_jobs.contains(&place) { frame.and_then(|frame| frame.item(place)) } else { None };
         let suffix = item.map(|item| format!("[{:.100}]", item.to_plain())).unwrap_or_default();
         let backoff = policy.jobs.get(&place).and_then(|policy| policy.backoff.as_ref());
         let mut job = PlannedJob {
@@ -97,7 +102,7 @@ fn jobs(chain: &ValidChain, policy: &RequestPolicy, args: &[RequestArg], kept: &
             sequence_id: chain.sequence_id(spec).to_string(),
             after: parents.remove(&place).unwrap_or_default(),
             kept: kept.contains(&place),
-            added: !written.contains(&place),
+            added: !spec_jobs.contains(&place),
             ..retry_settings(spec.retry, spec.retry_wait.as_ref(), backoff, policy.try_timeout(place))
         };
         if let Some(step) = frame.and_then(|frame| frame.step(place)) {
@@ -110,10 +115,11 @@ fn jobs(chain: &ValidChain, policy: &RequestPolicy, args: &[RequestArg], kept: &
         }
         (place, job)
     };
-    chain.in_order().into_iter().map(job).collect()
+    chain.in_order().into_iter().map(describe).collect()
 }
 
-/// The steps of a group. They have no jobs before it starts. `suffix` names its item.
+/// Describes the steps of a group from its spec, because they have no jobs before it starts. Returns none for a
+/// step with `each`. `suffix` names the group's item, and `outer` is the group's own entry.
 fn group_steps(group: &Step, suffix: &str, args: &JsonMap, outer: &PlannedJob) -> Vec<PlannedJob> {
     if group.each.is_some() {
         return Vec::new();

@@ -74,7 +74,8 @@ impl Change<'_> {
         records::prune_versions(self.draft, self.guid);
     }
 
-    /// The change that brings back the hosts of the good version, if that is `to`.
+    /// If `to` is the good version, takes the saved `routes.hosts` out of the rollout, and returns the update that
+    /// restores them.
     fn take_good_hosts(&mut self, to: u32) -> Option<Update> {
         mutant!("revert-keeps-new-hosts", return None);
         if self.rollout.good != Some(to) {
@@ -148,18 +149,20 @@ impl Change<'_> {
         self.report(self.rollout.wanted, UpdateStep::Promoted { by: by.clone() });
     }
 
+    /// Ends the update successfully. The wanted version becomes the good one if it runs, or was complete before.
     pub(super) fn complete(&mut self) {
         let wanted = self.rollout.wanted;
         self.rollout.stage = RolloutStage::Complete;
-        let untried = self.stored(wanted).filter(|stored| !stored.was_complete).cloned();
+
+        let never_completed = self.stored(wanted).filter(|stored| !stored.was_complete).cloned();
         // With zero instances the version has not run, so it does not become the good one. See `records::scaled`.
         let has_run = self.draft.lrps.instances(self.guid) > 0 || !self.draft.allows(versions::V4);
-        if has_run || untried.is_none() {
+        if has_run || never_completed.is_none() {
             self.rollout.good = Some(wanted);
             self.rollout.good_hosts = None;
         }
         self.save();
-        if has_run && let Some(stored) = untried {
+        if has_run && let Some(stored) = never_completed {
             self.store(wanted, LrpVersion { was_complete: true, ..(*stored).clone() });
         }
         records::prune_versions(self.draft, self.guid);
@@ -181,6 +184,7 @@ impl Change<'_> {
         self.report(wanted, UpdateStep::Failed { reason: reason.clone(), back_to });
     }
 
+    /// Stops the update after a failure, and leaves one copy of each index that it was replacing.
     fn halt(&mut self, failure: RolloutFailure) {
         // Each index keeps its healthy copy. Of two healthy copies, the newer one continues, as in a drain.
         for key in self.moving(|_| true) {

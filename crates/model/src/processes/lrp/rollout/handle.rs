@@ -32,6 +32,7 @@ pub(in crate::processes::lrp) fn apply(state: &State, at: Timestamp, apply: &App
     if mutant!("older-apply-wins") && state.lrps.indexes.updates.contains_key(guid) {
         return Ok(vec![]);
     }
+
     let old_count = desired.instances();
     let new_count = changeable.instances.unwrap_or(old_count);
     if desired.is_system() != definition.everywhere.is_some() {
@@ -39,42 +40,49 @@ pub(in crate::processes::lrp) fn apply(state: &State, at: Timestamp, apply: &App
     }
     handle::check_instances(state, guid, definition, old_count, new_count)?;
     handle::check_definition(state, guid, definition, new_count)?;
+
     let mut draft = LrpDraft::new(state, at);
     let mut change = open_change(state, &mut draft, desired, *draw);
     change.rollout.rules = *rules;
     change.rollout.request = *request;
+
     let program = Program { definition: definition.clone(), health: health.clone() };
-    let mut reusable = [Some(change.rollout.wanted), change.rollout.good].into_iter().flatten();
+    let mut reusable_versions = [Some(change.rollout.wanted), change.rollout.good].into_iter().flatten();
     let comparable =
         |program: Program| if state.allows(versions::V5) { program.with_sorted_env() } else { program };
-    let given = Some(comparable(program.clone()));
-    let equal = reusable.find(|version| change.program(*version).map(comparable) == given);
-    let to = equal.unwrap_or_else(|| change.add_version(program, by, label.clone()));
-    change.relabel(to, label);
+    let requested_program = Some(comparable(program.clone()));
+    let equal_version =
+        reusable_versions.find(|version| change.program(*version).map(comparable) == requested_program);
+    let target = equal_version.unwrap_or_else(|| change.add_version(program, by, label.clone()));
+    change.relabel(target, label);
+
     let is_halted = change.rollout.stage == RolloutStage::Halted;
     let begins_update =
-        is_halted || to != change.rollout.wanted || state.lrps.rollout(guid.as_str()).is_none();
+        is_halted || target != change.rollout.wanted || state.lrps.rollout(guid.as_str()).is_none();
     sometimes!("a newer manifest replaces an unfinished update", begins_update && change.rollout.is_active());
     if begins_update {
+        // Save the hosts of the good version, so that a revert can restore them.
         if state.certificates.config().is_some() && change.rollout.good == Some(change.rollout.wanted) {
             change.rollout.good_hosts = desired.changeable.routes.get(HOSTS).cloned();
             change.rollout.good_hosts_have_options = desired.changeable.has_route_options;
         }
-        change.begin(to, changeable, None);
+        change.begin(target, changeable, None);
     } else {
-        change.redefine(to, changeable);
+        change.redefine(target, changeable);
         change.save();
         if state.allows(versions::V4) {
             change.retry_crashed();
         }
     }
+
     handle::scale(change.draft, guid, old_count, new_count, *draw);
     if begins_update {
-        change.report(to, UpdateStep::Begun { by: by.clone() });
+        change.report(target, UpdateStep::Begun { by: by.clone() });
     }
     Ok(draft.into_events())
 }
 
+/// Creates an LRP from a manifest, and begins the update to its first version.
 fn create(state: &State, at: Timestamp, apply: &Apply) -> LrpDecision {
     let Apply { guid, definition, health, changeable, rules, if_version, by, draw, label, request } = apply;
     if if_version.is_some() {
@@ -83,6 +91,7 @@ fn create(state: &State, at: Timestamp, apply: &Apply) -> LrpDecision {
     let changeable = MutableFields::of_new(definition).updated(changeable);
     let desire = Desire { guid: guid.clone(), definition: definition.clone(), changeable, draw: *draw };
     let mut draft = handle::add(state, at, &desire)?;
+
     // `add_version` takes the next number, which is that of the first version.
     let rollout = Rollout { newest: version::FIRST - 1, request: *request, ..Rollout::new(*rules) };
     let mut change =
@@ -95,52 +104,61 @@ fn create(state: &State, at: Timestamp, apply: &Apply) -> LrpDecision {
     Ok(draft.into_events())
 }
 
-pub(in crate::processes::lrp) fn restart_all(state: &State, at: Timestamp, of: &OfVersion) -> LrpDecision {
-    let desired = find(state, of)?;
+/// Begins a rolling restart: an update to a new version that is a copy of the wanted one.
+pub(in crate::processes::lrp) fn restart_all(
+    state: &State,
+    at: Timestamp,
+    command: &OfVersion,
+) -> LrpDecision {
+    let desired = find(state, command)?;
     let mut draft = LrpDraft::new(state, at);
-    let mut change = open_change(state, &mut draft, desired, of.draw);
+    let mut change = open_change(state, &mut draft, desired, command.draw);
     let program = change.program(change.rollout.wanted);
     let program = program.unwrap_or_else(|| Program { definition: desired.definition.clone(), health: None });
-    let to = change.add_version(program, &of.by, state.lrps.label(&of.guid, change.rollout.wanted));
+    let to = change.add_version(program, &command.by, state.lrps.label(&command.guid, change.rollout.wanted));
     change.begin(to, &Update::default(), None);
-    change.report(to, UpdateStep::Begun { by: of.by.clone() });
+    change.report(to, UpdateStep::Begun { by: command.by.clone() });
     Ok(draft.into_events())
 }
 
-pub(in crate::processes::lrp) fn promote(state: &State, at: Timestamp, of: &OfVersion) -> LrpDecision {
-    let desired = find(state, of)?;
-    let waits = state.lrps.rollout(of.guid.as_str()).is_some_and(|rollout| rollout.waits_since.is_some());
+pub(in crate::processes::lrp) fn promote(state: &State, at: Timestamp, command: &OfVersion) -> LrpDecision {
+    let desired = find(state, command)?;
+    let waits =
+        state.lrps.rollout(command.guid.as_str()).is_some_and(|rollout| rollout.waits_since.is_some());
     if !waits {
-        return Err(Rejection::NothingToPromote { guid: of.guid.clone() });
+        return Err(Rejection::NothingToPromote { guid: command.guid.clone() });
     }
     let mut draft = LrpDraft::new(state, at);
-    open_change(state, &mut draft, desired, of.draw).promote(&of.by);
+    open_change(state, &mut draft, desired, command.draw).promote(&command.by);
     Ok(draft.into_events())
 }
 
+/// Begins an update to the stored version `to`, by default to the [`earlier`] one. Does nothing if that version
+/// is wanted already, unless its update has halted.
 pub(in crate::processes::lrp) fn revert(
     state: &State,
     at: Timestamp,
-    of: &OfVersion,
+    command: &OfVersion,
     to: Option<u32>,
 ) -> LrpDecision {
-    let desired = find(state, of)?;
+    let desired = find(state, command)?;
     let mut draft = LrpDraft::new(state, at);
-    let mut change = open_change(state, &mut draft, desired, of.draw);
+    let mut change = open_change(state, &mut draft, desired, command.draw);
     let to = match to {
         Some(version) if change.program(version).is_some() => version,
-        Some(version) => return Err(Rejection::NoSuchLrpVersion { guid: of.guid.clone(), version }),
-        None => earlier(&change.draft.lrps, &of.guid, &change.rollout)
-            .ok_or_else(|| Rejection::NoEarlierLrpVersion { guid: of.guid.clone() })?,
+        Some(version) => return Err(Rejection::NoSuchLrpVersion { guid: command.guid.clone(), version }),
+        None => earlier(&change.draft.lrps, &command.guid, &change.rollout)
+            .ok_or_else(|| Rejection::NoEarlierLrpVersion { guid: command.guid.clone() })?,
     };
+
     if to == change.rollout.wanted && change.rollout.stage != RolloutStage::Halted {
         return Ok(vec![]);
     }
     if let Some(program) = change.program(to) {
-        handle::check_definition(state, &of.guid, &program.definition, desired.instances())?;
+        handle::check_definition(state, &command.guid, &program.definition, desired.instances())?;
     }
     change.begin(to, &Update::default(), None);
-    change.report(to, UpdateStep::Begun { by: of.by.clone() });
+    change.report(to, UpdateStep::Begun { by: command.by.clone() });
     Ok(draft.into_events())
 }
 
@@ -187,6 +205,7 @@ fn find<'a>(state: &'a State, of: &OfVersion) -> Result<&'a Arc<DesiredRecord>, 
     Ok(desired)
 }
 
+/// Rejects a conditional command if `if_version` is not the LRP's target version.
 fn check_version(state: &State, guid: &ProcessGuid, if_version: Option<u32>) -> Result<(), Rejection> {
     let current = state.lrps.rollout(guid.as_str()).map_or(version::FIRST, |rollout| rollout.wanted);
     if if_version.is_none_or(|version| version == current) {

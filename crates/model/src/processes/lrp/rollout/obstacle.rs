@@ -35,7 +35,8 @@ pub(super) fn worst(active: &ActiveRollout<'_>) -> Option<(Severity, String, Upd
         let has_other_version = !replacement.is_wanted();
         Some((severity(actual)?, has_other_version, key))
     });
-    let (severity, _, key) = obstacles.min()?;
+    let (severity, _has_other_version, key) = obstacles.min()?;
+
     let group = active.lrps().group(&key)?;
     let has_old_copy = group.get(Presence::Evacuating).is_some();
     let actual = group.instance.as_ref()?;
@@ -57,6 +58,7 @@ fn severity(actual: &ActualRecord) -> Option<Severity> {
     }
 }
 
+/// Says in a sentence for users why the instance `actual` holds up the update.
 fn describe(
     active: &ActiveRollout<'_>,
     key: &ActualKey,

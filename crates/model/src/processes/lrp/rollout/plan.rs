@@ -107,6 +107,7 @@ struct Trial<'a> {
 }
 
 impl<'a> Trial<'a> {
+    /// Copies `state`, and queues each instance of the LRP for what it needs next: a cell, a start or a stop.
     fn new(state: &State, at: Timestamp, guid: &'a ProcessGuid) -> Self {
         let mut trial = Self {
             guid,
@@ -151,15 +152,17 @@ impl<'a> Trial<'a> {
             if !self.unplaced.is_empty() && self.stopping.is_empty() {
                 return;
             }
+
             let active = ActiveRollout::find(&self.state, self.guid, self.at);
             let active = active.filter(|active| active.rollout.waits_since.is_none());
-            let due = active.as_ref().map(ActiveRollout::steps_if_prepared).unwrap_or_default();
+            let due_steps = active.as_ref().map(ActiveRollout::steps_if_prepared).unwrap_or_default();
             // An instance that crashed earlier causes this failure, not the update.
-            let has_failed = due
+            let has_failed = due_steps
                 .iter()
                 .any(|step| matches!(step, RolloutStep::Turn { turn: RolloutTransition::Failed { .. }, .. }));
-            if !due.is_empty() && !has_failed {
-                self.execute(&due);
+
+            if !due_steps.is_empty() && !has_failed {
+                self.execute(&due_steps);
             } else if !self.stopping.is_empty() {
                 self.stop();
                 // The ended instances may have freed enough room.
@@ -205,13 +208,14 @@ impl<'a> Trial<'a> {
         }
     }
 
+    /// Runs an auction for the waiting indexes that are still unclaimed, and applies its results.
     fn place(&mut self) {
         let keys = std::mem::take(&mut self.waiting);
-        let waits = |key: &&ActualKey| {
+        let is_unclaimed = |key: &&ActualKey| {
             let actual = self.state.lrps.group(key).and_then(|group| group.instance.as_ref());
             actual.is_some_and(|actual| matches!(actual.phase, InstancePhase::Unclaimed { .. }))
         };
-        let waiting = keys.iter().filter(waits);
+        let waiting = keys.iter().filter(is_unclaimed);
         let work: Vec<AuctionWork> =
             waiting.filter_map(|key| AuctionWork::of_index(&self.state, key)).collect();
         if work.is_empty() {

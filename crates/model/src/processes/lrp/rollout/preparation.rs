@@ -32,20 +32,23 @@ pub(crate) fn version_to_prepare(state: &State, key: &ActualKey, actual: &Actual
     if !is_due || actual.prepared == Some(wanted) {
         return None;
     }
+
     let cell = state.lrps.host_of(actual.instance()?.cell)?;
-    let next = state.lrps.program(&key.guid, wanted)?.definition;
+    let next_definition = state.lrps.program(&key.guid, wanted)?.definition;
     let node = cell.incarnation.node;
-    let bindings = next.bindings();
+    let bindings = next_definition.bindings();
     let is_exclusive = actual.bindings.iter().chain(&bindings).any(|bindings| bindings.is_exclusive());
-    let pin = bindings.and_then(|bindings| volumes::pin(&state.volumes, &bindings).ok()?);
-    let may_stay = pin.is_none_or(|pin| pin == node) && state.matches(node, next.selector());
-    let can_pull = Image::from_rootfs(&next.rootfs).is_some() && cell.rootfs.runs_images();
+    let pinned_node = bindings.and_then(|bindings| volumes::pin(&state.volumes, &bindings).ok()?);
+    let may_stay =
+        pinned_node.is_none_or(|pinned| pinned == node) && state.matches(node, next_definition.selector());
+    let can_pull = Image::from_rootfs(&next_definition.rootfs).is_some() && cell.rootfs.runs_images();
     let stops_first = is_exclusive || rollout.rules.order == ReplacementOrder::StopFirst;
     let is_useful = stops_first && may_stay && can_pull;
     (is_useful && state.allows_on(node, versions::V6)).then_some(wanted)
 }
 
-/// Decides on `Prepared`. An error fails the update, and the instance keeps running.
+/// Handles a cell's report that it has prepared `version` for an instance, or has failed to. An error fails the
+/// update, and the instance keeps running. A report that the update does not wait for is ignored.
 pub(in crate::processes::lrp) fn prepared(
     state: &State,
     at: Timestamp,
@@ -59,8 +62,10 @@ pub(in crate::processes::lrp) fn prepared(
     if !is_awaited {
         return Ok(vec![]);
     }
+
     let Some(rollout) = state.lrps.rollout(key.guid.as_str()) else { return Ok(vec![]) };
     let mut draft = LrpDraft::new(state, at);
+    // The command has no random number, so one is derived from the instance and the log index.
     let draw = instance.instance_guid ^ u128::from(state.index());
     let mut change =
         Change { draft: &mut draft, guid: &key.guid, rollout: (**rollout).clone(), term: state.term(), draw };

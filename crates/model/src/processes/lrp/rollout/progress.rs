@@ -101,7 +101,7 @@ impl RolloutCounts {
         }
     }
 
-    /// `group` is that of the last call of [`RolloutCounts::add`] for the index.
+    /// Removes an index from its set. `group` must be the one that [`RolloutCounts::add`] last got for the index.
     pub(in crate::processes::lrp) fn remove(&mut self, index: u32, group: &Group) {
         match index_status(self.wanted, group) {
             Some(IndexStatus::Moving(replacement)) => _ = self.moving.remove(&(replacement, index)),
@@ -139,14 +139,14 @@ impl RolloutCounts {
 /// not desired.
 fn index_status(wanted: u32, group: &Group) -> Option<IndexStatus> {
     let actual = group.instance.as_ref()?;
-    let copy = group.evacuating.as_ref().filter(|copy| copy.stopping().is_none());
+    let old_copy = group.evacuating.as_ref().filter(|old_copy| old_copy.stopping().is_none());
     let is_wanted = actual.version == wanted;
     let outdated = |availability| IndexStatus::Outdated { availability, version: actual.version };
-    let replacement = match (actual.stopping(), &actual.phase, copy) {
+    let replacement = match (actual.stopping(), &actual.phase, old_copy) {
         (Some(_), ..) if is_wanted => ReplacementState::Starting,
         (Some(StopCause::Renewed), ..) => ReplacementState::Renewing,
         (Some(_), ..) => ReplacementState::Stopping,
-        (None, _, Some(copy)) if !is_wanted && copy.version != actual.version => {
+        (None, _, Some(old_copy)) if !is_wanted && old_copy.version != actual.version => {
             ReplacementState::Retargeted { since: actual.since }
         }
         (None, _, Some(_)) if !is_wanted => return Some(outdated(Availability::Up)),
@@ -156,8 +156,8 @@ fn index_status(wanted: u32, group: &Group) -> Option<IndexStatus> {
         }
         (None, InstancePhase::Running { .. }, Some(_)) => ReplacementState::Paired { since: actual.since },
         // The index is updated already, and a drain is moving it. Its evacuating copy still serves.
-        (None, _, Some(copy)) if copy.version == wanted => {
-            return Some(IndexStatus::Healthy { since: copy.since });
+        (None, _, Some(old_copy)) if old_copy.version == wanted => {
+            return Some(IndexStatus::Healthy { since: old_copy.since });
         }
         (None, InstancePhase::Crashed, _)
             if crash::Restarts::of(actual).should_fail_update(actual.crash_count) =>

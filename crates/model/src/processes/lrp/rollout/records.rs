@@ -25,34 +25,36 @@ pub(in crate::processes::lrp) fn next_version(
     before: Option<&ActualRecord>,
 ) -> u32 {
     let Some(rollout) = lrps.rollout(desired.guid.as_str()) else { return version::FIRST };
-    let has_moved = |before: &&ActualRecord| {
+    let keeps_version = |before: &&ActualRecord| {
         let is_replaced = matches!(before.stopping(), Some(StopCause::Renewed | StopCause::Retired));
         rollout.stage != RolloutStage::Complete && !is_replaced
     };
-    let kept = before.filter(has_moved).map(|before| before.version);
-    let kept = kept.filter(|version| lrps.versions.contains_key(&(desired.guid.clone(), *version)));
-    kept.unwrap_or_else(|| version_of_new(lrps, desired, rollout))
+    let kept_version = before.filter(keeps_version).map(|before| before.version);
+    let kept_version =
+        kept_version.filter(|version| lrps.versions.contains_key(&(desired.guid.clone(), *version)));
+    kept_version.unwrap_or_else(|| version_of_new(lrps, desired, rollout))
 }
 
-/// The wanted version. If there are enough canaries, and after a failure, it is the good one.
+/// Returns the version for a new record: the wanted one, or the good one if the update has halted or already has
+/// all its canaries.
 fn version_of_new(lrps: &Lrps, desired: &DesiredRecord, rollout: &Rollout) -> u32 {
     let Rollout { stage, wanted, good, rules, .. } = rollout;
     let has_all_canaries = || {
         let progress = lrps.indexes.updates.get(&desired.guid);
         let canaries = progress.map_or(0, |progress| {
             let moving = progress.moving.iter().map(|(replacement, _)| *replacement);
-            let coming = moving
+            let pending_canaries = moving
                 .filter(|replacement| replacement.is_wanted() || *replacement == ReplacementState::Renewing);
-            progress.healthy.len() + coming.count()
+            progress.healthy.len() + pending_canaries.count()
         });
         canaries >= rules.canaries.min(desired.instances()) as usize
     };
-    let gets_good = match stage {
+    let gets_good_version = match stage {
         RolloutStage::Canaries => has_all_canaries(),
         RolloutStage::Halted => true,
         RolloutStage::Rolling | RolloutStage::Complete => false,
     };
-    if gets_good { good.unwrap_or(*wanted) } else { *wanted }
+    if gets_good_version { good.unwrap_or(*wanted) } else { *wanted }
 }
 
 /// Removes the oldest versions beyond [`version::KEPT`]. The wanted one, the good one, and those that still
@@ -64,6 +66,7 @@ pub(super) fn prune_versions(draft: &mut LrpDraft, guid: &ProcessGuid) {
         return;
     }
     let Some(rollout) = lrps.rollout(guid.as_str()) else { return };
+
     let records = lrps.groups_of(guid).flat_map(|(_, group)| group.records());
     let mut needed: BTreeSet<u32> = records.map(|(_, actual)| actual.version).collect();
     needed.insert(rollout.wanted);
@@ -73,6 +76,7 @@ pub(super) fn prune_versions(draft: &mut LrpDraft, guid: &ProcessGuid) {
         let numbers: Vec<u32> = complete.map(|(number, _)| number).collect();
         needed.extend(numbers.into_iter().rev().take(version::COMPLETE_KEPT));
     }
+
     let oldest = lrps.versions_of(guid).map(|(number, _)| number).take(surplus);
     let dropped: Vec<u32> = oldest.filter(|number| !needed.contains(number)).collect();
     for number in dropped {
@@ -169,27 +173,34 @@ pub(in crate::processes::lrp) fn scaled(draft: &mut LrpDraft, guid: &ProcessGuid
     });
 }
 
-/// Gives an index the good version back, if its old `copy` was lost before the new one is healthy: that may never
+/// Gives an index the good version back, if its old copy was lost before the new one is healthy: that may never
 /// happen. Only the first loss resets the progress deadline, so that the update ends.
 pub(in crate::processes::lrp) fn restore_lost_copy(
     draft: &mut LrpDraft,
     key: &ActualKey,
-    copy: &ActualRecord,
+    lost_copy: &ActualRecord,
 ) {
     let lrps = &draft.lrps;
     let at = draft.at;
-    let was_good = lrps.rollout(key.guid.as_str()).is_some_and(|rollout| {
-        rollout.is_active() && rollout.good == Some(copy.version) && rollout.wanted != copy.version
+
+    let lost_good_version = lrps.rollout(key.guid.as_str()).is_some_and(|rollout| {
+        rollout.is_active() && rollout.good == Some(lost_copy.version) && rollout.wanted != lost_copy.version
     });
-    let can_replace_new_copy = draft.actual(key, Presence::Ordinary).is_some_and(|new| {
-        let serves = new.is_running() && lrps.is_hosted(&new);
-        let has_exclusive_bindings = new.bindings.as_ref().is_some_and(|bindings| bindings.is_exclusive());
-        let is_exclusive = has_exclusive_bindings && (!new.overlaps() || lrps.is_hosted(&new));
-        new.version != copy.version && new.stopping().is_none() && !serves && !is_exclusive
+    let can_replace_new_copy = draft.actual(key, Presence::Ordinary).is_some_and(|new_copy| {
+        let serves = new_copy.is_running() && lrps.is_hosted(&new_copy);
+        let has_exclusive_bindings =
+            new_copy.bindings.as_ref().is_some_and(|bindings| bindings.is_exclusive());
+        let is_exclusive = has_exclusive_bindings && (!new_copy.overlaps() || lrps.is_hosted(&new_copy));
+        new_copy.version != lost_copy.version && new_copy.stopping().is_none() && !serves && !is_exclusive
     });
-    if draft.allows(versions::V5) && was_good && copy.stopping().is_none() && can_replace_new_copy {
+
+    if draft.allows(versions::V5)
+        && lost_good_version
+        && lost_copy.stopping().is_none()
+        && can_replace_new_copy
+    {
         sometimes!("an index returns to the good version after the loss of its old copy");
-        draft.requeue_with_version(key, copy.version);
+        draft.requeue_with_version(key, lost_copy.version);
         update_rollout(draft, &key.guid, |rollout| {
             if rollout.has_lost_copy {
                 return None;
@@ -201,8 +212,12 @@ pub(in crate::processes::lrp) fn restore_lost_copy(
 
 /// Replaces the rollout of an LRP by the result of `next`, unless that is `None`. Callers use it to reset the
 /// progress deadline.
-fn update_rollout(draft: &mut LrpDraft, guid: &ProcessGuid, next: impl FnOnce(&Rollout) -> Option<Rollout>) {
-    let now = draft.lrps.rollout(guid.as_str()).and_then(|rollout| next(rollout)).map(Arc::new);
+fn update_rollout(
+    draft: &mut LrpDraft,
+    guid: &ProcessGuid,
+    change: impl FnOnce(&Rollout) -> Option<Rollout>,
+) {
+    let now = draft.lrps.rollout(guid.as_str()).and_then(|rollout| change(rollout)).map(Arc::new);
     if now.is_some() {
         draft.record(LrpEvent::RolloutChanged { guid: guid.clone(), now });
     }

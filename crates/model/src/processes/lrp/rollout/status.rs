@@ -29,7 +29,7 @@ pub struct Status {
     pub promoted_at: Option<Timestamp>,
 }
 
-/// `None` for an LRP without versions. `at` is the present log time.
+/// Returns the progress of an LRP's last update, or `None` if it has no versions. `at` is the present log time.
 pub fn status(state: &State, desired: &DesiredRecord, at: Timestamp) -> Option<Status> {
     let rollout = state.lrps.rollout(desired.guid.as_str())?;
     let Some(active) = ActiveRollout::find(state, &desired.guid, at) else {
@@ -40,25 +40,27 @@ pub fn status(state: &State, desired: &DesiredRecord, at: Timestamp) -> Option<S
         let updated = updated(state, desired, rollout.wanted);
         return Some(Status { updated, waits_for, ..Status::default() });
     };
+
     let waits_for_promotion = rollout.waits_since.is_some();
     // A start is not an obstacle before the limit has passed.
     let worst = obstacle::worst(&active)
         .filter(|(severity, ..)| *severity < Severity::Slow || active.is_past_deadline());
-    let (text, obstacle) = worst.map(|(_, text, cause)| (text, cause)).unzip();
-    let waits_for = match text {
+    let (description, obstacle) = worst.map(|(_, description, cause)| (description, cause)).unzip();
+    let waits_for = match description {
         _ if state.is_held() => "the restored cluster is not released yet".to_owned(),
-        Some(text) => text,
+        Some(description) => description,
         None if waits_for_promotion => "the canaries are healthy and wait for a promotion".to_owned(),
         None => String::new(),
     };
-    let promoted_at = rollout.waits_since.zip(rollout.rules.promote_after());
+    let promoted_at =
+        rollout.waits_since.zip(rollout.rules.promote_after()).map(|(since, wait)| since.after(wait));
     Some(Status {
         updated: count(active.updated()),
         replacing: count(active.moving().count()),
         waits_for,
         obstacle,
         waits_for_promotion,
-        promoted_at: promoted_at.map(|(since, wait)| since.after(wait)),
+        promoted_at,
     })
 }
 

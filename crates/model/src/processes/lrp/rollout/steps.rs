@@ -59,7 +59,7 @@ pub(in crate::processes::lrp) fn next_due(state: &State, at: Timestamp) -> Optio
     ActiveRollout::all(state, at).filter_map(|active| active.next_due()).min()
 }
 
-/// `draw` is the random number of the command.
+/// Records the effects of a due step in `draft`. `draw` is the random number of the command.
 pub(in crate::processes::lrp) fn execute(
     state: &State,
     draft: &mut LrpDraft,
@@ -97,21 +97,24 @@ pub(in crate::processes::lrp) fn execute(
 fn renew(draft: &mut LrpDraft, key: &ActualKey, version: u32, draw: u128) {
     let Some(actual) = draft.actual(key, Presence::Ordinary) else { return };
     let rules = draft.lrps.rollout(key.guid.as_str()).map(|rollout| rollout.rules);
-    let next = draft.lrps.program(&key.guid, version).and_then(|program| program.definition.bindings());
-    let overlaps = next.as_ref().is_some_and(|next| next.overlaps)
+    let next_bindings =
+        draft.lrps.program(&key.guid, version).and_then(|program| program.definition.bindings());
+    let overlaps = next_bindings.as_ref().is_some_and(|bindings| bindings.overlaps)
         && actual.is_running()
         && actual.fixed_ports().is_empty();
     let is_exclusive =
-        !overlaps && actual.bindings.iter().chain(&next).any(|bindings| bindings.is_exclusive());
+        !overlaps && actual.bindings.iter().chain(&next_bindings).any(|bindings| bindings.is_exclusive());
     let stops_first = is_exclusive || rules.is_some_and(|rules| rules.order == ReplacementOrder::StopFirst);
     sometimes!("an update ends the old copy first", stops_first && actual.is_running());
     sometimes!("an update replaces an index that does not run", !actual.is_running());
+
     if stops_first && actual.instance().is_some() {
         return draft.stop(key, Presence::Ordinary, StopCause::Renewed, draw);
     }
     if is_exclusive {
         reset_deadline_after_stop(draft, &key.guid);
     }
+
     mutant!("old-copy-ended-early", return draft.requeue_with_version(key, version));
     if actual.is_running() {
         draft.remove(key, Presence::Evacuating);

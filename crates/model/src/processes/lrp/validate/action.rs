@@ -40,6 +40,7 @@ pub(super) fn faults(field: &str, action: &Action) -> Vec<Fault> {
     collect_faults(field, action)
 }
 
+/// Whether an action has more than `levels` levels of nesting, including its own.
 fn is_deeper(action: &Action, levels: usize) -> bool {
     if levels == 0 {
         return true;

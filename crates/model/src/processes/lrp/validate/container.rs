@@ -21,6 +21,7 @@ const SIGNALS: &str = "ABRT ALRM BUS CHLD CONT FPE HUP ILL INT IO KILL PIPE PROF
     TSTP TTIN TTOU URG USR1 USR2 VTALRM WINCH XCPU XFSZ RTMIN RTMAX";
 
 impl Faults {
+    /// Checks all fields of `container`. `has_action` tells whether an action runs instead of the image's command.
     pub(super) fn container(&mut self, container: &Container, has_action: bool) {
         let Container { entrypoint, args, user, dir, hostname, tmpfs, ulimits, stop_signal, .. } = container;
         for (field, words) in [("container.entrypoint", entrypoint), ("container.args", args)] {
@@ -28,6 +29,7 @@ impl Faults {
             self.must(!has_action, field, "left out with an action", "set");
             self.words(field, words);
         }
+
         let is_id = |id: &str| !id.is_empty() && id.bytes().all(|b| b.is_ascii_graphic() && b != b':');
         let is_user = user.is_empty() || user.splitn(2, ':').all(is_id);
         self.must(is_user, "container.user", "USER or USER:GROUP", quote(user));
@@ -35,6 +37,7 @@ impl Faults {
         self.must(is_dir, "container.dir", "an absolute path", quote(dir));
         let is_hostname = hostname.is_empty() || (hostname.len() <= 64 && is_host_name(hostname));
         self.must(is_hostname, "container.hostname", "a host name of at most 64 characters", quote(hostname));
+
         for (place, entry) in self.entries("container.tmpfs", tmpfs, MOUNTS_MAX) {
             let (path, options) = entry.split_once(':').unwrap_or((entry, ""));
             self.absolute_path(&place, path);
@@ -53,6 +56,7 @@ impl Faults {
                 self.must(is_known, &place, "a capability such as NET_ADMIN", quote(name));
             }
         }
+
         let is_signal = stop_signal.is_empty() || is_signal(&normalize_name(stop_signal, "SIG"));
         self.must(is_signal, "container.stop_signal", "a signal such as SIGINT", quote(stop_signal));
     }
@@ -87,6 +91,7 @@ fn normalize_name(name: &str, prefix: &str) -> String {
     name.strip_prefix(prefix).unwrap_or(&name).to_owned()
 }
 
+/// Whether `name`, which has no `SIG` prefix, is a signal: a known name, a number, `RTMIN+N` or `RTMAX-N`.
 fn is_signal(name: &str) -> bool {
     let is_up_to = |number: &str, last: u8| number.parse().is_ok_and(|number| (1..=last).contains(&number));
     let offset = name.strip_prefix("RTMIN+").or_else(|| name.strip_prefix("RTMAX-"));

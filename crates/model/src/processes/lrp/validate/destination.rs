@@ -14,16 +14,17 @@ pub(super) fn faults(destinations: &[Arc<str>]) -> Option<String> {
     if wrong.is_empty() { None } else { Some(wrong.join(", ")) }
 }
 
+/// Returns the error message for a destination that is not a valid address, CIDR network or range `first-last`.
 fn fault(destination: &str) -> Option<String> {
     let is_valid = match destination.find(['-', '/']) {
         None => destination.parse::<IpAddr>().is_ok(),
-        Some(at) if destination.as_bytes()[at] == b'/' => {
-            if is_network(destination, at) {
+        Some(separator) if destination.as_bytes()[separator] == b'/' => {
+            if is_network(destination, separator) {
                 return None;
             }
             return Some(format!("invalid CIDR address: {destination}"));
         }
-        Some(at) => is_range(&destination[..at], &destination[at + 1..]),
+        Some(separator) => is_range(&destination[..separator], &destination[separator + 1..]),
     };
     if is_valid { None } else { Some("Invalid IP".to_owned()) }
 }

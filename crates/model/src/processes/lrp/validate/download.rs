@@ -35,20 +35,21 @@ impl Faults {
         self.downloads(&format!("{place}.action"), inner.as_deref(), secrets);
     }
 
+    /// Checks the checksum and the headers of one download. Each variable in a header must be a key of `secrets`.
     fn download(&mut self, place: &str, download: &Download, secrets: &BTreeMap<String, String>) {
         let Download { checksum, headers, .. } = download;
-        let mut found = Self::new(MessageStyle::Manifest);
+        let mut faults = Self::new(MessageStyle::Manifest);
         let is_hex = |hash: &str| hash.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
         let is_checksum = checksum.split_once(':').is_some_and(|(algorithm, hash)| {
             CHECKSUM_DIGITS.contains(&(algorithm, hash.len())) && is_hex(hash)
         });
         let form = "sha256: and 64 digits of 0-9 a-f, or sha1: and 40, or md5: and 32";
-        found.must(checksum.is_empty() || is_checksum, &format!("{place}.checksum"), form, quote(checksum));
-        found.number(&format!("the size of {place}.headers"), headers.len(), 0..=HEADERS_MAX);
+        faults.must(checksum.is_empty() || is_checksum, &format!("{place}.checksum"), form, quote(checksum));
+        faults.number(&format!("the size of {place}.headers"), headers.len(), 0..=HEADERS_MAX);
         for (name, value) in headers.iter().take(HEADERS_MAX) {
             let is_name =
                 !name.is_empty() && name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b));
-            found.must(
+            faults.must(
                 is_name,
                 &format!("a key of {place}.headers"),
                 "a name such as Authorization",
@@ -56,12 +57,18 @@ impl Faults {
             );
             // The value is not shown, because it may be a credential.
             if value.contains(char::is_control) {
-                found.messages.push(format!("{place}.headers: {} contains a control character", quote(name)));
+                faults
+                    .messages
+                    .push(format!("{place}.headers: {} contains a control character", quote(name)));
             }
         }
         if let Err(unknown) = download.headers_with(|name| secrets.get(name).map(|_| String::new())) {
-            found.reject(&format!("each variable in {place}.headers"), "a key of secrets", quote(&unknown.0));
+            faults.reject(
+                &format!("each variable in {place}.headers"),
+                "a key of secrets",
+                quote(&unknown.0),
+            );
         }
-        self.messages.append(&mut found.messages);
+        self.messages.append(&mut faults.messages);
     }
 }

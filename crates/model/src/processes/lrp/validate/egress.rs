@@ -44,8 +44,10 @@ impl EgressFault {
     }
 }
 
+/// Returns all faults of an egress rule: fields that do not suit its protocol, then invalid destinations.
 pub(super) fn faults(rule: &EgressRule) -> Vec<EgressFault> {
     let protocol = &*rule.protocol;
+    // Each check is a condition that must hold, and the fault to report if it does not.
     let mut checks = match protocol {
         "tcp" | "udp" => ports(rule),
         "icmp" | "all" => vec![(rule.port_range.is_none(), RANGE), (rule.ports.is_empty(), PORTS)],

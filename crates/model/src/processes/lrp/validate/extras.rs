@@ -25,6 +25,7 @@ const NAMESPACED: [&str; 6] =
     ["net.", "fs.mqueue.", "kernel.msg", "kernel.sem", "kernel.shm", "kernel.domainname"];
 
 impl Faults {
+    /// Checks the extra fields of an LRP or a task. Without an image, it only rejects the fields that need one.
     pub(super) fn extras(&mut self, extras: &Extras, sent: &SandboxFields<'_>) {
         if !extras.is_empty() && !is_image(sent.rootfs) {
             for (field, _) in serde_json::json!(extras).as_object().into_iter().flatten() {
@@ -34,23 +35,27 @@ impl Faults {
             }
             return;
         }
+
         self.networks(extras, sent);
         self.short_egress(extras);
-        let kept = extras.image_volumes.as_deref().unwrap_or_default();
-        for (place, path) in self.entries("image_volumes", kept, MOUNTS_MAX) {
+
+        let image_volumes = extras.image_volumes.as_deref().unwrap_or_default();
+        for (place, path) in self.entries("image_volumes", image_volumes, MOUNTS_MAX) {
             self.absolute_path(&place, path);
         }
         for (_, (path, options)) in self.entries("paths", &Vec::from_iter(&extras.paths), PATHS_MAX) {
             self.absolute_path("a key of paths", path);
             self.path_options(path, options, extras, sent);
         }
+
         if let Some(OneOff { unmounted, compare, replace, .. }) = &extras.one_off {
             self.must(extras.like_docker, "one_off", "left out without like_docker", "set");
             for (place, path) in self.entries("one_off.unmounted", unmounted, MOUNTS_MAX) {
                 self.absolute_path(&place, path);
             }
             for path in replace.keys().chain(replace.values()) {
-                let is_volume = sent.volumes.iter().any(|it| it.path == *path && !it.name.is_empty());
+                let is_volume =
+                    sent.volumes.iter().any(|volume| volume.path == *path && !volume.name.is_empty());
                 self.must(
                     *compare && is_volume,
                     "one_off.replace",
@@ -59,6 +64,8 @@ impl Faults {
                 );
             }
         }
+
+        // This call only checks the length of the list.
         self.entries("the images of paths", &Vec::from_iter(extras.images()), MOUNTS_MAX);
         for (_, (name, value)) in self.entries("sysctls", &Vec::from_iter(&extras.sysctls), MOUNTS_MAX) {
             let is_namespaced = is_host_name(name) && NAMESPACED.iter().any(|start| name.starts_with(start));
@@ -96,16 +103,18 @@ impl Faults {
             self.must(is_label(name), "a key of sockets", "a name such as web", quote(name));
         }
         // Both lists have the host port, the port of the instance, and whether it is UDP.
-        let mut named = Vec::from_iter(extras.sockets.values().map(|port| (*port, *port, false)));
-        let mut fixed =
-            Vec::from_iter(definition.publish.iter().map(|it| (it.host_port, it.port, it.is_udp)));
-        named.sort_unstable();
-        fixed.sort_unstable();
+        let mut socket_ports = Vec::from_iter(extras.sockets.values().map(|port| (*port, *port, false)));
+        let mut published_ports = Vec::from_iter(
+            definition.publish.iter().map(|publish| (publish.host_port, publish.port, publish.is_udp)),
+        );
+        socket_ports.sort_unstable();
+        published_ports.sort_unstable();
         let form = "one name for each entry of publish, which has the same TCP port twice";
-        self.must(named == fixed, "sockets", form, "different");
+        self.must(socket_ports == published_ports, "sockets", form, "different");
+
         let is_one_program = matches!(definition.action.kind(), Some(ActionKind::Run(run))
             if run.is_image_command() || !is_image(&definition.rootfs));
-        let others = [
+        let excluded_fields = [
             ("action", !is_one_program),
             ("setup", definition.setup.is_some()),
             ("monitor", definition.monitor.is_some()),
@@ -118,7 +127,7 @@ impl Faults {
             ("sysctls", !extras.sysctls.is_empty()),
             ("egress", extras.egress.is_some()),
         ];
-        for (field, is_set) in others {
+        for (field, is_set) in excluded_fields {
             self.must(!is_set, field, "left out with sockets", "set");
         }
     }
@@ -157,22 +166,20 @@ impl Faults {
         }
     }
 
+    /// Checks the further networks and the name resolution: `endpoint_mode`, `extra_hosts`, `dns` and `dns_search`.
     fn networks(&mut self, extras: &Extras, sent: &SandboxFields<'_>) {
         let Extras { networks, extra_hosts, dns, dns_search, endpoint_mode: mode, .. } = extras;
         for (field, is_set) in [("networks", !networks.is_empty()), ("endpoint_mode", !mode.is_empty())] {
             self.must(!is_set || sent.network.is_some(), field, "left out without network", "set");
         }
-        let mut joined = BTreeSet::from_iter(sent.network.map(|network| &network.name));
+        let mut joined_networks = BTreeSet::from_iter(sent.network.map(|network| &network.name));
         for (place, network) in self.entries("networks", networks, FURTHER_NETWORKS_MAX) {
             self.network(&place, network);
-            self.must(
-                joined.insert(&network.name),
-                &place,
-                "a further network",
-                format!("{} again", quote(&network.name)),
-            );
+            let is_new = joined_networks.insert(&network.name);
+            self.must(is_new, &place, "a further network", format!("{} again", quote(&network.name)));
         }
         self.must(matches!(&**mode, "" | "vip" | "dnsrr"), "endpoint_mode", "vip or dnsrr", quote(mode));
+
         let is_name = |name: &str| is_host_name(name.strip_suffix('.').unwrap_or(name));
         for (_, (name, addresses)) in self.entries("extra_hosts", &Vec::from_iter(extra_hosts), PATHS_MAX) {
             self.must(is_name(name), "a key of extra_hosts", "a host name such as db", quote(name));
@@ -188,6 +195,7 @@ impl Faults {
                 );
             }
         }
+        // This call only checks the length of the list.
         self.entries("dns", dns, MOUNTS_MAX);
         for (place, domain) in self.entries("dns_search", dns_search, MOUNTS_MAX) {
             self.must(
@@ -213,39 +221,42 @@ impl Faults {
             .any(|volume| volume.path.trim_end_matches('/') == path && !volume.name.is_empty());
         let is_from_image = !image.is_empty() && !is_tmpfs;
         let is_file = is_from_image || sent.files.iter().any(|file| file.path == path);
-        let is_mounted = match mount.as_str() {
+        let has_valid_mount = match mount.as_str() {
             "rw" => is_file,
             "ro" => is_file || is_tmpfs,
             _ => false,
         };
 
-        let is_below = |top: &str| Path::new(path).starts_with(top);
-        let is_read_only = |top: &str| extras.paths.get(top).is_some_and(|options| options.mount == "ro");
+        let is_below = |parent: &str| Path::new(path).starts_with(parent);
+        let is_read_only =
+            |parent: &str| extras.paths.get(parent).is_some_and(|options| options.mount == "ro");
         let is_in_volume = sent
             .volumes
             .iter()
             .any(|volume| volume.path == path || (volume.host.is_empty() && is_below(&volume.path)));
-        let is_in_read_only_tmpfs = tmpfs_paths().any(|top| is_below(top) && is_read_only(top));
+        let is_in_read_only_tmpfs = tmpfs_paths().any(|parent| is_below(parent) && is_read_only(parent));
         let has_parent = is_in_volume || is_in_read_only_tmpfs;
 
-        let is_mounted_tmpfs = is_mounted && !is_file;
-        let has_mode = is_volume || *directory || !secret.is_empty() || is_mounted_tmpfs;
-        let is_plain =
+        let is_mounted_tmpfs = has_valid_mount && !is_file;
+        let accepts_mode = is_volume || *directory || !secret.is_empty() || is_mounted_tmpfs;
+        let is_plain_subpath =
             subpath.split('/').all(|part| !matches!(part, "" | "." | "..") && !part.contains('\0'));
-        let is_stored = image.parse().is_ok_and(|image: Image| image.is_stored() && image.digest.is_some());
+        let is_stored_image =
+            image.parse().is_ok_and(|image: Image| image.is_stored() && image.digest.is_some());
+        // Each rule has an option, whether its value is acceptable, and what the option needs.
         let rules = [
             (
                 "image",
-                image.is_empty() || (is_stored && (is_volume || is_mounted)),
+                image.is_empty() || (is_stored_image && (is_volume || has_valid_mount)),
                 "the form images.capstan/NAME@sha256:…, and mount or a named volume there",
             ),
             (
                 "subpath",
-                subpath.is_empty() || (is_volume && is_plain),
+                subpath.is_empty() || (is_volume && is_plain_subpath),
                 "a named volume there, and a relative path without . and ..",
             ),
             ("nocopy", !nocopy || is_volume, "a named volume there"),
-            ("mount", mount.is_empty() || is_mounted, "ro or rw for a file there, or ro for a tmpfs"),
+            ("mount", mount.is_empty() || has_valid_mount, "ro or rw for a file there, or ro for a tmpfs"),
             (
                 "directory",
                 !directory || has_parent,
@@ -254,12 +265,12 @@ impl Faults {
             ("secret", secret.is_empty() || sent.secret_files.contains_key(secret), "a key of secret_files"),
             (
                 "mode",
-                mode.is_empty() || (has_mode && options.permissions().is_some()),
+                mode.is_empty() || (accepts_mode && options.permissions().is_some()),
                 "an octal number, for a secret, a directory or a volume",
             ),
             (
                 "uid or gid",
-                uid.or(*gid).is_none() || has_mode || is_file,
+                uid.or(*gid).is_none() || accepts_mode || is_file,
                 "a file, a secret, a directory or a volume there",
             ),
         ];

@@ -106,14 +106,15 @@ impl Faults {
         self.must(has_scheme(rootfs), "rootfs", "a URL such as preloaded:host", quote(rootfs));
     }
 
+    /// Checks the optional action in `field`, and adds its faults in Diego's wording or in that of manifests.
     pub(super) fn action(&mut self, field: &str, action: Option<&Action>, rootfs: &str) {
-        let mut found = action.map(|action| action::faults(field, action)).unwrap_or_default();
+        let mut action_faults = action.map(|action| action::faults(field, action)).unwrap_or_default();
         // An image has a user of its own.
-        found.retain(|fault| fault.what != ActionProblem::Member("user") || !is_image(rootfs));
+        action_faults.retain(|fault| fault.what != ActionProblem::Member("user") || !is_image(rootfs));
         if self.wording == MessageStyle::Diego {
-            self.field_unless(field, found.is_empty());
+            self.field_unless(field, action_faults.is_empty());
         }
-        for action::Fault { place, what } in found {
+        for action::Fault { place, what } in action_faults {
             self.messages.push(match (self.wording, what) {
                 (_, ActionProblem::TooDeep) => {
                     format!("actions may be nested at most {} deep", action::DEPTH_MAX)
@@ -172,22 +173,29 @@ impl Faults {
         self.must(bytes <= ANNOTATION_BYTES_MAX, "annotation", &form, format!("one of {bytes}"));
     }
 
+    /// Checks the values, the sizes and the nesting of `routes`. `routes.hosts` has a size limit of its own. In Diego's
+    /// wording, all faults except deep nesting become one that only names the field.
     pub(super) fn routes(&mut self, routes: &Routes) {
-        let mut found = Self::new(MessageStyle::Manifest);
+        let mut manifest_faults = Self::new(MessageStyle::Manifest);
         for (name, value) in routes {
             let field = format!("routes.{}", truncate_escaped(name));
             let value = value.get();
-            found.must(value != "null", &field, "any value except null", value);
+            manifest_faults.must(value != "null", &field, "any value except null", value);
         }
         let hosts_bytes = routes.get(HOSTS).map_or(0, |value| value.get().len());
         let form = format!("at most {HOSTS_BYTES_MAX} bytes, with all lists in allow,");
-        found.must(hosts_bytes <= HOSTS_BYTES_MAX, "routes.hosts", &form, format!("{hosts_bytes} bytes"));
+        manifest_faults.must(
+            hosts_bytes <= HOSTS_BYTES_MAX,
+            "routes.hosts",
+            &form,
+            format!("{hosts_bytes} bytes"),
+        );
         let bytes = routes.values().map(|value| value.get().len()).sum::<usize>() - hosts_bytes;
         let form = format!("values of at most {ROUTES_BYTES_MAX} bytes together");
-        found.must(bytes <= ROUTES_BYTES_MAX, "routes", &form, format!("{bytes} bytes"));
+        manifest_faults.must(bytes <= ROUTES_BYTES_MAX, "routes", &form, format!("{bytes} bytes"));
         match self.wording {
-            MessageStyle::Diego => self.field_unless("routes", found.messages.is_empty()),
-            MessageStyle::Manifest => self.messages.append(&mut found.messages),
+            MessageStyle::Diego => self.field_unless("routes", manifest_faults.messages.is_empty()),
+            MessageStyle::Manifest => self.messages.append(&mut manifest_faults.messages),
         }
         if routes.values().any(|value| json::depth(value.get()) > json::DEPTH_MAX) {
             self.messages.push(format!("routes may be nested at most {} deep", json::DEPTH_MAX));
@@ -196,13 +204,13 @@ impl Faults {
 
     pub(super) fn egress_rules(&mut self, rules: &[EgressRule]) {
         for (index, rule) in rules.iter().enumerate() {
-            let found = egress::faults(rule);
+            let rule_faults = egress::faults(rule);
             if self.wording == MessageStyle::Diego {
-                self.field_unless("egress_rules", found.is_empty());
-                self.messages.extend(found.iter().map(egress::EgressFault::for_diego));
+                self.field_unless("egress_rules", rule_faults.is_empty());
+                self.messages.extend(rule_faults.iter().map(egress::EgressFault::for_diego));
             } else {
                 let place = format!("egress_rules[{index}]");
-                self.messages.extend(found.iter().map(|fault| fault.for_manifest(&place)));
+                self.messages.extend(rule_faults.iter().map(|fault| fault.for_manifest(&place)));
             }
         }
     }

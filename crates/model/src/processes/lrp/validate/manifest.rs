@@ -52,7 +52,7 @@ pub fn manifest(manifest: &LrpManifest) -> Result<ValidManifest, Faults> {
     extended_manifest(manifest, &Extras::default())
 }
 
-/// The same with further fields.
+/// Checks a manifest together with its [`Extras`], and returns its stored form with all defaults, or all faults.
 pub fn extended_manifest(manifest: &LrpManifest, extras: &Extras) -> Result<ValidManifest, Faults> {
     let LrpManifest { lrp, own } = manifest;
     let mut lrp = DesiredLrpCreate { instances: own.instances.unwrap_or_default(), ..lrp.clone() };
@@ -69,7 +69,9 @@ pub fn extended_manifest(manifest: &LrpManifest, extras: &Extras) -> Result<Vali
         "left out with check_definition",
         "set",
     );
-    faults.health_host(extras, own.health.as_ref().is_some_and(|health| health.http.is_some()));
+    let has_http_check = own.health.as_ref().is_some_and(|health| health.http.is_some());
+    faults.health_host(extras, has_http_check);
+
     let stop = own.stop.clone().unwrap_or_default();
     let update = own.update.clone().unwrap_or_default();
     let mut rules = faults.rules(&stop, &update);
@@ -93,10 +95,12 @@ pub fn extended_manifest(manifest: &LrpManifest, extras: &Extras) -> Result<Vali
         faults.must(!starts_first, "update.order", "stop-first with volumes or publish", "\"start-first\"");
         rules.order = ReplacementOrder::StopFirst;
     }
+
     let label = own.label.as_deref().unwrap_or_default();
     let is_label = label.len() <= LABEL_BYTES_MAX && !label.contains(char::is_control);
     faults.must(is_label, "label", &format!("one line of at most {LABEL_BYTES_MAX} bytes"), quote(label));
     faults.none()?;
+
     let ValidDesired { process_guid, definition, changeable } =
         desired.expect("an LRP without faults has a guid");
     let MutableFields { instances, routes, annotation, .. } = changeable;
@@ -131,12 +135,13 @@ impl Faults {
         self.must(are_names, "routes.names", "a list of names such as [\"web\"]", found);
     }
 
+    /// Checks the field `health`, and returns its stored form. That is only valid if no fault was added.
     fn health(&mut self, health: &wire::Health, lrp: &DesiredLrpCreate) -> Option<Health> {
         self.must(lrp.monitor.is_none(), "monitor", "left out with health", "set");
         let ports = &lrp.ports;
-        let listed = ports.iter().map(u16::to_string).collect::<Vec<_>>().join(" ");
-        let listed = if listed.is_empty() { "none" } else { listed.as_str() };
-        let form = format!("one of the ports of the LRP ({listed})");
+        let port_list = ports.iter().map(u16::to_string).collect::<Vec<_>>().join(" ");
+        let port_list = if port_list.is_empty() { "none" } else { port_list.as_str() };
+        let port_form = format!("one of the ports of the LRP ({port_list})");
         let describe_port = |port: u16| {
             let mut published = lrp.publish.iter().filter_map(|fixed| fixed.parse::<Publish>().ok());
             if published.any(|fixed| fixed.port == port) {
@@ -145,11 +150,13 @@ impl Faults {
                 port.to_string()
             }
         };
+
         let has_timing = health.every.is_some() || health.timeout.is_some() || health.retries.is_some();
         if has_timing && health.command.as_ref().is_none_or(Vec::is_empty) {
             self.messages
                 .push("health.every, health.timeout and health.retries need a health.command".to_owned());
         }
+
         match (&health.http, health.tcp, &health.command) {
             (Some(path), None, None) => {
                 let is_path =
@@ -157,11 +164,11 @@ impl Faults {
                 self.must(is_path, "health.http", "a path such as /ready", quote(path));
                 let port = health.port.or(ports.first().copied());
                 let found = port.map_or_else(|| "missing".to_owned(), describe_port);
-                self.must(port.is_some_and(|port| ports.contains(&port)), "health.port", &form, found);
+                self.must(port.is_some_and(|port| ports.contains(&port)), "health.port", &port_form, found);
                 Some(Health::Http { port: port?, path: path.as_str().into() })
             }
             (None, Some(port), None) => {
-                self.must(ports.contains(&port), "health.tcp", &form, describe_port(port));
+                self.must(ports.contains(&port), "health.tcp", &port_form, describe_port(port));
                 self.must(health.port.is_none(), "health.port", "left out with tcp", "set");
                 Some(Health::Tcp { port })
             }
@@ -173,6 +180,7 @@ impl Faults {
         }
     }
 
+    /// Checks a health check that runs `command`, and returns its stored form, with defaults for missing values.
     fn health_command(&mut self, health: &wire::Health, command: &[String]) -> Health {
         self.must(health.port.is_none(), "health.port", "left out with command", "set");
         self.words("health.command", command);
@@ -180,24 +188,25 @@ impl Faults {
         self.must(has_program, "health.command[0]", "a program", "empty");
         let retries = health.retries.unwrap_or(Health::RETRIES);
         self.number("health.retries", retries, 1..=HEALTH_RETRIES_MAX);
-        let mut time =
+        let mut parse_millis =
             |field, text: &Option<String>| self.time(field, text.as_ref()?, SECOND / 10..=24 * HOUR);
         Health::Command {
             command: command.iter().map(Convert::convert).collect(),
-            every_ms: time("health.every", &health.every).unwrap_or(Health::EVERY_MS),
-            timeout_ms: time("health.timeout", &health.timeout).unwrap_or(Health::TIMEOUT_MS),
+            every_ms: parse_millis("health.every", &health.every).unwrap_or(Health::EVERY_MS),
+            timeout_ms: parse_millis("health.timeout", &health.timeout).unwrap_or(Health::TIMEOUT_MS),
             retries,
         }
     }
 
+    /// Checks the fields `stop` and `update`, and returns their stored form, with defaults for missing values.
     fn rules(&mut self, stop: &StopRules, update: &UpdateRules) -> Rules {
-        let usual = Rules::default();
+        let defaults = Rules::default();
         let order = match update.order.as_deref() {
             None | Some("start-first") => ReplacementOrder::StartFirst,
             Some("stop-first") => ReplacementOrder::StopFirst,
             Some(other) => {
                 self.reject("update.order", "start-first or stop-first", quote(other));
-                usual.order
+                defaults.order
             }
         };
         let on_failure = match update.on_failure.as_deref() {
@@ -205,28 +214,34 @@ impl Faults {
             Some("stop") => OnFailure::Stop,
             Some(other) => {
                 self.reject("update.on_failure", "revert or stop", quote(other));
-                usual.on_failure
+                defaults.on_failure
             }
         };
-        let at_once = update.at_once.unwrap_or(usual.at_once);
+        let at_once = update.at_once.unwrap_or(defaults.at_once);
         let canaries = update.canaries.unwrap_or(0);
         self.number("update.at_once", at_once, 1..=INSTANCES_MAX);
         self.number("update.canaries", canaries, 0..=INSTANCES_MAX);
-        let mut time = |member, text: &Option<String>, usual, legal| {
-            text.as_ref().and_then(|text| self.time(member, text, legal)).unwrap_or(usual)
+
+        let mut millis_or = |field, text: &Option<String>, default, legal| {
+            text.as_ref().and_then(|text| self.time(field, text, legal)).unwrap_or(default)
         };
         let rules = Rules {
-            stop_after_ms: time("stop.after", &stop.after, usual.stop_after_ms, 0..=HOUR),
-            stop_within_ms: time("stop.within", &stop.within, usual.stop_within_ms, 0..=HOUR),
+            stop_after_ms: millis_or("stop.after", &stop.after, defaults.stop_after_ms, 0..=HOUR),
+            stop_within_ms: millis_or("stop.within", &stop.within, defaults.stop_within_ms, 0..=HOUR),
             order,
             at_once,
-            healthy_for_ms: time("update.healthy_for", &update.healthy_for, usual.healthy_for_ms, 0..=HOUR),
+            healthy_for_ms: millis_or(
+                "update.healthy_for",
+                &update.healthy_for,
+                defaults.healthy_for_ms,
+                0..=HOUR,
+            ),
             canaries,
             promote_after_ms: update
                 .promote_after
                 .as_ref()
-                .map(|_| time("update.promote_after", &update.promote_after, 0, 0..=30 * 24 * HOUR)),
-            within_ms: time("update.within", &update.within, usual.within_ms, Rules::WITHIN_MS),
+                .map(|_| millis_or("update.promote_after", &update.promote_after, 0, 0..=30 * 24 * HOUR)),
+            within_ms: millis_or("update.within", &update.within, defaults.within_ms, Rules::WITHIN_MS),
             on_failure,
         };
         // Otherwise no index could ever be done in time.

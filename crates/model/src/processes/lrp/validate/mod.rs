@@ -67,7 +67,7 @@ pub fn desired(lrp: &DesiredLrpCreate) -> Result<ValidDesired, Faults> {
     extended_desired(lrp, &Extras::default())
 }
 
-/// The same with further fields.
+/// Checks a new LRP together with its [`Extras`], and returns its stored form, or all faults in Diego's wording.
 pub fn extended_desired(lrp: &DesiredLrpCreate, extras: &Extras) -> Result<ValidDesired, Faults> {
     let mut faults = Faults::new(MessageStyle::Diego);
     let desired = check_lrp(lrp, extras, &mut faults);
@@ -77,7 +77,8 @@ pub fn extended_desired(lrp: &DesiredLrpCreate, extras: &Extras) -> Result<Valid
     Ok(desired.expect("an LRP without faults has a guid"))
 }
 
-/// The rules for an LRP, in Diego's order. The result is valid only if they add no fault.
+/// Checks all fields of an LRP in Diego's order, and returns its stored form, or `None` if its guid is invalid. The
+/// result is valid only if no fault was added.
 fn check_lrp(lrp: &DesiredLrpCreate, extras: &Extras, faults: &mut Faults) -> Option<ValidDesired> {
     let mut definition: Definition = lrp.convert();
     definition.sandbox.set_extras(extras);

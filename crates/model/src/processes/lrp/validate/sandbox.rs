@@ -72,45 +72,47 @@ pub fn mounts(mounts: &[wire::Mount], has_image: bool) -> Result<Vec<Mount>, Fau
 }
 
 impl Faults {
+    /// Checks the sandbox fields that LRPs share with tasks, then fixed ports, the restart policy and the placement.
     pub(super) fn sandbox_of_lrp(
         &mut self,
         lrp: &DesiredLrpCreate,
         extras: &Extras,
         definition: &Definition,
     ) {
-        let mut found = self.sandbox(&sent!(lrp), extras, definition);
-        found.publish(&lrp.publish, is_image(&lrp.rootfs));
-        found.sockets(extras, definition);
-        found.needs_action("setup", lrp.setup.is_some(), &sent!(lrp));
+        let mut faults = self.sandbox(&sent!(lrp), extras, definition);
+        faults.publish(&lrp.publish, is_image(&lrp.rootfs));
+        faults.sockets(extras, definition);
+        faults.needs_action("setup", lrp.setup.is_some(), &sent!(lrp));
         let policy: RestartPolicy = lrp.restart.convert();
-        let is_known = policy != RestartPolicy::Always || matches!(&*lrp.restart, "" | "always");
-        found.must(is_known, "restart", "always or on-failure", quote(&lrp.restart));
-        let fits = lrp.instances <= 1 || !definition.sandbox.has_volumes();
-        found.must(fits, "instances", "0 or 1 with a volume", lrp.instances);
-        found.placement(lrp, definition);
+        let is_known_policy = policy != RestartPolicy::Always || matches!(&*lrp.restart, "" | "always");
+        faults.must(is_known_policy, "restart", "always or on-failure", quote(&lrp.restart));
+        let count_suits_volumes = lrp.instances <= 1 || !definition.sandbox.has_volumes();
+        faults.must(count_suits_volumes, "instances", "0 or 1 with a volume", lrp.instances);
+        faults.placement(lrp, definition);
         if !definition.sandbox.kept_paths().is_empty() {
             let guid = &lrp.process_guid;
             let form = format!(
                 "at most {OWNER_BYTES_MAX} characters with a letter or digit first for image_volumes"
             );
-            found.must(
+            faults.must(
                 guid.len() <= OWNER_BYTES_MAX && !guid.starts_with(['_', '-']),
                 "process_guid",
                 &form,
                 quote(guid),
             );
         }
-        self.messages.append(&mut found.messages);
+        self.messages.append(&mut faults.messages);
     }
 
+    /// Checks the sandbox fields that tasks share with LRPs, and rejects those that only an LRP may have.
     pub(crate) fn sandbox_of_task(
         &mut self,
         task: &TaskCreate,
         extras: &Extras,
         definition: &impl Serialize,
     ) {
-        let mut found = self.sandbox(&sent!(task), extras, definition);
-        found.needs_action("result_file", !task.result_file.is_empty(), &sent!(task));
+        let mut faults = self.sandbox(&sent!(task), extras, definition);
+        faults.needs_action("result_file", !task.result_file.is_empty(), &sent!(task));
         let has_names = task.network.as_ref().is_some_and(|network| !network.names.is_empty());
         let lrp_only_fields = [
             ("network.names", has_names),
@@ -124,16 +126,16 @@ impl Faults {
             ("check_definition", extras.check_definition.is_some()),
         ];
         for (field, is_set) in lrp_only_fields {
-            found.must(!is_set, field, "left out in a task", "set");
+            faults.must(!is_set, field, "left out in a task", "set");
         }
-        found.selector("where", &task.selector);
-        self.messages.append(&mut found.messages);
+        faults.selector("where", &task.selector);
+        self.messages.append(&mut faults.messages);
     }
 
     /// Checks the fields that LRPs and tasks share. Returns their faults, and does not add them to `self`.
     fn sandbox(&self, sent: &SandboxFields<'_>, extras: &Extras, definition: &impl Serialize) -> Self {
         let SandboxFields { rootfs, has_action, container, network, volumes, files, cell, .. } = *sent;
-        let mut found = Self::new(MessageStyle::Manifest);
+        let mut faults = Self::new(MessageStyle::Manifest);
         let uses_sandbox = container.is_some()
             || network.is_some()
             || !volumes.is_empty()
@@ -142,21 +144,23 @@ impl Faults {
         // Diego's clients may send any URL as `rootfs`, so it must be a valid image only if they use our extensions.
         let is_strict = uses_sandbox || !has_action || self.wording == MessageStyle::Manifest;
         if is_strict && let Some(Err(fault)) = Image::from_rootfs(rootfs) {
-            found.messages.push(format!("rootfs {} is not a valid image: {fault}", quote(rootfs)));
+            faults.messages.push(format!("rootfs {} is not a valid image: {fault}", quote(rootfs)));
         }
+
         let has_image = is_image(rootfs);
         for (field, is_set) in [("container", container.is_some()), ("network", network.is_some())] {
-            found.must(has_image || !is_set, field, "left out without an image", "set");
+            faults.must(has_image || !is_set, field, "left out without an image", "set");
         }
         if let Some(container) = container {
-            found.container(container, has_action);
+            faults.container(container, has_action);
         }
         if let Some(network) = network {
-            found.network("network", network);
+            faults.network("network", network);
         }
-        found.mounts(volumes, has_image);
-        found.files(files, has_image);
-        found.extras(extras, sent);
+        faults.mounts(volumes, has_image);
+        faults.files(files, has_image);
+        faults.extras(extras, sent);
+
         // A subpath may be a file, with its first content in `files`.
         let has_no_subpath =
             |path: &&String| extras.paths.get(*path).is_none_or(|options| options.subpath.is_empty());
@@ -166,22 +170,24 @@ impl Faults {
             .chain(files.iter().map(|file| &file.path).filter(has_no_subpath));
         let mut seen = BTreeSet::new();
         let mut paths = paths.map(|path| path.trim_end_matches('/')).filter(|path| !path.is_empty());
-        if let Some(twice) = paths.find(|path| !seen.insert(*path)) {
-            found.messages.push(format!("the path {} occurs twice in volumes and files", quote(twice)));
+        if let Some(duplicate) = paths.find(|path| !seen.insert(*path)) {
+            faults.messages.push(format!("the path {} occurs twice in volumes and files", quote(duplicate)));
         }
-        found.must(
+        faults.must(
             cell.is_empty() || parse_cell_id(cell).is_some(),
             "cell",
             "a machine of the cluster",
             quote(cell),
         );
+
         let bytes = if uses_sandbox { encoding::encode(definition).len() } else { 0 };
         let form = format!("at most {MANIFEST_BYTES_MAX} bytes");
         let size = format!("{bytes} bytes: put large files into the image or a volume");
-        found.must(bytes <= MANIFEST_BYTES_MAX, "the manifest with its files", &form, size);
-        found
+        faults.must(bytes <= MANIFEST_BYTES_MAX, "the manifest with its files", &form, size);
+        faults
     }
 
+    /// Checks `where`, `per_cell` and `everywhere`. The last excludes the other placement fields, and named volumes.
     fn placement(&mut self, lrp: &DesiredLrpCreate, definition: &Definition) {
         self.selector("where", &lrp.selector);
         if let Some(per_cell) = lrp.per_cell {
@@ -189,13 +195,13 @@ impl Faults {
         }
         let Some(everywhere) = &lrp.everywhere else { return };
         self.selector("everywhere", everywhere);
-        let others = [
+        let excluded_fields = [
             ("instances", lrp.instances != 0),
             ("where", !lrp.selector.is_empty()),
             ("per_cell", lrp.per_cell.is_some()),
             ("cell", !lrp.cell.is_empty()),
         ];
-        for (field, is_set) in others {
+        for (field, is_set) in excluded_fields {
             self.must(!is_set, field, "left out with everywhere", "set");
         }
         let has_volumes = definition.sandbox.has_volumes();
@@ -224,11 +230,13 @@ impl Faults {
         }
     }
 
+    /// Checks the field `volumes`. Each entry has either the name of a volume or a path of the host.
     fn mounts(&mut self, mounts: &[wire::Mount], has_image: bool) {
         for (place, mount) in self.entries("volumes", mounts, MOUNTS_MAX) {
             match (mount.name.as_str(), mount.host.as_str()) {
                 ("", "") => self.messages.push(format!("{place} must have either name or host")),
                 (name, "") => self.directory_name(&format!("{place}.name"), name),
+                // The host's root may be mounted, although `absolute_path` rejects it.
                 ("", "/") => {}
                 ("", host) => self.absolute_path(&format!("{place}.host"), host),
                 _ => self.messages.push(format!("{place} must have either name or host but has both")),

@@ -8,32 +8,33 @@ use crate::secrets::{SECRETS_USED_MAX, SecretName, is_reserved_variable};
 const KEY_BYTES_MAX: usize = 128;
 
 impl Faults {
+    /// Checks the fields `secrets` (`env`) and `secret_files` (`files`), which map variables and file names to secrets.
     pub(crate) fn secrets(&mut self, env: &BTreeMap<String, String>, files: &BTreeMap<String, String>) {
-        let mut found = Self::new(MessageStyle::Manifest);
+        let mut faults = Self::new(MessageStyle::Manifest);
         for key in env.keys().take(SECRETS_USED_MAX) {
             let is_legal = consists_of(key, b"_")
                 && !key.starts_with(|c: char| c.is_ascii_digit())
                 && !is_reserved_variable(key);
             let form =
                 "a variable such as DATABASE_URL or CAPSTAN_TOKEN, not one that Capstan keeps for itself,";
-            found.must(is_legal, "a key of secrets", form, quote(key));
+            faults.must(is_legal, "a key of secrets", form, quote(key));
         }
         for key in files.keys().take(SECRETS_USED_MAX) {
             let is_legal = consists_of(key, b"_-.") && !key.starts_with(['.', '-']);
-            found.must(is_legal, "a key of secret_files", "a file name such as tls.key", quote(key));
+            faults.must(is_legal, "a key of secret_files", "a file name such as tls.key", quote(key));
         }
         for (field, entries) in [("secrets", env), ("secret_files", files)] {
-            found.number(&format!("the size of {field}"), entries.len(), 0..=SECRETS_USED_MAX);
+            faults.number(&format!("the size of {field}"), entries.len(), 0..=SECRETS_USED_MAX);
             // The string is not shown, because it may be the value instead of the name.
             let are_names = entries.values().all(|name| name.parse::<SecretName>().is_ok());
-            found.must(
+            faults.must(
                 are_names,
                 &format!("each value of {field}"),
                 "the name of a secret such as shop/db",
                 "not",
             );
         }
-        self.messages.append(&mut found.messages);
+        self.messages.append(&mut faults.messages);
     }
 }
 

@@ -9,7 +9,8 @@ use crate::requests::{
     spec::{Arg, ArgKind, Sequence},
 };
 
-/// The args of a request, as they are recorded.
+/// Checks the `given` args against those that the sequence declares, and returns each declared arg with its given
+/// or default value. `pos` numbers the args of each kind separately.
 pub(super) fn record_args(sequence: &Sequence, given: &JsonMap) -> Result<Vec<RequestArg>, BuildError> {
     let mut counts = BTreeMap::<ArgKind, u32>::new();
     let mut record = |arg: &Arg| {

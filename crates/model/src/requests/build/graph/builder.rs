@@ -128,6 +128,7 @@ impl<D: FnMut() -> JobId> Builder<D> {
             }),
         };
         match progress {
+            // The options of the request apply to both formats.
             Ok(BuildProgress::Done(mut built)) => {
                 built.policy.limit = self.limit.take();
                 built.policy.priority = self.priority;
@@ -143,6 +144,8 @@ impl<D: FnMut() -> JobId> Builder<D> {
         }
     }
 
+    /// Looks up the spec of the request type, and records its args and options. Then begins its top-level sequence,
+    /// unless the spec is in the steps format, which `self.steps` builds.
     fn begin(&mut self, request_type: &str, given: &JsonMap) -> Result<(), BuildError> {
         if request_type.is_empty() {
             return Err(BuildError::EmptyType);
@@ -153,12 +156,14 @@ impl<D: FnMut() -> JobId> Builder<D> {
         if !sequence.is_request {
             return Err(BuildError::NotARequest(request_type.to_owned()));
         }
+
         self.steps =
             sequence.frame.as_ref().map(|frame| StepsBuilder::new(sequence, frame, given)).transpose()?;
         self.args = match &self.steps {
             Some(steps) => steps.args.clone(),
             None => record_args(sequence, given)?,
         };
+
         let RequestOptions { limit, supersede, priority, .. } = &sequence.options;
         let value_of = |name: &str| self.args.iter().find(|arg| *arg.name == *name).map(|arg| &arg.value);
         self.limit =
@@ -172,6 +177,7 @@ impl<D: FnMut() -> JobId> Builder<D> {
         if self.steps.is_some() {
             return Ok(());
         }
+
         // A request's own sequence has no retries.
         let graph_name = &format!("request_{request_type}");
         let call = CallAs {
@@ -212,6 +218,8 @@ impl<D: FnMut() -> JobId> Builder<D> {
         self.plan.as_mut().expect("a finished builder is not used again")
     }
 
+    /// Stores the output of a created job in the plan, and ends the job's expansion with the args that it has set.
+    /// Ignores a job that is not pending, and fails if the creation has failed.
     fn accept_created(&mut self, CreateResponse { job, result }: CreateResponse) -> Result<(), BuildError> {
         let Some(PendingJob { at, job, mut args }) = self.creating.remove(&job) else { return Ok(()) };
         match result {
@@ -243,6 +251,8 @@ impl<D: FnMut() -> JobId> Builder<D> {
         let specs = self.calls.specs.clone();
         let spec = specs.callee(name).expect("loaded specs call only sequences that exist");
         apply_defaults(spec, &mut args);
+
+        // A `where` of the sequence wins over that of the calling node. Without either, the caller's part applies.
         let path = || self.calls.path(caller.map(|at| at.node));
         let spec_selector =
             spec.selector.as_ref().map(|data| spread::selector(data, &args, path)).transpose()?;
@@ -251,6 +261,7 @@ impl<D: FnMut() -> JobId> Builder<D> {
             None => caller.and_then(|at| self.calls.list[at.node.call].part),
         };
         let is_everywhere = caller.is_some_and(|at| self.is_everywhere(at.node));
+
         let sequence = self.plan().next_sequence();
         let outer = self.plan().add_wrappers(graph_name, sequence)?;
         let inner = self.plan().add_wrappers(name, sequence)?;
@@ -259,14 +270,15 @@ impl<D: FnMut() -> JobId> Builder<D> {
         let parent = caller.map(|at| self.calls.list[at.node.call].sequence);
         let begin = to_place(outer.first);
         self.plan().add_sequence(SequenceSpec { begin, parent, retry, retry_wait: wait }, backoff)?;
+
         let call = self.calls.list.len();
         let nodes: Vec<NodeProgress> = spec
             .nodes
             .iter()
             .map(|node| NodeProgress { deps_left: node.deps.len(), ..NodeProgress::default() })
             .collect();
-        let free = nodes.iter().enumerate().filter(|(_, progress)| progress.deps_left == 0);
-        self.ready.extend(free.map(|(node, _)| NodeAt { call, node }));
+        let ready_nodes = nodes.iter().enumerate().filter(|(_, progress)| progress.deps_left == 0);
+        self.ready.extend(ready_nodes.map(|(node, _)| NodeAt { call, node }));
         let nodes_left = nodes.len();
         self.calls.list.push(SequenceCall {
             name: name.clone(),
@@ -280,6 +292,7 @@ impl<D: FnMut() -> JobId> Builder<D> {
             part,
             is_everywhere,
         });
+
         if nodes_left == 0 {
             self.plan().link(inner.first, inner.last);
             let args = std::mem::take(&mut self.calls.list[call].args);
@@ -290,33 +303,38 @@ impl<D: FnMut() -> JobId> Builder<D> {
         Ok(())
     }
 
-    /// Builds every expansion of a node whose dependencies are all built.
+    /// Builds every expansion of a node whose dependencies are all built: one for each element of `each`, or for each
+    /// machine of `everywhere`. Adds the jobs that need their type's `create` to `calls`.
     fn build_node(&mut self, at: NodeAt, calls: &mut Vec<CreateCall>) -> Result<(), BuildError> {
         let specs = self.calls.specs.clone();
         let node = self.calls.spec_of(&specs, at);
         let elements = self.calls.elements(at, node)?;
         let sequence = self.calls.list[at.call].sequence;
+        // A pair of `noop`s stands in for a node whose lists are empty.
         if elements.len() == 0 {
             let span = self.plan().add_wrappers(&format!("noop_{}", node.name), sequence)?;
             self.plan().link(span.first, span.last);
             self.plan().label(span.first, &Label::Empty(work_name(node)));
             return self.end_node(at, span);
         }
+
         let is_job = matches!(node.work, NodeWork::Job(_));
         let args = self.calls.args_of(at, node)?;
         let machines = self.machines_of(at, node, &args)?;
         let count = machines.as_ref().map_or(elements.len(), Vec::len);
-        self.plan().reserve(count.saturating_mul(if is_job { 1 } else { JOBS_PER_CALL }))?;
+        let jobs_per_expansion = if is_job { 1 } else { JOBS_PER_CALL };
+        self.plan().reserve(count.saturating_mul(jobs_per_expansion))?;
         let around = if count > 1 { Some(self.add_boundary_jobs(node, sequence)?) } else { None };
         let progress = &mut self.calls.list[at.call].nodes[at.node];
         progress.around = around;
         progress.expansions = vec![None; count];
         progress.expansions_left = count;
+
         let mut machines = machines.into_iter().flatten();
         for number in 0..count {
             let expansion = ExpansionAt { node: at, number };
             let args = elements.args(number, &args);
-            let (name, selector) = match (machines.next(), &node.placement) {
+            let (machine_name, selector) = match (machines.next(), &node.placement) {
                 (Some(Machine::Skipped(name)), _) => {
                     self.skip(expansion, node, &name)?;
                     continue;
@@ -330,13 +348,13 @@ impl<D: FnMut() -> JobId> Builder<D> {
             };
             calls.extend(self.build_expansion(expansion, node, args, selector)?);
             if around.is_some() && !is_job {
-                self.label_element(elements.of(number).chain(name.as_deref().map(machine_element)));
+                self.label_element(elements.of(number).chain(machine_name.as_deref().map(machine_element)));
             }
         }
         Ok(())
     }
 
-    /// `None` for a node without `everywhere`.
+    /// Returns the machines over which a node with `everywhere` is expanded; `None` for any other node.
     fn machines_of(
         &self,
         at: NodeAt,
@@ -373,6 +391,7 @@ impl<D: FnMut() -> JobId> Builder<D> {
         self.plan().label(first, &Label::Element(element));
     }
 
+    /// Adds the two nested pairs of `noop`s that enclose the expansions of a node with more than one.
     fn add_boundary_jobs(
         &mut self,
         node: &Node,
@@ -386,6 +405,8 @@ impl<D: FnMut() -> JobId> Builder<D> {
         Ok(BoundaryJobs { outer, inner })
     }
 
+    /// Builds one expansion of a node: adds its job, or begins the sequence that it calls. Returns the call of a job
+    /// type's `create`, if one has to be made.
     fn build_expansion(
         &mut self,
         at: ExpansionAt,
@@ -443,6 +464,7 @@ impl<D: FnMut() -> JobId> Builder<D> {
         if let Some(part) = shared_part {
             self.plan().parts.require(part, job_type);
         }
+
         let job = self.plan().add_job(&node.name, job_type, sequence, args.clone())?;
         let id = self.plan().spec(job).id;
         self.plan().set_retry(job, node.retry, node.retry_wait.clone())?;
@@ -461,11 +483,14 @@ impl<D: FnMut() -> JobId> Builder<D> {
                 is_skipped: false,
             },
         )?;
+
+        // A `noop` needs no `create`. A job with secrets in its args is created by its node when a try starts.
         let has_secret_templates = node.secrets.as_ref().is_some_and(|secrets| !secrets.templates.is_empty());
         if is_noop(job_type) || has_secret_templates {
             self.end_expansion(at, Span { first: job, last: job }, args)?;
             return Ok(None);
         }
+
         self.creating.insert(id, PendingJob { at, job, args: args.clone() });
         let call = CreateCall { job: id, job_type: job_type.clone(), name: node.name.clone(), args };
         Ok(if self.is_everywhere(at.node) { self.equal_jobs.add(call) } else { Some(call) })
@@ -474,8 +499,8 @@ impl<D: FnMut() -> JobId> Builder<D> {
     /// Takes a built expansion, and ends every node and sequence that this completes.
     fn end_expansion(&mut self, at: ExpansionAt, span: Span, args: JsonMap) -> Result<(), BuildError> {
         let specs = self.calls.specs.clone();
-        let mut ended = Some((at, span, args));
-        while let Some((at, span, args)) = ended.take() {
+        let mut next_ended = Some((at, span, args));
+        while let Some((at, span, args)) = next_ended.take() {
             let node = self.calls.spec_of(&specs, at.node);
             let exports = self.calls.exports_of(at.node, node, &args)?;
             self.plan().add_bytes(json::size(&exports))?;
@@ -489,8 +514,8 @@ impl<D: FnMut() -> JobId> Builder<D> {
             if progress.expansions_left > 0 {
                 return Ok(());
             }
-            let whole = self.link_expansions(at.node, node);
-            ended = self.link_node(at.node, whole, &specs);
+            let node_span = self.link_expansions(at.node, node);
+            next_ended = self.link_node(at.node, node_span, &specs);
         }
         Ok(())
     }
@@ -527,12 +552,13 @@ impl<D: FnMut() -> JobId> Builder<D> {
         let call = &mut self.calls.list[at.call];
         call.nodes[at.node].span = Some(span);
         call.nodes_left -= 1;
-        let ends_of = |dep: &usize| call.nodes[*dep].span.expect("dependencies are built first").last;
-        let before: Vec<usize> = match node.deps[..] {
+        let last_job_of = |dep: &usize| call.nodes[*dep].span.expect("dependencies are built first").last;
+        let predecessors: Vec<usize> = match node.deps[..] {
             [] => vec![call.inner.first],
-            _ => node.deps.iter().map(ends_of).collect(),
+            _ => node.deps.iter().map(last_job_of).collect(),
         };
         let sequence = specs.callee(&call.name).expect("loaded specs call only sequences that exist");
+
         for &next in &node.dependents {
             let progress = &mut call.nodes[next];
             progress.deps_left -= 1;
@@ -540,10 +566,11 @@ impl<D: FnMut() -> JobId> Builder<D> {
                 self.ready.push_back(NodeAt { call: at.call, node: next });
             }
         }
+
         let nodes_left = call.nodes_left;
         let outer = call.outer;
         let caller = call.caller;
-        for job in before {
+        for job in predecessors {
             self.plan().link(job, span.first);
         }
         if nodes_left > 0 {
@@ -557,15 +584,15 @@ impl<D: FnMut() -> JobId> Builder<D> {
     fn end_call(&mut self, at: usize, sequence: &Sequence) -> JsonMap {
         let call = &mut self.calls.list[at];
         let mut args = std::mem::take(&mut call.args);
-        let mut lasts = Vec::new();
+        let mut last_jobs = Vec::new();
         for (place, node) in call.nodes.iter_mut().enumerate() {
             args.append(&mut node.exports);
             if sequence.nodes[place].dependents.is_empty() {
-                lasts.push(node.span.expect("all nodes are built").last);
+                last_jobs.push(node.span.expect("all nodes are built").last);
             }
         }
         let end = call.inner.last;
-        for last in lasts {
+        for last in last_jobs {
             self.plan().link(last, end);
         }
         args

@@ -83,6 +83,7 @@ impl Calls {
         if elements.len() > JOBS_MAX { Err(BuildError::TooManyJobs) } else { Ok(elements) }
     }
 
+    /// Returns the sequence that a conditional node calls for `value`. Fails if that is not a string, or has no branch.
     pub(super) fn choose(
         &self,
         at: NodeAt,
@@ -108,7 +109,8 @@ impl Calls {
         node.args.iter().map(give).collect()
     }
 
-    /// The value of a sequence's arg, as a node sees it.
+    /// Returns the value of a sequence's arg as a node sees it: the one that an ancestor of the node has set, or else
+    /// the one with which the sequence began.
     pub(super) fn arg_of(&self, at: NodeAt, node: &Node, arg: &str) -> Option<&JsonText> {
         let call = &self.list[at.call];
         let exported = |place: usize| call.nodes[place].exports.get(arg);
@@ -122,6 +124,7 @@ impl Calls {
         BuildError::ArgNotSet { path: self.path(Some(at)), job_type: work_name(node), arg: arg.clone() }
     }
 
+    /// Returns the args that a node passes on to its sequence with `sets`, renamed. Fails if `args` lacks one of them.
     pub(super) fn exports_of(&self, at: NodeAt, node: &Node, args: &JsonMap) -> Result<JsonMap, BuildError> {
         let export = |Rename { from, to }: &Rename| match args.get(from) {
             Some(value) => Ok((to.clone(), value.clone())),

@@ -145,7 +145,8 @@ impl<D: FnMut() -> JobId> ChainPlan<D> {
         Ok(())
     }
 
-    /// Adds the part of one job of this type, or else of a sequence.
+    /// Adds a part, which is a group of jobs that share a host that matches `selector`. With `job_type` it holds one
+    /// job of that type, otherwise the jobs of a sequence. Its size only counts if the list has no such part yet.
     pub(super) fn add_part(
         &mut self,
         selector: Selector,
@@ -216,7 +217,8 @@ impl<D: FnMut() -> JobId> ChainPlan<D> {
         self.jobs[order[0]].spec.bytes = Label::Request.to_bytes();
     }
 
-    /// Orders the jobs by id. The policy of the request itself is not known here.
+    /// Builds the chain: sorts the jobs by id, and translates each provisional place to the final one. The returned
+    /// policy has only the settings of jobs, sequences and parts; those of the request itself are not known here.
     pub(super) fn into_chain(self) -> (ValidChain, RequestPolicy) {
         let Self { jobs, mut sequences, backoffs, mut parallels, parts, .. } = self;
         let mut order: Vec<usize> = (0..jobs.len()).collect();
@@ -225,16 +227,19 @@ impl<D: FnMut() -> JobId> ChainPlan<D> {
         for (place, at) in order.iter().enumerate() {
             places[*at] = to_place(place);
         }
-        let ordered = |place: JobPlace| places[place.0 as usize];
+
+        let final_place = |place: JobPlace| places[place.0 as usize];
         for sequence in &mut sequences {
-            sequence.begin = ordered(sequence.begin);
+            sequence.begin = final_place(sequence.begin);
         }
         for parallel in &mut parallels {
-            parallel.begin = ordered(parallel.begin);
+            parallel.begin = final_place(parallel.begin);
             for expansion in &mut parallel.expansions {
-                *expansion = Expansion { first: ordered(expansion.first), last: ordered(expansion.last) };
+                *expansion =
+                    Expansion { first: final_place(expansion.first), last: final_place(expansion.last) };
             }
         }
+
         let with_policy = jobs.iter().enumerate().filter(|(_, job)| job.policy != JobPolicy::default());
         let job_policy = with_policy.map(|(at, job)| (places[at], job.policy.clone())).collect();
         let policy = RequestPolicy {
@@ -243,6 +248,7 @@ impl<D: FnMut() -> JobId> ChainPlan<D> {
             parts: parts.parts,
             ..RequestPolicy::default()
         };
+
         let mut specs: Vec<JobSpec> = jobs
             .into_iter()
             .map(|NewJob { spec, policy: _, successors }| {

@@ -76,7 +76,7 @@ impl EqualJobs {
         }
     }
 
-    /// The results for the jobs whose first job is created.
+    /// Removes the waiting jobs whose equal first job has been created, and returns a copy of its output for each.
     pub(super) fn take_created(&mut self) -> Vec<CreateResponse> {
         let mut created = Vec::new();
         self.waiting.retain(|(job, first)| {

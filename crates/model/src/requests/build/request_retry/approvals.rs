@@ -14,6 +14,7 @@ pub(super) fn without_approvals(
     chain: &ValidChain,
     complete: BTreeSet<JobPlace>,
 ) -> Result<BTreeSet<JobPlace>, RetryRefusal> {
+    // Maps each complete approval, and each job after one, to that approval.
     let mut approved_by = BTreeMap::<JobPlace, JobPlace>::new();
     for place in chain.in_order().into_iter().filter(|place| complete.contains(place)) {
         let spec = chain.job(place);

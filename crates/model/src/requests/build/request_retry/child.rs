@@ -12,9 +12,10 @@ use crate::requests::{
 };
 
 impl ArchivedRequest {
-    /// The jobs that the next child of its step keeps; `None` if that one runs from its beginning. `new_frame` is
-    /// the frame of that child, or that of its spec.
+    /// Returns the jobs of this finished child request that its successor keeps when the parent's step is retried.
+    /// `None` if the successor must run from its beginning. `new_frame` is the successor's frame, or that of its spec.
     pub fn kept_jobs(&self, new_frame: Option<&Frame>) -> Option<BTreeSet<JobPlace>> {
+        // No job can be kept without the job data.
         self.kept_data().ok()?;
         let frame = match (self.policy.frame.as_deref(), new_frame) {
             (Some(frame), Some(new_frame))
@@ -46,22 +47,27 @@ impl ArchivedRequest {
         let Some((frame, new_frame)) = self.policy.frame.as_deref().zip(new_frame) else {
             return self.retry().ok();
         };
-        let places: BTreeMap<_, _> = if frame.shape == new_frame.shape {
+
+        let new_places: BTreeMap<_, _> = if frame.shape == new_frame.shape {
             kept.into_iter().map(|job| (job, job)).collect()
         } else {
             // The machines of `everywhere` have changed, so match jobs by their items. The first job has no item of its
             // own, and the reverse order lets it win over later jobs without one.
-            let new: BTreeMap<_, _> =
+            let new_job_by_item: BTreeMap<_, _> =
                 built.chain.places().rev().map(|job| (new_frame.item(job), job)).collect();
-            kept.into_iter().filter_map(|job| Some((job, *new.get(&frame.item(job))?))).collect()
+            kept.into_iter().filter_map(|job| Some((job, *new_job_by_item.get(&frame.item(job))?))).collect()
         };
-        let retry_of = self.retry_of(&places);
+
+        let retry_of = self.retry_of(&new_places);
         // Kept items must not count against the limit of parallel items, wherever they are in the list.
         let chain = built.chain.without_expansions(&retry_of.kept);
         let policy = RequestPolicy { retry_of: Some(retry_of), ..built.policy.clone() };
         policy.check(&chain).ok()?;
-        let data =
-            self.kept_data().ok()?.iter().filter_map(|(job, map)| Some((*places.get(&job)?, map.clone())));
+        let data = self
+            .kept_data()
+            .ok()?
+            .iter()
+            .filter_map(|(job, map)| Some((*new_places.get(&job)?, map.clone())));
         let BuiltRequest { request_type, args, .. } = built;
         Some(RequestRetry {
             request_type: request_type.clone(),

@@ -157,12 +157,12 @@ impl ArchivedRequest {
         };
         policy.check(&chain)?;
         // A step that runs again must not see its own earlier outputs.
-        let of_kept = || {
+        let data_of_kept_jobs = || {
             JobData::new(
                 data.iter().filter(|(job, _)| policy.keeps(*job)).map(|(job, map)| (job, map.clone())),
             )
         };
-        let data = if policy.frame.is_some() { of_kept() } else { data.clone() };
+        let data = if policy.frame.is_some() { data_of_kept_jobs() } else { data.clone() };
         Ok(RequestRetry { request_type, args, chain, policy, data, specs: None })
     }
 
@@ -183,6 +183,8 @@ impl ArchivedRequest {
                 known,
             });
         }
+
+        // Each kept job must be in the new chain, and run on the same machines.
         let old = &self.detail.created.chain;
         let matching = ChainMatch::new(old, &built.chain);
         let new_places = matching
@@ -190,18 +192,20 @@ impl ArchivedRequest {
             .map_err(|(job, mismatch)| RetryRefusal::Other { job: matching::path(old, job), mismatch })?;
         let changed = changed_args(&self.detail.created.args, &built.args);
         let selector = |policy: &RequestPolicy, job| policy.part(job).map(|part| part.needs.selector.clone());
-        let moved = new_places
+        let moved_job = new_places
             .iter()
             .find(|(old, new)| selector(&self.policy, **old) != selector(&built.policy, **new));
-        if let Some((job, _)) = moved {
+        if let Some((job, _)) = moved_job {
             return Err(RetryRefusal::Other { job: matching::path(old, *job), mismatch: Mismatch::Machine });
         }
+
         let has_no_effect = !changed.is_empty()
             && matching.are_other_jobs_equal(&new_places)
             && self.policy.parts == built.policy.parts;
         if has_no_effect {
             return Err(RetryRefusal::NoUse { args: changed });
         }
+
         let data = JobData::new(
             data.iter().filter_map(|(place, map)| Some((*new_places.get(&place)?, map.clone()))),
         );
@@ -238,8 +242,9 @@ impl ArchivedRequest {
         let places = self.detail.created.chain.places().zip(&self.detail.jobs);
         let complete = places.filter(|(_, job)| job.state == JobState::Complete);
         let kept = complete.filter(|(place, job)| match self.policy.frame.as_deref() {
-            // The files of a workspace are gone, and `finally` always runs again.
+            // The files of a workspace are gone, so only the first job is kept, which precedes all steps.
             Some(_) if self.needs_its_workspace() => place.0 == 0,
+            // `finally` always runs again.
             Some(frame) if frame.shape == FrameShape::Guarded => {
                 let is_before_finally = place.0 <= 1;
                 let is_really_complete = matches!(job.mark, None | Some(Mark::Skipped));

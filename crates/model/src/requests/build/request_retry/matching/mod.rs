@@ -58,8 +58,8 @@ impl<'a> ChainMatch<'a> {
         Self { old, new, old_sequences, new_sequences }
     }
 
-    /// The places in the new chain of some jobs of the old one. The error has the first missing job in the
-    /// order of the chain, and the reason.
+    /// Maps each `wanted` job of the old chain to a job of the new one with the same sequence, name, type and args.
+    /// The error has the first missing job in the order of the chain, and the reason.
     pub(super) fn find(
         &self,
         wanted: &BTreeSet<JobPlace>,
@@ -71,30 +71,35 @@ impl<'a> ChainMatch<'a> {
             candidates.entry((sequence, &spec.name)).or_default().push(place);
         }
         // Expansions begin in the order of their list, so the first ones are those that can be kept.
-        for of_name in candidates.values_mut() {
-            of_name.sort_by_key(|place| self.new.parallels().started_by(*place).map(|(_, number)| number));
+        for candidates_with_name in candidates.values_mut() {
+            candidates_with_name
+                .sort_by_key(|place| self.new.parallels().started_by(*place).map(|(_, number)| number));
         }
-        let mut found = BTreeMap::new();
+
+        let mut new_places = BTreeMap::new();
         for place in self.old.in_order().into_iter().filter(|place| wanted.contains(place)) {
             let spec = self.old.job(place);
             let key = (self.old_sequences[spec.sequence.at()], &spec.name);
-            let of_name = candidates.get_mut(&key).ok_or((place, Mismatch::Gone))?;
+            let candidates_with_name = candidates.get_mut(&key).ok_or((place, Mismatch::Gone))?;
             let is_same = |candidate: &JobPlace| {
                 let candidate = self.new.job(*candidate);
                 candidate.job_type == spec.job_type && candidate.args == spec.args
             };
-            match of_name.iter().position(is_same) {
+            match candidates_with_name.iter().position(is_same) {
                 // The order is kept: the first of two equal jobs stays the first.
-                Some(at) => found.insert(place, of_name.remove(at)),
-                None => return Err((place, self.mismatch(place, of_name))),
+                Some(at) => new_places.insert(place, candidates_with_name.remove(at)),
+                None => return Err((place, self.mismatch(place, candidates_with_name))),
             };
         }
-        Ok(found)
+        Ok(new_places)
     }
 
-    fn mismatch(&self, place: JobPlace, of_name: &[JobPlace]) -> Mismatch {
+    /// Explains why the old job at `place` equals none of the remaining new jobs with its name.
+    fn mismatch(&self, place: JobPlace, candidates_with_name: &[JobPlace]) -> Mismatch {
         let spec = self.old.job(place);
-        let Some(first) = of_name.first().map(|first| self.new.job(*first)) else { return Mismatch::Fewer };
+        let Some(first) = candidates_with_name.first().map(|first| self.new.job(*first)) else {
+            return Mismatch::Fewer;
+        };
         if first.job_type != spec.job_type {
             Mismatch::Type
         } else {
@@ -102,22 +107,23 @@ impl<'a> ChainMatch<'a> {
         }
     }
 
-    /// Whether the other jobs are the same in both chains too, so that no job would run differently.
-    pub(super) fn are_other_jobs_equal(&self, found: &BTreeMap<JobPlace, JobPlace>) -> bool {
-        let taken: BTreeSet<JobPlace> = found.values().copied().collect();
-        let left =
-            |chain: &'a ValidChain, sequences: &[SequenceNumber], is_found: &dyn Fn(&JobPlace) -> bool| {
-                let mut left: Vec<_> = chain
+    /// Whether the jobs that `matched` does not map are the same in both chains too, so that no job would run
+    /// differently. `matched` is the result of [`Self::find`].
+    pub(super) fn are_other_jobs_equal(&self, matched: &BTreeMap<JobPlace, JobPlace>) -> bool {
+        let matched_new_places: BTreeSet<JobPlace> = matched.values().copied().collect();
+        let unmatched_jobs =
+            |chain: &'a ValidChain, sequences: &[SequenceNumber], is_matched: &dyn Fn(&JobPlace) -> bool| {
+                let mut jobs: Vec<_> = chain
                     .places()
-                    .filter(|place| !is_found(place))
+                    .filter(|place| !is_matched(place))
                     .map(|place| chain.job(place))
                     .map(|spec| (sequences[spec.sequence.at()], &spec.name, &spec.job_type, &spec.args))
                     .collect();
-                left.sort();
-                left
+                jobs.sort();
+                jobs
             };
-        left(self.old, &self.old_sequences, &|place| found.contains_key(place))
-            == left(self.new, &self.new_sequences, &|place| taken.contains(place))
+        unmatched_jobs(self.old, &self.old_sequences, &|place| matched.contains_key(place))
+            == unmatched_jobs(self.new, &self.new_sequences, &|place| matched_new_places.contains(place))
     }
 }
 
@@ -126,41 +132,41 @@ fn number_sequences<'a>(
     chain: &'a ValidChain,
     numbers: &mut BTreeMap<SequenceKey<'a>, SequenceNumber>,
 ) -> Vec<SequenceNumber> {
-    let mut seen = BTreeMap::<(Option<SequenceNumber>, &Arc<str>), usize>::new();
-    let mut of_chain: Vec<SequenceNumber> = Vec::new();
+    let mut occurrences = BTreeMap::<(Option<SequenceNumber>, &Arc<str>), usize>::new();
+    let mut chain_numbers: Vec<SequenceNumber> = Vec::new();
     for place in chain.sequences() {
         let sequence = chain.sequence(place);
         // A sequence comes after the one that encloses it.
-        let parent = sequence.parent.map(|parent| of_chain[parent.at()]);
-        let begin = &chain.job(sequence.begin).name;
-        let count = seen.entry((parent, begin)).or_insert(0);
+        let parent = sequence.parent.map(|parent| chain_numbers[parent.at()]);
+        let first_job_name = &chain.job(sequence.begin).name;
+        let count = occurrences.entry((parent, first_job_name)).or_insert(0);
         let unused_number = numbers.len();
-        let number = *numbers.entry((parent, begin, *count)).or_insert(unused_number);
-        of_chain.push(number);
+        let number = *numbers.entry((parent, first_job_name, *count)).or_insert(unused_number);
+        chain_numbers.push(number);
         *count += 1;
     }
-    of_chain
+    chain_numbers
 }
 
 /// The path of a job: the names of the nodes around it, and its own, as in `deploy/rollout[2]/restart`.
 pub(super) fn path(chain: &ValidChain, job: JobPlace) -> String {
-    let node_of = |sequence: SequencePlace| {
+    let name_of = |sequence: SequencePlace| {
         let spec = chain.sequence(sequence);
         let begin = &chain.job(spec.begin).name;
-        let like_it = |other: &SequencePlace| {
+        let is_namesake = |other: &SequencePlace| {
             let other = chain.sequence(*other);
             other.parent == spec.parent && chain.job(other.begin).name == *begin
         };
         let name = begin.strip_suffix("_begin").unwrap_or(begin);
         let kinds = ["request_", "sequence_", "conditional_"];
         let name = kinds.iter().find_map(|kind| name.strip_prefix(kind)).unwrap_or(name);
-        if chain.sequences().filter(like_it).count() == 1 {
+        if chain.sequences().filter(is_namesake).count() == 1 {
             return name.to_owned();
         }
-        let position = chain.sequences().take_while(|at| *at < sequence).filter(like_it).count();
+        let position = chain.sequences().take_while(|at| *at < sequence).filter(is_namesake).count();
         format!("{name}[{position}]")
     };
-    let mut parts: Vec<String> = chain.enclosing(job).map(node_of).collect();
+    let mut parts: Vec<String> = chain.enclosing(job).map(name_of).collect();
     parts.reverse();
     parts.push(chain.job(job).name.to_string());
     parts.join("/")
