@@ -74,14 +74,17 @@ fn main() -> ExitCode {
     match args.next().as_deref().and_then(|first| first.to_str()) {
         Some(capstan_cli::COMPLETE_ARGUMENT) => return capstan_cli::complete(args, Cli::command()),
         Some(argument) => {
-            let ran = Subcommand::parse(argument).map(|subcommand| subcommand.run(args.collect()));
-            if let Some(exit_code) = ran.or_else(|| capstan_container::run_process(argument)) {
+            let helper_exit_code =
+                Subcommand::parse(argument).map(|subcommand| subcommand.run(args.collect()));
+            if let Some(exit_code) = helper_exit_code.or_else(|| capstan_container::run_process(argument)) {
                 return exit_code;
             }
         }
         None => {}
     }
+
     match environment::parse::<Cli>(&secret_flags::hide()).command {
+        // Process 1 of a container must reap orphans, so it becomes an init that runs the node as its child.
         Command::Server(_) | Command::Dev(_) if std::process::id() == 1 => {
             init::run().unwrap_or_else(|error| report(&error, 1))
         }
@@ -106,6 +109,7 @@ fn exit_code_of(result: Result<(), impl std::error::Error>) -> ExitCode {
     result.map_or_else(|error| report(&error, 1), |()| ExitCode::SUCCESS)
 }
 
+/// Runs `capstan server` until the node stops. With `--check`, it only checks the configuration.
 fn run_server(args: ServerArgs) -> ExitCode {
     if let Some(warning) = args.unread_file(UNITS_CONFIG.as_ref()) {
         // Standard error may be closed.
@@ -117,7 +121,9 @@ fn run_server(args: ServerArgs) -> ExitCode {
         Ok(config) => config,
         Err(error) => return report(&error, EXIT_CONFIG),
     };
+
     if check_only {
+        // Errors in specs and plugins are printed, but do not change the exit code, on which scripts rely.
         let errors = match server::check(config.clone()) {
             Ok(errors) => errors,
             Err(error) => return report(&error, EXIT_CONFIG),
@@ -138,6 +144,7 @@ fn run_server(args: ServerArgs) -> ExitCode {
         }
         return ExitCode::SUCCESS;
     }
+
     let log_lines = telemetry::start_log(&config.settings.log);
     match server::run(config, supervision, log_lines) {
         Ok(ExitReason::Stopped | ExitReason::Removed) => ExitCode::SUCCESS,

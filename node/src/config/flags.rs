@@ -89,13 +89,13 @@ impl Args for GivenSettings {
 
 impl FromArgMatches for GivenSettings {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let mut given = matches.clone();
+        let mut without_defaults = matches.clone();
         let is_default = |id: &&str| matches.value_source(id) == Some(ValueSource::DefaultValue);
         // The file wins over defaults.
         for id in matches.ids().map(Id::as_str).filter(is_default) {
-            given.try_clear_id(id).expect("the id is among the matches");
+            without_defaults.try_clear_id(id).expect("the id is among the matches");
         }
-        Ok(Self(Some(given)))
+        Ok(Self(Some(without_defaults)))
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {

@@ -34,15 +34,15 @@ pub fn parser() -> impl TypedValueParser<Value = PathBuf> {
 /// # Errors
 /// There is no home directory, or the path names that of another user.
 pub fn expand(path: PathBuf) -> Result<PathBuf, HomeError> {
-    let mut parts = path.components();
-    let Some(Component::Normal(first)) = parts.next() else { return Ok(path) };
+    let mut components = path.components();
+    let Some(Component::Normal(first)) = components.next() else { return Ok(path) };
     match first.to_string_lossy().strip_prefix('~') {
         None => Ok(path),
         Some(_) if path.exists() => Ok(path),
         Some("") => {
             let home = home().ok_or_else(|| HomeError::Missing(path.clone()))?;
             // Joining nothing would add a slash.
-            Ok(if parts.as_path() == Path::new("") { home } else { home.join(parts) })
+            Ok(if components.as_path() == Path::new("") { home } else { home.join(components) })
         }
         Some(_) => Err(HomeError::OtherUser(path.clone())),
     }

@@ -73,34 +73,36 @@ pub(super) fn was_accepted_before(text: &str) -> bool {
     EnvFilter::builder().parse(text).is_ok()
 }
 
-/// Gives a module of [`MOVED`] its present path.
-fn relocate(part: &str) -> String {
-    let Some(module) = part.strip_prefix("capstan_node::") else { return part.to_owned() };
-    for (from, to, names) in MOVED {
-        let Some(path) = module.strip_prefix(from) else { continue };
+/// Rewrites a filter directive that names the old path of a module in [`MOVED`], so that it names the present path.
+fn relocate(directive: &str) -> String {
+    let Some(module) = directive.strip_prefix("capstan_node::") else { return directive.to_owned() };
+    for (old_parent, new_parent, names) in MOVED {
+        let Some(path) = module.strip_prefix(old_parent) else { continue };
+        // An entry is `name`, or `old>new` if the module was also renamed.
         for name in names.split(' ') {
             let (old, new) = name.split_once('>').unwrap_or((name, name));
             let Some(rest) = path.strip_prefix(old) else { continue };
             let is_whole_name = rest.is_empty() || rest.starts_with([':', '=', '[', ' ']);
             if is_whole_name {
-                return format!("capstan_node::{to}{new}{rest}");
+                return format!("capstan_node::{new_parent}{new}{rest}");
             }
         }
     }
-    part.to_owned()
+    directive.to_owned()
 }
 
-fn to_directive(part: &str) -> Result<String, LevelError> {
-    match part.rsplit_once('=') {
+/// Gives the level in a filter directive the name that `EnvFilter` knows: `h2=warning` becomes `h2=warn`.
+fn to_directive(directive: &str) -> Result<String, LevelError> {
+    match directive.rsplit_once('=') {
         // The `=` is one of a span's fields, as in `capstan_node[call{id=1}]`.
-        Some((_, behind)) if behind.contains(']') => Ok(part.to_owned()),
+        Some((_, after_equals)) if after_equals.contains(']') => Ok(directive.to_owned()),
         Some((module, word)) => match level(word.trim()) {
             Some(level) => Ok(format!("{}={level}", module.trim())),
             None => Err(LevelError::Unknown(word.trim().to_owned())),
         },
         // A module without a level: all its lines.
-        None if is_module(part) => Ok(part.to_owned()),
-        None => level(part).map(str::to_owned).ok_or_else(|| LevelError::Unknown(part.to_owned())),
+        None if is_module(directive) => Ok(directive.to_owned()),
+        None => level(directive).map(str::to_owned).ok_or_else(|| LevelError::Unknown(directive.to_owned())),
     }
 }
 

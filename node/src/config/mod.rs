@@ -147,15 +147,19 @@ impl Config {
             None => Settings::default(),
         };
         args.settings.overlay(&mut settings);
+
         let misspelt = environment::misspelt_variables();
         let join = args.join.map(|token| token.reveal().parse::<JoinToken>()).transpose();
         let join = join.map_err(|error| ConfigError::Wrong(vec![format!("--join: {error}")]))?;
         let restore = args.restore.map(|from| RestoreSource { from, until: args.until, backup: args.backup });
         let flags = StartFlags { insecure: args.insecure, found: args.found, join, restore };
+
         let mut config = match check::check(settings, &flags) {
             Ok(config) => config,
             Err(problems) => return Err(ConfigError::Wrong([misspelt, problems].concat())),
         };
+
+        // Doubts fail only `--check`. A node that starts just logs them.
         config.doubts.extend(misspelt);
         if args.check && !config.doubts.is_empty() {
             return Err(ConfigError::Wrong(config.doubts));
@@ -213,15 +217,18 @@ impl Config {
         }
     }
 
-    /// `host:port` of the HTTP API. `host` is that of this node.
+    /// Returns the `host:port` that this node advertises for its HTTP API. `host` is the node's own host. Without
+    /// `peer.address`, a configured voter advertises the address in its `[[voter]]` entry.
     pub fn http_address(&self, host: &str) -> String {
-        let is_given = self.settings.peer.address.is_some();
+        let has_peer_address = self.settings.peer.address.is_some();
         let listen = self.http_listen;
         match self.me() {
-            Some(me) if !is_given => me.http.clone(),
+            Some(me) if !has_peer_address => me.http.clone(),
             // Only callers on this machine reach it, and only at this address.
             _ if listen.ip().is_loopback() => listen.to_string(),
-            _ if is_given || listen.ip().is_unspecified() => advertised::with_port(host, listen.port()),
+            _ if has_peer_address || listen.ip().is_unspecified() => {
+                advertised::with_port(host, listen.port())
+            }
             _ => listen.to_string(),
         }
     }

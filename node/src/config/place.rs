@@ -15,13 +15,15 @@ pub struct SourceLocation {
 }
 
 impl SourceLocation {
-    /// The place at an offset in bytes.
+    /// Finds the line, the column and the enclosing table of a byte offset in TOML text.
     pub(super) fn of(text: &str, offset: usize) -> Self {
         let before = text.get(..offset).unwrap_or(text);
         let line_start = before.rfind('\n').map_or(0, |newline| newline + 1);
         let line = text[line_start..].lines().next().unwrap_or_default();
+
         let is_header = |line: &&str| line.starts_with('[');
         let header_above = text[..line_start].lines().map(str::trim).rfind(is_header);
+        // A header names its table itself.
         let table = if is_header(&line.trim()) { "" } else { header_above.map_or("", header) };
         Self {
             line: before.matches('\n').count() + 1,

@@ -43,19 +43,21 @@ capstan settings set archive_days 90
 |---|---|---|---|
 ";
 
-/// The page, in Markdown.
+/// Renders the settings reference in Markdown: a table of node settings, and one of cluster settings.
 pub fn page() -> String {
     let mut server = Command::new("server").disable_help_flag(true).args(settings::arguments());
     server.build();
+
     let mut page = NODE.to_owned();
     for setting in server.get_arguments() {
         let (meaning, default) = help_and_default(setting);
         let name = code(setting.get_id().as_str());
-        let others = setting.get_visible_aliases().unwrap_or_default();
-        let others = others.iter().map(|alias| format!(", `--{alias}`")).collect::<String>();
-        let flags = code(&setting.to_string()) + &others;
+        let aliases = setting.get_visible_aliases().unwrap_or_default();
+        let alias_flags = aliases.iter().map(|alias| format!(", `--{alias}`")).collect::<String>();
+        let flags = code(&setting.to_string()) + &alias_flags;
         row(&mut page, &[&name, &flags, &default.unwrap_or_default(), &bounds(setting), &meaning]);
     }
+
     page += CLUSTER;
     for setting in DEFINITIONS {
         let bounds = match &setting.bounds {
@@ -78,12 +80,13 @@ fn code(text: &str) -> String {
     format!("`{text}`")
 }
 
+/// Describes the allowed values of a setting: its keywords or its minimum. Empty if it has neither.
 fn bounds(setting: &Arg) -> String {
     let words = setting.get_possible_values();
     if !words.is_empty() {
         return words.iter().map(PossibleValue::get_name).collect::<Vec<_>>().join(", ");
     }
     let numbers = Settings::default().numbers();
-    let least = numbers.iter().find(|(name, ..)| *name == setting.get_id().as_str());
-    least.map_or_else(String::new, |(.., least)| format!("at least {least}"))
+    let number = numbers.iter().find(|(name, ..)| *name == setting.get_id().as_str());
+    number.map_or_else(String::new, |(.., minimum)| format!("at least {minimum}"))
 }

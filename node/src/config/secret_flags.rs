@@ -16,7 +16,8 @@ const FLAGS: [&str; 6] =
     ["--id-token", "--join", "--jobs-token", "--peer-secret", "--receptor-password", "--token"];
 const PLACEHOLDER: &str = "<hidden>";
 
-/// Returns the arguments as they were given. Call it first, because it may start this process anew.
+/// Hides secret arguments from `ps`: executes the binary again, with each secret moved to an environment variable.
+/// Returns the original arguments, secrets included. Call it first, because it may replace this process.
 pub fn hide() -> Vec<OsString> {
     let args: Vec<OsString> = env::args_os().collect();
     if (0..args.len()).any(|index| is_secret(&args, index)) {
@@ -29,15 +30,17 @@ pub fn hide() -> Vec<OsString> {
                 command.arg(arg);
             }
         }
+        // `exec` returns only if it fails.
         let error = command.arg0(&args[0]).exec();
         // Standard error may be closed.
         let _ =
             writeln!(io::stderr(), "capstan: warning: cannot hide the secrets in the command line: {error}");
     }
-    let given = |(index, arg): (usize, OsString)| {
+
+    let restore_secret = |(index, arg): (usize, OsString)| {
         if arg == PLACEHOLDER { env::var_os(variable(index)).unwrap_or(arg) } else { arg }
     };
-    args.into_iter().enumerate().map(given).collect()
+    args.into_iter().enumerate().map(restore_secret).collect()
 }
 
 fn variable(index: usize) -> String {

@@ -163,12 +163,11 @@ impl Start {
         directory: &Directory,
         flags: &StartFlags,
     ) -> Result<Self, StartError> {
-        match (directory.worker, id) {
-            (Some(worker), Some(id)) if id != worker => {
-                return Err(StartError::OtherWorker(id, worker));
-            }
-            (Some(worker), _) => return Ok(Self::Worker(worker)),
-            (None, _) => {}
+        if let Some(worker) = directory.worker {
+            return match id {
+                Some(id) if id != worker => Err(StartError::OtherWorker(id, worker)),
+                _ => Ok(Self::Worker(worker)),
+            };
         }
         if directory.is_bootstrapping {
             return Ok(Self::Found);
@@ -183,6 +182,8 @@ impl Start {
             // The store refuses another id than the owner's.
             return Ok(Self::Node(id.unwrap_or(owner)));
         }
+
+        // The directory has no owner. Flags win over its marker files, and a join token wins over a bootstrap marker.
         let join = if flags.found { None } else { flags.join.as_ref().or(directory.join.as_ref()) };
         let bootstraps_by_marker = directory.wants_to_found && join.is_none();
         let bootstraps = flags.found || bootstraps_by_marker;

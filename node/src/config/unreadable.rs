@@ -12,17 +12,18 @@ use nix::unistd::{Uid, User, geteuid};
 
 /// Names the file and the reason. If access is denied, it also names the owner and the mode that deny it.
 pub(crate) fn cannot_read(path: &Path, error: &io::Error) -> String {
-    // A directory on the way hides everything below it.
-    let mut visible = path.ancestors().filter_map(|path| Some((path, fs::metadata(path).ok()?)));
-    let cause = match visible.next() {
-        Some((closed, metadata)) if error.kind() == ErrorKind::PermissionDenied => {
-            denied(closed, Uid::from_raw(metadata.uid()), metadata.mode(), geteuid())
+    // A directory without access hides everything below it, so the deepest visible path is the one that denies it.
+    let mut visible_paths = path.ancestors().filter_map(|path| Some((path, fs::metadata(path).ok()?)));
+    let cause = match visible_paths.next() {
+        Some((denying_path, metadata)) if error.kind() == ErrorKind::PermissionDenied => {
+            denied(denying_path, Uid::from_raw(metadata.uid()), metadata.mode(), geteuid())
         }
         _ => error.to_string(),
     };
     format!("cannot read {}: {cause}", path.display())
 }
 
+/// Explains why the user `me` cannot read a path with this owner and mode, and suggests a command that fixes it.
 fn denied(path: &Path, owner: Uid, mode: u32, me: Uid) -> String {
     let path = quoted(&path.to_string_lossy());
     let is_mine = owner == me;

@@ -56,31 +56,39 @@ pub fn start_log(settings: &LogSettings) -> RecentLines {
     lines
 }
 
+/// Builds the subscriber of the process. It writes to `lines` for support bundles, to the forwarder of the access log,
+/// and to standard error.
 fn log_of(settings: &LogSettings, lines: &RecentLines) -> Dispatch {
     // openraft warns of every unanswered message, and the node itself logs these once. `log.level` may have a
     // level for openraft to show its warnings.
-    let access = if settings.access { "info" } else { "off" };
-    let filter = format!("openraft=error,{ACCESS_LOG}={access},{}", settings.level);
+    let access_level = if settings.access { "info" } else { "off" };
+    let filter = format!("openraft=error,{ACCESS_LOG}={access_level},{}", settings.level);
     let filter = EnvFilter::builder().parse_lossy(filter);
     // Each layer needs a filter. Then tracing decides once for a line of code whether to log it. Otherwise it
     // would ask every time, and a write passes hundreds of such lines in openraft.
     let level_max = filter.max_level_hint().unwrap_or(LevelFilter::TRACE);
-    let kept = lines.clone();
-    let memory = fmt::layer().with_writer(move || kept.clone()).with_ansi(false).log_internal_errors(false);
+
+    let recent_lines = lines.clone();
+    let memory_layer =
+        fmt::layer().with_writer(move || recent_lines.clone()).with_ansi(false).log_internal_errors(false);
     let log = tracing_subscriber::registry().with(RaftStopFilter).with(filter);
-    let log = log.with(memory.with_filter(for_support()));
-    let forwarded =
+    let log = log.with(memory_layer.with_filter(for_support()));
+
+    let access_layer =
         fmt::layer().with_writer(|| AccessWriter).json().flatten_event(true).with_span_list(false);
     let has_access_log = settings.access;
     // The span has the method and the path.
-    let is_access = filter_fn(move |it| has_access_log && (it.target() == ACCESS_LOG || it.name() == "http"));
-    let log = log.with(forwarded.with_filter(is_access.with_max_level_hint(LevelFilter::INFO)));
+    let is_access = filter_fn(move |metadata| {
+        has_access_log && (metadata.target() == ACCESS_LOG || metadata.name() == "http")
+    });
+    let log = log.with(access_layer.with_filter(is_access.with_max_level_hint(LevelFilter::INFO)));
+
     let color = settings.color.unwrap_or_else(|| io::stderr().is_terminal());
     // An error about a closed standard error would go there too, and panic.
-    let stderr = fmt::layer().with_writer(io::stderr).with_ansi(color).log_internal_errors(false);
+    let stderr_layer = fmt::layer().with_writer(io::stderr).with_ansi(color).log_internal_errors(false);
     match settings.format {
-        LogFormat::Text => log.with(stderr.with_filter(level_max)).into(),
-        LogFormat::Json => log.with(stderr.json().flatten_event(true).with_filter(level_max)).into(),
+        LogFormat::Text => log.with(stderr_layer.with_filter(level_max)).into(),
+        LogFormat::Json => log.with(stderr_layer.json().flatten_event(true).with_filter(level_max)).into(),
     }
 }
 
@@ -134,12 +142,12 @@ impl Metrics {
 impl MetricsPage for Metrics {
     fn render(&self) -> String {
         self.sample_process();
-        let Ok(spent) = clock_gettime(ClockId::CLOCK_PROCESS_CPUTIME_ID) else {
+        let Ok(cpu_time) = clock_gettime(ClockId::CLOCK_PROCESS_CPUTIME_ID) else {
             return self.recorder.render();
         };
-        let seconds = spent.tv_sec() as f64 + spent.tv_nsec() as f64 / 1e9;
+        let seconds = cpu_time.tv_sec() as f64 + cpu_time.tv_nsec() as f64 / 1e9;
         CPU_GAUGE.as_gauge(&[]).set(seconds);
-        // The recorder's counters are integers, and whole seconds are too coarse for a rate.
+        // The recorder's counters are integers, and whole seconds are too coarse for a rate. So write this one by hand.
         let Metric { name, help, .. } = CPU;
         format!("{}# HELP {name} {help}\n# TYPE {name} counter\n{name} {seconds}\n", self.recorder.render())
     }

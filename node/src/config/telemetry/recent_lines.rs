@@ -22,13 +22,15 @@ impl RecentLines {
 }
 
 impl io::Write for RecentLines {
-    /// Adds one or more whole lines, and removes the oldest ones to make room.
+    /// Adds one or more whole lines, and removes the oldest ones to make room. A write that is larger than the whole
+    /// buffer is dropped.
     fn write(&mut self, new: &[u8]) -> io::Result<usize> {
         if new.len() <= BYTES_MAX {
             let mut lines = self.lock();
             while lines.len() + new.len() > BYTES_MAX {
-                let end = lines.iter().position(|byte| *byte == b'\n').map_or(lines.len(), |end| end + 1);
-                lines.drain(..end);
+                let first_newline = lines.iter().position(|byte| *byte == b'\n');
+                let oldest_line_end = first_newline.map_or(lines.len(), |newline| newline + 1);
+                lines.drain(..oldest_line_end);
             }
             lines.extend(new);
         }
