@@ -58,16 +58,19 @@ pub(crate) fn encode_with(
     out: &mut BytesMut,
 ) -> Result<(), MessageTooLarge> {
     let start = out.len();
+    // Reserve the header. It is filled in once the payload is known.
     out.put_bytes(0, HEADER_BYTES);
     postcard::to_io(message, (&mut *out).writer())
         .expect("peer messages are serialisable, and memory takes every byte");
     out.put_slice(trailing);
+
     let payload = &out[start + HEADER_BYTES..];
     let bytes = payload.len();
     if bytes > PAYLOAD_BYTES_MAX {
         out.truncate(start);
         return Err(MessageTooLarge { bytes });
     }
+
     let checksum = crc32c::crc32c(payload);
     let length = u32::try_from(bytes).expect("at most 16 MiB");
     let mut header = &mut out[start..start + HEADER_BYTES];
@@ -161,7 +164,8 @@ impl Frames {
             // Frees the memory of a large frame.
             self.buffer = BytesMut::new();
         }
-        if self.buffer.capacity() - self.buffer.len() < self.read_bytes / 4 {
+        let spare_capacity = self.buffer.capacity() - self.buffer.len();
+        if spare_capacity < self.read_bytes / 4 {
             self.buffer.reserve(self.read_bytes);
         }
         let bytes = match socket.read_buf(&mut self.buffer).await {

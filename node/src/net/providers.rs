@@ -61,11 +61,11 @@ fn call(
     authorization: Option<String>,
     form: Option<String>,
 ) -> Result<(u16, Vec<u8>), ureq::Error> {
-    let config = http_client::trusting(ca)
-        .timeout_global(Some(if form.is_some() { POST_TIMEOUT } else { CALL_TIMEOUT }))
-        .max_redirects(0);
+    let time_max = if form.is_some() { POST_TIMEOUT } else { CALL_TIMEOUT };
+    let config = http_client::trusting(ca).timeout_global(Some(time_max)).max_redirects(0);
     let config = if capstan_client::is_on_this_machine(&origin(url)) { config.proxy(None) } else { config };
     let agent = Agent::new_with_config(config.build());
+
     let mut request = Request::builder().uri(url);
     if let Some(authorization) = authorization {
         request = request.header(AUTHORIZATION, authorization);

@@ -79,21 +79,23 @@ pub async fn put(
 /// See [`BlobError`].
 pub async fn put_image(caller: BlobCaller, name: &str, open: ImageFiles) -> Result<ImageId, BlobError> {
     let name = name.to_owned();
-    let files = Arc::clone(&open);
-    let text = move |file: &str| -> io::Result<String> {
-        let source = files(file)?;
+    let open_metadata = Arc::clone(&open);
+    let read_metadata = move |file: &str| -> io::Result<String> {
+        let source = open_metadata(file)?;
         let bytes = source.read_range(0..source.size()?.min(IMAGE_METADATA_BYTES_MAX as u64 + 1))?;
         String::from_utf8(bytes.to_vec()).map_err(io::Error::other)
     };
-    let push = blocking(move || ImagePush::read(&name, text)).await?;
+    let push = blocking(move || ImagePush::read(&name, read_metadata)).await?;
+
     let declared = call_with_retries(&caller, BlobCall::DeclareImage(push), UNAVAILABLE_MAX).await?;
     let BlobReply::Declared { image, missing } = declared else { return Err(unexpected()) };
+
     for BlobId { sha256, bytes, .. } in missing {
         let file = if sha256 == image.sha256 { ImagePush::MANIFEST_FILE.to_owned() } else { hex(sha256) };
         let open = Arc::clone(&open);
         let source = blocking(move || open(&file)).await?;
-        let call = |offset, chunk| BlobCall::PutImage { image: image.clone(), sha256, offset, chunk };
-        upload(&caller, &source, bytes, call).await?;
+        let put_chunk = |offset, chunk| BlobCall::PutImage { image: image.clone(), sha256, offset, chunk };
+        upload(&caller, &source, bytes, put_chunk).await?;
     }
     Ok(image)
 }
@@ -105,6 +107,7 @@ async fn upload(
     bytes: u64,
     call: impl Fn(u64, Bytes) -> BlobCall,
 ) -> Result<(), BlobError> {
+    // The first call carries no bytes. Its reply says where to begin.
     let mut wanted = 0..0;
     loop {
         let offset = wanted.start;
@@ -122,27 +125,29 @@ pub fn get(caller: BlobCaller, blob: BlobId) -> BoxStream<'static, Result<Bytes,
     download(caller, blob, UNAVAILABLE_MAX)
 }
 
+/// As [`get`]: streams a blob, and verifies its hash before the last chunk. Retries each read for up to `timeout`.
 pub(super) fn download(
     caller: BlobCaller,
     blob: BlobId,
     timeout: Duration,
 ) -> BoxStream<'static, Result<Bytes, BlobError>> {
-    let next = move |(caller, mut read): (BlobCaller, BlobHasher)| async move {
-        if read.bytes() >= blob.bytes {
+    let next_chunk = move |(caller, mut hasher): (BlobCaller, BlobHasher)| async move {
+        if hasher.bytes() >= blob.bytes {
             return Ok(None);
         }
-        let chunk =
-            match call_with_retries(&caller, BlobCall::Read { blob, offset: read.bytes() }, timeout).await? {
-                BlobReply::Chunk(chunk) if !chunk.is_empty() => chunk,
-                _ => return Err(unexpected()),
-            };
-        read.update(&chunk);
-        if read.bytes() >= blob.bytes && read.id(blob.request) != blob {
+        let call = BlobCall::Read { blob, offset: hasher.bytes() };
+        let chunk = match call_with_retries(&caller, call, timeout).await? {
+            BlobReply::Chunk(chunk) if !chunk.is_empty() => chunk,
+            _ => return Err(unexpected()),
+        };
+        hasher.update(&chunk);
+        let is_last_chunk = hasher.bytes() >= blob.bytes;
+        if is_last_chunk && hasher.id(blob.request) != blob {
             return Err(BlobError::Mismatch);
         }
-        Ok(Some((chunk, (caller, read))))
+        Ok(Some((chunk, (caller, hasher))))
     };
-    stream::try_unfold((caller, BlobHasher::default()), next).boxed()
+    stream::try_unfold((caller, BlobHasher::default()), next_chunk).boxed()
 }
 
 fn unexpected() -> BlobError {
@@ -167,6 +172,7 @@ async fn call_with_retries(
     }
 }
 
+/// Computes the id of a blob by hashing its content, one chunk at a time. Rejects a blob that is too large.
 async fn hash(request: RequestId, source: &Arc<dyn BlobSource>) -> Result<BlobId, BlobError> {
     let bytes = with_source(source, BlobSource::size).await?;
     if bytes > BLOB_BYTES_MAX {
@@ -175,11 +181,12 @@ async fn hash(request: RequestId, source: &Arc<dyn BlobSource>) -> Result<BlobId
     let mut hasher = BlobHasher::default();
     while hasher.bytes() < bytes {
         let range = hasher.bytes()..bytes.min(hasher.bytes() + CHUNK_BYTES);
-        let next = with_source(source, move |source| {
+        // The hasher moves to the blocking thread and back.
+        let hashing = with_source(source, move |source| {
             hasher.update(&source.read_range(range)?);
             Ok(hasher)
         });
-        hasher = next.await?;
+        hasher = hashing.await?;
     }
     Ok(hasher.id(request))
 }

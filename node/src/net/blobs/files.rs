@@ -23,6 +23,7 @@ use xxhash_rust::xxh3::xxh3_64;
 /// In the data directory.
 pub const DIRECTORY: &str = "blobs";
 const PART: &str = ".part";
+const CHECKSUM_BYTES: u64 = 8;
 /// One sync of a whole large file would stall the syncs of the Raft log.
 const SYNC_EVERY_BYTES: u64 = 4 * 1024 * 1024;
 /// Blobs leave so many times the reserve free, below which the cluster refuses writes.
@@ -68,11 +69,13 @@ impl BlobFiles {
         Self { disk, chunk_bytes, partial: Mutex::default(), refusals: watch::Sender::new(0) }
     }
 
-    /// Ignores other files. The names are durable only after [`Self::sync_names`].
+    /// Lists the complete and the partial blobs, and ignores other files. The names are durable only after
+    /// [`Self::sync_names`].
     pub(super) fn list(&self) -> Result<BlobListing, FileError> {
         let _changing = self.lock();
         let mut listing = BlobListing::default();
-        for name in if self.disk.exists(DIRECTORY)? { self.disk.list(DIRECTORY)? } else { Vec::new() } {
+        let names = if self.disk.exists(DIRECTORY)? { self.disk.list(DIRECTORY)? } else { Vec::new() };
+        for name in names {
             match name.strip_suffix(PART) {
                 Some(name) => listing.partial.extend(name.parse::<BlobId>().ok()),
                 None => listing.complete.extend(name.parse::<BlobId>().ok()),
@@ -96,6 +99,8 @@ impl BlobFiles {
         if !self.disk.exists(&path)? {
             return Err(FileError::Missing);
         }
+
+        // Both files have one entry for each chunk. A missing file reads as empty, and so counts as damage.
         let read_entry = |file: &str, entry_bytes: u64| {
             let start = chunk_index * entry_bytes;
             match self.disk.read(&format!("{path}/{file}"), start, entry_bytes as usize) {
@@ -104,13 +109,14 @@ impl BlobFiles {
             }
         };
         let chunk = read_entry("data", self.chunk_bytes)?;
-        let sum = read_entry("sums", 8)?;
-        let skipped = (offset % self.chunk_bytes) as usize;
-        let mut is_intact = sum[..] == checksum(&chunk);
+        let stored_checksum = read_entry("sums", CHECKSUM_BYTES)?;
+        let offset_in_chunk = (offset % self.chunk_bytes) as usize;
+        let mut is_intact = stored_checksum[..] == checksum(&chunk);
         mutant!("damaged-blob-served", is_intact = true);
-        if skipped < chunk.len() && is_intact {
-            return Ok(chunk.slice(skipped..));
+        if offset_in_chunk < chunk.len() && is_intact {
+            return Ok(chunk.slice(offset_in_chunk..));
         }
+
         sometimes!("a server finds a damaged blob");
         tracing::warn!(%blob, offset, "a blob is damaged: deleting the copy of this server");
         self.remove_if(blob, || true)?;
@@ -118,7 +124,7 @@ impl BlobFiles {
     }
 
     /// Appends a chunk if it is the next one. Returns the bytes to send next; `None` once the blob is durable.
-    /// After an error it begins again.
+    /// After an error, the upload starts again from the first byte.
     pub(super) fn write(
         &self,
         blob: BlobId,
@@ -126,83 +132,90 @@ impl BlobFiles {
         chunk: &[u8],
     ) -> Result<Option<Range<u64>>, FileError> {
         let mut partial = self.lock();
-        let part = path(blob) + PART;
+        let partial_dir = path(blob) + PART;
         if !self.disk.exists(&path(blob))? {
             let appended = self.append(blob, partial.remove(&blob), offset, chunk);
             // Ignore a failed cleanup: the first error says more, and the repair deletes the rest with its blob.
-            let written = appended.inspect_err(|_| _ = self.disk.remove_dir_all(&part))?;
-            if written.bytes() < blob.bytes {
-                let wanted = self.chunk_at(blob, written.bytes());
+            let hasher = appended.inspect_err(|_| _ = self.disk.remove_dir_all(&partial_dir))?;
+            if hasher.bytes() < blob.bytes {
+                let wanted = self.chunk_at(blob, hasher.bytes());
                 // Track only a blob that has a directory, because the repair finds stale entries by their directories.
-                if written.bytes() > 0 {
-                    partial.insert(blob, written);
+                if hasher.bytes() > 0 {
+                    partial.insert(blob, hasher);
                 }
                 return Ok(Some(wanted));
             }
-            self.disk.rename(&part, &path(blob))?;
+            self.disk.rename(&partial_dir, &path(blob))?;
         }
         self.sync_names().map(|()| None)
     }
 
+    /// Appends a chunk and its checksum to a partial blob, unless it is not the next chunk. After the last one,
+    /// verifies and syncs the blob. Takes and returns the hasher of all bytes that are written so far.
     fn append(
         &self,
         blob: BlobId,
-        written: Option<BlobHasher>,
+        hasher: Option<BlobHasher>,
         offset: u64,
         chunk: &[u8],
     ) -> Result<BlobHasher, FileError> {
         let disk = &self.disk;
-        let part = path(blob) + PART;
-        let data = format!("{part}/data");
-        let sums = format!("{part}/sums");
-        let mut written = written.unwrap_or_default();
-        self.check_room(blob.bytes - written.bytes())?;
+        let partial_dir = path(blob) + PART;
+        let data = format!("{partial_dir}/data");
+        let sums = format!("{partial_dir}/sums");
+
+        let mut hasher = hasher.unwrap_or_default();
+        self.check_room(blob.bytes - hasher.bytes())?;
         let given_range = offset..offset.saturating_add(chunk.len() as u64);
-        let is_next_chunk = given_range == self.chunk_at(blob, written.bytes());
+        let is_next_chunk = given_range == self.chunk_at(blob, hasher.bytes());
         if !is_next_chunk {
-            return Ok(written);
+            return Ok(hasher);
         }
+
         if offset == 0 {
             disk.create_dir(DIRECTORY)?;
-            disk.remove_dir_all(&part)?;
-            disk.create_dir(&part)?;
+            disk.remove_dir_all(&partial_dir)?;
+            disk.create_dir(&partial_dir)?;
         }
         disk.append(&data, chunk)?;
         disk.append(&sums, &checksum(chunk))?;
-        written.update(chunk);
-        let is_complete = written.bytes() == blob.bytes;
-        if is_complete && written.id(blob.request) != blob {
+        hasher.update(chunk);
+
+        let is_complete = hasher.bytes() == blob.bytes;
+        if is_complete && hasher.id(blob.request) != blob {
             return Err(FileError::Mismatch);
         }
-        let mut must_sync = is_complete || written.bytes().is_multiple_of(SYNC_EVERY_BYTES);
-        mutant!("blob-not-synced", must_sync = written.bytes().is_multiple_of(SYNC_EVERY_BYTES));
+        let mut must_sync = is_complete || hasher.bytes().is_multiple_of(SYNC_EVERY_BYTES);
+        mutant!("blob-not-synced", must_sync = hasher.bytes().is_multiple_of(SYNC_EVERY_BYTES));
         if must_sync {
             disk.sync_file(&data)?;
         }
         if is_complete {
             disk.sync_file(&sums)?;
-            disk.sync_dir(&part)?;
+            disk.sync_dir(&partial_dir)?;
         }
-        Ok(written)
+        Ok(hasher)
     }
 
     /// Removes a copy, complete or not. No upload finds the copy between the check and the removal.
     pub(super) fn remove_if(&self, blob: BlobId, is_garbage: impl FnOnce() -> bool) -> Result<(), FileError> {
         let mut partial = self.lock();
-        let part = path(blob) + PART;
+        let partial_dir = path(blob) + PART;
         if !is_garbage() {
             return Ok(());
         }
         partial.remove(&blob);
-        self.disk.remove_dir_all(&part)?;
+        self.disk.remove_dir_all(&partial_dir)?;
         if self.disk.exists(&path(blob))? {
-            self.disk.rename(&path(blob), &part)?;
+            // Rename it first, so that a crash cannot leave a half-deleted copy that looks complete.
+            self.disk.rename(&path(blob), &partial_dir)?;
             self.disk.sync_dir(DIRECTORY)?;
-            self.disk.remove_dir_all(&part)?;
+            self.disk.remove_dir_all(&partial_dir)?;
         }
         Ok(())
     }
 
+    /// Fails if writing `bytes` would leave too little free space, and then publishes the shortfall in `refusals`.
     fn check_room(&self, bytes: u64) -> Result<(), FileError> {
         let space = self.disk.space()?;
         let missing_bytes = (bytes + RESERVES_FREE * space.reserve()).saturating_sub(space.free);

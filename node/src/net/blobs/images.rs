@@ -69,15 +69,19 @@ impl BlobStore {
         find(&view.state().blobs)
     }
 
-    /// On the leader, proposes a sweep of unused images if one is due and would change anything. `swept` is the time of
-    /// the last sweep.
-    pub(super) async fn sweep_images(&self, clock: &dyn Clock, swept: &mut Instant) -> Result<(), BlobError> {
+    /// On the leader, proposes a sweep of unused images if one is due and would change anything. Updates
+    /// `last_sweep` whenever it has checked.
+    pub(super) async fn sweep_images(
+        &self,
+        clock: &dyn Clock,
+        last_sweep: &mut Instant,
+    ) -> Result<(), BlobError> {
         let state = self.cluster.view().state().clone();
         let leads = self.cluster.leadership().borrow().is_some();
-        if !leads || swept.elapsed() < SWEEP_EVERY || state.blobs.images().next().is_none() {
+        if !leads || last_sweep.elapsed() < SWEEP_EVERY || state.blobs.images().next().is_none() {
             return Ok(());
         }
-        *swept = Instant::now();
+        *last_sweep = Instant::now();
         let now = clock.wall().max(state.log_time());
         let changes = runtime::spawn_blocking(move || blobs::sweep_images(&state, now));
         if changes.await.map_err(BlobError::unavailable)?.is_empty() {

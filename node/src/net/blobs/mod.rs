@@ -133,7 +133,7 @@ impl BlobStore {
         }
     }
 
-    /// Tries these servers in turn.
+    /// Reads a chunk of a blob from the first of these servers that can serve it.
     async fn read_from(&self, sources: &[NodeId], blob: BlobId, offset: u64) -> Result<Bytes, BlobError> {
         let mut failure = BlobError::Lost;
         for source in sources {
@@ -169,6 +169,7 @@ impl BlobStore {
         self.cluster.view().state().names().node(server)
     }
 
+    /// Calls another server on the blob channel. A failure of the transport becomes [`BlobError::Unavailable`].
     async fn call<Q: Serialize + DeserializeOwned, A: Serialize + DeserializeOwned>(
         &self,
         server: NodeId,
@@ -191,6 +192,7 @@ impl BlobStore {
         }
     }
 
+    /// Runs `work` on the blob files in a blocking thread, and converts its error to one that names this server.
     async fn with_files<T: Send + 'static>(
         &self,
         work: impl FnOnce(&BlobFiles) -> Result<T, FileError> + Send + 'static,

@@ -23,18 +23,19 @@ impl BlobStore {
     /// Repairs until the node stops.
     pub fn follow(self, clock: Arc<dyn Clock>) -> BoxFuture<'static, ()> {
         async move {
-            let mut has_failed = false;
-            let mut swept = Instant::now();
+            let mut last_round_failed = false;
+            let mut last_sweep = Instant::now();
             loop {
-                let until = Instant::now() + ROUND;
-                let sweep_result = self.sweep_images(&*clock, &mut swept).await;
-                let repair_result = self.repair(&*clock, until).await;
+                let round_end = Instant::now() + ROUND;
+                let sweep_result = self.sweep_images(&*clock, &mut last_sweep).await;
+                let repair_result = self.repair(&*clock, round_end).await;
                 let repaired = sweep_result.and(repair_result);
-                if !has_failed && let Err(error) = &repaired {
+                // Warn only once for a series of failures.
+                if !last_round_failed && let Err(error) = &repaired {
                     tracing::warn!(%error, "cannot bring the blobs of this server up to date: retrying");
                 }
-                has_failed = repaired.is_err();
-                sleep_until(until).await;
+                last_round_failed = repaired.is_err();
+                sleep_until(round_end).await;
             }
         }
         .boxed()
@@ -60,6 +61,8 @@ impl BlobStore {
         if is_due { self.propose(BlobCommand::Expire).await } else { Ok(()) }
     }
 
+    /// Deletes the local blobs that the state does not know. Continues after a failed deletion, and returns the first
+    /// error.
     async fn delete_garbage(&self, state: &State, listing: &BlobListing) -> Result<(), BlobError> {
         let all = listing.complete.union(&listing.partial).copied();
         let garbage: Vec<BlobId> = all.filter(|blob| is_garbage(state, *blob)).collect();
@@ -90,10 +93,12 @@ impl BlobStore {
             .map(|(id, _)| id)
             .take(BATCH_BLOBS)
             .partition(|id| complete.contains(id));
-        if !held.is_empty() {
-            self.with_files(BlobFiles::sync_names).await?;
-        } else if missing.is_empty() {
+        if held.is_empty() && missing.is_empty() {
             return Ok(());
+        }
+        if !held.is_empty() {
+            // A listed name may not be durable yet.
+            self.with_files(BlobFiles::sync_names).await?;
         }
         self.propose(BlobCommand::Report { node, held, missing }).await
     }
@@ -110,7 +115,7 @@ impl BlobStore {
         if state.is_leaving(self.cluster.node_id()) {
             return Ok(());
         }
-        let missing: BTreeSet<(usize, BlobId)> = state
+        let missing_by_copies: BTreeSet<(usize, BlobId)> = state
             .blobs
             .iter()
             .filter(|(id, _)| !complete.contains(id))
@@ -119,17 +124,17 @@ impl BlobStore {
             })
             .map(|(id, blob)| (blob.holders.len(), id))
             .collect();
-        let mut fetched = Ok(());
-        for (_, blob) in missing {
+        let mut outcome = Ok(());
+        for (_, blob) in missing_by_copies {
             let Ok(sources) = self.sources(blob) else { continue };
             let copied = self.copy(blob, &sources, until).await;
             sometimes!("a server fetches a blob that it lacks", copied == Ok(true));
-            fetched = fetched.and(copied.map(drop));
+            outcome = outcome.and(copied.map(drop));
             if Instant::now() >= until {
                 break;
             }
         }
-        fetched
+        outcome
     }
 }
 

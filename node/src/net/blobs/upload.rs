@@ -61,6 +61,8 @@ impl BlobStore {
         Err(failure)
     }
 
+    /// Writes a chunk of an upload to this server's disk, after reserving the blob. Once the copy is complete,
+    /// replicates it to a majority of the voters, and commits it.
     pub(super) async fn upload_own(
         &self,
         blob: BlobId,
@@ -73,11 +75,14 @@ impl BlobStore {
         if self.is_on_majority(blob) {
             return Ok(BlobReply::Committed);
         }
+
         let reserved_index = self.cluster.view().index();
         if let Some(wanted) = self.with_files(move |files| files.write(blob, offset, &chunk)).await? {
             return Ok(BlobReply::Wanted(wanted));
         }
+
         let Some(holders) = self.replicate(blob, reserved_index).await? else {
+            // The voters are still copying. The empty range makes the client call again.
             return Ok(BlobReply::Wanted(0..0));
         };
         self.propose(BlobCommand::Commit { blob, holders }).await?;
@@ -110,6 +115,7 @@ impl BlobStore {
         if stays(&me) {
             holders.insert(me);
         }
+
         let mut copies = FuturesUnordered::new();
         for voter in voters.iter().copied().filter(|voter| *voter != me && stays(voter)) {
             copies.push(async move {
@@ -117,6 +123,7 @@ impl BlobStore {
                 (voter, reply)
             });
         }
+
         let mut possible_holders = voters.clone();
         let mut failure = BlobError::unavailable("the voters are changing");
         while !is_majority(&holders, &voters) {
@@ -131,6 +138,7 @@ impl BlobStore {
                 Err(_) if mutant!("failed-copy-counted") => _ = holders.insert(voter),
                 Err(error @ BlobError::Unavailable(_)) => failure = error,
                 Err(error) => {
+                    // A retry would not help this voter. Give up once the others cannot form a majority.
                     possible_holders.remove(&voter);
                     if !is_majority(&possible_holders, &voters) {
                         return Err(error);

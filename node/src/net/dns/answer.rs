@@ -30,39 +30,45 @@ pub enum Transport {
 /// Answers a message. `table` is the newest one, or `None` if the node does not know it yet. Returns `None`
 /// for a message that gets no answer.
 pub fn answer(table: Option<&EndpointTable>, message: &[u8], transport: Transport) -> Option<Vec<u8>> {
-    let asked = match dns_query::read(message) {
-        Ok(asked) => asked,
+    let query = match dns_query::read(message) {
+        Ok(query) => query,
         Err(InvalidQuery::Ignored) => return None,
         Err(InvalidQuery::Refused(refusal)) => return Some(refusal),
     };
-    let mut answer = Message::response(asked.id, OpCode::Query);
-    answer.metadata.recursion_desired = asked.wants_recursion;
-    answer.add_query(asked.question.clone());
-    answer.metadata.checking_disabled = asked.checking_disabled;
-    if let Some(query_edns) = asked.edns {
+
+    let mut answer = Message::response(query.id, OpCode::Query);
+    answer.metadata.recursion_desired = query.wants_recursion;
+    answer.add_query(query.question.clone());
+    answer.metadata.checking_disabled = query.checking_disabled;
+    if let Some(query_edns) = query.edns {
         let mut edns = Edns::new();
         edns.set_max_payload(UDP_MAX).set_dnssec_ok(query_edns.dnssec_ok);
         answer.set_edns(edns);
     }
-    if asked.edns.as_ref().is_some_and(|edns| edns.version > 0) {
+
+    let has_unknown_edns_version = query.edns.as_ref().is_some_and(|edns| edns.version > 0);
+    if has_unknown_edns_version {
         answer.metadata.response_code = ResponseCode::BADVERS;
     } else {
-        zone::look_up(table, &asked.question, &mut answer);
+        zone::look_up(table, &query.question, &mut answer);
     }
-    let payload = asked.edns.map_or(UDP_LEAST, |edns| edns.payload.clamp(UDP_LEAST, UDP_MAX));
-    let size_max = if transport == Transport::Udp { payload } else { u16::MAX };
+
+    let udp_size_max = query.edns.map_or(UDP_LEAST, |edns| edns.payload.clamp(UDP_LEAST, UDP_MAX));
+    let size_max = if transport == Transport::Udp { udp_size_max } else { u16::MAX };
     let bytes = encode(answer, size_max, transport);
     bytes.inspect_err(|error| warn!("cannot write a DNS answer: {error}")).ok()
 }
 
-/// If the message is too long, leaves out its additional records, and then some of its answers. The remaining
-/// answers are the same each time, because proxies would take other ones for new instances.
+/// Encodes a response. If it is too long, leaves out its additional records, and then some of its answers. The
+/// remaining answers are the same each time, because proxies would mistake other ones for new instances.
 fn encode(mut response: Message, size_max: u16, transport: Transport) -> Result<Vec<u8>, ProtoError> {
     let (bytes, header) = write(&response, Order::Random, size_max)?;
     if !header.metadata.truncation {
         return Ok(bytes);
     }
+
     response.additionals.clear();
+    // A trial run counts the answers that fit, with room left for the EDNS record.
     let (_, header) = write(&response, Order::Fixed, size_max - EDNS_BYTES)?;
     let fitting = usize::from(header.counts.answers);
     // Resolvers that see this ask again over TCP. An answer over TCP is the longest that they can get.
@@ -81,9 +87,9 @@ enum Order {
 
 /// Writes as many records as there is room for. The header has their numbers, and whether some are missing.
 fn write(response: &Message, order: Order, size_max: u16) -> Result<(Vec<u8>, Header), ProtoError> {
-    let mut responses: Vec<AnswerRecord<'_>> = response.answers.iter().map(AnswerRecord).collect();
+    let mut answers: Vec<AnswerRecord<'_>> = response.answers.iter().map(AnswerRecord).collect();
     if order == Order::Random {
-        responses.shuffle(&mut rand::rng());
+        answers.shuffle(&mut rand::rng());
     }
     let mut bytes = Vec::new();
     let header = {
@@ -92,11 +98,11 @@ fn write(response: &Message, order: Order, size_max: u16) -> Result<(Vec<u8>, He
         emit_message_parts(
             &response.metadata,
             &mut response.queries.iter(),
-            &mut responses.iter(),
+            &mut answers.iter(),
             &mut response.authorities.iter(),
             &mut response.additionals.iter(),
             response.edns.as_ref(),
-            None,
+            None, // No signature.
             &mut encoder,
         )?
     };
@@ -114,6 +120,7 @@ impl BinEncodable for AnswerRecord<'_> {
         data.record_type().emit(encoder)?;
         dns_class.emit(encoder)?;
         encoder.emit_u32(*ttl)?;
+        // The length precedes the data, so reserve its place and fill it in afterwards.
         let length = encoder.place::<u16>()?;
         data.emit(encoder)?;
         // The whole message is shorter than 64 KiB.

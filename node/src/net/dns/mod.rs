@@ -65,11 +65,13 @@ impl Lists {
     async fn table_for(&self, query: &[u8]) -> Option<Arc<EndpointTable>> {
         match self {
             Self::Own(tables) => {
+                // This fails once the sender is gone, and the table gets no more updates.
                 tables.has_changed().ok()?;
                 tables.borrow().clone()
             }
             Self::Fetched(link) => match zone::list_for(&dns_query::read(query).ok()?.question) {
                 Some(name) => link.endpoints(&name).await,
+                // The query needs no list, so an empty table answers it.
                 None => Some(Arc::default()),
             },
         }
@@ -188,10 +190,12 @@ async fn make_room(open: &mut Vec<Connection>) {
     if open.len() < CONNECTIONS_MAX {
         return;
     }
-    let of_same_client = |at: &usize| open.iter().filter(|other| other.client == open[*at].client).count();
+    let connections_of_client =
+        |index: &usize| open.iter().filter(|other| other.client == open[*index].client).count();
     // Of equal elements, `max_by_key` returns the last.
-    let oldest = (0..open.len()).rev().max_by_key(of_same_client).unwrap_or_default();
+    let oldest = (0..open.len()).rev().max_by_key(connections_of_client).unwrap_or_default();
     let Connection { since, mut task, .. } = open.remove(oldest);
+    // A young connection gets the rest of its grace period to finish.
     if timeout_at(since + GRACE, &mut task).await.is_err() {
         task.abort();
     }

@@ -34,6 +34,7 @@ pub(super) fn look_up(table: Option<&EndpointTable>, question: &Query, response:
     let labels = labels_of(question);
     let labels: Vec<&str> = labels.iter().map(String::as_str).collect();
     let is_transfer = matches!(question.query_type(), RecordType::AXFR | RecordType::IXFR);
+    // Refuse names outside the zone, classes other than IN, and zone transfers.
     let ([name @ .., ZONE], DNSClass::IN, false) = (&*labels, question.query_class(), is_transfer) else {
         response.metadata.response_code = ResponseCode::Refused;
         return;
@@ -42,21 +43,25 @@ pub(super) fn look_up(table: Option<&EndpointTable>, question: &Query, response:
         response.metadata.response_code = ResponseCode::ServFail;
         return;
     };
+
     response.metadata.authoritative = true;
     let name_data = records_of(table, name);
     if name_data.is_none() {
         response.metadata.response_code = ResponseCode::NXDomain;
     }
-    let asked = question.query_type();
+    let query_type = question.query_type();
     let records = name_data.unwrap_or_default().into_iter();
     let records = records.map(|data| Record::from_rdata(question.name().clone(), TTL, data));
-    let is_wanted = |record: &Record| asked == RecordType::ANY || record.record_type() == asked;
+    let is_wanted = |record: &Record| query_type == RecordType::ANY || record.record_type() == query_type;
     let mut records: Vec<_> = records.filter(is_wanted).collect();
     if records.is_empty() {
+        // A negative answer carries the SOA record, which tells resolvers how long to cache it.
         response.add_authority(Record::from_rdata(full_name(""), TTL, soa_record(table)));
         return;
     }
     records.truncate(RECORDS_MAX);
+
+    // Add the addresses of the SRV targets, as far as there is room.
     let cells: BTreeSet<IpAddr> = records.iter().filter_map(cell_of).collect();
     for address in cells.into_iter().take(RECORDS_MAX - records.len()) {
         response.add_additional(Record::from_rdata(name_of(address), TTL, address_record(address)));
@@ -89,10 +94,12 @@ fn records_of(table: &EndpointTable, name: &[&str]) -> Option<Vec<RData>> {
             Some(address) => Some(vec![address_record(address)]),
             None => table.list(name).map(|list| cells(table, list)),
         },
+        // This name has no records, but exists as the parent of the SRV names.
         ["_tcp", name] => table.list(name).map(|_| vec![]),
         [port, "_tcp", name] => {
             let list = table.list(name)?;
             let port: Option<u16> = match port.strip_prefix('_')? {
+                // `_http` stands for the first port of each instance.
                 "http" => None,
                 number => Some(number.parse().ok()?),
             };

@@ -74,8 +74,11 @@ impl Transport for WithWorkers {
             // Another machine may have its address now.
             return ready(Err(PeerError::Unreachable { node, reason: "it was removed".to_owned() })).boxed();
         }
+        // Only application calls to workers go through a gateway. All others use the transport between servers.
         let request = match request {
-            PeerRequest::Application(it) if self.shared.parts.cluster.view().state().is_worker(node) => it,
+            PeerRequest::Application(message) if self.shared.parts.cluster.view().state().is_worker(node) => {
+                message
+            }
             request => return self.servers.call(node, channel, request, deadline),
         };
         let shared = Arc::clone(&self.shared);
@@ -112,7 +115,7 @@ impl GatewayState {
         reply.await.map_err(|reason| CallError::NoResponse(format!("its server fails: {reason}")))?
     }
 
-    /// The gateway of a worker.
+    /// Returns the server to which a worker is connected: this one, or the one that the leader names.
     async fn find_gateway(&self, worker: NodeId, time_max: Duration) -> Result<NodeId, RelayError> {
         let me = self.parts.cluster.node_id();
         if self.sessions.get(worker).is_some() {

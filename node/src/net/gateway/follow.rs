@@ -35,41 +35,49 @@ pub(super) async fn run(shared: Arc<GatewayState>) {
     }
 }
 
-/// Returns when the last session has ended.
+/// Publishes each new state to the sessions, and marks those as stale whose assignment may have changed. Changes of
+/// networks are collected, and passed on at most once per [`NETWORKS_PAUSE`]. Returns when the last session has ended.
 async fn follow(shared: &GatewayState) {
     let mut applied = shared.parts.cluster.watch();
-    let mut networks = BTreeSet::new();
+    let mut changed_networks = BTreeSet::new();
     let mut networks_due = Instant::now();
     while !shared.sessions.is_empty() {
         applied.mark_unchanged();
         let state = Arc::new(shared.parts.cluster.view().state().clone());
         let servers = servers(&state);
-        let now = FollowedState { state: Arc::clone(&state), servers: Arc::clone(&servers) };
-        match shared.followed.send_replace(Some(now)) {
+        let current = FollowedState { state: Arc::clone(&state), servers: Arc::clone(&servers) };
+        let previous = shared.followed.send_replace(Some(current));
+        match previous {
             Some(before) if before.servers == servers => {
                 let changed = assignment::changed(&before.state, &state).into_iter();
                 for session in changed.filter_map(|node| shared.sessions.get(node)) {
                     session.mark_stale();
                 }
-                networks.extend(assignment::changed_networks(&before.state, &state));
+                changed_networks.extend(assignment::changed_networks(&before.state, &state));
             }
+            // The first state, or a change of the servers, concerns every worker.
             _ => {
                 for session in &shared.sessions.all() {
                     session.mark_stale();
                 }
             }
         }
-        if !networks.is_empty() && networks_due <= Instant::now() {
-            let members =
-                shared.sessions.all().into_iter().filter(|session| session.is_in_any_network(&networks));
+
+        if !changed_networks.is_empty() && networks_due <= Instant::now() {
+            let members = shared
+                .sessions
+                .all()
+                .into_iter()
+                .filter(|session| session.is_in_any_network(&changed_networks));
             for session in members {
                 session.mark_stale();
             }
-            networks = BTreeSet::new();
+            changed_networks = BTreeSet::new();
             networks_due = Instant::now() + NETWORKS_PAUSE;
         }
+
         sleep(if buggify!("buggify: a gateway follows the state late") { LONG_PAUSE } else { PAUSE }).await;
-        let until = if networks.is_empty() { Instant::now() + IDLE_AFTER } else { networks_due };
+        let until = if changed_networks.is_empty() { Instant::now() + IDLE_AFTER } else { networks_due };
         // The sender lives as long as the handle.
         let _ = timeout_at(until, applied.changed()).await;
     }

@@ -63,6 +63,7 @@ pub struct LineCounts {
 pub(crate) struct ForwardingBoard(Mutex<BTreeMap<NodeId, (Instant, ForwardingHealth)>>);
 
 impl ForwardingBoard {
+    /// Adds a node's report to the metrics, and stores its health, with truncated messages, while it has trouble.
     pub(crate) fn note(&self, node: NodeId, ForwardingReport { new, mut health }: ForwardingReport) {
         count(new);
         for text in health.failure.iter_mut().chain([&mut health.refusal]) {
@@ -100,7 +101,8 @@ fn count(new: LineCounts) {
     GAPS.as_counter(&[]).increment(new.gaps);
 }
 
-/// The attributes of each origin. The error is a message for the node that asks.
+/// Looks up the resource attributes under which the log lines of each origin are forwarded.
+/// The error is a message for the node that asks.
 pub(super) async fn describe(
     view: View,
     origins: Vec<OutputOrigin>,

@@ -119,10 +119,13 @@ impl Queue {
     }
 }
 
+/// Relays the queued heartbeats to the leader in batches, forever, and delivers its verdicts. While the state of this
+/// server is stale, it closes all sessions instead.
 pub(super) async fn run(shared: Arc<GatewayState>) {
     loop {
         // `gone` is not sent again if the batch fails. The leader then only waits longer for those workers.
         let (gone, waiting) = shared.queue.next().await;
+        // The pause begins here, so the time of the call counts towards it.
         let pause = sleep(shared.roster.timing().heartbeat / BATCHES);
         let relayed = match shared.check_state_is_fresh() {
             Ok(()) => Ok(shared.ask_leader(shared.batch(gone, &waiting)).await),
@@ -138,8 +141,11 @@ pub(super) async fn run(shared: Arc<GatewayState>) {
             Ok(Err(reason)) => tracing::debug!(%reason, "the leader did not take the heartbeats of workers"),
             Err(closure) => {
                 sometimes!("a gateway without a current state closes its connections");
-                let sessions =
-                    shared.sessions.all().into_iter().chain(waiting.into_iter().map(|it| it.session));
+                let sessions = shared
+                    .sessions
+                    .all()
+                    .into_iter()
+                    .chain(waiting.into_iter().map(|pending| pending.session));
                 for session in sessions {
                     session.close(closure.clone());
                 }
@@ -150,6 +156,7 @@ pub(super) async fn run(shared: Arc<GatewayState>) {
 }
 
 impl GatewayState {
+    /// Builds the batch for the leader. Up to [`JOINS_MAX`] heartbeats of new incarnations also carry their facts.
     fn batch(&self, gone: Vec<Incarnation>, waiting: &[PendingHeartbeat]) -> Batch {
         let view = self.parts.cluster.view();
         let mut joins_left = JOINS_MAX;
@@ -197,21 +204,23 @@ impl GatewayState {
         let now = self.parts.clock.monotonic();
         let verdicts = table.receive(view.state(), from, batch, now);
         drop(table);
-        let servers = cluster.heartbeats().iter().filter(|seen| seen.silence <= timing.heartbeat).count();
-        Ok(Verdicts { verdicts, timing, servers })
+        let live_servers =
+            cluster.heartbeats().iter().filter(|server| server.silence <= timing.heartbeat).count();
+        Ok(Verdicts { verdicts, timing, servers: live_servers })
     }
 
     /// Passes the leader's verdicts to the sessions, and sheds a few workers if this server has more than its share.
     fn deliver(&self, waiting: Vec<PendingHeartbeat>, Verdicts { verdicts, timing, servers }: Verdicts) {
         let workers = self.parts.cluster.view().state().workers.len();
-        let share = workers / servers.max(1);
-        let sessions_max = share + share / 5 + SHED_ABOVE;
-        let mut excess = self.sessions.count().saturating_sub(sessions_max).min(SHED_MAX);
+        let fair_share = workers / servers.max(1);
+        let sessions_max = fair_share + fair_share / 5 + SHED_ABOVE;
+        let mut left_to_shed = self.sessions.count().saturating_sub(sessions_max).min(SHED_MAX);
+
         let workers = u32::try_from(workers).unwrap_or(u32::MAX);
         let wall = self.parts.clock.wall();
-        for (PendingHeartbeat { session, heartbeat: Heartbeat { sent, .. }, .. }, verdict) in
-            waiting.into_iter().zip(verdicts)
-        {
+        for (pending, verdict) in waiting.into_iter().zip(verdicts) {
+            let session = pending.session;
+            let sent = pending.heartbeat.sent;
             self.dequeue(&session, sent);
             let acknowledged = Some(Acknowledgement { sent, timing, wall, workers });
             match verdict {
@@ -219,8 +228,8 @@ impl GatewayState {
                 Ok(()) => session.post(|mail| mail.acknowledged = acknowledged),
             }
             // The leader has just heard this worker, so it has the most time to find another server.
-            if excess > 0 && self.sessions.get(session.node).is_some() {
-                excess -= 1;
+            if left_to_shed > 0 && self.sessions.get(session.node).is_some() {
+                left_to_shed -= 1;
                 session.close(Closure::Retry("the server has more than its share of workers".to_owned()));
             }
         }

@@ -174,6 +174,8 @@ impl Gateway {
 }
 
 impl GatewayState {
+    /// Returns the worker that has this key. Fails if the key is unknown or revoked, or the state of this server is
+    /// stale.
     async fn identify(&self, key: KeyHash) -> Result<NodeId, Closure> {
         self.check_state_is_fresh()?;
         let mut view = self.parts.cluster.view();

@@ -102,7 +102,8 @@ impl Request {
 }
 
 impl Requests {
-    /// Begins a request of this size and weight, which `response` serves.
+    /// Queues a request, which `response` serves once the rate limit allows it. `weight` says how many times its bytes
+    /// count against that limit. A request that exceeds the budget of unfinished bytes gets a failure response.
     pub(super) fn begin(
         &mut self,
         id: u64,
@@ -170,24 +171,27 @@ impl GatewayState {
         response.unwrap_or_else(Response::Failed)
     }
 
+    /// Proposes a worker's report, unless it is about a stale try. Responds once the sessions can see its log index.
     async fn report(&self, from: Incarnation, report: HostReport) -> Result<Response, String> {
-        let (reported, index) = if let Some(refused) = self.refuse_stale_try(from, &report) {
+        let (outcome, index) = if let Some(refused) = self.refuse_stale_try(from, &report) {
             refused
         } else {
-            let _turn = self.reports.acquire().await.map_err(|closed| closed.to_string())?;
+            let _permit = self.reports.acquire().await.map_err(|closed| closed.to_string())?;
             let proposed = link::propose(&self.parts.cluster, report, from, self.parts.entropy.u128()).await;
             proposed.map_err(|error| error.to_string())?
         };
         failpoint!("gateway: report committed");
-        mutant!("report-answered-before-assignment", return Ok(Response::Reported(reported, 0)));
+        mutant!("report-answered-before-assignment", return Ok(Response::Reported(outcome, 0)));
         // The session sends the assignment of this index before the response.
-        let is_reached =
-            |now: &Option<FollowedState>| now.as_ref().is_some_and(|now| now.state.index() >= index);
+        let is_reached = |followed: &Option<FollowedState>| {
+            followed.as_ref().is_some_and(|followed| followed.state.index() >= index)
+        };
         self.followed.subscribe().wait_for(is_reached).await.map_err(|closed| closed.to_string())?;
-        Ok(Response::Reported(reported, index))
+        Ok(Response::Reported(outcome, index))
     }
 
-    /// Keeps a report on a try that the worker does not run out of the log. Returns the refusal with its log index.
+    /// Rejects a report about a try that is not placed on this worker, so that it never enters the log. Returns the
+    /// rejection with its log index, or `None` if the report may be proposed.
     ///
     /// A session takes requests only after this server has reached the index of the worker's assignment. So even a
     /// server that lags has the start of every try that the worker knows, and a missing try is over.
@@ -199,8 +203,8 @@ impl GatewayState {
         };
         let id = TryId { request, job, try_no, epoch, incarnation: from };
         let view = self.parts.cluster.view();
-        let runs = view.state().placed_under(from).any(|running| running.id == id);
-        if runs {
+        let is_placed_here = view.state().placed_under(from).any(|running| running.id == id);
+        if is_placed_here {
             return None;
         }
         Some((ReportOutcome::Rejected(Rejection::TryOver { job, try_no }), view.index()))
@@ -213,12 +217,14 @@ impl GatewayState {
         let assigned = authorized_work(self.parts.cluster.view().state(), from, sent);
         let mut tries = assigned.tries.values();
         match call {
-            BlobCall::Put { blob, .. } => {
-                tries.any(|given| given.id.request == blob.request && given.job.has_artifacts())
+            BlobCall::Put { blob, .. } => tries.any(|assigned_try| {
+                assigned_try.id.request == blob.request && assigned_try.job.has_artifacts()
+            }),
+            BlobCall::Read { blob, .. } => {
+                tries.any(|assigned_try| assigned_try.job.inputs().any(|input| input == *blob))
             }
-            BlobCall::Read { blob, .. } => tries.any(|given| given.job.inputs().any(|input| input == *blob)),
             BlobCall::DeclareImage(_) | BlobCall::PutImage { .. } => {
-                tries.any(|given| given.job.pushes_images())
+                tries.any(|assigned_try| assigned_try.job.pushes_images())
             }
             BlobCall::ReadImage { image, .. } => assigned.has_image(image),
         }

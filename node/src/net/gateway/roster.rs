@@ -151,15 +151,18 @@ impl RosterTable {
     ) -> Vec<Result<(), Closure>> {
         for incarnation in batch.gone {
             if let Some(heard) = self.heard.get_mut(&incarnation.node) {
+                // A report about another gateway or incarnation than that of the last heartbeat is out of date.
                 heard.is_gone |= heard.gateway == gateway && heard.incarnation == incarnation;
             }
         }
-        let record = |heartbeat: RelayedHeartbeat| {
+
+        let record_heartbeat = |heartbeat: RelayedHeartbeat| {
             self.check(state, &heartbeat, now)?;
             let RelayedHeartbeat { incarnation, disk, has_alarm, has_other_binary, joining } = heartbeat;
             let heard =
                 LastHeartbeat { incarnation, at: now, gateway, is_gone: false, has_alarm, has_other_binary };
             self.heard.insert(incarnation.node, heard);
+            // A new incarnation waits here for the liveness actor, unless the state has it already.
             if let Some(joining) = joining
                 && state.record(incarnation.node).is_none_or(|known| known.incarnation != incarnation)
             {
@@ -176,7 +179,7 @@ impl RosterTable {
             }
             Ok(())
         };
-        batch.heartbeats.into_iter().map(record).collect()
+        batch.heartbeats.into_iter().map(record_heartbeat).collect()
     }
 
     /// Decides whether the leader may acknowledge a heartbeat. The error tells the worker why it may not.
@@ -188,6 +191,7 @@ impl RosterTable {
             None if !state.is_gone(node) => return Err(Closure::Retry("the leader lags behind".to_owned())),
             _ => return Err(Closure::Revoked),
         }
+
         let record = state.record(node);
         let last_heartbeat = self.heard.get(&node);
         let is_superseded_by = |known: Incarnation| known != incarnation && known.boot >= incarnation.boot;
@@ -200,11 +204,14 @@ impl RosterTable {
                  next: delete this copy, and join this machine with a token"
             )));
         }
+
         let is_lost = record.is_some_and(|record| record.lost && record.incarnation == incarnation);
         if is_lost || self.has_given_up(incarnation) {
             sometimes!("a worker returns after it was declared lost");
             return Err(Closure::Lost);
         }
+
+        // A new incarnation is refused while the one before it still seems connected.
         let is_connected = |last: &LastHeartbeat| {
             !last.is_gone && now.saturating_sub(last.at) <= self.timing.connection_idle_max()
         };

@@ -80,21 +80,23 @@ pub(super) async fn run(shared: &Arc<GatewayState>, node: NodeId, wire: &mut Wir
     let registration = Registration(shared, shared.sessions.open(node));
     let mailbox = &registration.1;
     let greeted = timeout(shared.roster.timing().connection_idle_max(), receive_hello(mailbox, wire)).await;
-    let (end, gone) = match greeted.unwrap_or(Err(End::Idle)) {
+    let (end, failed_incarnation) = match greeted.unwrap_or(Err(End::Idle)) {
         Ok((hello, heartbeat)) => {
             let mut session = Session::new(shared, mailbox, wire, hello);
             let Err(end) = session.serve(heartbeat).await;
-            let gone = session.is_gone(&end).then_some(session.hello.incarnation);
-            (end, gone)
+            let failed_incarnation = session.is_gone(&end).then_some(session.hello.incarnation);
+            (end, failed_incarnation)
         }
         Err(end) => (end, None),
     };
+
     // Unregister the session first. If one of its queued heartbeats reached the leader after the report below, the
     // worker would count as connected again.
     drop(registration);
-    if let Some(incarnation) = gone {
+    if let Some(incarnation) = failed_incarnation {
         shared.queue.report_gone(incarnation);
     }
+
     match end {
         End::Closed(closure) => {
             tracing::debug!(%node, %closure, "closing the connection of a worker");
@@ -109,7 +111,7 @@ pub(super) async fn run(shared: &Arc<GatewayState>, node: NodeId, wire: &mut Wir
     }
 }
 
-/// Waits for the first message.
+/// Waits for the worker's first message, and checks that it is a valid hello from the node that owns the key.
 async fn receive_hello(mailbox: &Mailbox, wire: &mut Wire) -> Result<(Box<Hello>, Heartbeat), End> {
     let (hello, heartbeat) = loop {
         tokio::select! {
@@ -124,6 +126,7 @@ async fn receive_hello(mailbox: &Mailbox, wire: &mut Wire) -> Result<(Box<Hello>
             },
         }
     };
+
     if hello.incarnation.node != mailbox.node {
         return Err(invalid(format!("its key is not that of node {}", hello.incarnation.node)));
     }
@@ -159,6 +162,7 @@ impl<'a> Session<'a> {
         }
     }
 
+    /// Runs the event loop of the session, and returns why it has ended. `first` is the heartbeat from the hello.
     async fn serve(&mut self, first: Heartbeat) -> Result<Infallible, End> {
         self.shared.queue.push(self.mailbox, &self.hello, first);
         let mut idle = pin!(sleep_until(self.idle_deadline()));
@@ -176,6 +180,7 @@ impl<'a> Session<'a> {
                     }
                 }
                 () = &mut idle => {
+                    // Heartbeats do not reset the timer, so the deadline may have moved since it was set.
                     if self.idle_deadline() <= Instant::now() {
                         return Err(End::Idle);
                     }
@@ -200,6 +205,8 @@ impl<'a> Session<'a> {
         })
     }
 
+    /// Handles what other tasks have posted: sends acknowledgements and calls to the worker, and notes a stale
+    /// assignment. Fails if the mail closes the session.
     fn handle_mail(&mut self, mail: Mail) -> Result<(), End> {
         self.is_stale |= mail.is_stale;
         if let Some(acknowledgement) = mail.acknowledged {
@@ -213,6 +220,7 @@ impl<'a> Session<'a> {
             // that it has caught up, so each acknowledgement causes another attempt.
             self.is_stale |= self.assignment.is_none();
         }
+
         for Call { request, time_max, reply } in mail.calls {
             if self.calls.len() >= CALLS_MAX {
                 _ = reply.send(Err(format!("it has not replied to {CALLS_MAX} earlier calls")));
@@ -225,6 +233,7 @@ impl<'a> Session<'a> {
         mail.closure.map_or(Ok(()), |closure| Err(End::Closed(closure)))
     }
 
+    /// Handles a message of the worker, whose size is `bytes`. Fails if it breaks the protocol.
     fn receive(&mut self, message: FromWorker, bytes: usize) -> Result<(), End> {
         match message {
             FromWorker::Hello(..) => return Err(invalid("a second hello")),
@@ -255,15 +264,16 @@ impl<'a> Session<'a> {
     /// Sends the changes of the assignment, and then the responses that are ready.
     fn send_pending(&mut self) -> Result<(), End> {
         let responses = self.requests.take_finished();
-        let reported = responses.iter().filter_map(|(_, response)| match **response {
+        let report_indexes = responses.iter().filter_map(|(_, response)| match **response {
             Response::Reported(_, index) => Some(index),
             _ => None,
         });
-        let reported = reported.max().unwrap_or(0);
+        let newest_report_index = report_indexes.max().unwrap_or(0);
         let was_stale = mem::take(&mut self.is_stale);
-        let lacks_reported = self.assignment.as_ref().is_some_and(|sent| sent.index < reported);
-        if was_stale || lacks_reported {
-            self.send_assignment(reported)?;
+        // The worker must see the effect of a report in its assignment before it gets the response.
+        let is_behind_report = self.assignment.as_ref().is_some_and(|sent| sent.index < newest_report_index);
+        if was_stale || is_behind_report {
+            self.send_assignment(newest_report_index)?;
         }
         for (id, response) in responses {
             self.wire.send(&ToWorker::Response(id, response));
@@ -275,26 +285,28 @@ impl<'a> Session<'a> {
     /// the worker gets it only if its own is below `reported`, the index of its newest finished report.
     fn send_assignment(&mut self, reported: u64) -> Result<(), End> {
         let followed = self.shared.followed.borrow().clone();
-        let Some(FollowedState { state, servers }) =
-            followed.filter(|it| it.state.index() >= self.hello.index)
-        else {
+        // A state that is older than the one the worker has seen would take its assignment back.
+        let followed = followed.filter(|followed| followed.state.index() >= self.hello.index);
+        let Some(FollowedState { state, servers }) = followed else {
             sometimes!("a gateway lacks the state that its worker has seen");
             return Ok(());
         };
-        let me = self.hello.incarnation;
-        if state.is_gone(me.node) || state.workers.get(me.node).is_some_and(|worker| worker.is_revoked) {
+        let worker = self.hello.incarnation;
+        if state.is_gone(worker.node) || state.workers.get(worker.node).is_some_and(|row| row.is_revoked) {
             return Err(End::Closed(Closure::Revoked));
         }
-        if new_cluster::is_stale_after_recovery(&state, me, self.hello.index) {
+        if new_cluster::is_stale_after_recovery(&state, worker, self.hello.index) {
             return Err(End::Closed(Closure::Lost));
         }
+
         if servers != self.servers {
             self.wire.send(&ToWorker::Servers(servers.to_vec()));
             self.servers = servers;
         }
+
         let (current, message) = match &self.assignment {
             Some(sent) => {
-                let current = sent.refreshed(&state, me);
+                let current = sent.refreshed(&state, worker);
                 let difference = sent.difference(&current);
                 if difference.is_empty() && sent.index >= reported {
                     return Ok(());
@@ -302,7 +314,7 @@ impl<'a> Session<'a> {
                 (current, ToWorker::Difference(difference.into()))
             }
             None => {
-                let current = Assignment::of(&state, me);
+                let current = Assignment::of(&state, worker);
                 let worker_has_it = current.hash() == self.hello.hash;
                 sometimes!("a worker reconnects and keeps its assignment", worker_has_it);
                 let message = match worker_has_it {
@@ -314,6 +326,7 @@ impl<'a> Session<'a> {
             }
         };
         self.wire.send(&message);
+
         let has_other_networks = self.mailbox.set_networks(current.networks.keys().cloned().collect());
         if has_other_networks {
             // The mailbox is told only about changes of its own networks, so it may have missed one of a new network.

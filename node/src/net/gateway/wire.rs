@@ -117,22 +117,26 @@ impl Wire {
         if let Some(message) = self.take()? {
             return Ok(Some(message));
         }
+
+        // Frame only about one piece ahead, so that an urgent message does not wait behind a large one.
         while self.out.len() < PIECE_BYTES
             && let Some(mut message) = self.queue.pop_front()
         {
-            let bytes = if buggify!("buggify: a piece of a message is small") {
+            let piece_bytes = if buggify!("buggify: a piece of a message is small") {
                 PIECE_BYTES_MIN
             } else {
                 PIECE_BYTES
             };
-            if message.len() > bytes {
-                self.write(Piece::More, message.split_to(bytes));
+            if message.len() > piece_bytes {
+                self.write(Piece::More, message.split_to(piece_bytes));
                 self.queue.push_front(message);
                 break;
             }
             self.write(Piece::Last, message);
         }
-        let moved = exchange(&mut self.stream, &mut self.frames, &mut self.out, true).await;
+
+        let may_read = true;
+        let moved = exchange(&mut self.stream, &mut self.frames, &mut self.out, may_read).await;
         moved.map_err(|broken| WireError::Disconnected(broken.to_string()))?;
         if self.out.is_empty() {
             // Free the buffer, so that an idle connection holds little memory.

@@ -38,6 +38,8 @@ use crate::net::calls::{GET_KEY, PeerCall, STORE_KEY};
 const CALL_MAX: Duration = Duration::from_secs(2);
 /// The time between two attempts to fetch a missing key, or to drop an old one.
 const CHECK_EVERY: Duration = Duration::from_secs(10);
+/// The same while the state needs no key.
+const CHECK_WITHOUT_KEYS_EVERY: Duration = Duration::from_secs(3_600);
 
 /// Keeps keys across restarts.
 pub trait KeyStore: Send + Sync + 'static {
@@ -103,25 +105,27 @@ impl Keyring {
     pub async fn follow(self) {
         let mut changes = self.0.cluster.watch_nodes();
         loop {
-            let (needed, dropped) = {
+            let (needed, obsolete) = {
                 let view = self.0.cluster.view();
                 let secrets = &view.state().secrets;
                 let now = view.state().log_time();
-                let dropped: Vec<KeyId> =
+                let obsolete: Vec<KeyId> =
                     self.keys().keys().copied().filter(|id| secrets.is_dropped(*id, now)).collect();
-                (secrets.needed_keys(now).collect::<Vec<_>>(), dropped)
+                (secrets.needed_keys(now).collect::<Vec<_>>(), obsolete)
             };
             for id in &needed {
                 if let Err(reason) = self.get(*id).await {
                     tracing::warn!(%reason, "this node lacks a key of the secrets");
                 }
             }
-            if !dropped.is_empty()
-                && let Err(reason) = self.change(move |keys| keys.retain(|id, _| !dropped.contains(id))).await
+            if !obsolete.is_empty()
+                && let Err(reason) =
+                    self.change(move |keys| keys.retain(|id, _| !obsolete.contains(id))).await
             {
                 tracing::warn!(%reason, "cannot drop an old key of the secrets");
             }
-            let wait = if needed.is_empty() { Duration::from_secs(3_600) } else { CHECK_EVERY };
+
+            let wait = if needed.is_empty() { CHECK_WITHOUT_KEYS_EVERY } else { CHECK_EVERY };
             if let Ok(Err(_closed)) = timeout(wait, changes.changed()).await {
                 return;
             }
@@ -172,6 +176,8 @@ impl Keyring {
 }
 
 impl SecretKeys for Keyring {
+    /// Returns a key, after fetching it from another member and storing it if this node lacks it. The key counts as
+    /// lost only if every member has replied that it lacks it.
     fn get(&self, id: KeyId) -> BoxFuture<'static, Result<Key, KeyError>> {
         let ring = self.clone();
         async move {
@@ -193,23 +199,26 @@ impl SecretKeys for Keyring {
         .boxed()
     }
 
+    /// Generates a key, and stores it on all members that respond. Fails unless a majority of the voters has it.
     fn create(&self) -> BoxFuture<'static, Result<Key, KeyError>> {
         let ring = self.clone();
         async move {
             let halves = [(); 2].map(|()| ring.0.entropy.u128().to_be_bytes());
             let key = Key(halves.concat().try_into().expect("two halves have 32 bytes"));
             ring.store(key.clone()).await?;
+
             let voters = ring.0.cluster.status().voters;
             let stored = ring
                 .call_others(&STORE_KEY, &key)
                 .filter_map(|(node, stored)| ready(stored.ok().map(|()| node)));
             let mut holders: Vec<NodeId> = stored.collect().await;
             holders.push(ring.0.cluster.node_id());
-            let count = voters.iter().filter(|voter| holders.contains(voter)).count();
-            if 2 * count > voters.len() {
+
+            let voters_with_key = voters.iter().filter(|voter| holders.contains(voter)).count();
+            if 2 * voters_with_key > voters.len() {
                 return Ok(key);
             }
-            Err(KeyError::NoMajority { count, voters: voters.len() })
+            Err(KeyError::NoMajority { count: voters_with_key, voters: voters.len() })
         }
         .boxed()
     }

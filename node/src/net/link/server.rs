@@ -98,6 +98,8 @@ impl Link for ServerLink {
         self.cluster.incarnation()
     }
 
+    /// Returns the assignment for the newest state, from the cache if the log index is the same. Recomputes instances
+    /// and tasks only if their inputs have changed. Notifies watchers if tries or workspaces have changed.
     fn assignment(&self) -> Arc<Assignment> {
         // The view is taken under the lock, so that it is not older than the last one.
         let mut newest = self.newest();
@@ -108,6 +110,7 @@ impl Link for ServerLink {
         if state.index() == cached.index {
             return cached;
         }
+
         let is_cell_unchanged = state.lrps.is_unchanged(&newest.lrps)
             && state.tasks.is_unchanged(&newest.tasks)
             && state.labels.is_unchanged(&newest.labels)
@@ -121,6 +124,7 @@ impl Link for ServerLink {
             newest.version = state.version();
             cached.refreshed(state, me)
         };
+
         if !refreshed.tries.ptr_eq(&cached.tries) || refreshed.workspaces != cached.workspaces {
             self.changes.send_replace(refreshed.index);
         }

@@ -54,8 +54,8 @@ enum EndOfLink {
 
 /// Serves `link` over one connection, until it ends or the net is closed.
 pub(super) async fn run(link: Arc<Link>, shared: Arc<PeerNetState>, this: Arc<ThisNode>) {
-    let mut dialling = DialGuard { link, reason: "the connection was dropped".to_owned() };
-    let link = &dialling.link;
+    let mut guard = DialGuard { link, reason: "the connection was dropped".to_owned() };
+    let link = &guard.link;
     // The peer may have moved since the last attempt.
     let address = shared.options.dial.get(&link.peer).cloned().or_else(|| this.service.address_of(link.peer));
     let Err(end) = tokio::select! {
@@ -68,7 +68,8 @@ pub(super) async fn run(link: Arc<Link>, shared: Arc<PeerNetState>, this: Arc<Th
     {
         warn!(peer = %link.peer, channel = ?link.channel, address, suppressed, "peer link ended: {reason}");
     }
-    dialling.reason = reason;
+    // When it is dropped, the guard fails the calls of the link with this reason.
+    guard.reason = reason;
 }
 
 /// Fails the calls of the link when dropped, also if the dialler panics.
@@ -86,6 +87,8 @@ impl Drop for DialGuard {
 /// These functions return only errors.
 type Never = std::convert::Infallible;
 
+/// Connects to the peer, and serves the link until the connection ends. If the peer closes the TLS handshake, as old
+/// binaries do, falls back to a plain connection where that is allowed.
 async fn connect_and_pump(
     link: &Link,
     address: Option<&str>,
@@ -125,17 +128,18 @@ async fn pump<S: AsyncRead + AsyncWrite + Unpin>(
     mut frames: Frames,
 ) -> Result<Never, EndOfLink> {
     let mut out = BytesMut::new();
-    let mut partial = PartialFrame::default();
+    let mut partial_frame = PartialFrame::default();
     loop {
         while let Some(PeerMessage::V1(message)) = frames.take().map_err(ConnectionError::Read)? {
-            partial.complete();
+            partial_frame.complete();
             match message {
                 Message::Reply { id, reply } => link.answer(id, reply),
                 Message::Refused { reason } => return Err(HelloError::RefusedByPeer { reason }.into()),
                 _ => return Err(EndOfLink::OutOfTurn),
             }
         }
-        if partial.has_grown(frames.buffered()) {
+        // A large reply that is still arriving keeps the waiting calls from timing out.
+        if partial_frame.has_grown(frames.buffered()) {
             link.note_progress();
         }
         // Calls that are queued during one write leave together with the next.
@@ -160,8 +164,8 @@ pub(super) async fn members_at(
     let mut members = ask_for_members(address, None, shared, this).await;
     let invitation = shared.options.invitation.as_ref();
     let token = invitation.filter(|token| token.addresses.iter().any(|known| known == address));
-    let was_refused_here = matches!(members, Err(EndOfLink::Hello(HelloError::Refused { .. })));
-    if token.is_some() && was_refused_here {
+    let did_not_trust_member = matches!(members, Err(EndOfLink::Hello(HelloError::Refused { .. })));
+    if token.is_some() && did_not_trust_member {
         members = ask_for_members(address, token, shared, this).await;
     }
     members.map_err(|error| match error {
@@ -170,8 +174,8 @@ pub(super) async fn members_at(
     })
 }
 
-/// With a token, the member has to prove that it knows the invitation. Without one, this node has to know the
-/// member.
+/// Connects to the member at `address`, and asks it for all members. With a token, the member has to prove that it
+/// knows the invitation. Without one, this node has to know the member.
 async fn ask_for_members(
     address: &str,
     token: Option<&JoinToken>,
@@ -186,6 +190,7 @@ async fn ask_for_members(
     } else {
         this.greet(&mut socket, &mut frames, Some(&secured), None, Channel::Heartbeat).await?;
     }
+
     let deadline_ms = u32::try_from(hello::MESSAGE_TIMEOUT.as_millis()).expect("a few seconds");
     let call = Message::Call { id: 1, deadline_ms, request: PeerRequest::Members };
     hello::send(&mut socket, call).await?;

@@ -127,11 +127,13 @@ impl ThisNode {
                 }
             }
             Ok(hello) => hello,
+            // A whole frame has arrived, so tell the other end what is wrong with it.
             Err(HelloError::Unreadable(error @ (ReadError::Checksum { .. } | ReadError::Undecodable(_)))) => {
                 return refuse(socket, error.to_string()).await;
             }
             Err(error) => return Err(error),
         };
+
         let is_removed =
             matches!(&hello, Message::Hello2(hello) if self.service.has_removed(hello.identity.node));
         let (channel, peer) = match self.check(hello, secured, ConnectionSide::Dialling, None) {
@@ -184,7 +186,8 @@ impl ThisNode {
         }))
     }
 
-    /// Reads the hello of the other end, which is `side`. The error is the reason to refuse it.
+    /// Checks the hello of the other end, which is `side`: its protocol, its identity, its proof of `peer.secret`, and
+    /// that it is admitted. `dialled` is the node that it must be, if any. The error is the reason to refuse it.
     fn check(
         &self,
         hello: Message,
@@ -205,6 +208,7 @@ impl ThisNode {
             }
             _ => return Err("a hello comes first".to_owned()),
         };
+
         if let Some(dialled) = dialled {
             peer.identity.check_dialled(dialled).map_err(|refusal| refusal.to_string())?;
         }

@@ -101,8 +101,8 @@ pub(super) async fn try_each_address<T, F: Future<Output = Result<T, AttemptErro
     addresses: Vec<String>,
     ask: impl Fn(String) -> F,
 ) -> Result<T, JoinError> {
-    let mut not_now = None;
-    let mut refused = None;
+    let mut first_not_now = None;
+    let mut first_refusal = None;
     let mut tried = Vec::new();
     for address in &addresses {
         match ask(address.clone()).await {
@@ -111,17 +111,18 @@ pub(super) async fn try_each_address<T, F: Future<Output = Result<T, AttemptErro
                 return Err(JoinError::Refused { address: address.clone(), reason });
             }
             Err(AttemptError::NotNow { reason }) => {
-                not_now.get_or_insert(JoinError::NotNow { address: address.clone(), reason });
+                first_not_now.get_or_insert(JoinError::NotNow { address: address.clone(), reason });
             }
             // A member that lags behind does not know a new invitation yet, so the next one may agree.
             Err(AttemptError::Hello(HelloError::RefusedByPeer { reason })) => {
-                refused.get_or_insert(JoinError::Refused { address: address.clone(), reason });
+                first_refusal.get_or_insert(JoinError::Refused { address: address.clone(), reason });
             }
             Err(AttemptError::Connect(error)) => tried.push(error.to_string()),
             Err(error) => tried.push(format!("{address}: {error}")),
         }
     }
-    Err(not_now.or(refused).unwrap_or(JoinError::NoAnswer { tried }))
+    // "Not now" wins over a refusal, because another attempt may succeed.
+    Err(first_not_now.or(first_refusal).unwrap_or(JoinError::NoAnswer { tried }))
 }
 
 /// Asks the member at one address to admit this machine. Returns the result, and the address that this machine has
@@ -194,8 +195,9 @@ pub(crate) enum Issuer {
     Other { address: String, reason: String },
 }
 
-/// Asks all addresses of the token at once, and leaves the token unused. `is_member` recognises the keys of
-/// the node's own cluster, whose members may have forgotten the token.
+/// Finds out whether a join token comes from this node's own cluster. Asks all addresses of the token at once, and
+/// leaves the token unused. `is_member` recognises the keys of the node's own cluster, whose members may have forgotten
+/// the token.
 ///
 /// # Errors
 /// Nobody there is a member or knows the token. The text has one of the reasons.
@@ -213,6 +215,7 @@ pub(crate) async fn issuer(
         }
         let mut frames = Frames::default();
         ask_for_proof(&mut socket, &mut frames, &secured, token).await?;
+        // The other end has issued the token. It accepts the hello only if this node is one of its members.
         match this.exchange_hellos(&mut socket, &mut frames, Some(&secured), Channel::Heartbeat).await {
             Ok(_) => Ok(Issuer::Own),
             Err(HelloError::RefusedByPeer { reason }) => {
@@ -222,7 +225,7 @@ pub(crate) async fn issuer(
         }
     };
     let first = select_ok(token.addresses.iter().map(|address| Box::pin(ask(address)))).await;
-    first.map(|(issuer, _)| issuer).map_err(io::Error::other)
+    first.map(|(issuer, _unfinished)| issuer).map_err(io::Error::other)
 }
 
 /// The other end of a connection that began with an invitation.
@@ -258,13 +261,14 @@ pub(super) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     Ok(InvitedPeer::NewMember(send_admission(socket, admission).await?))
 }
 
-/// Proves that this member knows the invitation, if it has `found` the hash of its secret.
+/// Sends the proof that this member knows the invitation, and returns the hash of its secret. `lookup` is the result of
+/// looking up that hash: if it has failed, the refusal is sent instead.
 pub(super) async fn prove<S: AsyncWrite + Unpin>(
     socket: &mut S,
     secured: &TlsFacts,
-    found: Result<SecretHash, JoinRefusal>,
+    lookup: Result<SecretHash, JoinRefusal>,
 ) -> Result<SecretHash, HelloError> {
-    let hash = match found {
+    let hash = match lookup {
         Ok(hash) => hash,
         Err(refusal) => return send_refusal(socket, refusal).await,
     };

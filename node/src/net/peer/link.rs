@@ -128,7 +128,7 @@ impl Link {
             .map_err(|error| self.unreachable(error.to_string()))?;
 
         let mut calls = self.lock();
-        let needs = self.dial_need(&calls.phase)?;
+        let dial_need = self.dial_need(&calls.phase)?;
         if calls.queue_bytes + frame.len() > QUEUE_BYTES_MAX {
             return Err(self.unreachable(format!("the queue is full with {} bytes", calls.queue_bytes)));
         }
@@ -139,7 +139,7 @@ impl Link {
         calls.waiting.insert(id, PendingReply { sent: false, reply: sender });
         drop(calls);
         self.queued.notify_one();
-        Ok((CallHandle { link: Arc::clone(self), id, reply }, needs))
+        Ok((CallHandle { link: Arc::clone(self), id, reply }, dial_need))
     }
 
     /// Asks for a connection without a call.
@@ -170,6 +170,7 @@ impl Link {
         while out.len() < WRITE_BYTES {
             let Some(QueuedCall { id, frame }) = calls.queue.pop_front() else { break };
             calls.queue_bytes -= frame.len();
+            // The frame of a call whose caller has given up is dropped.
             if let Some(waiting) = calls.waiting.get_mut(&id) {
                 waiting.sent = true;
                 out.extend_from_slice(&frame);
@@ -239,6 +240,7 @@ impl Link {
     /// Forgets a call whose caller has given up. Returns whether its bytes may have left.
     fn forget(&self, id: u64) -> bool {
         let mut calls = self.lock();
+        // A call that is no longer listed has just been answered or failed, so it may have been sent.
         let sent = calls.waiting.remove(&id).is_none_or(|waiting| waiting.sent);
         // Frames without a caller must not fill the queue of a connection that hangs.
         while let Some(front) = calls.queue.front()

@@ -101,16 +101,17 @@ async fn serve_by_first_bytes(
     port: &Port,
     address: &str,
 ) -> Result<(), HelloError> {
-    let mut first = [0; FIRST_BYTES.len()];
-    let read = timeout(hello::MESSAGE_TIMEOUT, tcp.read_exact(&mut first)).await;
+    let mut first_bytes = [0; FIRST_BYTES.len()];
+    let read = timeout(hello::MESSAGE_TIMEOUT, tcp.read_exact(&mut first_bytes)).await;
     read.map_err(|_late| HelloError::Silent)?.map_err(|_closed| ReadError::Closed)?;
-    match (first, &port.workers) {
+    match (first_bytes, &port.workers) {
         (workers::WORK | workers::JOIN, Some(workers)) => {
+            // Workers have their own limit, and must not use up the connections of peers.
             drop(permit);
-            workers.serve(tcp, first, &port.shared.tls).await
+            workers.serve(tcp, first_bytes, &port.shared.tls).await
         }
         // The box keeps the large state of a peer's connection out of the task of each worker.
-        _ => Box::pin(serve_peer(tcp, first, port, address)).await,
+        _ => Box::pin(serve_peer(tcp, first_bytes, port, address)).await,
     }
 }
 
@@ -123,6 +124,8 @@ async fn serve_peer(tcp: TcpStream, first: [u8; 3], port: &Port, address: &str) 
     }
 }
 
+/// Does the handshake, serves the calls of the peer until the connection ends, and logs why it has ended. Only a failed
+/// handshake is an error.
 async fn welcome_and_serve<S: AsyncRead + AsyncWrite + Unpin>(
     mut socket: S,
     mut frames: Frames,
@@ -137,6 +140,7 @@ async fn welcome_and_serve<S: AsyncRead + AsyncWrite + Unpin>(
             return Ok(());
         }
     };
+
     let from = peer.identity.node;
     let encrypted = secured.is_some();
     debug!(peer = %from, incarnation = %peer.identity.incarnation, ?channel, address, encrypted, "peer connected");

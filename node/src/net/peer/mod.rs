@@ -235,6 +235,8 @@ impl Transport for PeerNet {
         .boxed()
     }
 
+    /// Returns a separate transport with its own connections, on which the node can make calls as `this` before it
+    /// serves.
     fn before_serving(&self, this: Arc<dyn PeerService>) -> Option<Arc<dyn Transport>> {
         let PeerNetState { tls, options, closing, runtime, .. } = &*self.0;
         let net = PeerNet(Arc::new(PeerNetState {

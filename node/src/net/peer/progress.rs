@@ -32,7 +32,8 @@ impl PartialFrame {
         self.reported = None;
     }
 
-    /// Whether it is time to report that the frame has grown, now that so many of its bytes have arrived.
+    /// Returns whether to report progress: the incomplete frame, of which `bytes` have arrived, has grown since the
+    /// last report, and that is at least [`NOTICE_INTERVAL`] ago. If so, it counts as reported.
     pub(super) fn has_grown(&mut self, bytes: usize) -> bool {
         if bytes == 0 {
             return false;

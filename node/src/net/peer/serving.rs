@@ -91,6 +91,8 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
     end
 }
 
+/// Reads calls, runs their handlers and writes their replies, until the connection ends. `admit` checks that the peer
+/// is still allowed, and `handle` makes the handler of a call from its id, its deadline and its request.
 async fn serve_calls<S: AsyncRead + AsyncWrite + Unpin, F: Future<Output = HandlerResult> + Unpin>(
     socket: &mut S,
     frames: &mut Frames,
@@ -100,11 +102,11 @@ async fn serve_calls<S: AsyncRead + AsyncWrite + Unpin, F: Future<Output = Handl
     handle: impl Fn(u64, u32, PeerRequest) -> F,
 ) -> Result<std::convert::Infallible, EndOfService> {
     let mut admitted_at = Instant::now();
-    let mut partial = PartialFrame::default();
+    let mut partial_frame = PartialFrame::default();
     loop {
         while running.len() < RUNNING_MAX && out.len() < UNWRITTEN_BYTES_MAX {
             let Some(PeerMessage::V1(message)) = frames.take().map_err(ConnectionError::Read)? else { break };
-            partial.complete();
+            partial_frame.complete();
             let (id, deadline_ms, request) = match message {
                 Message::Call { id, deadline_ms, request } => (id, deadline_ms, request),
                 // The peer checks the hello of this node only after this node has accepted its own.
@@ -123,9 +125,13 @@ async fn serve_calls<S: AsyncRead + AsyncWrite + Unpin, F: Future<Output = Handl
                 Poll::Pending => running.push(handler),
             }
         }
-        if partial.has_grown(frames.buffered()) {
+
+        // Tell the peer that its large call is arriving, so that its calls do not time out.
+        if partial_frame.has_grown(frames.buffered()) {
             frame::encode(&progress::notice(), out).expect("a notice fits a frame");
         }
+
+        // Collect all finished replies, so that one write sends them.
         while let Poll::Ready(Some(served)) = poll!(running.next()) {
             encode(served, out);
         }

@@ -21,8 +21,10 @@ pub(super) fn prepare(socket: &TcpStream) -> io::Result<()> {
     SockRef::from(socket).set_tcp_notsent_lowat(UNSENT_BYTES_MAX)?;
     setsockopt(socket, sockopt::KeepAlive, &true)?;
     setsockopt(socket, sockopt::TcpKeepIdle, &DEAD_PEER_TIMEOUT_SECS)?;
+    // One probe a second, so the number of probes is a time in seconds too.
     setsockopt(socket, sockopt::TcpKeepInterval, &1)?;
     setsockopt(socket, sockopt::TcpKeepCount, &DEAD_PEER_TIMEOUT_SECS)?;
-    setsockopt(socket, sockopt::TcpUserTimeout, &(DEAD_PEER_TIMEOUT_SECS * 1_000))?;
+    let timeout_ms = DEAD_PEER_TIMEOUT_SECS * 1_000;
+    setsockopt(socket, sockopt::TcpUserTimeout, &timeout_ms)?;
     Ok(())
 }

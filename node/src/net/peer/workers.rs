@@ -78,13 +78,16 @@ impl TlsDialer {
         token: &JoinToken,
         node: NodeId,
     ) -> Result<JoinResult, JoinError> {
-        let asked = self.request_admission(address.clone(), token, "", Some(node)).await;
-        asked.map(|(joined, _)| joined).map_err(|error| match error {
+        let no_name = "";
+        let admission = self.request_admission(address.clone(), token, no_name, Some(node)).await;
+        admission.map(|(joined, _local_ip)| joined).map_err(|error| match error {
             AttemptError::Refused { reason } => JoinError::Refused { address, reason },
             error => JoinError::NoAnswer { tried: vec![format!("{address}: {error}")] },
         })
     }
 
+    /// Asks the server at `address` to admit this machine as a worker, or only for the servers if it is `known_as` one
+    /// already. Returns the result, and the local IP address of the connection.
     async fn request_admission(
         &self,
         address: String,
@@ -102,6 +105,7 @@ impl TlsDialer {
         Ok((joined, local.ip()))
     }
 
+    /// Opens a TLS connection to a server. The bytes `purpose`, [`WORK`] or [`JOIN`], precede the handshake.
     async fn connect(
         &self,
         address: &str,
@@ -153,14 +157,16 @@ impl WorkerPort {
     /// Serves a connection that began with `purpose`, until it ends.
     pub(super) async fn serve(&self, tcp: TcpStream, purpose: [u8; 3], tls: &Tls) -> Result<(), HelloError> {
         let refused = |reason: &str| HelloError::Refused { reason: reason.to_owned() };
-        let _connection = self.connections.try_acquire().map_err(|_full| {
+        let _connection_permit = self.connections.try_acquire().map_err(|_full| {
             refused("this server has no file descriptor for another worker: raise LimitNOFILE= or ulimit -Hn")
         })?;
-        let permit = timeout(HANDSHAKE_WAIT_MAX, self.handshakes.acquire()).await;
-        let permit = permit.map_err(|_late| refused("too many workers connect at once: they try again"))?;
+        let handshake_permit = timeout(HANDSHAKE_WAIT_MAX, self.handshakes.acquire()).await;
+        let handshake_permit =
+            handshake_permit.map_err(|_late| refused("too many workers connect at once: they try again"))?;
         // The boxes keep handshake and join out of the task, which lives as long as the connection.
         let (socket, secured) = Box::pin(tls.accept_on(tcp)).await.map_err(HelloError::Unencrypted)?;
-        drop(permit);
+        drop(handshake_permit);
+
         let socket = Box::new(socket);
         if purpose == JOIN {
             let node = Box::pin(self.admit(socket, &secured)).await?;
@@ -171,6 +177,8 @@ impl WorkerPort {
         Ok(())
     }
 
+    /// Runs the server's side of a worker's join: proves that it knows the invitation, checks the secret, and sends the
+    /// decision of the cluster. Returns the id of the worker.
     async fn admit(
         &self,
         mut socket: Box<server::TlsStream<TcpStream>>,

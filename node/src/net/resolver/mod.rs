@@ -124,11 +124,13 @@ impl Resolver {
             return Ok(vec![literal]);
         }
         let started = self.start_lookup(host);
+        // The lookup is also over if its entry was evicted, or if a later lookup has begun.
         let has_ended = |cache: &NameCache| {
             cache.names.get(host).is_none_or(|entry| !entry.is_pending || entry.started != Some(started))
         };
         let mut changes = self.cache.subscribe();
         let is_remembered = self.cache.borrow().addresses(host).is_ok();
+        // Without remembered addresses there is no fallback, so wait for as long as the lookup takes.
         if is_remembered {
             let _ = timeout_at(started + wait_max, changes.wait_for(has_ended)).await;
         } else {
@@ -146,11 +148,14 @@ impl Resolver {
         let mut has_store_failed = false;
         loop {
             self.refresh(&servers(), refresh);
+            // Wake early when a lookup has changed an address.
             let _ = timeout(POLL_INTERVAL, changes.wait_for(|cache| cache.is_unsaved)).await;
             let is_unsaved = self.update(|cache| std::mem::take(&mut cache.is_unsaved));
             if !is_unsaved && !has_store_failed {
                 continue;
             }
+
+            // A failed write is retried in every round, but logged only once.
             let stored = self.store().await;
             if let Err(error) = &stored
                 && !has_store_failed
@@ -176,20 +181,21 @@ impl Resolver {
         unresolved.take(REPORTED_MAX).collect()
     }
 
+    /// Starts a lookup for each server whose host name is due, and records these names as the current servers.
     fn refresh(&self, servers: &BTreeMap<NodeId, String>, refresh: Duration) {
-        let named =
+        let host_names =
             servers.iter().filter_map(|(node, address)| Some((*node, host_name(address)?.to_owned())));
-        let named: BTreeMap<NodeId, String> = named.collect();
-        for host in named.values() {
+        let host_names: BTreeMap<NodeId, String> = host_names.collect();
+        for host in host_names.values() {
             let is_due = self.cache.borrow().names.get(host).is_none_or(|entry| entry.is_due(refresh));
             if is_due {
                 self.start_lookup(host);
             }
         }
-        self.update(|cache| cache.servers = named);
+        self.update(|cache| cache.servers = host_names);
     }
 
-    /// Starts a lookup unless one is pending. Returns the start of that one.
+    /// Starts a lookup of the host, unless one is pending. Returns the time at which the new or pending lookup began.
     fn start_lookup(&self, host: &str) -> Instant {
         let now = Instant::now();
         let pending_since = self.update(|cache| {
@@ -204,6 +210,7 @@ impl Resolver {
         if let Some(started) = pending_since {
             return started;
         }
+
         let cache = self.cache.clone();
         let name = host.to_owned();
         let record_result: LookupDone =
@@ -283,10 +290,13 @@ impl NameCache {
         self.names.entry(host.to_owned()).or_default()
     }
 
-    fn record(&mut self, host: &str, found: io::Result<Vec<IpAddr>>) {
+    /// Stores the result of a lookup. A failure keeps the remembered addresses. Logs when a remembered name starts to
+    /// fail, and when a name resolves again.
+    fn record(&mut self, host: &str, result: io::Result<Vec<IpAddr>>) {
+        // The entry may have been evicted during the lookup.
         let Some(entry) = self.names.get_mut(host) else { return };
         entry.is_pending = false;
-        match found {
+        match result {
             Ok(mut addresses) if !addresses.is_empty() => {
                 addresses.truncate(ADDRESSES_MAX);
                 // Name servers rotate the addresses of a name, which is not worth a write.

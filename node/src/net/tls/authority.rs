@@ -27,6 +27,8 @@ const FORMER_LISTED: Duration = DAY.saturating_mul(30);
 pub struct RealAuthorities;
 
 impl Authorities for RealAuthorities {
+    /// Generates a self-signed authority. A `former` one cross-signs it, so that clients that trust only that one
+    /// accept it.
     fn make(&self, former: Option<&Authority>, now: Timestamp) -> Authority {
         let key = new_key();
         let mut params = authority_params(&key);
@@ -35,6 +37,7 @@ impl Authorities for RealAuthorities {
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         params.use_authority_key_identifier_extension = true;
         let certificate = params.self_signed(&key).map(into_bytes).expect("a new key signs its certificate");
+
         let signed_by_former = former.and_then(|former| {
             let signed = issuer(former).and_then(|issuer| params.signed_by(&key, &issuer));
             let signed = signed.map(into_bytes);
@@ -84,25 +87,27 @@ pub(super) fn sign(
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
     params.use_authority_key_identifier_extension = true;
+
     let issuer = issuer(authority)?;
-    let mut sign = || {
+    let mut sign_leaf = || {
         // Firefox refuses two certificates of one authority with the same number.
         params.serial_number = Some(SerialNumber::from(rand::random::<u64>()));
         params.signed_by(key, &issuer).map(CertificateDer::from)
     };
-    let stored = |certificate: &Bytes| CertificateDer::from(certificate.to_vec());
-    let mut chain = vec![sign()?];
+    let to_der = |certificate: &Bytes| CertificateDer::from(certificate.to_vec());
+
+    let mut chain = vec![sign_leaf()?];
     // OpenSSL follows the first issuer that it finds. Clients of the former authority need the one that it
     // signed; all others find theirs among the certificates that they trust.
-    chain.extend(authority.signed_by_former.iter().map(stored));
+    chain.extend(authority.signed_by_former.iter().map(to_der));
     // Clients that know an authority only by its hash need its certificate in the chain.
     if let Some((former, _)) = &authority.former {
         // GnuTLS drops a final root, and then looks only for the issuer of the last certificate. If that were
         // the former root, clients that trust only the present one would refuse the node. So a second
         // certificate from the present authority follows it.
-        chain.extend([stored(former), sign()?]);
+        chain.extend([to_der(former), sign_leaf()?]);
     }
-    chain.push(stored(&authority.certificate));
+    chain.push(to_der(&authority.certificate));
     Ok(chain)
 }
 

@@ -81,7 +81,7 @@ impl NodeKey {
         Arc::clone(&self.certified)
     }
 
-    /// `None` if the bytes have no P-256 key.
+    /// Parses a private key in PKCS#8. `None` if it is not a P-256 key.
     fn of(pkcs8: Vec<u8>) -> Option<Self> {
         let signer = any_ecdsa_type(&PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(&pkcs8[..]))).ok()?;
         signer.choose_scheme(&[SignatureScheme::ECDSA_NISTP256_SHA256])?;

@@ -31,7 +31,8 @@ pub(crate) fn of(certificate: &CertificateDer<'_>) -> Option<Timestamp> {
     time(&not_after)
 }
 
-/// The identifier of the key that has signed the certificate, and its serial number (RFC 9773, 4.1).
+/// Returns the certificate's authority key identifier and its serial number, which name it at its CA (RFC 9773, 4.1).
+/// `None` if it is malformed, or lacks that extension.
 pub(crate) fn identifier<'a>(certificate: &'a CertificateDer<'_>) -> Option<[&'a [u8]; 2]> {
     let mut fields = fields(certificate)?;
     let serial = fields.next()?.content;
@@ -56,23 +57,24 @@ fn fields(mut certificate: &[u8]) -> Option<impl Iterator<Item = Element<'_>>> {
     Some(iter::from_fn(move || next(&mut signed)).skip_while(|field| field.tag == VERSION))
 }
 
-/// Takes the next element: a tag, a length, and the content. A length from 128 on begins with the number of its bytes.
+/// Parses the next DER element (tag, length, content), and advances `rest` past it. `None` if it is malformed.
 fn next<'a>(rest: &mut &'a [u8]) -> Option<Element<'a>> {
-    let (tag, after) = rest.split_first()?;
-    let (first, after) = after.split_first()?;
-    let (len, after) = match *first {
-        short @ ..0x80 => (usize::from(short), after),
+    let (tag, remaining) = rest.split_first()?;
+    let (length_byte, remaining) = remaining.split_first()?;
+    let (len, remaining) = match *length_byte {
+        short @ ..0x80 => (usize::from(short), remaining),
         long => {
+            // The long form: the low seven bits count the big-endian bytes of the length that follow.
             let digit_count = usize::from(long & 0x7f);
             if digit_count > 4 {
                 return None;
             }
-            let (digits, after) = after.split_at_checked(digit_count)?;
-            (digits.iter().fold(0, |len, digit| (len << 8) | usize::from(*digit)), after)
+            let (digits, remaining) = remaining.split_at_checked(digit_count)?;
+            (digits.iter().fold(0, |len, digit| (len << 8) | usize::from(*digit)), remaining)
         }
     };
-    let (content, after) = after.split_at_checked(len)?;
-    *rest = after;
+    let (content, remaining) = remaining.split_at_checked(len)?;
+    *rest = remaining;
     Some(Element { tag: *tag, content })
 }
 
@@ -94,12 +96,12 @@ fn time(element: &Element<'_>) -> Option<Timestamp> {
         LONG_TIME => text.split_at_checked(4).map(|(year, rest)| (year.to_owned(), rest))?,
         _ => return None,
     };
-    let part = |place: usize| rest.get(2 * place..2 * place + 2);
-    let month = part(0)?;
-    let day = part(1)?;
-    let hour = part(2)?;
-    let minute = part(3)?;
-    let second = part(4)?;
+    let digit_pair = |index: usize| rest.get(2 * index..2 * index + 2);
+    let month = digit_pair(0)?;
+    let day = digit_pair(1)?;
+    let hour = digit_pair(2)?;
+    let minute = digit_pair(3)?;
+    let second = digit_pair(4)?;
     let moment = UtcTime::parse(&format!("{year}-{month}-{day}T{hour}:{minute}:{second}Z"))?;
     // A time beyond the year 2554 is as good as the last one.
     Some(Timestamp(u64::try_from(moment.unix_nanos().max(0)).unwrap_or(u64::MAX)))

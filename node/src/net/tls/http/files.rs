@@ -114,12 +114,13 @@ impl OwnCertificate {
         sessions: &Arc<ServerSessionMemoryCache>,
         configs: &Configs,
     ) {
-        let own = self.clone();
-        let newest = spawn_blocking(move || own.read()).await;
+        let files = self.clone();
+        let newest = spawn_blocking(move || files.read()).await;
         let newest = newest.unwrap_or_else(|error| Err(CertificateError::Unusable(error.to_string())));
         if last_read.as_ref() == Some(&newest) {
             return;
         }
+
         let prepared = newest.as_ref().map_err(Clone::clone).and_then(|pair| self.prepare(pair, sessions));
         let problem = match prepared {
             Ok(prepared) => {
@@ -170,45 +171,48 @@ pub(crate) struct PemPair<'a> {
 }
 
 impl<'a> PemPair<'a> {
-    /// Takes the origin and the text of each.
+    /// Parses a certificate chain and an unencrypted private key. Each argument is the name of its origin, for error
+    /// messages, and its PEM text.
     pub(crate) fn read(
-        (certificate, chain_pem): (&'a str, &[u8]),
-        (key, key_pem): (&'a str, &[u8]),
+        (chain_origin, chain_pem): (&'a str, &[u8]),
+        (key_origin, key_pem): (&'a str, &[u8]),
     ) -> Result<Self, CertificateError> {
         let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(chain_pem).collect();
         let chain = chain.ok().filter(|chain| !chain.is_empty());
         let chain = chain
-            .ok_or_else(|| CertificateError::Unusable(format!("{certificate} has no certificate in PEM")))?;
+            .ok_or_else(|| CertificateError::Unusable(format!("{chain_origin} has no certificate in PEM")))?;
+
         // The headers of PKCS#8, and of OpenSSL's traditional format.
         let text = String::from_utf8_lossy(key_pem);
         if text.contains("BEGIN ENCRYPTED PRIVATE KEY") || text.contains("Proc-Type: 4,ENCRYPTED") {
             return Err(CertificateError::Unusable(format!(
-                "the key in {key} is encrypted: remove its passphrase with openssl pkey"
+                "the key in {key_origin} is encrypted: remove its passphrase with openssl pkey"
             )));
         }
-        let private = PrivateKeyDer::from_pem_slice(key_pem);
-        let private =
-            private.map_err(|_| CertificateError::Unusable(format!("{key} has no private key in PEM")))?;
-        Ok(Self { chain, key: private, origins: (certificate, key) })
+        let private_key = PrivateKeyDer::from_pem_slice(key_pem);
+        let private_key = private_key
+            .map_err(|_| CertificateError::Unusable(format!("{key_origin} has no private key in PEM")))?;
+        Ok(Self { chain, key: private_key, origins: (chain_origin, key_origin) })
     }
 
+    /// Builds the TLS server configuration for this pair, and rewords the errors of rustls for an operator.
     pub(in crate::net::tls) fn prepare(
         &self,
         sessions: &Arc<ServerSessionMemoryCache>,
     ) -> Result<ServerCertificate, CertificateError> {
-        let (certificate, key) = self.origins;
+        let (chain_origin, key_origin) = self.origins;
         let explain = |error: rustls::Error| match error {
             rustls::Error::InconsistentKeys(_) => {
-                format!("the key in {key} does not belong to the first certificate in {certificate}")
+                format!("the key in {key_origin} does not belong to the first certificate in {chain_origin}")
             }
             rustls::Error::InvalidCertificate(_) => format!(
-                "the first certificate in {certificate} is malformed, or older than X.509 version 3: issue \
+                "the first certificate in {chain_origin} is malformed, or older than X.509 version 3: issue \
                  one with a subjectAltName"
             ),
             rustls::Error::General(_) => format!(
-                "the key in {key} is not supported: use RSA with 2048 to 4096 bits, P-256, P-384 or Ed25519"
+                "the key in {key_origin} is not supported: use RSA with 2048 to 4096 bits, P-256, P-384 or Ed25519"
             ),
-            error => format!("cannot use {certificate} with {key}: {error}"),
+            error => format!("cannot use {chain_origin} with {key_origin}: {error}"),
         };
         let prepared = prepare(self.chain.clone(), self.key.clone_key(), sessions);
         prepared.map_err(|error| CertificateError::Unusable(explain(error)))

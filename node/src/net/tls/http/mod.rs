@@ -68,7 +68,7 @@ impl SigningInputs {
 pub async fn follow(cluster: ClusterHandle, key: Arc<NodeKey>, names: Vec<String>, configs: Configs) {
     let key = authority::key_pair(key.pkcs8()).expect("the key of a node is of the right kind");
     let sessions = ServerSessionMemoryCache::new(SESSIONS_MAX);
-    let mut signed: Option<SigningInputs> = None;
+    let mut last_attempt: Option<SigningInputs> = None;
     let mut tick = interval(CHECK_EVERY);
     while !configs.is_closed() {
         tick.tick().await;
@@ -76,7 +76,7 @@ pub async fn follow(cluster: ClusterHandle, key: Arc<NodeKey>, names: Vec<String
         let Some(authority) = view.state().members.authority() else { continue };
         let names = names::of_node(view.state(), cluster.node_id(), &names);
         let inputs = SigningInputs { authority: authority.hash, names, at: SystemClock.wall() };
-        if signed.as_ref().is_some_and(|signed| signed.covers(&inputs)) {
+        if last_attempt.as_ref().is_some_and(|attempt| attempt.covers(&inputs)) {
             continue;
         }
         match signed_config(authority, &key, &inputs, &sessions) {
@@ -86,7 +86,8 @@ pub async fn follow(cluster: ClusterHandle, key: Arc<NodeKey>, names: Vec<String
             }
             Err(error) => tracing::error!(%error, "cannot sign a certificate for clients"),
         }
-        signed = Some(inputs);
+        // A failure counts too, so it is not retried and logged at every tick.
+        last_attempt = Some(inputs);
     }
 }
 

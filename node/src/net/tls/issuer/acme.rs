@@ -48,7 +48,9 @@ struct OpenOrder {
 }
 
 impl AcmeClient {
-    /// Returns the chain and its new key, in PEM. `replaces` is the present chain from this CA, or empty.
+    /// Orders a certificate for `host` with the account `key`, and returns the chain and its new key, in PEM.
+    /// `replaces` is the present chain from this CA, or empty. An interrupted order is kept, and the next call
+    /// continues it.
     pub(super) async fn order(
         &self,
         config: &Config,
@@ -56,15 +58,15 @@ impl AcmeClient {
         host: &str,
         replaces: &[u8],
     ) -> Result<String, OrderError> {
-        let name = (config.acme_directory.clone(), host.to_owned());
-        let mut open = self.interrupted.lock().await.remove(&name);
+        let order_id = (config.acme_directory.clone(), host.to_owned());
+        let mut open_order = self.interrupted.lock().await.remove(&order_id);
         let ordered =
-            async { order(&self.account(config, key).await?, host, replaces, &mut open).await }.await;
+            async { order(&self.account(config, key).await?, host, replaces, &mut open_order).await }.await;
         let was_interrupted = matches!(ordered, Err(AcmeError::Other(_) | AcmeError::Timeout(_)));
-        if was_interrupted && let Some(open) = open {
+        if was_interrupted && let Some(open_order) = open_order {
             let mut interrupted = self.interrupted.lock().await;
             interrupted.retain(|_, other| other.begun.elapsed() < ORDER_LIFETIME);
-            interrupted.insert(name, open);
+            interrupted.insert(order_id, open_order);
         }
         ordered.map_err(|error| explain(error, &config.acme_directory))
     }
@@ -89,9 +91,12 @@ impl AcmeClient {
     }
 }
 
+/// Converts an ACME error to a message for users, with the wait that the CA has asked for, if any.
 fn explain(error: AcmeError, directory: &str) -> OrderError {
     let retry_after = match &error {
-        AcmeError::Other(cause) => cause.downcast_ref::<TryLater>().and_then(|it| it.retry_after),
+        AcmeError::Other(cause) => {
+            cause.downcast_ref::<TryLater>().and_then(|try_later| try_later.retry_after)
+        }
         AcmeError::Timeout(Some(at)) => Some(at.saturating_duration_since(Instant::now())),
         _ => None,
     };
@@ -105,7 +110,8 @@ fn explain(error: AcmeError, directory: &str) -> OrderError {
     OrderError { reason, retry_after: retry_after.unwrap_or_default() }
 }
 
-/// Continues the `open` order if it can, and else puts a new one there.
+/// Completes the `open` order if it is still usable. Otherwise begins a new order, stores it in `open`, and completes
+/// that. Returns the chain and its key, in PEM.
 async fn order(
     account: &Account,
     host: &str,
@@ -113,7 +119,7 @@ async fn order(
     open: &mut Option<OpenOrder>,
 ) -> Result<String, AcmeError> {
     if let Some(OpenOrder { url, key, continued, .. }) =
-        open.as_mut().filter(|it| it.continued < CONTINUATIONS)
+        open.as_mut().filter(|open| open.continued < CONTINUATIONS)
     {
         *continued += 1;
         match account.order(url.clone()).await {
@@ -122,10 +128,12 @@ async fn order(
                     return complete(order, host, key).await;
                 }
             }
+            // The CA refuses to continue the order, so begin a new one.
             Err(AcmeError::Api(_)) => {}
             Err(error) => return Err(error),
         }
     }
+
     let order = begin(account, host, replaces).await?;
     // `Order::finalize` would choose P-384, which makes each handshake several times slower.
     let new =
@@ -133,6 +141,8 @@ async fn order(
     complete(order, host, &open.insert(new).key).await
 }
 
+/// Creates an order for `host`, as the replacement of the chain `replaces` if the CA accepts that, or else as a new
+/// one.
 async fn begin(account: &Account, host: &str, replaces: &[u8]) -> Result<Order, AcmeError> {
     let names = [Identifier::Dns(host.to_owned())];
     // Let's Encrypt exempts such a renewal from its limits. A CA may lack ARI, or know a replacement already.
@@ -146,6 +156,8 @@ async fn begin(account: &Account, host: &str, replaces: &[u8]) -> Result<Order, 
     account.new_order(&NewOrder::new(&names)).await
 }
 
+/// Takes an order through the steps that it still lacks: the challenge, the CSR, and the download. Returns the chain
+/// and `key`, in PEM.
 async fn complete(mut order: Order, host: &str, key: &KeyPair) -> Result<String, AcmeError> {
     if order.state().status == OrderStatus::Pending {
         authorize(&mut order).await?;
@@ -161,6 +173,8 @@ async fn complete(mut order: Order, host: &str, key: &KeyPair) -> Result<String,
     Ok(format!("{}\n{}", order.poll_certificate(&POLLS).await?, key.serialize_pem()))
 }
 
+/// Tells the CA to check each pending HTTP-01 challenge, and waits until the order is ready. The error has the problem
+/// that the CA reports for the challenge.
 async fn authorize(order: &mut Order) -> Result<(), AcmeError> {
     let mut authorizations = order.authorizations();
     while let Some(authorization) = authorizations.next().await {
@@ -177,11 +191,13 @@ async fn authorize(order: &mut Order) -> Result<(), AcmeError> {
     if order.poll_ready(&POLLS).await? == OrderStatus::Ready {
         return Ok(());
     }
+
     // The order has failed, and only its challenge tells why.
     let mut authorizations = order.authorizations();
     let first = authorizations.next().await.ok_or("the authorization")?;
     let mut authorization = first?;
-    let problem = authorization.refresh().await?.challenges.iter().find_map(|tried| tried.error.clone());
+    let problem =
+        authorization.refresh().await?.challenges.iter().find_map(|challenge| challenge.error.clone());
     Err(problem.map_or(AcmeError::Str("the reason why the order is invalid"), AcmeError::Api))
 }
 

@@ -112,6 +112,8 @@ impl Issuer for RealIssuer {
         (public, serde_json::to_vec(&private).expect("keys are plain data"))
     }
 
+    /// Gets a certificate from the source that the order names, and checks that it fits the host. `secret` has the
+    /// operator's own certificate, or else the private keys of the ingress.
     fn issue(&self, order: CertificateOrder) -> LocalBoxFuture<'_, Result<CertifiedPem, OrderError>> {
         Box::pin(async move {
             let CertificateOrder { host, source, config, secret, replaces, now } = order;
@@ -143,10 +145,13 @@ impl Issuer for RealIssuer {
 }
 
 /// Checks that clients of a host can accept a chain with its key, if they trust its CA. `origin` names the text in
-/// the error. The host `_.DOMAIN` needs a wildcard.
+/// the error. The host `_.DOMAIN` needs a wildcard. Returns both in normalised PEM, with the earliest expiry in the
+/// chain.
 pub fn check(origin: &str, host: &str, pem: &[u8], now: Timestamp) -> Result<CertifiedPem, CertificateError> {
     let pair = PemPair::read((origin, pem), (origin, pem))?;
+    // Building a TLS configuration checks that the key is supported, and belongs to the certificate.
     pair.prepare(&ServerSessionMemoryCache::new(1))?;
+
     let name = match host.strip_prefix("_.") {
         Some(domain) => format!("any-host.{domain}"),
         None => host.to_owned(),
@@ -168,6 +173,7 @@ pub fn check(origin: &str, host: &str, pem: &[u8], now: Timestamp) -> Result<Cer
             "the first certificate in {origin} is not for {host}: check its subjectAltName"
         )));
     }
+
     // `None` sorts first, so one malformed certificate makes the result `None`.
     let expires_at = pair.chain.iter().map(expiry::of).min().flatten();
     let expires_at = expires_at
@@ -175,6 +181,7 @@ pub fn check(origin: &str, host: &str, pem: &[u8], now: Timestamp) -> Result<Cer
     if expires_at <= now {
         return Err(CertificateError::Expired(origin.to_owned(), UtcTime::from_unix_nanos(expires_at.0)));
     }
+
     let label = match pair.key {
         PrivateKeyDer::Pkcs1(_) => "RSA PRIVATE KEY",
         PrivateKeyDer::Sec1(_) => "EC PRIVATE KEY",

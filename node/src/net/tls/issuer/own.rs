@@ -44,10 +44,10 @@ fn chain_problem(chain: &[CertificateDer<'_>], now: Timestamp) -> Option<String>
     let time = UnixTime::since_unix_epoch(Duration::from_nanos(now.0) + CLOCK_TOLERANCE);
     let algorithms = default_provider().signature_verification_algorithms.all;
     let parsed = EndEntityCert::try_from(leaf).ok()?;
-    match parsed
+    let error = parsed
         .verify_for_usage(algorithms, &anchors, &[], time, KeyUsage::server_auth(), None, None)
-        .err()?
-    {
+        .err()?;
+    match error {
         Error::CertNotValidYet { not_before, .. } => {
             let start = UtcTime::from_unix_nanos(not_before.as_secs().saturating_mul(1_000_000_000));
             Some(format!("is valid only from {start}: store it then"))

@@ -58,6 +58,8 @@ impl Transport {
         Some(Response::from_parts(parts, serde_json::from_slice(&body).ok()?))
     }
 
+    /// Sends an HTTP request to the CA, and makes the response safe for instant-acme. Status 429 and 5xx become
+    /// [`TryLater`]. Blocks.
     fn call(&self, request: Request<Vec<u8>>) -> Result<Response<Vec<u8>>, Box<dyn Error + Send + Sync>> {
         let response = match *request.method() {
             Method::POST => self.agent.run(request.map(|body| self.with_contact(&body).unwrap_or(body))),
@@ -65,6 +67,7 @@ impl Transport {
         };
         let (mut parts, mut body) = response?.into_parts();
         let body = body.read_to_vec()?;
+
         let status = parts.status;
         let retry_after = retry_after(&parts.headers);
         if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS {
@@ -72,10 +75,13 @@ impl Transport {
             let detail = problem["detail"].as_str().unwrap_or("no reason given").to_owned();
             return Err(TryLater { status, detail, retry_after }.into());
         }
+
+        // Pass on only the bounded wait, because instant-acme panics on a huge one.
         parts.headers.remove(RETRY_AFTER);
         if let Some(wait) = retry_after {
             parts.headers.insert(RETRY_AFTER, wait.as_secs().max(1).into());
         }
+
         let is_pem = body.trim_ascii_start().starts_with(b"-----");
         if !body.is_empty() && !is_pem {
             let fields: serde_json::Map<String, Value> = serde_json::from_slice(&body)
@@ -99,6 +105,7 @@ impl Transport {
         if !is_registration {
             return None;
         }
+
         payload.insert("contact".to_owned(), json!([contact]));
         let protected = jws["protected"].as_str()?;
         let payload = BASE64_URL_SAFE_NO_PAD.encode(json!(payload).to_string());

@@ -53,13 +53,14 @@ impl Cache {
 }
 
 impl WorkerLink {
-    /// A table that has this name if it exists. Without a server it is the last one that was fetched; `None`
-    /// if there is none.
+    /// Returns the endpoint table for a name, from the cache if it is fresh, or else from a server. If no server
+    /// responds, returns the last table that was fetched, however old; `None` if there is none.
     pub async fn endpoints(&self, name: &str) -> Option<Arc<EndpointTable>> {
         let cache = &self.0.endpoints;
         let name = name.to_ascii_lowercase();
         let fetch = async {
             let _fetching = cache.fetching.lock().await;
+            // Another query may have fetched it during the wait for the lock.
             if cache.get(&name, FRESH_FOR).is_none()
                 && let Ok(Response::Endpoints(table)) =
                     self.clone().request(Request::Endpoints(name.clone())).await

@@ -189,6 +189,8 @@ impl WorkerLink {
         }
     }
 
+    /// Sends a request over the current or the next connection, and waits for its response. Fails after [`REQUEST_MAX`]
+    /// without progress.
     async fn request(self, request: Request) -> Result<Response, LinkError> {
         let request = Box::new(request);
         let responded = async {
@@ -224,6 +226,7 @@ impl Link for WorkerLink {
         let link = self.clone();
         async move {
             match link.clone().request(Request::Report(report)).await? {
+                // The gateway sends the assignment with the effect of the report before the response.
                 Response::Reported(reported, index) if link.assignment().index >= index => Ok(reported),
                 _ => Err(LinkError::Unexpected),
             }

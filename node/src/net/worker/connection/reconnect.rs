@@ -23,6 +23,7 @@ impl Connection {
     /// Call it only once no job of an earlier incarnation runs: the first heartbeat gives those to other
     /// nodes.
     pub async fn run(mut self, handler: CallHandler) -> DisconnectReason {
+        // Each worker begins with a random server.
         let mut rotation = self.parts.entropy.u64() as u32 as usize;
         let mut failures = 0;
         let mut duplicate_since = None;
@@ -43,6 +44,7 @@ impl Connection {
                 failures = 0;
                 duplicate_since = None;
             }
+
             let reason = closure.to_string();
             match closure {
                 Closure::Lost => return DisconnectReason::Lost,
@@ -64,6 +66,8 @@ impl Connection {
                 }
                 Closure::Retry(_) => tracing::debug!(address, reason, "no connection to a server"),
             }
+
+            // Waiting for the former incarnation does not lengthen the pauses.
             let failed_rounds = if duplicate_since.is_some() { 0 } else { failures / addresses.len() as u32 };
             sleep(self.backoff(failed_rounds)).await;
             failures += 1;
@@ -76,7 +80,9 @@ impl Connection {
         all.collect::<BTreeSet<_>>().into_iter().collect()
     }
 
-    /// A random pause, after all addresses have failed this many times.
+    /// Returns a random pause before the next attempt, after all addresses have failed `failed_rounds` times. Its bound
+    /// grows fourfold with each of the first two rounds, but not beyond the time that one CPU needs for the handshakes
+    /// of all workers, taken as 1 to 15 heartbeat periods.
     fn backoff(&self, failed_rounds: u32) -> Duration {
         let heartbeat = self.timing.heartbeat;
         let longest = (HANDSHAKE * self.workers).min(heartbeat * 15).max(heartbeat);

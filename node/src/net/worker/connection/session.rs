@@ -68,6 +68,8 @@ impl<'a> Session<'a> {
         closure
     }
 
+    /// Sends the hello, and then heartbeats, requests and replies, and handles the messages of the gateway. Returns why
+    /// the connection has ended.
     async fn serve(&mut self) -> Result<Infallible, Closure> {
         let hello = FromWorker::Hello(self.hello(), self.heartbeat());
         self.wire.send(&hello);
@@ -81,6 +83,7 @@ impl<'a> Session<'a> {
             if timer.deadline() != due {
                 timer.as_mut().reset(due);
             }
+
             let may_request = self.is_assigned && self.requests.len() < REQUESTS_MAX;
             tokio::select! {
                 biased;
@@ -91,6 +94,7 @@ impl<'a> Session<'a> {
                 }
                 Some(reply) = self.calls.next() => self.wire.send(&reply),
                 Some((request, responder)) = self.connection.requests.recv(), if may_request => {
+                    // Skip a request whose caller has given up.
                     if !responder.is_closed() {
                         self.last_request += 1;
                         self.requests.insert(self.last_request, responder);
@@ -159,6 +163,7 @@ impl<'a> Session<'a> {
         }
     }
 
+    /// Handles a message of the gateway. The error ends the connection.
     fn receive(&mut self, message: ToWorker) -> Result<(), Closure> {
         match message {
             ToWorker::Acknowledged(acknowledgement) => self.renew_lease(acknowledgement),
@@ -193,19 +198,24 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
+    /// Handles the acknowledgement of a heartbeat: adopts the cluster's timing, extends the lease, and checks the wall
+    /// clock against that of the server.
     fn renew_lease(&mut self, Acknowledgement { sent, timing, wall, workers }: Acknowledgement) {
         let connection = &mut *self.connection;
         connection.timing = timing.bounded();
         connection.workers = workers;
+
         let now = connection.parts.clock.monotonic();
         // The lease starts when the heartbeat was sent, not now. The leader's timeout starts when it arrived there, so
         // the lease ends before the leader can declare this worker lost.
         let mut lease_start = sent.min(now);
         mutant!("lease-from-answer", lease_start = now);
         connection.shared.lease.send_replace(Some(lease_start + connection.timing.lease));
+        // Before the first assignment, the deadline for that keeps running.
         if self.is_assigned {
             self.waits_since = None;
         }
+
         // A late acknowledgement says little about the clocks.
         if now - lease_start < Duration::from_secs(1) {
             let skew_ms = log_time::clock_skew_ms(connection.parts.clock.wall(), wall);
@@ -216,6 +226,7 @@ impl<'a> Session<'a> {
         }
     }
 
+    /// Publishes an assignment, unless it is older than the present one. The first one marks the worker as connected.
     fn accept_assignment(&mut self, assignment: Assignment) -> Result<(), Closure> {
         if assignment.index < self.index_min() {
             return Err(retry("the server has sent an older assignment"));
