@@ -96,6 +96,7 @@ impl WorkUser {
     }
 }
 
+/// Starts a process through the guardian, and waits for its end. Returns its trimmed output if it exits with status 0.
 async fn run(guardian: &InstanceClient, spec: InstanceSpec) -> Result<String, ProgramFailed> {
     let program = spec.program.clone();
     let directory = spec.home.display().to_string();

@@ -128,6 +128,7 @@ impl PeerService for ServerService {
 }
 
 impl ServerHandlers {
+    /// Serves the calls that only servers know. `None` for any other call.
     fn serve(&self, from: NodeId, message: &Opaque) -> Option<BoxFuture<'static, PeerReply>> {
         if let Some(id) = GET_KEY.read_request(message) {
             return Some(ready(GET_KEY.reply(&self.keyring.own(id))).boxed());
@@ -141,7 +142,9 @@ impl ServerHandlers {
         }
         if let Some(query) = READ_TRENDS.read_request(message) {
             return Some(
-                trends::own_trends(self.trends.clone(), query).map(|it| READ_TRENDS.reply(&it)).boxed(),
+                trends::own_trends(self.trends.clone(), query)
+                    .map(|trends| READ_TRENDS.reply(&trends))
+                    .boxed(),
             );
         }
         self.gateway.serve_call(from, message).or_else(|| self.blobs.serve_call(from, message))

@@ -59,13 +59,14 @@ pub(crate) fn of_this_node(
 }
 
 impl TagResolver {
-    /// The live cells with images: this node, other servers, then a few workers. Only releases that know the
-    /// call announce images.
+    /// Returns the live cells that run images, in the order in which to ask them: this node, other servers, then a few
+    /// workers. Only releases that know the call announce images.
     fn cells(&self, query: ImageQuery) -> Vec<NodeId> {
         let view = self.cluster.view();
         let state = view.state();
         let is_live = |node: &NodeId| image_cell(state, *node).is_some_and(|cell| !is_absent(state, cell));
         let mut nodes: Vec<NodeId> = state.nodes.keys().copied().filter(is_live).collect();
+        // `false` sorts first, and so does this node.
         nodes.sort_by_key(|node| *node != self.cluster.node_id());
         let knows_query = |newest: u32| query == ImageQuery::Digest || newest >= versions::V5;
         let workers = state.workers.iter().filter(|(_, worker)| knows_query(worker.newest));
@@ -102,7 +103,8 @@ impl TagResolver {
                 }
             }
         }
-        // Otherwise the bare tag would be stored, and an unchanged manifest would restart its instances.
+        // A cell that is only absent must not count as no cell. Otherwise the bare tag would be stored,
+        // and an unchanged manifest would restart its instances.
         if matches!(error, ResolveError::NoCell) && self.has_absent_cell() {
             error = ResolveError::Unreachable("no node that runs images is reachable".to_owned());
         }

@@ -90,6 +90,8 @@ fn with_tags((mut page, tags): (OutputPage, Vec<u8>)) -> OutputPage {
 }
 
 impl InstanceOutput for Outputs {
+    /// Reads a page of output from the files of this node, or else with the RPC that the other node knows for this
+    /// query.
     fn read(&self, node: NodeId, query: ReadOutput) -> BoxFuture<'static, Result<OutputPage, OutputError>> {
         let is_search = query.grep.is_some();
         let failed = move |reason| {
@@ -103,6 +105,7 @@ impl InstanceOutput for Outputs {
             let read = of_this_node(&self.directories, query);
             return read.map(move |read| read.map_err(|error| failed(error.to_string()))).boxed();
         }
+
         let has_tags = (self.has_tags)(node);
         let version = query.version;
         let request = match query.grep.clone() {
@@ -112,6 +115,7 @@ impl InstanceOutput for Outputs {
         };
         let time_max = if is_search { CALL_MAX + SEARCH_TIME_MAX } else { CALL_MAX };
         let call = self.transport.call(node, Channel::Forward, request, time_max);
+
         async move {
             let reply = call
                 .await
@@ -129,7 +133,8 @@ impl InstanceOutput for Outputs {
     }
 }
 
-/// Reads a page. A search that has not ended by the `deadline` fails.
+/// Reads a page of output, and keeps the lines that match the stream, version and pattern of the query.
+/// A search that has not ended by the `deadline` fails.
 fn read(directory: &Path, query: &ReadOutput, deadline: Instant) -> io::Result<OutputPage> {
     let stream = query.stream.map(|stream| match stream {
         OutputStream::Stdout => Stream::Stdout,
@@ -150,13 +155,14 @@ fn read(directory: &Path, query: &ReadOutput, deadline: Instant) -> io::Result<O
         ))),
         Some(pattern) => Ok(pattern.is_match(&record.text)),
     };
-    let from = match query.from {
+
+    let start = match query.from {
         OutputFrom::Lines { since, tail } => {
             output::find_where(directory, &Query { since, stream, tail }, matches)?
         }
         OutputFrom::Place(OutputPlace { file, offset }) => Cursor { segment: file, offset },
     };
-    let page = output::read_from(directory, from, PAGE_BYTES)?;
+    let page = output::read_from(directory, start, PAGE_BYTES)?;
     let mut lines = Vec::new();
     for record in page.records {
         if stream.is_none_or(|stream| stream == record.stream) && matches(&record)? {

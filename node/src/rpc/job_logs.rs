@@ -42,6 +42,7 @@ impl JobLogs for LogFiles {
         let read = move |logs: LogDirectory| spawn_blocking(move || logs.read((request, job, try_no), after));
         Box::pin(async move {
             let mut pieces = read(directory.clone()).await??;
+            // An empty page means that there is no more, so have the guardian flush what it holds, and read again.
             if pieces.is_empty() && guardian.flush_logs().await.is_ok() {
                 pieces = read(directory).await??;
             }

@@ -37,23 +37,24 @@ impl Tries {
     }
 }
 
-/// Reads from the processes of this node.
+/// Reads the output of a try that runs on this node. If it does not run here, says whether it is known to have ended.
 fn of_this_node(tries: &Tries, selection: &ReadJobOutput) -> BoxFuture<'static, JobOutputRead> {
-    let ReadJobOutput { request, job, try_no, after, index, .. } = *selection;
+    let ReadJobOutput { request, job, try_no, after, index: caller_index, .. } = *selection;
     // The try that the job runs on this machine, and the log index as of which this node knows that.
     let (running, own_index) = match &tries.list {
         TryList::State(cluster) => {
             let view = cluster.view();
-            (view.state().running_try(cluster.incarnation(), request, job).map(|it| it.id), view.index())
+            let running = view.state().running_try(cluster.incarnation(), request, job);
+            (running.map(|running| running.id), view.index())
         }
         TryList::Assignment(link) => {
             let assignment = link.assignment();
-            (assignment.tries.get(&(request, job)).map(|it| it.id), assignment.index)
+            (assignment.tries.get(&(request, job)).map(|assigned| assigned.id), assignment.index)
         }
     };
     let Some(id) = running.filter(|id| id.try_no == try_no) else {
         // Only a newer state than that of the caller shows that the try has ended. An older one can lack the try.
-        let read = if own_index > index {
+        let read = if own_index > caller_index {
             JobOutputRead::Ended { index: own_index }
         } else {
             JobOutputRead::Written(Vec::new())

@@ -49,7 +49,7 @@ impl Tries {
             TryList::State(cluster) => {
                 let view = cluster.view();
                 let me = cluster.incarnation();
-                let source = |it: RunningTry<'_>| self.source(&it);
+                let source = |running: RunningTry<'_>| self.source(&running);
                 match request {
                     Some(id) => view.state().running_of(me, id).filter_map(source).take(TRIES_MAX).collect(),
                     None => view.state().running_under(me).filter_map(source).take(TRIES_MAX).collect(),
@@ -78,6 +78,7 @@ impl Tries {
                 if job_type == "sleep" { Source::Fixed("sleeping") } else { Source::Process(key.into()) };
             return Some((key, source));
         }
+        // `run` only describes how the job runs, and starts nothing.
         let input =
             RunInput { key, bytes: running.spec.bytes.clone(), job_data: Arc::default(), project: None };
         let source = match self.jobs.get(&running.spec.job_type)?.run(input) {
@@ -101,6 +102,7 @@ impl AllTries {
     }
 }
 
+/// Reads the status of each try from its source, several at a time and within bounds. Leaves out empty statuses.
 fn read(sources: Vec<(TryKey, Source)>, executor: Arc<dyn Executor>) -> BoxFuture<'static, Vec<TryStatus>> {
     let read = move |(key, source): (TryKey, Source)| {
         let executor = Arc::clone(&executor);

@@ -75,10 +75,12 @@ impl AllTries {
         let pruned = pruned.inspect_err(
             |error| tracing::warn!(%node, %error, "cannot remove the output of deleted requests"),
         );
+        // A machine that responds with an error counts as pruned until the next interval.
         Some(pruned.unwrap_or_default())
     }
 }
 
+/// Returns the servers and workers that are not lost, and are new enough to keep the logs of tries.
 fn machines_with_logs(cluster: &ClusterHandle) -> Vec<Incarnation> {
     let view = cluster.view();
     let state = view.state();

@@ -45,7 +45,7 @@ impl OwnMachine {
     /// Remembers the announced address if this machine has it, or had it at an earlier start. [`Self::facts`] reports
     /// its loss.
     pub(crate) fn note_address(&self, host: &str) {
-        let Some(address) = host.parse().ok().filter(|it: &IpAddr| !it.is_loopback()) else { return };
+        let Some(address) = host.parse().ok().filter(|ip: &IpAddr| !ip.is_loopback()) else { return };
         let data = &self.keeper.data;
         let is_own = !is_on_no_interface(address);
         if is_own && let Err(error) = directory::note_own_address(data, host) {

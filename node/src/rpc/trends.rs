@@ -65,6 +65,7 @@ impl TrendReader {
         Some(trends.clone())
     }
 
+    /// Asks a few other servers for their trends, merges the replies that arrive, and caches the result.
     async fn ask_others(&self, query: TrendQuery) -> Trends {
         let calls = self
             .other_servers()

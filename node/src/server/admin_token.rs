@@ -52,6 +52,7 @@ async fn make_if_wanted(data: PathBuf, cluster: ClusterHandle, entropy: Arc<dyn 
         tracing::error!(%error, file = TOKEN, "cannot write the requested admin token");
         return;
     }
+    // On success the request file is obsolete. After a refusal, the file with the useless token is.
     let obsolete_file = match create(&cluster, &generated, RECOVERED).await {
         Ok(()) => {
             tracing::warn!(token = %generated.id, file = TOKEN, "created the requested admin token");

@@ -68,6 +68,7 @@ pub(super) fn classify(errors: &str, status: &str) -> RepositoryError {
             return cause(line.clone());
         }
     }
+    // The cause is unknown: prefer the fatal line, and else the first one.
     let fatal = errors.lines().find(|line| line.starts_with("Fatal")).map(message_of);
     let message = fatal.or(lines.into_iter().next());
     RepositoryError::Other(message.unwrap_or_else(|| status.to_owned()))

@@ -182,6 +182,7 @@ impl Repository for ResticRepository {
         .boxed()
     }
 
+    /// Streams a file of a snapshot with `restic dump`. At the end of the output, a failure of restic becomes an error.
     fn read(&self, snapshot: SnapshotId, file: &str) -> BoxStream<'static, Result<Bytes, RepositoryError>> {
         let this = self.clone();
         let path = format!("/{file}");

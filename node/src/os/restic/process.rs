@@ -44,6 +44,7 @@ pub(super) struct Process {
 }
 
 impl Process {
+    /// Spawns restic with piped output, and starts a task that collects its standard error.
     pub(super) fn start(
         command: &mut Command,
         access: RepositoryAccess,
@@ -86,7 +87,8 @@ impl Process {
         (count > 0).then(|| piece.freeze())
     }
 
-    /// Closes the input, and returns the rest of the output.
+    /// Closes the input, waits until restic exits, and returns the rest of its output. If it has failed, the error has
+    /// the cause from its standard error.
     pub(super) async fn finish(&mut self, time_max: Duration) -> Result<Vec<u8>, RepositoryError> {
         self.input = None;
         let mut output = Vec::new();

@@ -104,9 +104,11 @@ impl Changes {
         })
     }
 
-    /// Writes all entries that were applied since the last call.
+    /// Writes all entries that were applied since the last call. First closes the open file if it is old or damaged.
+    /// Damage, or a gap in the Raft log, also requests a new backup.
     async fn catch_up(&mut self) -> io::Result<()> {
         if let Some(open) = self.open.take() {
+            // A file that cannot be checked counts as damaged.
             let checked = spawn_blocking(move || (open.is_intact().unwrap_or(false), open));
             let (is_intact, open) = checked.await.map_err(io::Error::other)?;
             if is_intact {
@@ -137,6 +139,7 @@ impl Changes {
         self.backups.0.wanted.notify_one();
     }
 
+    /// Appends entries to the open file, or to a new one, and syncs it. After a failure no file is open.
     async fn write(&mut self, entries: EncodedEntries) -> io::Result<()> {
         let open = self.open.take();
         let dir = self.dir.clone();
