@@ -40,6 +40,15 @@ routes:
 }
 
 #[test]
+fn a_field_is_printed_if_its_empty_value_has_a_meaning() {
+    for line in ["egress: []", "image_volumes: []", "max_restarts: 0", "instances: 0"] {
+        let manifest = versioned_lrp_of_text(&format!("name: web\nimage: nginx\n{line}\n")).unwrap();
+        let printed = of_extended_lrp(&manifest);
+        assert!(printed.lines().any(|printed| printed == line), "{line} is not in {printed}");
+    }
+}
+
+#[test]
 fn any_string_is_read_back_unchanged() {
     let strings = [
         "",

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::{Map, Value, json};
 
 use super::HOST_ROOTFS;
-use crate::{EnvironmentVariable, Extended, Image, LrpManifest, TaskCreate};
+use crate::{EnvironmentVariable, Extended, Extras, Image, LrpManifest, TaskCreate};
 
 /// These fields come first. The others follow by name.
 const LEADING_FIELDS: [&str; 10] =
@@ -25,7 +25,7 @@ pub fn of_extended_lrp(manifest: &Extended<LrpManifest>) -> String {
     }
     // The routes are printed separately, as the JSON that was sent, which is valid YAML.
     let routes = std::mem::take(&mut manifest.lrp.routes);
-    let mut yaml = document(json!(manifest), "process_guid", &manifest.lrp.env);
+    let mut yaml = document(json!(manifest), "process_guid", &manifest.lrp.env, &manifest.extras);
     if !routes.is_empty() {
         yaml.push_str("routes:\n");
         yaml.extend(routes.iter().map(|(name, value)| format!("  {}: {}\n", string(name), value.get())));
@@ -40,7 +40,7 @@ pub fn of_task(task: &TaskCreate) -> String {
 
 /// The same with further fields.
 pub fn of_extended_task(task: &Extended<TaskCreate>) -> String {
-    document(json!(task), "task_guid", &task.env)
+    document(json!(task), "task_guid", &task.env, &task.extras)
 }
 
 /// Any JSON value as a YAML document.
@@ -50,12 +50,15 @@ pub fn of_value(value: &Value) -> String {
 
 /// Prints a manifest without its empty fields. `guid_field` becomes `name`, and `rootfs` becomes `image` where that
 /// means the same.
-fn document(manifest: Value, guid_field: &str, env: &[EnvironmentVariable]) -> String {
+fn document(manifest: Value, guid_field: &str, env: &[EnvironmentVariable], extras: &Extras) -> String {
     let mut fields = if let Value::Object(fields) = manifest { fields } else { Map::new() };
     let empty = [json!(null), json!(0), json!(false), json!(""), json!([]), json!({})];
-    // For these fields, an empty value means something other than an absent one.
-    let kept_if_empty = ["instances", "everywhere", "max_restarts", "image_volumes"];
-    fields.retain(|name, value| kept_if_empty.contains(&name.as_str()) || !empty.contains(value));
+    // For these fields, an empty value means something other than an absent one, as in `egress: []`. `Extras`
+    // serialises only the fields that are set.
+    let set_extras = json!(extras);
+    let is_kept_if_empty =
+        |name: &str| matches!(name, "instances" | "everywhere") || set_extras.get(name).is_some();
+    fields.retain(|name, value| is_kept_if_empty(name) || !empty.contains(value));
     if let Some(guid) = fields.remove(guid_field) {
         fields.insert("name".to_owned(), guid);
     }
