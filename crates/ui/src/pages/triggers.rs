@@ -63,11 +63,8 @@ fn next_run(entry: &TriggerEntry, now: UtcTime) -> Markup {
 
 /// Renders the last request of a trigger. If a start was missed since then, a warning comes first.
 fn last_run(entry: &TriggerEntry) -> Markup {
-    let started_at = entry.last.as_ref().map(|last| last.created_at);
-    // `None` is less than any time, so every miss counts for a trigger that never ran.
-    let missed_since = entry.missed.as_ref().filter(|missed| started_at <= Some(missed.at));
     html! {
-        @if let Some(missed) = missed_since {
+        @if let Some(missed) = entry.open_miss() {
             p.bad {
                 (icon(StatusStyle::Bad, "missed")) " missed " (count(missed.count.into(), "start"))
                 " at " (at(missed.at)) ": " (shortened(&missed.reason, REASON_CHARS_MAX))
