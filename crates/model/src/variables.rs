@@ -140,21 +140,23 @@ fn key(name: &VariableName) -> Key {
     Key::new(Table::Variable).fixed(name.as_str().as_bytes())
 }
 
+/// Decides on a write of a variable: checks its size, its condition and the number of variables, and gives it the next
+/// revision.
 pub(crate) fn put(state: &State, name: &VariableName, value: &Bytes, condition: WriteCondition) -> Decision {
     if value.len() > VALUE_BYTES_MAX {
         let what = format!("the value of variable {name}");
         return Err(Rejection::too_large(&what, value.len(), VALUE_BYTES_MAX));
     }
-    let current = state.variables.get(name).map(|variable| variable.revision);
-    check(name, current, condition)?;
+    let current_revision = state.variables.get(name).map(|variable| variable.revision);
+    check(name, current_revision, condition)?;
     let count_max = state.settings.variables_max();
-    if current.is_none() && state.variables.len() as u64 >= count_max {
+    if current_revision.is_none() && state.variables.len() as u64 >= count_max {
         return Err(Rejection::TooMany { what: "variables".to_owned(), count_max });
     }
     let mut revision = state.variables.revision + 1;
-    mutant!("revision-reused", revision = current.unwrap_or(0) + 1);
+    mutant!("revision-reused", revision = current_revision.unwrap_or(0) + 1);
     let event = Event::VariablePut { name: name.clone(), value: value.clone(), revision };
-    Ok((CommandOutput::VariablePut { revision, created: current.is_none() }, vec![event]))
+    Ok((CommandOutput::VariablePut { revision, created: current_revision.is_none() }, vec![event]))
 }
 
 /// Decides on `DeleteVariable`. Without a condition, a variable that does not exist is

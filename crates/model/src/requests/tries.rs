@@ -57,12 +57,12 @@ pub(super) fn write(
 ) {
     let spec = live.chain().job(ended.job);
     let report = &ended.report;
-    let is_quiet = is_noop(&spec.job_type) && report.end == TryEnd::Complete;
-    if is_quiet || !live.chain().is_labelled() {
+    let is_successful_noop = is_noop(&spec.job_type) && report.end == TryEnd::Complete;
+    if is_successful_noop || !live.chain().is_labelled() {
         return;
     }
     // A try that could not start has no times of its own.
-    let time = |at: Timestamp| if at == Timestamp::ZERO { since.unwrap_or_default() } else { at };
+    let or_since = |at: Timestamp| if at == Timestamp::ZERO { since.unwrap_or_default() } else { at };
     let ran_on_node = !is_approval(&spec.job_type) && !is_child(&spec.job_type);
     let has_outputs = live.step(ended.job).is_some() && !is_child(&spec.job_type);
     let row = TryRow {
@@ -70,8 +70,8 @@ pub(super) fn write(
         exit: report.exit,
         error: shortened(&report.error),
         node: if ran_on_node { runner.map(|runner| runner.node) } else { None },
-        started_at: time(report.started_at),
-        finished_at: time(report.finished_at),
+        started_at: or_since(report.started_at),
+        finished_at: or_since(report.finished_at),
         outputs: if has_outputs { outputs(&report.job_data) } else { Default::default() },
         artifact: report.artifact.as_deref().copied(),
     };

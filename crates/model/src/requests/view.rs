@@ -151,16 +151,16 @@ impl LiveRequest {
     /// The jobs whose work differs from that in an earlier version of this request, in the order of the
     /// chain. `None` if something has changed that concerns all jobs.
     pub fn work_changed_since(&self, before: &Self) -> Option<Vec<JobPlace>> {
-        let is_same = self.progress == before.progress && self.control.paused == before.control.paused;
-        let differs = |then: &Job, now: &Job| {
-            (is_work(then.phase) || is_work(now.phase))
-                && (then.phase, then.try_no) != (now.phase, now.try_no)
+        let is_request_unchanged =
+            self.progress == before.progress && self.control.paused == before.control.paused;
+        let differs = |old: &Job, new: &Job| {
+            (is_work(old.phase) || is_work(new.phase)) && (old.phase, old.try_no) != (new.phase, new.try_no)
         };
         let is_owners_work = |job: &JobPlace| {
             !self.is_placed(*job)
                 || [before, self].iter().any(|live| live.job_at(*job).phase.is_between_tries())
         };
-        if !is_same {
+        if !is_request_unchanged {
             return None;
         }
         Some(self.changed_jobs(before, differs).into_iter().filter(is_owners_work).collect())
@@ -256,11 +256,14 @@ impl State {
             .map(move |job| self.running(*job, hands_over))
     }
 
+    /// Builds the view of a job from the index of running jobs. `hands_over` says whether the requests of `owner` go to
+    /// other nodes.
     fn running(&self, (owner, request, job): OwnedJob, hands_over: bool) -> RunningTry<'_> {
         let live = self.requests.indexed(&request);
         let place = live.chain().place(job).expect("indexes name jobs of their request's chain");
         let spec = live.chain().job(place);
         let row = live.job_at(place);
+
         let may_finish_during_drain = || {
             ownership::is_draining_but_up(self, owner)
                 && (live.is_unrepeatable(place) || ownership::may_run(self, live, owner))

@@ -58,6 +58,7 @@ pub(crate) fn require<'a>(
     missing.map_or(Ok(()), |name| Err(Rejection::NoSuchSecret { name: name.clone() }))
 }
 
+/// Decides on a command about secrets. Returns its event, or `None` if it changes nothing.
 pub(crate) fn handle(
     secrets: &Secrets,
     at: Timestamp,
@@ -68,7 +69,8 @@ pub(crate) fn handle(
         SecretsCommand::Put { name, revision, key, sealed } => {
             check_sealed(secrets, name, *key, sealed)?;
             let old = secrets.get(name.as_str());
-            if *revision != old.map_or(0, |old| old.revision) + 1 {
+            let next_revision = old.map_or(0, |old| old.revision) + 1;
+            if *revision != next_revision {
                 return Err(Rejection::SecretsChanged);
             }
             if old.is_none() && secrets.by_name.len() >= SECRETS_MAX {
@@ -83,10 +85,12 @@ pub(crate) fn handle(
             Some(SecretsEvent::Deleted { name: name.clone() })
         }
         SecretsCommand::UseKey { key, replaces } => {
-            if keys.current != *replaces || keys.current == Some(*key) || keys.earlier.contains_key(key) {
+            let is_known_key = keys.current == Some(*key) || keys.earlier.contains_key(key);
+            if keys.current != *replaces || is_known_key {
                 return Err(Rejection::SecretsChanged);
             }
             if keys.earlier.len() >= EARLIER_KEYS_MAX {
+                // Make room by forgetting the keys that members may have deleted.
                 keys.earlier.retain(|earlier, _| !secrets.is_dropped(*earlier, at));
             }
             if keys.earlier.len() >= EARLIER_KEYS_MAX {
@@ -118,6 +122,7 @@ pub(crate) fn handle(
     })
 }
 
+/// Checks that an encrypted value uses the current key, and that its plain text is within the size limit.
 pub(crate) fn check_sealed(
     secrets: &Secrets,
     name: &SecretName,

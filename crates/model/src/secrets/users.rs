@@ -95,14 +95,15 @@ pub fn all(state: &State, specs: &Specs) -> BTreeMap<SecretName, Vec<SecretUser>
 /// The secrets of the target version, of versions with instances, and of the one that a failed update returns to.
 pub fn secrets_of_lrp(state: &State, lrp: &DesiredRecord) -> BTreeSet<SecretName> {
     let mut names: BTreeSet<SecretName> = lrp.definition.secret_refs().names().cloned().collect();
-    let good = state.lrps.rollout(lrp.guid.as_str()).and_then(|rollout| rollout.good);
+    let fallback_version = state.lrps.rollout(lrp.guid.as_str()).and_then(|rollout| rollout.good);
     for (number, version) in state.lrps.versions_of(&lrp.guid) {
         let refs = version.definition.secret_refs();
         if refs.is_empty() {
             continue;
         }
         let mut records = state.lrps.groups_of(&lrp.guid).flat_map(|(_, group)| group.records());
-        let is_in_use = good == Some(number) || records.any(|(_, actual)| actual.version == number);
+        let is_in_use =
+            fallback_version == Some(number) || records.any(|(_, actual)| actual.version == number);
         if is_in_use {
             names.extend(refs.names().cloned());
         }

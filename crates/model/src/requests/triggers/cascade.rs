@@ -10,16 +10,18 @@ use crate::machine::{event::Event, state::State};
 /// one request, and a few report on all of those.
 const STARTS_PER_TRIGGER_MAX: usize = 10;
 
-/// Counts the starts that an end causes, and removes those beyond the budget. `cascade` is that of the end; without
-/// one, they begin a new one.
+/// Counts the starts that an end causes, and removes those beyond the budget. Returns the events that store the count
+/// and record the removed starts as missed. `cascade` is that of the end; without one, the starts begin a new cascade.
 pub(super) fn admit(state: &State, cascade: Option<u64>, starts: &mut Vec<PendingStart>) -> Vec<Event> {
     let triggers = &state.triggers;
     let Some(cascade) = cascade else {
+        // A cascade is named after the number that its first pending start gets.
         for start in starts.iter_mut() {
             start.cascade = Some(triggers.head.next_pending);
         }
         return Vec::new();
     };
+
     let mut counts = (*triggers.head.cascades).clone();
     if !counts.contains_key(&cascade) {
         // Before adding a count, forget the cascades that have ended.
@@ -28,6 +30,7 @@ pub(super) fn admit(state: &State, cascade: Option<u64>, starts: &mut Vec<Pendin
             triggers.pending().filter_map(|(_, start)| start.cascade).chain(of_requests).collect();
         counts.retain(|cascade, _| open.contains(cascade));
     }
+
     let count = counts.entry(cascade).or_default();
     let count_max = STARTS_PER_TRIGGER_MAX * triggers.by_subject.len();
     let budget_left = count_max.saturating_sub(*count as usize);

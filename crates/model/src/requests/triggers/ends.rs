@@ -47,13 +47,15 @@ struct End<'a> {
     cascade: Option<u64>,
 }
 
-/// The events that an event causes for triggers. `state` does not include the event yet.
+/// Returns the events that an event causes for triggers: it updates their last runs, and queues the starts of those
+/// that it fires. `state` does not include the event yet.
 pub(crate) fn follow(state: &State, event: &Event) -> Vec<Event> {
     if state.triggers.is_empty() {
         return Vec::new();
     }
     let mut events = Vec::from_iter(overlap::follow(state, event));
     mutant!("pending-trigger-lost", return events);
+
     let Some(end) = End::of(state, event) else { return events };
     let mut queued = end.starts(state);
     if let Some(late_loss) = End::of_late_loss(state, event) {
@@ -65,8 +67,10 @@ pub(crate) fn follow(state: &State, event: &Event) -> Vec<Event> {
         }
         events.extend(cascade::admit(state, end.cascade, &mut queued));
     }
-    let too_many = (state.triggers.pending.len() + queued.len()).saturating_sub(PENDING_MAX);
-    for (number, dropped) in state.triggers.pending().take(too_many) {
+
+    // If the queue overflows, the oldest pending starts are recorded as missed.
+    let overflow = (state.triggers.pending.len() + queued.len()).saturating_sub(PENDING_MAX);
+    for (number, dropped) in state.triggers.pending().take(overflow) {
         let reason = format!("more than {PENDING_MAX} ends waited for their requests").into();
         let missed = MissedRuns { at: state.log_time(), count: 1, reason };
         let missed = TriggerEvent::Missed {
@@ -97,12 +101,12 @@ fn is_repeated_crash(state: &State, event: &Event) -> bool {
 
 /// Whether an instance cannot run until this stopped node returns.
 fn has_pinned_instance(state: &State, node: NodeId) -> bool {
-    let pin = |actual: &ActualRecord| volumes::pin(&state.volumes, actual.bindings.as_ref()?).ok()?;
-    let is_waiting = state.lrps.unplaced().any(|it| pin(it.actual) == Some(node));
-    // Its record stays until the leader declares the node lost, which a new leader does later.
-    let is_recorded = state.lrps.bound_to(node).any(|it| it.actual.is_pinned());
+    let pinned_node = |actual: &ActualRecord| volumes::pin(&state.volumes, actual.bindings.as_ref()?).ok()?;
+    let has_unplaced = state.lrps.unplaced().any(|instance| pinned_node(instance.actual) == Some(node));
+    // The record of a placed instance stays until the leader declares the node lost, which a new leader does later.
+    let has_placed = state.lrps.bound_to(node).any(|instance| instance.actual.is_pinned());
     let keeps_instances = matches!(state.lrps.restart_of(node), Some(Restart::Away { .. }));
-    is_waiting || (is_recorded && !keeps_instances && state.allows(versions::V7))
+    has_unplaced || (has_placed && !keeps_instances && state.allows(versions::V7))
 }
 
 impl<'a> End<'a> {
@@ -140,30 +144,27 @@ impl<'a> End<'a> {
         Self::new("lrp", &key.guid, "CRASHED", reason).with_planned_work(state, occasion)
     }
 
+    /// Returns the end that an event stands for, such as that of a request, a crash or the loss of a node. `None` if
+    /// triggers do not follow the event.
     fn of(state: &'a State, event: &'a Event) -> Option<Self> {
         let end = Self::new;
         Some(match event {
             Event::Workflow(WorkflowEvent::RequestEnded { request, state: ended, error, .. }) => {
                 let live = state.requests.get(request)?;
-                if live.policy.frame.as_ref().is_some_and(|frame| frame.base.is_some() || frame.is_ad_hoc) {
+                let is_child_frame_or_ad_hoc =
+                    live.policy.frame.as_ref().is_some_and(|frame| frame.base.is_some() || frame.is_ad_hoc);
+                if is_child_frame_or_ad_hoc {
                     return None;
                 }
-                Self {
-                    request: Some(live),
-                    ..end(
-                        "request",
-                        &live.created.request_type,
-                        ended.name(),
-                        error.as_deref().unwrap_or_default(),
-                    )
-                }
-                .caused_by(Some(live))
+                let reason = error.as_deref().unwrap_or_default();
+                let request_end = end("request", &live.created.request_type, ended.name(), reason);
+                Self { request: Some(live), ..request_end }.caused_by(Some(live))
             }
-            Event::Lrp(LrpEvent::Updated(news)) => {
-                let request = state.lrps.rollout(news.guid.as_str()).and_then(|rollout| rollout.request);
-                match &news.step {
-                    UpdateStep::Complete => end("lrp", &news.guid, "UPDATED", ""),
-                    UpdateStep::Failed { reason, .. } => end("lrp", &news.guid, "REVERTED", reason),
+            Event::Lrp(LrpEvent::Updated(update)) => {
+                let request = state.lrps.rollout(update.guid.as_str()).and_then(|rollout| rollout.request);
+                match &update.step {
+                    UpdateStep::Complete => end("lrp", &update.guid, "UPDATED", ""),
+                    UpdateStep::Failed { reason, .. } => end("lrp", &update.guid, "REVERTED", reason),
                     UpdateStep::Begun { .. } | UpdateStep::Waiting | UpdateStep::Promoted { .. } => {
                         return None;
                     }
@@ -249,7 +250,7 @@ impl<'a> End<'a> {
         names
     }
 
-    /// The values of `after` that match, each once.
+    /// Returns the values of `after` that match this end, each once, such as `lrp/web` and `lrp/*`.
     fn subjects(&self, state: &State) -> Vec<Arc<str>> {
         let mut names = vec![self.name.clone(), "*".to_owned()];
         if let Some((node, name)) = &self.machine {
@@ -258,6 +259,8 @@ impl<'a> End<'a> {
                 names.push(name.to_string());
             }
         }
+
+        // The triggers of a project have its suffix in their subjects.
         let owner = |kind: ObjectKind| state.auth.policy().projects.owner(&kind.named(&*self.name));
         let project = match self.kind {
             "lrp" => owner(ObjectKind::Lrp),
@@ -272,10 +275,13 @@ impl<'a> End<'a> {
         if let Some(suffix) = project.map(subject_suffix) {
             names.extend([format!("{}{suffix}", self.name), format!("*{suffix}")]);
         }
+
+        // Projects that have this one among their sources may follow its requests too.
         if self.request.is_some()
             && let Some(source) = project
         {
-            let readers = state.auth.policy().projects.iter().filter(|(_, it)| it.sources.contains(source));
+            let readers =
+                state.auth.policy().projects.iter().filter(|(_, other)| other.sources.contains(source));
             names.extend(
                 readers.map(|(reader, _)| format!("{}@{source}{}", self.name, subject_suffix(reader))),
             );
@@ -283,19 +289,23 @@ impl<'a> End<'a> {
         names.iter().map(|name| format!("{}/{name}", self.kind).into()).collect()
     }
 
-    /// The image of each service that the request has deployed with a `compose` step; `None` if there is none.
+    /// The image of each service that the request has deployed with a `compose` step; `None` if there is none, or
+    /// if they exceed the size of an arg.
     fn images(&self, state: &State) -> Option<JsonText> {
         let live = self.request?;
         let projects = &state.auth.policy().projects;
-        let id = live.root().to_string();
+        let request_id = live.root().to_string();
         let mut images = BTreeMap::new();
         // A record can name any request, so only those of the request's own project count.
         let is_own =
             |name: &str| projects.owner(&ObjectKind::Domain.named(name)) == live.policy.project.as_deref();
         for (_, stack) in state.compose.iter().filter(|(name, _)| is_own(name)) {
-            let mut good =
+            let mut succeeded =
                 stack.entries().into_iter().filter(|release| release.result == ReleaseResult::Succeeded);
-            let Some(release) = good.rfind(|release| release.request.as_ref() == Some(&id)) else { continue };
+            let Some(release) = succeeded.rfind(|release| release.request.as_ref() == Some(&request_id))
+            else {
+                continue;
+            };
             for (name, service) in &release.services {
                 if let Some(Ok(image)) = Image::from_rootfs(&service.rootfs) {
                     images.insert(name, image.to_string());
@@ -303,15 +313,19 @@ impl<'a> End<'a> {
             }
         }
         let json = JsonText::from(&serde_json::json!(images));
-        (!images.is_empty() && json.as_str().len() <= ARG_EXPORTED_BYTES_MAX).then_some(json)
+        let fits_in_arg = json.as_str().len() <= ARG_EXPORTED_BYTES_MAX;
+        (!images.is_empty() && fits_in_arg).then_some(json)
     }
 
+    /// Builds the pending start of a trigger for this end. `None` if the trigger waits for other states, or has itself
+    /// led to this end.
     fn pending_for(&self, state: &State, name: &Arc<str>, trigger: &Trigger) -> Option<PendingStart> {
         let TriggerSource::After { states, args, .. } = &trigger.when else { return None };
         let matches_state = states.is_empty() || states.iter().any(|state| **state == *self.state);
         if self.earlier.contains(name) || !matches_state {
             return None;
         }
+
         let id = self.request.map(|live| live.root().to_string()).unwrap_or_default();
         let fields = [
             ("kind", self.kind),
@@ -321,16 +335,19 @@ impl<'a> End<'a> {
             ("id", &id),
         ];
         let fields = fields.into_iter().chain(self.machine.as_ref().map(|(_, name)| ("machine", &**name)));
+        let event: JsonMap = fields
+            .map(|(field, text)| (field.into(), JsonText::string(text)))
+            .chain(self.images(state).map(|images| ("images".into(), images)))
+            .collect();
+
         let request_args = self.request.iter().flat_map(|live| &live.created.args);
-        let read = request_args
+        let wanted_args = request_args
             .filter(|arg| args.contains(&arg.name) && arg.value.as_str().len() <= ARG_EXPORTED_BYTES_MAX);
+
         Some(PendingStart {
             trigger: name.clone(),
-            event: fields
-                .map(|(field, text)| (field.into(), JsonText::string(text)))
-                .chain(self.images(state).map(|images| ("images".into(), images)))
-                .collect(),
-            args: read.map(|arg| (arg.name.clone(), arg.value.clone())).collect::<JsonMap>(),
+            event,
+            args: wanted_args.map(|arg| (arg.name.clone(), arg.value.clone())).collect::<JsonMap>(),
             earlier: self.earlier.clone(),
             cascade: self.cascade,
         })

@@ -61,11 +61,15 @@ pub(super) fn changed(name: &Arc<str>, trigger: Trigger) -> Event {
     Event::Trigger(TriggerEvent::Changed { name: name.clone(), trigger: Some(Arc::new(trigger)) })
 }
 
+/// Replaces the triggers by those that the current specs declare. A trigger with an unchanged source keeps its due
+/// time.
 fn declare(state: &State, specs: SpecsId, declared: &[DeclaredTrigger]) -> Decision {
     spec_store::require_current(state, Some(specs))?;
     if declared.len() > TRIGGERS_MAX {
         return Err(Rejection::TooMany { what: "triggers".to_owned(), count_max: TRIGGERS_MAX as u64 });
     }
+
+    // Remove the triggers that are not declared, and their pending starts.
     let triggers = &state.triggers;
     let names: BTreeSet<&Arc<str>> = declared.iter().map(|declared| &declared.name).collect();
     let removed = triggers.iter().filter(|(name, _)| !names.contains(name));
@@ -75,6 +79,7 @@ fn declare(state: &State, specs: SpecsId, declared: &[DeclaredTrigger]) -> Decis
     let mut events: Vec<Event> =
         removed.chain(orphans).chain([TriggerEvent::Declared { specs }]).map(Event::Trigger).collect();
     events.extend(pauses::retain(state, &names).into_iter().map(Event::Trigger));
+
     for DeclaredTrigger { name, when, next, is_of_cluster } in declared.iter().cloned() {
         let trigger = match triggers.get(&name) {
             Some(old) if old.when == when && old.is_of_cluster == is_of_cluster => continue,
@@ -82,8 +87,16 @@ fn declare(state: &State, specs: SpecsId, declared: &[DeclaredTrigger]) -> Decis
             Some(old) => Trigger { when, next, is_of_cluster, ..(**old).clone() },
             None => {
                 let paused = pauses::of_new_trigger(state, &name);
-                let (last, missed, calls, deliveries) = Default::default();
-                Trigger { when, next, paused, last, missed, calls, deliveries, is_of_cluster }
+                Trigger {
+                    when,
+                    next,
+                    paused,
+                    last: None,
+                    missed: None,
+                    calls: (0, 0),
+                    deliveries: Vec::new(),
+                    is_of_cluster,
+                }
             }
         };
         events.push(changed(&name, trigger));
@@ -91,6 +104,7 @@ fn declare(state: &State, specs: SpecsId, declared: &[DeclaredTrigger]) -> Decis
     Ok((CommandOutput::Done, events))
 }
 
+/// Fires a trigger: checks and consumes the cause, and then creates the request, or records the start as missed.
 fn fire(state: &State, at: Timestamp, Fire { trigger: name, cause, request }: &Fire) -> Decision {
     if state.is_held() {
         return Err(Rejection::NotReleased);
@@ -99,7 +113,8 @@ fn fire(state: &State, at: Timestamp, Fire { trigger: name, cause, request }: &F
     let mut request = request.as_ref().map_err(shortened);
     let mut origin = TriggerOrigin { triggers: Vec::new(), due: None, cascade: None };
     let mut events = Vec::new();
-    let mut missed = Vec::new();
+    let mut misses = Vec::new();
+
     match *cause {
         Cause::Due { first, newest, passed, mut next } => {
             let mut is_due = trigger.wakes_at() == Some(first)
@@ -115,7 +130,7 @@ fn fire(state: &State, at: Timestamp, Fire { trigger: name, cause, request }: &F
             trigger.next = next;
             origin.due = Some(newest);
             if passed > 0 {
-                missed.push((passed, "only the newest of several due starts runs".into()));
+                misses.push((passed, "only the newest of several due starts runs".into()));
             }
             if let (TriggerSource::Cron { overlap: Overlap::Skip, .. }, Some(running)) =
                 (&trigger.when, trigger.running())
@@ -145,19 +160,17 @@ fn fire(state: &State, at: Timestamp, Fire { trigger: name, cause, request }: &F
         }
         Cause::Caller => {}
     }
+
     let earlier = origin.triggers.clone();
     let cascade = origin.cascade;
     let mut reply = CommandOutput::Done;
-    let mut created = Vec::new();
+    let mut request_events = Vec::new();
     match request {
         Ok(request) => {
             origin.triggers.push(name.clone());
             let policy = Arc::new(RequestPolicy { origin: Some(origin), ..(*request.policy).clone() });
-            (reply, created) = requests::run::handle::create_with_terms(
-                state,
-                at,
-                &CreateWithTerms { policy, ..request.clone() },
-            )?;
+            let create = CreateWithTerms { policy, ..request.clone() };
+            (reply, request_events) = requests::run::handle::create_with_terms(state, at, &create)?;
             trigger.last = Some(LastRun { request: request.create.id, at, ended: None });
             if *cause == Cause::Webhook && state.allows(versions::V5) {
                 trigger.note(Delivery::started(at, request.create.id));
@@ -165,9 +178,10 @@ fn fire(state: &State, at: Timestamp, Fire { trigger: name, cause, request }: &F
             events
                 .push(Event::Trigger(TriggerEvent::Fired { name: name.clone(), request: request.create.id }));
         }
-        Err(reason) => missed.push((1, reason)),
+        Err(reason) => misses.push((1, reason)),
     }
-    for (count, reason) in missed {
+
+    for (count, reason) in misses {
         let missed = trigger.missed.insert(MissedRuns { at, count, reason }).clone();
         events.push(Event::Trigger(TriggerEvent::Missed {
             name: name.clone(),
@@ -176,8 +190,9 @@ fn fire(state: &State, at: Timestamp, Fire { trigger: name, cause, request }: &F
             cascade,
         }));
     }
+
     // The change of the trigger comes before the events of its request, which may already end in this entry.
     events.insert(0, changed(name, trigger));
-    events.extend(created.into_iter().map(Event::Workflow));
+    events.extend(request_events.into_iter().map(Event::Workflow));
     Ok((reply, events))
 }

@@ -38,7 +38,8 @@ impl Triggers {
     }
 }
 
-/// Begins a hold, or gives the present one another end.
+/// Begins a hold of `secs` seconds on the alerts of a node, or gives the present one another end. Also forgets the
+/// holds that have expired, unless their nodes are lost.
 pub(crate) fn begin(state: &State, at: Timestamp, node: NodeId, secs: u32) -> Event {
     let is_needed = |node: NodeId, hold: &AlertHold| {
         let hides_loss = state.record(node).is_some_and(|record| record.lost);

@@ -123,44 +123,49 @@ impl Triggers {
 }
 
 impl IncidentWatch {
-    /// Takes the present problems. Returns the incidents that begin or change, with their reasons, and those that end.
+    /// Records which problems are present. Returns the incidents that begin or change, with their reasons, and those
+    /// that end, with `None`.
     pub fn changes(
         &mut self,
         triggers: &Triggers,
-        found: &Problems,
+        problems: &Problems,
         now: Duration,
     ) -> Vec<(Arc<str>, Option<IncidentReason>)> {
         let open = &triggers.incidents;
         self.ended_at.retain(|_, at| now - *at < FLAPPING);
-        self.sightings.retain(|name, seen| open.contains_key(name) || now - seen.last < DEBOUNCE);
-        for name in found.keys().chain(open.keys()) {
+        self.sightings.retain(|name, sighting| open.contains_key(name) || now - sighting.last < DEBOUNCE);
+        for name in problems.keys().chain(open.keys()) {
             let mut is_flapping = self.ended_at.contains_key(name);
             mutant!("flapping-not-folded", is_flapping = false);
             let absence_to_resolve = if is_flapping { FLAPPING } else { DEBOUNCE };
-            let seen = self.sightings.entry(name.clone()).or_insert(ProblemSighting {
+            let sighting = self.sightings.entry(name.clone()).or_insert(ProblemSighting {
                 first: now,
                 last: now,
                 absence_to_resolve,
             });
-            if found.contains_key(name) {
-                seen.last = now;
+            if problems.contains_key(name) {
+                sighting.last = now;
             }
         }
-        let mut changes = self.revisions(triggers, found, now);
+
+        let mut changes = self.revisions(triggers, problems, now);
         let mut open_count = open.len();
-        let has_lasted =
-            |name: &Arc<str>| self.sightings.get(name).is_some_and(|it| now - it.first >= DEBOUNCE);
+        let has_lasted = |name: &Arc<str>| {
+            self.sightings.get(name).is_some_and(|sighting| now - sighting.first >= DEBOUNCE)
+        };
         // A consequence waits for its cause, so that one message names both.
-        let waits = |reason: &IncidentReason| {
+        let waits_for_cause = |reason: &IncidentReason| {
             reason.cause.as_ref().is_some_and(|cause| !open.contains_key(cause) && !has_lasted(cause))
         };
-        for (name, seen) in &self.sightings {
-            match (open.contains_key(name), found.get(name)) {
-                (false, Some(reason)) if has_lasted(name) && !waits(reason) && open_count < INCIDENTS_MAX => {
+        for (name, sighting) in &self.sightings {
+            match (open.contains_key(name), problems.get(name)) {
+                (false, Some(reason))
+                    if has_lasted(name) && !waits_for_cause(reason) && open_count < INCIDENTS_MAX =>
+                {
                     open_count += 1;
                     changes.push((name.clone(), Some(reason.clone())));
                 }
-                (true, None) if now - seen.last >= seen.absence_to_resolve => {
+                (true, None) if now - sighting.last >= sighting.absence_to_resolve => {
                     self.ended_at.insert(name.clone(), now);
                     changes.push((name.clone(), None));
                 }
@@ -170,41 +175,44 @@ impl IncidentWatch {
         changes
     }
 
-    /// The open incidents that have gained a fact for [`DEBOUNCE`], or lost one for [`FLAPPING`].
+    /// Returns new reasons for the open incidents that have gained a fact for [`DEBOUNCE`], or lost one for
+    /// [`FLAPPING`]. Remembers since when each fact has differed.
     fn revisions(
         &mut self,
         triggers: &Triggers,
-        found: &Problems,
+        problems: &Problems,
         now: Duration,
     ) -> Vec<(Arc<str>, Option<IncidentReason>)> {
-        let earlier = std::mem::take(&mut self.changed_facts);
+        let changed_since = std::mem::take(&mut self.changed_facts);
         let mut revisions = Vec::new();
         for (name, reported) in &triggers.incidents {
-            let Some(present) = found.get(name) else { continue };
+            let Some(present) = problems.get(name) else { continue };
             let mut has_gained = false;
-            let mut kept = reported.facts.clone();
+            let mut kept_facts = reported.facts.clone();
             for fact in reported.facts.symmetric_difference(&present.facts) {
                 let key = (name.clone(), *fact);
-                let since = earlier.get(&key).copied().unwrap_or(now);
+                let since = changed_since.get(&key).copied().unwrap_or(now);
                 self.changed_facts.insert(key, since);
                 if present.facts.contains(fact) {
                     has_gained |= now - since >= DEBOUNCE;
                 } else if now - since >= FLAPPING {
-                    kept.remove(fact);
+                    kept_facts.remove(fact);
                 }
             }
+
             mutant!("worse-incident-silent", has_gained = false);
             if has_gained {
                 let mut worse = present.clone();
-                worse.facts.extend(kept.into_iter().take(FACTS_MAX));
+                worse.facts.extend(kept_facts.into_iter().take(FACTS_MAX));
                 // An incident that was reported without a cause gets none later. With one, the triggers that follow
                 // that cause would not fire for its end.
                 if reported.cause.is_none() {
                     worse.cause = None;
                 }
                 revisions.push((name.clone(), Some(worse)));
-            } else if kept != reported.facts && !kept.is_empty() {
-                revisions.push((name.clone(), Some(IncidentReason { facts: kept, ..reported.clone() })));
+            } else if kept_facts != reported.facts && !kept_facts.is_empty() {
+                revisions
+                    .push((name.clone(), Some(IncidentReason { facts: kept_facts, ..reported.clone() })));
             }
         }
         revisions
@@ -235,7 +243,7 @@ pub(super) fn why_gone(state: &State, name: &str, reason: &IncidentReason) -> Op
     })
 }
 
-/// Decides on `NoteIncident`.
+/// Decides on `NoteIncident`: opens, revises or ends an incident. A revision fires triggers only if it is worse.
 pub(super) fn note(
     state: &State,
     name: &Arc<str>,

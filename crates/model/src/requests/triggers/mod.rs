@@ -276,8 +276,9 @@ impl Triggers {
         self.pending.iter().map(|(number, pending)| (*number, pending))
     }
 
+    /// Applies an event, and writes the changed rows to `sink`.
     pub(crate) fn evolve(&mut self, event: &TriggerEvent, sink: &mut RowSink) {
-        let head = self.head.clone();
+        let old_head = self.head.clone();
         match event {
             TriggerEvent::Declared { specs } => self.head.specs = Some(*specs),
             TriggerEvent::Changed { name, trigger } => {
@@ -285,8 +286,8 @@ impl Triggers {
                 sink.replace(&trigger_key(name), old.as_ref(), trigger.as_ref());
             }
             TriggerEvent::Queued(pending) => {
-                sink.replace(&pending_key(head.next_pending), None, Some(pending));
-                self.pending.insert(head.next_pending, pending.clone());
+                sink.replace(&pending_key(old_head.next_pending), None, Some(pending));
+                self.pending.insert(old_head.next_pending, pending.clone());
                 self.head.next_pending += 1;
             }
             TriggerEvent::Served(number) => {
@@ -313,7 +314,7 @@ impl Triggers {
             TriggerEvent::Counted(cascades) => self.head.cascades = cascades.clone(),
             TriggerEvent::Fired { .. } | TriggerEvent::Missed { .. } => {}
         }
-        sink.replace(&Key::new(Table::Triggers), head.row(), self.head.row());
+        sink.replace(&Key::new(Table::Triggers), old_head.row(), self.head.row());
     }
 
     /// Replaces a trigger, also in the indexes, and returns the old one.
@@ -339,6 +340,7 @@ impl Triggers {
         old
     }
 
+    /// Restores one stored row from any of the tables about triggers.
     pub(crate) fn load_row(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), LoadError> {
         let mut parts = KeyReader::new(key);
         match table {
@@ -348,6 +350,7 @@ impl Triggers {
             Table::RetainedPause => {
                 self.retained_pauses.insert(parts.text()?.into(), rows::decode(key, value)?);
             }
+            // The remaining table is `PendingTrigger`.
             _ => drop(self.pending.insert(parts.u64()?, rows::decode(key, value)?)),
         }
         parts.end()

@@ -7,14 +7,16 @@ use crate::{ids::NodeId, machine::state::State, processes::lrp::desired::Desired
 /// Names the planned work that affects an LRP, if any. `node` is the machine that the LRP runs on, or waits for.
 pub fn of_lrp(state: &State, lrp: &DesiredRecord, node: Option<NodeId>) -> Option<String> {
     let stack = &*lrp.definition.domain;
-    let has_its_data = |subject: &BackupSubject| match subject {
+    let covers_lrp_data = |subject: &BackupSubject| match subject {
         BackupSubject::Stack(name) => name == stack,
         BackupSubject::Volume(name) => name.parse().is_ok_and(|name| lrp.definition.sandbox.mounts(&name)),
         _ => false,
     };
     let release = || Some(format!("release {} of {stack}", state.compose.get(stack)?.run()?.number));
-    let update = || state.lrps.rollout(lrp.guid.as_str()).filter(|it| it.is_active() && it.good.is_some());
-    restore(state, has_its_data)
+    let update = || {
+        state.lrps.rollout(lrp.guid.as_str()).filter(|rollout| rollout.is_active() && rollout.good.is_some())
+    };
+    restore(state, covers_lrp_data)
         .or_else(release)
         .or_else(|| of_node(state, node?))
         .or_else(|| update().map(|_| format!("an update of {}", lrp.guid)))

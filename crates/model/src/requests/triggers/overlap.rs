@@ -10,7 +10,8 @@ use crate::{
     requests::{event::WorkflowEvent, policy::RequestPolicy},
 };
 
-/// The change of a trigger by an event. `state` does not include the event yet.
+/// Updates the last run of a trigger when one of its requests is retried or ends. If the trigger must not overlap and
+/// another of its requests still runs, that one becomes the last run. `state` does not include the event yet.
 pub(super) fn follow(state: &State, event: &Event) -> Option<Event> {
     let (name, last) = match event {
         Event::Workflow(WorkflowEvent::RequestCreated { request, policy, at, .. }) => {

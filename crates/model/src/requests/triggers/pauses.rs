@@ -31,7 +31,8 @@ pub(super) fn of_new_trigger(state: &State, name: &str) -> Option<Pause> {
     state.triggers.retained_pauses.get(name).map(|retained| retained.pause.clone())
 }
 
-/// The changes of the retained pauses when the triggers with these names replace the present ones.
+/// Returns the events that retain the pauses of the triggers that `declared` lacks, and that forget each retained pause
+/// whose trigger is back or whose specs are gone.
 pub(super) fn retain(state: &State, declared: &BTreeSet<&Arc<str>>) -> Vec<TriggerEvent> {
     let Some(specs) = state.triggers.specs() else { return Vec::new() };
     if !state.allows(versions::V7) {

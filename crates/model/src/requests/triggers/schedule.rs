@@ -25,6 +25,7 @@ use crate::time::Timestamp;
 
 /// The most due times that one [`Cause::Due`] counts: a week of minutes.
 const PASSED_MAX: u32 = 10_080;
+const CRON_BYTES_MAX: usize = 512;
 /// Each with the number of its values.
 const FIELDS: [(&str, u32); 5] = [("minute", 60), ("hour", 24), ("day", 31), ("month", 12), ("weekday", 7)];
 const FORM: &str = "a schedule has five fields: minute, hour, day, month and weekday, as in \"30 2 * * *\"";
@@ -60,14 +61,17 @@ pub struct Schedule {
 }
 
 impl Schedule {
+    /// Parses a cron expression of five fields, or an alias such as `@daily`, for the time zone with this name.
+    ///
     /// # Errors
     /// The message says what to write instead.
     pub fn new(cron: &str, zone: &str) -> Result<Self, ScheduleError> {
-        let found = TimeZone::get(zone)
+        let known_zone = TimeZone::get(zone)
             .or_else(|_| TimeZoneDatabase::bundled().get(zone))
             .ok()
             .filter(|zone| !zone.is_unknown());
-        let zone = found.ok_or_else(|| ScheduleError::UnknownZone(zone.into()))?;
+        let zone = known_zone.ok_or_else(|| ScheduleError::UnknownZone(zone.into()))?;
+
         let fields: Vec<&str> = match cron.trim() {
             "@hourly" => "0 * * * *",
             "@daily" | "@midnight" => "0 0 * * *",
@@ -82,10 +86,11 @@ impl Schedule {
             [first, ..] if first.contains("TZ=") => {
                 return Err(ScheduleError::InlineZone);
             }
-            [_, _, _, _, _] if cron.len() <= 512 => {}
+            [_, _, _, _, _] if cron.len() <= CRON_BYTES_MAX => {}
             [_, _, _, _, _, _] => return Err(ScheduleError::SixFields),
             _ => return Err(ScheduleError::NotFiveFields),
         }
+
         let parser = CronParser::builder()
             .seconds(Seconds::Disallowed)
             .year(Year::Disallowed)
@@ -102,15 +107,17 @@ impl Schedule {
                     .to_lowercase(),
             )
         })?;
+
+        let overstepped = FIELDS.into_iter().zip(&fields).find_map(|((name, value_count), field)| {
+            let mut steps = field.split(',').filter_map(|part| part.split_once('/')?.1.parse().ok());
+            steps.any(|step: u32| step > value_count).then_some(name)
+        });
         let schedule = Self {
             cron,
             zone,
             has_steps: fields[..2].concat().contains(['*', '/']),
             is_hourly: fields[1].starts_with('*'),
-            overstepped: FIELDS.into_iter().zip(&fields).find_map(|((name, values), field)| {
-                let mut steps = field.split(',').filter_map(|part| part.split_once('/')?.1.parse().ok());
-                steps.any(|step: u32| step > values).then_some(name)
-            }),
+            overstepped,
         };
         let is_ever_due = schedule.after(Timestamp::ZERO).is_some();
         if is_ever_due { Ok(schedule) } else { Err(ScheduleError::NeverDue) }
@@ -124,14 +131,17 @@ impl Schedule {
         if let AmbiguousOffset::Fold { before, after } = self.zone.to_ambiguous_timestamp(wall).offset() {
             wall = wall.checked_sub(before.duration_since(after)).ok()?;
         }
-        let mut repeat: Option<jiff::Timestamp> = None;
+
+        // The second occurrence of one wall-clock time may come before or after the first occurrence of the next, so
+        // the earlier of the two wins.
+        let mut earliest_repeat: Option<jiff::Timestamp> = None;
         // No gap hides more than a day of minutes.
         for _ in 0..2 * 24 * 60 {
             wall = self.cron.find_next_occurrence(&wall, false).ok()?;
-            let [first, second] = self.moments(wall).map(|found| found.filter(|found| *found > moment));
-            repeat = repeat.or(second);
+            let [first, second] = self.moments(wall).map(|start| start.filter(|start| *start > moment));
+            earliest_repeat = earliest_repeat.or(second);
             if let Some(first) = first {
-                let next = repeat.map_or(first, |repeat| repeat.min(first));
+                let next = earliest_repeat.map_or(first, |repeat| repeat.min(first));
                 return u64::try_from(next.as_nanosecond()).ok().map(Timestamp);
             }
         }
@@ -149,6 +159,7 @@ impl Schedule {
             }
             AmbiguousOffset::Gap { .. } if self.has_steps => [None, None],
             AmbiguousOffset::Gap { after, .. } => {
+                // The time is skipped, so the schedule starts at the change of the clock.
                 let change = after
                     .to_timestamp(wall)
                     .ok()
@@ -158,14 +169,15 @@ impl Schedule {
         }
     }
 
-    /// The due times from `first` to `now`. After a long outage it stops counting, and skips to the last day.
+    /// Counts the due times from `first` to `now`, and finds the newest of them and the one after it. After a long
+    /// outage it stops counting, and skips to the last day.
     pub fn due(&self, first: Timestamp, now: Timestamp) -> Cause {
         let mut newest = first;
         let mut passed = 0;
         loop {
             if passed == PASSED_MAX {
-                let last_day = self.after(now.before(SignedDuration::from_hours(24).unsigned_abs()));
-                newest = last_day.filter(|due| *due <= now).map_or(newest, |due| due.max(newest));
+                let first_of_last_day = self.after(now.before(SignedDuration::from_hours(24).unsigned_abs()));
+                newest = first_of_last_day.filter(|due| *due <= now).map_or(newest, |due| due.max(newest));
             }
             match self.after(newest) {
                 Some(next) if next <= now => {

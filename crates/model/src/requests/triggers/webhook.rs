@@ -73,7 +73,8 @@ impl TriggerSpec {
         self.args.expressions().into_iter().chain(&self.condition).flat_map(Expression::references)
     }
 
-    /// The scope for a call. It has only the fields that expressions name, because a push may list thousands of files.
+    /// Builds the scope in which the expressions of a webhook call are evaluated, with `body` and `event`. The body has
+    /// only the fields that expressions name, because a push may list thousands of files.
     pub fn scope_of_call(&self, body: JsonText, event: &str) -> Scope {
         let paths = self.references().filter(|path| path[0] == "body");
         // `None` if an expression reads the whole body.
@@ -96,15 +97,18 @@ impl TriggerSpec {
         let Ok(Push { commits, total_commits, forced }) = serde_json::from_str(body.as_str()) else {
             return true;
         };
+        // GitHub cuts the list at `GITHUB_COMMITS` without saying so, and a forced push does not list what it drops.
         let lists_all_commits = (1..GITHUB_COMMITS).contains(&commits.len())
             && total_commits.is_none_or(|total| total <= commits.len())
             && forced != Some(true);
         let mut selection = Selection::new(&self.paths);
-        !lists_all_commits
-            || commits.iter().any(|Commit { added, modified, removed }| {
-                let mut files = [added, modified, removed].into_iter().flatten().flatten().peekable();
-                let lists_no_files = files.peek().is_none();
-                lists_no_files || files.any(|file| selection.select(file) == Some(true))
-            })
+        if !lists_all_commits {
+            return true;
+        }
+        commits.iter().any(|Commit { added, modified, removed }| {
+            let mut files = [added, modified, removed].into_iter().flatten().flatten().peekable();
+            let lists_no_files = files.peek().is_none();
+            lists_no_files || files.any(|file| selection.select(file) == Some(true))
+        })
     }
 }
