@@ -22,6 +22,8 @@ pub fn plain_mode(file: &File, metadata: &Metadata) -> u32 {
     let length = getxattr(path_of(file), ACCESS, &mut acl).unwrap_or(0);
     // After a header of 4 bytes, each entry has a tag (2 bytes), permissions (2) and an id (4), in little endian.
     let mut entries = acl[..length].get(4..).unwrap_or_default().chunks(8);
-    let group = entries.find(|entry| u32::from(entry[0]) == OWNING_GROUP).map_or(0o7, |entry| entry[2]);
-    metadata.mode() & (0o7707 | u32::from(group) << 3)
+    let group_entry = entries.find(|entry| u32::from(entry[0]) == OWNING_GROUP);
+    // Without an ACL, the mode keeps all bits of the group.
+    let group_permissions = group_entry.map_or(0o7, |entry| entry[2]);
+    metadata.mode() & (0o7707 | u32::from(group_permissions) << 3)
 }

@@ -31,9 +31,12 @@ struct Stage<'a> {
 }
 
 impl Dockerfile {
+    /// Splits a Dockerfile into instructions. Joins continued lines, and skips a byte order mark, comments and the
+    /// bodies of heredocs.
     pub fn parse(text: &str) -> Self {
-        let all = (1..).zip(text.trim_start_matches('\u{feff}').lines().map(str::trim_end));
-        let mut lines = all.filter(|(_, text)| !text.is_empty() && !text.trim_start().starts_with('#'));
+        let numbered_lines = (1..).zip(text.trim_start_matches('\u{feff}').lines().map(str::trim_end));
+        let mut lines =
+            numbered_lines.filter(|(_, text)| !text.is_empty() && !text.trim_start().starts_with('#'));
         let mut instructions = Vec::new();
         while let Some((line, first)) = lines.next() {
             let mut text = first.to_owned();
@@ -42,16 +45,18 @@ impl Dockerfile {
                 let (_, continuation) = lines.next().unwrap_or_default();
                 text.push_str(continuation);
             }
+
             let mut words = text.split_whitespace().map(str::to_owned).peekable();
             let keyword = words.next().unwrap_or_default().to_ascii_uppercase();
             let flags = std::iter::from_fn(|| words.next_if(|word| word.starts_with("--"))).collect();
             let words = Vec::from_iter(words);
+
             let mut has_heredoc = false;
-            for end in words.iter().filter_map(|word| word.strip_prefix("<<")) {
-                let end = end.trim_matches(['-', '"', '\'']);
-                if let Some(count) = lines.clone().position(|(_, text)| text.trim_start() == end) {
+            for delimiter in words.iter().filter_map(|word| word.strip_prefix("<<")) {
+                let delimiter = delimiter.trim_matches(['-', '"', '\'']);
+                if let Some(body_lines) = lines.clone().position(|(_, text)| text.trim_start() == delimiter) {
                     // Skip the body of the heredoc and its last line.
-                    lines.nth(count);
+                    lines.nth(body_lines);
                     has_heredoc = true;
                 }
             }
@@ -63,16 +68,16 @@ impl Dockerfile {
     /// The images that the stage `target` or else the last one needs, each with the ways in which the file names it.
     pub fn images(&self, args: &Variables, target: Option<&str>) -> BTreeMap<String, BTreeSet<String>> {
         let stages = self.stages(args);
-        let last = match target {
+        let target_stage = match target {
             Some(name) if !name.is_empty() => find_stage(&stages, name),
             _ => stages.len().checked_sub(1),
         };
-        let mut needed = BTreeSet::from_iter(last);
+        let mut stages_to_visit = BTreeSet::from_iter(target_stage);
         let mut images = BTreeMap::<String, BTreeSet<String>>::new();
-        while let Some(index) = needed.pop_last() {
+        while let Some(index) = stages_to_visit.pop_last() {
             for (written, name) in &stages[index].sources {
                 if let Some(earlier) = find_stage(&stages[..index], name) {
-                    needed.insert(earlier);
+                    stages_to_visit.insert(earlier);
                 } else if !matches!(&**name, "" | "scratch") {
                     images.entry(name.clone()).or_default().extend([(*written).to_owned(), name.clone()]);
                 }
@@ -81,11 +86,14 @@ impl Dockerfile {
         images
     }
 
+    /// Splits the instructions into stages, and finds the sources of each: its `FROM`, and each `from=` in a flag, as
+    /// in `COPY --from=build`. `args` are the build arguments.
     fn stages(&self, args: &Variables) -> Vec<Stage<'_>> {
         let mut global = Variables::new();
         for (name, value) in [("OS", "linux"), ("ARCH", go_architecture())] {
             global.extend(["BUILD", "TARGET"].map(|side| (format!("{side}{name}"), value.to_owned())));
         }
+
         let mut stages = Vec::new();
         let mut variables = global.clone();
         for Instruction { keyword, flags, words, .. } in &self.0 {
@@ -95,15 +103,19 @@ impl Dockerfile {
                     declare_arg(word, args, &mut variables);
                 }
             } else if keyword == "FROM" {
+                // The arguments before the first `FROM` are global. Each stage begins with only those.
                 if stages.is_empty() {
                     global.clone_from(&variables);
                 } else {
                     variables.clone_from(&global);
                 }
+                // The words are `IMAGE AS NAME`.
                 stages.push(Stage { name: words.get(2), sources: Vec::new() });
                 base = words.first().map(String::as_str);
             }
-            let options = flags.iter().flat_map(|flag| flag[2..].trim_start_matches("mount=").split(','));
+
+            let options =
+                flags.iter().flat_map(|flag| flag["--".len()..].trim_start_matches("mount=").split(','));
             let written = options.filter_map(|option| option.strip_prefix("from=")).chain(base);
             if let Some(stage) = stages.last_mut() {
                 stage.sources.extend(written.map(|text| (text, expand(text, &variables))));
@@ -116,6 +128,7 @@ impl Dockerfile {
     /// (buildah#5400, buildah#6609).
     pub fn bind_mount(&self) -> Option<usize> {
         let binds = |flag: &String| {
+            // `bind` is the default type of a mount.
             flag.starts_with("--mount=") && (flag.contains("type=bind") || !flag.contains("type="))
         };
         self.0
@@ -124,32 +137,33 @@ impl Dockerfile {
             .map(|instruction| instruction.line)
     }
 
-    /// The lines of the instructions that put an argument into the configuration of the image, each with all that the
-    /// values depend on. `given` returns the value of a build argument.
+    /// Finds the instructions that put a build argument into the configuration of the image, such as `ENV`. Returns, by
+    /// line, a string that changes with the values of those arguments. `given` returns the value of a build argument.
     pub fn configured_args(&self, given: impl Fn(&str) -> Option<String>) -> BTreeMap<usize, String> {
         let mut args = Variables::new();
-        let mut found = BTreeMap::new();
+        let mut values_by_line = BTreeMap::new();
         for Instruction { line, keyword, words, .. } in &self.0 {
             let text = words.join(" ").replace("${", "$");
-            let used = args.iter().filter(|(name, _)| text.contains(&format!("${name}")));
-            let used = String::from_iter(used.map(|(_, value)| &**value));
+            let used_args = args.iter().filter(|(name, _)| text.contains(&format!("${name}")));
+            let used_values = String::from_iter(used_args.map(|(_, value)| &**value));
             match &**keyword {
                 "ARG" => {
                     for (name, default) in words.iter().map(|word| word.split_once('=').unwrap_or((word, "")))
                     {
-                        let value = given(name).unwrap_or_else(|| format!("={default}{used}"));
+                        // A default depends on its own text, and on the arguments that the instruction uses.
+                        let value = given(name).unwrap_or_else(|| format!("={default}{used_values}"));
                         args.entry(name.to_owned()).or_default().push_str(&value);
                     }
                 }
                 "ENV" | "LABEL" | "WORKDIR" | "USER" | "EXPOSE" | "VOLUME" | "STOPSIGNAL"
-                    if !used.is_empty() =>
+                    if !used_values.is_empty() =>
                 {
-                    found.insert(*line, used);
+                    values_by_line.insert(*line, used_values);
                 }
                 _ => {}
             }
         }
-        found
+        values_by_line
     }
 
     /// Names the first instruction that this version of buildah lacks, and the remedy.
@@ -207,21 +221,21 @@ fn declare_arg(word: &str, args: &Variables, variables: &mut Variables) {
 fn expand(text: &str, variables: &Variables) -> String {
     // Each value is inserted behind a `'`, so that it does not continue the name of a variable before it.
     let mut text = text.to_owned();
-    let mut before = text.len();
-    while let Some(at) = text[..before].rfind('$')
+    let mut unexpanded_end = text.len();
+    while let Some(dollar) = text[..unexpanded_end].rfind('$')
         && text.len() <= EXPANDED_BYTES
     {
-        let rest = &text[at + 1..];
-        let end = rest.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(rest.len());
+        let rest = &text[dollar + 1..];
+        let name_end = rest.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(rest.len());
         let in_braces = rest.strip_prefix('{').and_then(|rest| rest.split_once('}'));
-        let (inside, rest) = in_braces.unwrap_or(rest.split_at(end));
-        let (name, rule) = inside.split_once(':').unwrap_or((inside, ""));
+        let (inside, rest) = in_braces.unwrap_or(rest.split_at(name_end));
+        let (name, modifier) = inside.split_once(':').unwrap_or((inside, ""));
         let value = variables.get(name).map_or("", String::as_str);
         // `:-` replaces an empty value, and `:+` any other.
         let operator = if value.is_empty() { '-' } else { '+' };
-        let value = rule.strip_prefix(operator).unwrap_or(value);
-        text = format!("{}'{value}{rest}", &text[..at]);
-        before = at;
+        let value = modifier.strip_prefix(operator).unwrap_or(value);
+        text = format!("{}'{value}{rest}", &text[..dollar]);
+        unexpanded_end = dollar;
     }
     text.replace(['"', '\''], "")
 }

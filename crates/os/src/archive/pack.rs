@@ -28,9 +28,9 @@ pub struct Packer<'a> {
 }
 
 impl<'a> Packer<'a> {
-    /// Returns the number of entries, and the error of the first one that was left out. `select` says whether a
-    /// relative path belongs in the archive; `None` if nothing below it does either. A link with an absolute target
-    /// below one of `top_paths` becomes relative.
+    /// Writes the selected entries below the directory `top` to `to`. Returns the number of entries, and the error of
+    /// the first one that was left out. `select` says whether a relative path belongs in the archive; `None` if nothing
+    /// below it does either. A link with an absolute target below one of `top_paths` becomes relative.
     ///
     /// # Errors
     /// The bytes so far are then worthless.
@@ -49,6 +49,8 @@ impl<'a> Packer<'a> {
         Ok((packer.totals.entries, packer.skipped))
     }
 
+    /// Visits these entries of a directory. An entry that cannot be packed is skipped, and the first such error is
+    /// kept.
     fn visit_all(&mut self, directory: &File, names: &[OsString], path: &Path) -> Result<(), ArchiveError> {
         for name in names {
             match self.visit(directory, name, &path.join(name)) {
@@ -69,16 +71,18 @@ impl<'a> Packer<'a> {
         if is_selected {
             self.append(parent, name, path)?;
         }
-        match open(parent, name, OFlags::DIRECTORY).and_then(|directory| Ok((names(&directory)?, directory)))
-        {
+        let listing =
+            open(parent, name, OFlags::DIRECTORY).and_then(|directory| Ok((names(&directory)?, directory)));
+        match listing {
             Ok((names, directory)) => self.visit_all(&directory, &names, path),
-            // Other steps of a workspace may remove their files at any time.
+            // It is not a directory, or it is gone: other steps of a workspace may remove their files at any time.
             Err(Errno::NOTDIR | Errno::LOOP | Errno::NOENT) => Ok(()),
             Err(Errno::ACCESS) if !is_selected => Ok(()),
             Err(errno) => Err(error_at(path)(errno)),
         }
     }
 
+    /// Appends one directory, symlink or file under `path`, without the entries below it.
     fn append(&mut self, parent: &File, name: &OsStr, path: &Path) -> Result<(), ArchiveError> {
         let entry = open(parent, name, OFlags::PATH).map_err(error_at(path))?;
         let metadata = entry.metadata()?;
@@ -89,12 +93,14 @@ impl<'a> Packer<'a> {
             bytes,
             metadata.mtime().try_into().unwrap_or(0),
         );
+
         if metadata.is_dir() {
             header.set_entry_type(EntryType::Directory);
             Ok(self.tar.append_data(&mut header, path, io::empty())?)
         } else if metadata.is_symlink() {
             let target = readlinkat(parent, name, Vec::new()).map_err(error_at(path))?;
             let target = Path::new(OsStr::from_bytes(target.to_bytes()));
+            // An absolute target inside the packed directory becomes relative to the link.
             let below_top = self.top_paths.iter().find_map(|top| target.strip_prefix(top).ok());
             let relative = below_top.map(|below_top| {
                 let up_to_top = "../".repeat(path.iter().count() - 1);

@@ -44,39 +44,45 @@ impl Unpacker {
         Ok(Self { top: File::open(top)?, draft, hasher, written })
     }
 
+    /// Extracts one gzipped tar archive. Reads at most `HEADER_BYTES` between the contents of two entries.
+    ///
     /// # Errors
     /// The entries before the failure stay.
     pub fn unpack(&mut self, from: &mut dyn Read) -> Result<(), ArchiveError> {
-        let left = Cell::new(HEADER_BYTES);
+        let bytes_left = Cell::new(HEADER_BYTES);
         let mut totals = Totals::default();
-        let mut archive = Archive::new(LimitedReader { from: GzDecoder::new(from), left: &left });
+        let mut archive = Archive::new(LimitedReader { from: GzDecoder::new(from), left: &bytes_left });
         for entry in archive.entries()? {
             let mut entry = entry?;
             totals.add(entry.size(), &self.top)?;
-            left.set(entry.size());
+            bytes_left.set(entry.size());
             let path = entry.path()?.into_owned();
             self.extract(&mut entry, &path).map_err(|error| ArchiveError::Entry(path, error))?;
-            left.set(HEADER_BYTES);
+            bytes_left.set(HEADER_BYTES);
         }
         // The checksum of gzip follows the last entry.
         io::copy(&mut archive.into_inner(), &mut io::sink())?;
         Ok(())
     }
 
+    /// Extracts one entry to `path`, and creates the directories above it. A file or a link replaces the old one
+    /// atomically, unless this unpacker has written other content there.
     fn extract(&mut self, entry: &mut Entry<'_, impl Read>, path: &Path) -> Result<(), EntryError> {
         if !path.components().all(is_name) {
             return Err(EntryError::PathLeaves);
         }
-        let (above, name) = path.parent().zip(path.file_name()).ok_or(EntryError::PathLeaves)?;
+        let (parent_path, name) = path.parent().zip(path.file_name()).ok_or(EntryError::PathLeaves)?;
         if path.iter().count() > PATH_DEPTH_MAX {
             return Err(EntryError::TooDeep);
         }
-        let parent = above
-            .iter()
-            .try_fold(self.top.try_clone()?, |at, name| open_or_create_directory(&at, name, MODE_MASK))?;
+
+        let parent = parent_path.iter().try_fold(self.top.try_clone()?, |directory, name| {
+            open_or_create_directory(&directory, name, MODE_MASK)
+        })?;
         if entry.header().entry_type() == EntryType::Directory {
             return open_or_create_directory(&parent, name, entry.header().mode()?).map(drop);
         }
+
         let replaced = self.write_draft(entry, &parent, path).and_then(|content_hash| {
             let path_hash = self.hasher.hash_one(path);
             let first_content_hash = *self.written.entry(path_hash).or_insert(content_hash);
@@ -114,6 +120,7 @@ impl Unpacker {
                 if io::copy(&mut content, &mut file)? != size {
                     return Err(EntryError::Truncated);
                 }
+                // The owner can always read the file.
                 file.set_permissions(Permissions::from_mode(mode & MODE_MASK | 0o400))?;
                 file.set_modified(UNIX_EPOCH.checked_add(Duration::from_secs(mtime)).unwrap_or(UNIX_EPOCH))?;
                 Ok(self.hasher.hash_one((size, content.crc().sum())))
