@@ -66,7 +66,9 @@ impl SentPage {
         if self.title != new.title {
             steps.push(json!(["title", page.title]));
         }
-        if self.blocks.iter().map(|block| &block.id).eq(new.blocks.iter().map(|block| &block.id)) {
+        let has_same_blocks =
+            self.blocks.iter().map(|block| &block.id).eq(new.blocks.iter().map(|block| &block.id));
+        if has_same_blocks {
             for ((old, new), block) in self.blocks.iter().zip(&new.blocks).zip(&page.blocks) {
                 old.add_steps(new, block, &mut steps);
             }
@@ -102,24 +104,26 @@ impl SentBlock {
         if self == new {
             return;
         }
-        let whole = || json!(["set", block.id, block.markup.0]);
+        let replace_block = || json!(["set", block.id, block.markup.0]);
         let list = match &block.list {
             Some(list) if self.frame == new.frame => list,
             _ => {
-                steps.push(whole());
+                steps.push(replace_block());
                 return;
             }
         };
+
         // Rows that remain keep their order, and new ones come last. Otherwise the block is replaced.
-        let wanted: HashSet<&str> = new.rows.iter().map(|(id, _)| id.as_str()).collect();
+        let new_ids: HashSet<&str> = new.rows.iter().map(|(id, _)| id.as_str()).collect();
         let (kept, gone): (Vec<_>, Vec<_>) =
-            self.rows.iter().partition(|(id, _)| wanted.contains(id.as_str()));
+            self.rows.iter().partition(|(id, _)| new_ids.contains(id.as_str()));
         let is_in_order =
             kept.iter().map(|(id, _)| id).eq(new.rows.iter().take(kept.len()).map(|(id, _)| id));
         if !is_in_order {
-            steps.push(whole());
+            steps.push(replace_block());
             return;
         }
+
         steps.extend(gone.iter().map(|(id, _)| json!(["cut", id])));
         for (((_, old_hash), (_, new_hash)), row) in kept.iter().zip(&new.rows).zip(&list.rows) {
             if old_hash != new_hash {
@@ -134,7 +138,8 @@ impl SentBlock {
     }
 }
 
-/// Hashes markup without the texts of counted times.
+/// Hashes markup without the text of the `<time>` elements that the script keeps up to date, so that the passing of
+/// time does not change the hash.
 fn hash(markup: &Markup) -> u64 {
     let mut hasher = Xxh3::new();
     let mut rest = markup.0.as_str();

@@ -65,52 +65,56 @@ impl GraphLayout {
         let items = items(shapes, edges);
         let layers = ordered(&items, shapes.len());
         let tops = tops(&items, &layers);
-        let widest = |layer: &Vec<usize>| layer.iter().map(|at| items[*at].shape.width).max().unwrap_or(0);
+
+        let widest =
+            |layer: &Vec<usize>| layer.iter().map(|index| items[*index].shape.width).max().unwrap_or(0);
         let widths: Vec<i64> = layers.iter().map(widest).collect();
         let mut lefts = Vec::new();
-        let mut right = 0;
+        let mut next_left = 0;
         for width in &widths {
-            lefts.push(right);
-            right += width + LAYER_GAP;
+            lefts.push(next_left);
+            next_left += width + LAYER_GAP;
         }
-        let pairs =
-            items.iter().enumerate().flat_map(|(at, item)| item.after.iter().map(move |to| (at, *to)));
-        let line = |(at, to): (usize, usize)| {
-            let item = &items[at];
+
+        let connections =
+            items.iter().enumerate().flat_map(|(index, item)| item.after.iter().map(move |to| (index, *to)));
+        let line = |(index, to): (usize, usize)| {
+            let item = &items[index];
             let next = &items[to];
             let left = lefts[item.layer];
             Line {
-                from: (left + item.shape.width, tops[at] + item.shape.leave),
+                from: (left + item.shape.width, tops[index] + item.shape.leave),
                 bend: left + widths[item.layer],
                 to: (lefts[next.layer], tops[to] + next.shape.enter),
             }
         };
         let bottoms = items.iter().zip(&tops).map(|(item, top)| top + item.shape.height);
         Self {
-            width: (right - LAYER_GAP).max(0),
+            width: (next_left - LAYER_GAP).max(0),
             height: bottoms.max().unwrap_or(0),
-            corners: (0..shapes.len()).map(|at| (lefts[items[at].layer], tops[at])).collect(),
-            lines: pairs.map(line).collect(),
+            corners: (0..shapes.len()).map(|index| (lefts[items[index].layer], tops[index])).collect(),
+            lines: connections.map(line).collect(),
         }
     }
 }
 
-/// The layer of each node. An edge of a cycle may lead to the same layer, or back.
-pub(crate) fn layers(nodes: usize, edges: &[(usize, usize)]) -> Vec<usize> {
-    let mut after = vec![Vec::new(); nodes];
+/// Returns the layer of each node: the length of the longest path that leads to it. An edge of a cycle may lead to the
+/// same layer, or back.
+pub(crate) fn layers(node_count: usize, edges: &[(usize, usize)]) -> Vec<usize> {
+    let mut successors = vec![Vec::new(); node_count];
     // Kahn's algorithm. By node: the number of its incoming edges that were not followed yet.
-    let mut missing = vec![0_usize; nodes];
+    let mut in_degree = vec![0_usize; node_count];
     for (from, to) in edges {
-        after[*from].push(*to);
-        missing[*to] += 1;
+        successors[*from].push(*to);
+        in_degree[*to] += 1;
     }
-    let mut layers = vec![0; nodes];
-    let mut ready: Vec<usize> = (0..nodes).filter(|node| missing[*node] == 0).collect();
+    let mut layers = vec![0; node_count];
+    let mut ready: Vec<usize> = (0..node_count).filter(|node| in_degree[*node] == 0).collect();
     while let Some(node) = ready.pop() {
-        for next in &after[node] {
+        for next in &successors[node] {
             layers[*next] = layers[*next].max(layers[node] + 1);
-            missing[*next] -= 1;
-            if missing[*next] == 0 {
+            in_degree[*next] -= 1;
+            if in_degree[*next] == 0 {
                 ready.push(*next);
             }
         }
@@ -118,7 +122,8 @@ pub(crate) fn layers(nodes: usize, edges: &[(usize, usize)]) -> Vec<usize> {
     layers
 }
 
-/// The boxes, and then the lanes.
+/// Returns an item for each box, followed by the lanes that carry edges across layers, and connects them. Edges that do
+/// not lead to a later layer are left out.
 fn items(shapes: &[BoxShape], edges: &[(usize, usize)]) -> Vec<Item> {
     let layers = layers(shapes.len(), edges);
     let item = |shape: BoxShape, layer: usize| Item { shape, layer, before: Vec::new(), after: Vec::new() };
@@ -127,8 +132,8 @@ fn items(shapes: &[BoxShape], edges: &[(usize, usize)]) -> Vec<Item> {
     // By box: the lanes behind it, one in each layer. All its lines share them.
     let mut lanes: Vec<Vec<usize>> = vec![Vec::new(); shapes.len()];
     for (from, to) in edges.iter().copied().filter(|(from, to)| layers[*from] < layers[*to]) {
-        let passed = layers[to] - layers[from] - 1;
-        while lanes[from].len() < passed {
+        let layers_between = layers[to] - layers[from] - 1;
+        while lanes[from].len() < layers_between {
             let before = lanes[from].last().copied().unwrap_or(from);
             let lane = items.len();
             let layer = items[before].layer + 1;
@@ -136,7 +141,7 @@ fn items(shapes: &[BoxShape], edges: &[(usize, usize)]) -> Vec<Item> {
             connect(&mut items, before, lane);
             lanes[from].push(lane);
         }
-        let before = if passed == 0 { from } else { lanes[from][passed - 1] };
+        let before = if layers_between == 0 { from } else { lanes[from][layers_between - 1] };
         connect(&mut items, before, to);
     }
     items
@@ -147,26 +152,28 @@ fn connect(items: &mut [Item], from: usize, to: usize) {
     items[to].before.push(from);
 }
 
-/// The items of each layer from top to bottom.
-fn ordered(items: &[Item], boxes: usize) -> Vec<Vec<usize>> {
-    let count = items.iter().map(|item| item.layer + 1).max().unwrap_or(0);
-    let mut layers = vec![Vec::new(); count];
+/// Returns the items of each layer from top to bottom, in the order with the fewest crossings among those tried. The
+/// first `box_count` items are boxes, and the others are lanes.
+fn ordered(items: &[Item], box_count: usize) -> Vec<Vec<usize>> {
+    let layer_count = items.iter().map(|item| item.layer + 1).max().unwrap_or(0);
+    let mut layers = vec![Vec::new(); layer_count];
     // Lanes come first, because the largest boxes reach far down.
-    for at in (boxes..items.len()).chain(0..boxes) {
-        layers[items[at].layer].push(at);
+    for index in (box_count..items.len()).chain(0..box_count) {
+        layers[items[index].layer].push(index);
     }
+
     let mut best = layers.clone();
-    let mut fewest = crossings(items, &layers);
+    let mut fewest_crossings = crossings(items, &layers);
     for attempt in 0..ORDERS_MAX {
-        if fewest == 0 {
+        if fewest_crossings == 0 {
             break;
         }
         let is_forward = attempt % 2 == 0;
         reorder(items, &mut layers, is_forward);
-        let found = crossings(items, &layers);
-        if found < fewest {
+        let crossing_count = crossings(items, &layers);
+        if crossing_count < fewest_crossings {
             best = layers.clone();
-            fewest = found;
+            fewest_crossings = crossing_count;
         }
     }
     best
@@ -178,14 +185,14 @@ fn reorder(items: &[Item], layers: &mut [Vec<usize>], is_forward: bool) {
     let count = layers.len();
     for step in 0..count {
         let layer = &mut layers[if is_forward { step } else { count - 1 - step }];
-        layer.sort_by_cached_key(|at| {
-            let neighbours = if is_forward { &items[*at].before } else { &items[*at].after };
-            let sum: usize = neighbours.iter().map(|next| places[*next]).sum();
+        layer.sort_by_cached_key(|index| {
+            let neighbours = if is_forward { &items[*index].before } else { &items[*index].after };
+            let sum: usize = neighbours.iter().map(|neighbour| places[*neighbour]).sum();
             // In thousandths of a place.
-            if neighbours.is_empty() { places[*at] * 1_000 } else { sum * 1_000 / neighbours.len() }
+            if neighbours.is_empty() { places[*index] * 1_000 } else { sum * 1_000 / neighbours.len() }
         });
-        for (place, at) in layer.iter().enumerate() {
-            places[*at] = place;
+        for (place, index) in layer.iter().enumerate() {
+            places[*index] = place;
         }
     }
 }
@@ -218,24 +225,28 @@ fn inversions(values: &[usize]) -> usize {
     // A Fenwick tree counts the values so far, up to any limit.
     let mut counts = vec![0_usize; values.iter().max().map_or(0, |max| max + 2)];
     let mut inversions = 0;
-    for (seen, value) in values.iter().enumerate() {
-        let mut at = value + 1;
-        let mut up_to_it = 0;
-        while at > 0 {
-            up_to_it += counts[at];
-            at &= at - 1;
+    for (values_before, value) in values.iter().enumerate() {
+        // Query how many earlier values are not greater. Each step clears the lowest set bit of the index.
+        let mut index = value + 1;
+        let mut not_greater = 0;
+        while index > 0 {
+            not_greater += counts[index];
+            index &= index - 1;
         }
-        inversions += seen - up_to_it;
-        at = value + 1;
-        while at < counts.len() {
-            counts[at] += 1;
-            at += at & at.wrapping_neg();
+        inversions += values_before - not_greater;
+
+        // Add the value. Each step adds the lowest set bit to the index.
+        index = value + 1;
+        while index < counts.len() {
+            counts[index] += 1;
+            index += index & index.wrapping_neg();
         }
     }
     inversions
 }
 
-/// By item: its top. The highest one is 0.
+/// Returns the top of each item, after aligning the layers with their neighbours in alternating directions. The highest
+/// top is 0.
 fn tops(items: &[Item], layers: &[Vec<usize>]) -> Vec<i64> {
     let mut tops = vec![0; items.len()];
     for step in 0..=2 * MOVES {
@@ -257,24 +268,25 @@ fn tops(items: &[Item], layers: &[Vec<usize>]) -> Vec<i64> {
 /// Moves the items of a layer to the mean height of their neighbours on one side. Those that would overlap
 /// become a block, which moves to the mean of their desired places.
 fn align_with_neighbours(items: &[Item], layer: &[usize], is_forward: bool, tops: &mut [i64]) {
-    let preferred_top = |at: usize| {
-        let item = &items[at];
+    let preferred_top = |index: usize| {
+        let item = &items[index];
         let (neighbours, port) =
             if is_forward { (&item.before, item.shape.enter) } else { (&item.after, item.shape.leave) };
         if neighbours.is_empty() {
-            return tops[at];
+            return tops[index];
         }
         let port_of = |shape: &BoxShape| if is_forward { shape.leave } else { shape.enter };
         let sum: i64 = neighbours.iter().map(|next| tops[*next] + port_of(&items[*next].shape)).sum();
         sum.div_euclid(neighbours.len() as i64) - port
     };
-    let preferred_tops: Vec<i64> = layer.iter().map(|at| preferred_top(*at)).collect();
+    let preferred_tops: Vec<i64> = layer.iter().map(|index| preferred_top(*index)).collect();
+
     // Each block: the sum of the desired places, less the space that the items above need, and the
     // number of items.
     let mut blocks: Vec<(i64, i64)> = Vec::new();
-    let mut above = 0;
-    for (at, preferred_top) in layer.iter().zip(preferred_tops) {
-        let mut sum = preferred_top - above;
+    let mut height_above = 0;
+    for (index, preferred_top) in layer.iter().zip(preferred_tops) {
+        let mut sum = preferred_top - height_above;
         let mut count = 1;
         // The block above overlaps this one if its mean is greater.
         while let Some((sum_above, count_above)) = blocks.last().copied()
@@ -285,14 +297,16 @@ fn align_with_neighbours(items: &[Item], layer: &[usize], is_forward: bool, tops
             count += count_above;
         }
         blocks.push((sum, count));
-        above += items[*at].shape.height + BOX_GAP;
+        height_above += items[*index].shape.height + BOX_GAP;
     }
-    let mut left = layer.iter();
-    above = 0;
+
+    // Stack the items of each block, beginning at its mean.
+    let mut unplaced = layer.iter();
+    height_above = 0;
     for (sum, count) in blocks {
-        for at in left.by_ref().take(count as usize) {
-            tops[*at] = sum.div_euclid(count) + above;
-            above += items[*at].shape.height + BOX_GAP;
+        for index in unplaced.by_ref().take(count as usize) {
+            tops[*index] = sum.div_euclid(count) + height_above;
+            height_above += items[*index].shape.height + BOX_GAP;
         }
     }
 }

@@ -35,25 +35,26 @@ fn is_offered(context: Option<&PageContext>, address: &'static str) -> bool {
     context.is_none_or(|context| !context.denied.contains(&address))
 }
 
-pub(super) fn header(section: Option<Section>, context: Option<&PageContext>) -> Markup {
-    let current = |of: Section| (section == Some(of)).then_some("page");
+/// Renders the header with the links that the user may open. `current_section` is marked as the open one.
+pub(super) fn header(current_section: Option<Section>, context: Option<&PageContext>) -> Markup {
+    let aria_current = |section: Section| (current_section == Some(section)).then_some("page");
     html! {
         header {
             a.brand href="/ui/" { "Capstan" }
             nav aria-label="Sections" {
-                @for (of, address, name, keys) in SECTIONS {
+                @for (section, address, name, keys) in SECTIONS {
                     @if is_offered(context, address) {
-                        a href=(address) data-key=(keys) aria-current=[current(of)] {
+                        a href=(address) data-key=(keys) aria-current=[aria_current(section)] {
                             (name)
-                            @if of == Section::Cluster { (notices::findings(context)) }
+                            @if section == Section::Cluster { (notices::findings(context)) }
                         }
-                    } @else if of == Section::Cluster {
+                    } @else if section == Section::Cluster {
                         // The script updates this element.
                         span hidden { (notices::findings(context)) }
                     }
                 }
                 details.menu {
-                    summary aria-current=[current(Section::More)] { "More" }
+                    summary aria-current=[aria_current(Section::More)] { "More" }
                     (more(context))
                 }
             }

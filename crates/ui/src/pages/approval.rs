@@ -31,6 +31,8 @@ impl ApprovalView<'_> {
         }
     }
 
+    /// Renders a button that asks for an optional reason, and then posts the decision. `verb` is the last segment of
+    /// the API path, and `effect` ends the question.
     fn button(self, label: &str, verb: &str, effect: &str) -> Markup {
         let Self { request_id, request_type, job_id, name, try_no, refused, passed_by } = self;
         let action = Action {
@@ -42,6 +44,7 @@ impl ApprovalView<'_> {
                 is_number: false,
             }],
             refused: refused.map(str::to_owned),
+            // Approving is not suggested once a later run has passed, because it may undo that run.
             is_main: verb == "approve" && passed_by.is_none(),
             ..Action::post(
                 label,

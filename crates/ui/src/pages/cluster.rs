@@ -82,6 +82,8 @@ fn blocks(shown: &Cluster, best: &ClusterStatus) -> Vec<Block> {
     ]
 }
 
+/// Renders the title with the effect of one more failure, and the leader, the workers and the version. `best` is the
+/// status of the node that knows most about the others.
 fn top(shown: &Cluster, best: &ClusterStatus, votes: Option<&Votes>) -> Markup {
     let (style, effect) = match votes {
         Some(votes) => votes.effect_of_a_failure(best.leader_id.is_some()),
@@ -177,47 +179,50 @@ fn nodes(shown: &Cluster, best: &ClusterStatus) -> Block {
     })
 }
 
-fn row(shown: &Cluster, seen: &ObservedNode<'_>) -> Row {
-    let id = seen.id;
+/// Renders a server in the table of nodes. The class `usual` marks unremarkable cells, which phones hide.
+fn row(shown: &Cluster, server: &ObservedNode<'_>) -> Row {
+    let id = server.id;
     let cell = shown.cells.iter().find(|cell| cell.node == id);
-    let disk = seen.status.and_then(|status| status.diagnosis.as_ref()?.disk.as_ref());
-    let (style, word) = seen.state(cell);
-    let last_seen = seen.last_seen();
-    let clock = seen.clock();
+    let disk = server.status.and_then(|status| status.diagnosis.as_ref()?.disk.as_ref());
+    let (style, word) = server.state(cell);
+    let last_seen = server.last_seen();
+    let clock = server.clock();
     let row_id = format!("n-{id}");
     let markup = html! {
         tr id=(row_id) {
             td {
-                (icon(style, word)) " " a href={ "/ui/nodes/" (id) } { b { "Node " (seen.name()) } } " " (word)
-                @if let Some(reason) = seen.reason() { " " small.dim { (reason) } }
+                (icon(style, word)) " " a href={ "/ui/nodes/" (id) } { b { "Node " (server.name()) } } " " (word)
+                @if let Some(reason) = server.reason() { " " small.dim { (reason) } }
                 (host_line(shown, id))
             }
-            td.usual[seen.behind == 0] data-name="Log" {
-                @if let Some(status) = seen.status {
+            td.usual[server.behind == 0] data-name="Log" {
+                @if let Some(status) = server.status {
                     (number(status.last_log))
-                    @if seen.behind > 0 { ", " (number(seen.behind)) " behind" }
+                    @if server.behind > 0 { ", " (number(server.behind)) " behind" }
                 }
             }
             td.usual[last_seen == NOW] data-name="Last seen" { (last_seen) }
             td.usual[clock == CORRECT] data-name="Clock" { (clock) }
-            td data-name="Requests" { @if let Some(known) = seen.known { (known.requests) } }
+            td data-name="Requests" { @if let Some(known) = server.known { (known.requests) } }
             td data-name="Instances" { @if let Some(cell) = cell { (cell.instances) } }
             td data-name="Memory reserved" {
                 @if let Some(cell) = cell { (used(cell.used.memory_mb, cell.capacity.memory_mb)) }
             }
             td data-name="Disk" { @if let Some(disk) = disk { (free(disk)) } }
-            td.usual[!seen.has_other_specs] data-name="Specs" { (seen.specs()) }
-            td { @if shown.refused.is_none() { (seen.actions()) } }
+            td.usual[!server.has_other_specs] data-name="Specs" { (server.specs()) }
+            td { @if shown.refused.is_none() { (server.actions()) } }
         }
     };
     Row::new(row_id, markup)
 }
 
+/// Describes the backups of the cluster: its repository, and each node that makes backups by itself.
 fn backups(views: &[NodeView], best: &ClusterStatus) -> Markup {
-    let facts = views.iter().filter_map(|view| Some((view.id, view.status.as_ref()?.diagnosis.as_ref()?)));
+    let diagnoses =
+        views.iter().filter_map(|view| Some((view.id, view.status.as_ref()?.diagnosis.as_ref()?)));
     let backups_by_node: Vec<_> =
-        facts.filter_map(|(node, facts)| Some((node, facts.backups.as_ref()?))).collect();
-    let repository = best.diagnosis.as_ref().and_then(|facts| facts.repository.as_ref());
+        diagnoses.filter_map(|(node, diagnosis)| Some((node, diagnosis.backups.as_ref()?))).collect();
+    let repository = best.diagnosis.as_ref().and_then(|diagnosis| diagnosis.repository.as_ref());
     let has_repository = repository.is_some_and(|health| health.enabled);
     html! {
         h2 { "Backups" }

@@ -138,6 +138,7 @@ pub fn list(shown: &NameMatches<(ComposeProject, bool)>) -> Page {
     Page { section: Section::Stacks, ..page }
 }
 
+/// Renders the page of one stack.
 pub fn page(shown: &ComposeDetail) -> Page {
     let project = &shown.project;
     let last = project.record.releases.last();
@@ -145,15 +146,20 @@ pub fn page(shown: &ComposeDetail) -> Page {
     let facts = Vec::from_iter(
         release.into_iter().chain(shown.urls.iter().map(|url| html! { a href=(url) { (url) } })),
     );
+    let has_last_ended = last.is_some_and(|last| last.result != ReleaseResult::Unfinished);
     let drift = html! {
-        @if !project.differences.is_empty() && last.is_some_and(|last| last.result != ReleaseResult::Unfinished) {
+        @if !project.differences.is_empty() && has_last_ended {
             @let text = html! { "Changed since the last release: " (listed(&project.differences)) };
             (problem(StatusStyle::Asks, "changed", text, None, html! {}))
         }
     };
-    let all = html! { a.go href="/ui/compose" { "All stacks" } };
+    let all_stacks_link = html! { a.go href="/ui/compose" { "All stacks" } };
+
     let mut blocks = vec![
-        Block::new("top", head(&project.name, state(project, !shown.health.outages.is_empty()), all, &facts)),
+        Block::new(
+            "top",
+            head(&project.name, state(project, !shown.health.outages.is_empty()), all_stacks_link, &facts),
+        ),
         Block::new("problems", html! { (problems(shown)) (drift) }),
         Block::new("services", services(shown)),
         Block::new("history", history::graphs(project, &shown.history)),
@@ -170,23 +176,29 @@ pub fn page(shown: &ComposeDetail) -> Page {
     Page { title: format!("Stack {}", project.name), section: Section::Stacks, blocks }
 }
 
+/// Renders the badge for the most important fact about a stack; nothing if all of its services are ready.
 fn state(project: &ComposeProject, has_outage: bool) -> Markup {
-    match project.unready.len() {
-        _ if has_outage && project.running_release.is_some() => {
-            html! { (badge(StatusStyle::Bad, "outage")) " " (badge(StatusStyle::Runs, "deploying")) }
-        }
-        _ if has_outage => badge(StatusStyle::Bad, "outage"),
-        _ if project.running_release.is_some() => badge(StatusStyle::Runs, "deploying"),
-        _ if project.running.is_empty() => badge(StatusStyle::Stopped, "down"),
-        _ if project.mixed => badge(StatusStyle::Bad, "mixed"),
-        0 if !project.stopped.is_empty() => {
-            badge(StatusStyle::Stopped, &format!("{} stopped", project.stopped.len()))
-        }
-        0 => html! {},
-        count => badge(StatusStyle::Again, &format!("{count} not ready")),
+    let is_deploying = project.running_release.is_some();
+    if has_outage && is_deploying {
+        html! { (badge(StatusStyle::Bad, "outage")) " " (badge(StatusStyle::Runs, "deploying")) }
+    } else if has_outage {
+        badge(StatusStyle::Bad, "outage")
+    } else if is_deploying {
+        badge(StatusStyle::Runs, "deploying")
+    } else if project.running.is_empty() {
+        badge(StatusStyle::Stopped, "down")
+    } else if project.mixed {
+        badge(StatusStyle::Bad, "mixed")
+    } else if !project.unready.is_empty() {
+        badge(StatusStyle::Again, &format!("{} not ready", project.unready.len()))
+    } else if !project.stopped.is_empty() {
+        badge(StatusStyle::Stopped, &format!("{} stopped", project.stopped.len()))
+    } else {
+        html! {}
     }
 }
 
+/// Renders the outages of a stack, its degraded services, and the unsuccessful release that has left it mixed.
 fn problems(ComposeDetail { project, health, .. }: &ComposeDetail) -> Markup {
     let degraded = health.services.iter().filter(|(_, lrp)| !lrp.problem.is_empty() && !health.is_down(lrp));
     let stays_mixed = project.mixed && project.running_release.is_none();
@@ -212,28 +224,30 @@ impl StackHealth {
     }
 }
 
+/// Renders the heading of the output, and a tab for each service. The tabs keep the selected period.
 fn output_title(ComposeDetail { project, output, .. }: &ComposeDetail) -> Markup {
     let parameters = |period: &Range<UtcTime>| {
         let minutes = words::between(period.start, period.end).unwrap_or_default().as_secs() / 60;
         format!("at={}&minutes={minutes}&", period.start)
     };
-    let time = output.period.as_ref().map(parameters).unwrap_or_default();
+    let period_query = output.period.as_ref().map(parameters).unwrap_or_default();
     let tab = |name, service: Option<&String>| Tab {
         name,
         address: format!(
-            "?{time}service={}#output-title",
-            service.map(|it| encoded(it).to_string()).unwrap_or_default()
+            "?{period_query}service={}#output-title",
+            service.map(|service| encoded(service).to_string()).unwrap_or_default()
         ),
         key: None,
         is_open: output.service.as_ref() == service,
     };
-    let of_services = project.running.keys().map(|service| tab(service, Some(service)));
+    let service_tabs = project.running.keys().map(|service| tab(service, Some(service)));
     html! {
         h2 { "Output" @if let Some(period) = &output.period { " from " (at(period.start)) " to " (at(period.end)) } }
-        (tabs(&Vec::from_iter([tab("All", None)].into_iter().chain(of_services))))
+        (tabs(&Vec::from_iter([tab("All", None)].into_iter().chain(service_tabs))))
     }
 }
 
+/// Renders the lines of the services, shortened, and below them the reasons why some are missing.
 fn service_output(shown: &StackOutput) -> Block {
     let texts = Vec::from_iter(shown.lines.iter().map(|(_, line)| shortened(&line.text, LINE_CHARS)));
     let lines = shown.lines.iter().zip(&texts).map(|((instance, line), text)| OutputLine {
@@ -277,6 +291,7 @@ fn table(title: &str, columns: &[&str], rows: &Markup) -> Markup {
     }
 }
 
+/// Renders the table of services with their states, instances and images.
 fn services(ComposeDetail { project, health, .. }: &ComposeDetail) -> Markup {
     let rows = html! {
         @for (name, service) in &project.running {
@@ -295,6 +310,7 @@ fn services(ComposeDetail { project, health, .. }: &ComposeDetail) -> Markup {
                 }
                 td {
                     @if let Some(Ok(image)) = Image::from_rootfs(&service.rootfs) {
+                        // The 19 characters are `sha256:` and 12 digits.
                         (image.without_digest()) " " span.dim { (format!("{:.19}", image.digest.unwrap_or_default())) }
                     }
                 }
@@ -304,6 +320,7 @@ fn services(ComposeDetail { project, health, .. }: &ComposeDetail) -> Markup {
     table("Services", &["Name", "State", "Instances", "Image"], &rows)
 }
 
+/// Renders the table of releases, the newest first, with a button for each one that the stack can roll back to.
 fn releases(shown: &ComposeDetail) -> Markup {
     let all = &shown.project.record.releases;
     // A rollback and its target have the same services, but only the newer one runs.
@@ -338,6 +355,8 @@ fn releases(shown: &ComposeDetail) -> Markup {
     table("Releases", &["Release", "Deployed", "Change", "Rollback"], &rows)
 }
 
+/// Builds the action that rolls a stack back. Its question says what changes and what does not, and confirming it
+/// accepts the warnings.
 fn rollback(ComposeDetail { project, refused, .. }: &ComposeDetail, plan: &RollbackPlan) -> Action {
     let mut sentences = vec![format!(
         "Roll {} back to release {}? This changes {}, but no data and no secrets.",
@@ -355,8 +374,10 @@ fn rollback(ComposeDetail { project, refused, .. }: &ComposeDetail, plan: &Rollb
         sentences.push(format!("It does not restore the secrets {}.", listed(&plan.secrets)));
     }
     sentences.extend(plan.warnings.iter().map(|warning| format!("Warning: {warning}.")));
+
     let path = format!("/cluster/v1/compose/{}/rollbacks", encoded(&project.name));
-    let mut body = ComposeRollback::new(plan.to, project.record.revision, false);
+    let confirmed = false;
+    let mut body = ComposeRollback::new(plan.to, project.record.revision, confirmed);
     body.accepted.clone_from(&plan.warnings);
     Action {
         body: Some(serde_json::json!(body)),
@@ -365,13 +386,14 @@ fn rollback(ComposeDetail { project, refused, .. }: &ComposeDetail, plan: &Rollb
     }
 }
 
+/// Renders the table of volumes, each with its source in the compose file, its node and its state.
 fn volume_table(shown: &ComposeDetail) -> Markup {
     let rows = html! {
         @for volume in &shown.volumes {
             tr {
                 td { b { (volume.name) } }
                 td {
-                    @match shown.project.record.volumes.get(&volume.name).map(|it| (it.kind, &it.source)) {
+                    @match shown.project.record.volumes.get(&volume.name).map(|entry| (entry.kind, &entry.source)) {
                         Some((ComposeVolumeKind::Directory, path)) => { "the local directory " code { "./" (path) } }
                         Some((ComposeVolumeKind::Instance, service)) => { "an instance of " (service) }
                         Some((_, key)) if !key.is_empty() => code { (key) },
@@ -386,6 +408,7 @@ fn volume_table(shown: &ComposeDetail) -> Markup {
     table("Volumes", &["Name", "Source", "Node", "State"], &rows)
 }
 
+/// Renders the newest backups of a stack and their problem, or a hint if the cluster has no repository.
 fn backups(shown: &ComposeDetail) -> Markup {
     let Some(StackBackups { summary, newest }) = &shown.backups else {
         return html! {
@@ -417,26 +440,27 @@ fn backups(shown: &ComposeDetail) -> Markup {
     }
 }
 
+/// Renders the output of the last run of a task. `number` makes the id of the block unique.
 fn task_output(number: usize, task: &TaskOutput) -> Block {
-    let read = task.lines.as_deref().unwrap_or_default();
-    let texts = Vec::from_iter(read.iter().map(|line| shortened(&line.text, LINE_CHARS)));
-    let lines = read.iter().zip(&texts).map(|(line, text)| OutputLine {
+    let task_lines = task.lines.as_deref().unwrap_or_default();
+    let texts = Vec::from_iter(task_lines.iter().map(|line| shortened(&line.text, LINE_CHARS)));
+    let lines = task_lines.iter().zip(&texts).map(|(line, text)| OutputLine {
         at: Some(line.at),
         text,
         is_stderr: line.stream == OutputStream::Stderr,
         ..OutputLine::default()
     });
-    let end = match task.lines.as_ref().err().or(task.failure.as_ref()) {
+    let footer = match task.lines.as_ref().err().or(task.failure.as_ref()) {
         Some(reason) => failure(reason),
-        None => html! { @if read.is_empty() { "Its node has no output of this run." } },
+        None => html! { @if task_lines.is_empty() { "Its node has no output of this run." } },
     };
-    let raw = (!read.is_empty()).then(|| format!("/v1/tasks/{}/logs", encoded(&task.guid)));
+    let raw_address = (!task_lines.is_empty()).then(|| format!("/v1/tasks/{}/logs", encoded(&task.guid)));
     output(
         &format!("task-{number}"),
         &Vec::from_iter(lines),
         html! { h2 { "Last run of " (task.service) } },
-        raw.as_deref(),
-        end,
+        raw_address.as_deref(),
+        footer,
     )
 }
 

@@ -27,6 +27,8 @@ fn last_copied_lines<'a>(lines: impl IntoIterator<Item = &'a str>) -> String {
     before_exit(lines.into_iter().map(|line| (line, legacy::output::event(line))).collect())
 }
 
+/// Joins the last lines that the newest exited run has written, without direct repeats. If no exited run has any, takes
+/// those of the running one.
 fn before_exit(mut lines: Vec<(&str, Option<OutputEvent>)>) -> String {
     lines.retain(|(_, event)| !matches!(event, Some(OutputEvent::Creating | OutputEvent::Created)));
     // The lines of each run of the instance, the newest run first.

@@ -21,14 +21,16 @@ pub struct VersionManifest {
     pub kept: Vec<u32>,
 }
 
+/// Renders the manifest of one version as YAML, with a tab for each version that the cluster keeps.
 pub fn page(VersionManifest { manifest, version, target, kept }: &VersionManifest) -> Page {
     let guid = &manifest.lrp.process_guid;
     let yaml = yaml::of_extended_lrp(manifest);
     let title = format!("Manifest of {guid}, version {version}");
     let address = format!("/ui/processes/{}", encoded(guid));
-    let names: Vec<(u32, String)> =
+
+    let tab_names: Vec<(u32, String)> =
         kept.iter().rev().map(|kept| (*kept, format!("Version {kept}"))).collect();
-    let versions = names.iter().map(|(kept, name)| Tab {
+    let version_tabs = tab_names.iter().map(|(kept, name)| Tab {
         name,
         address: format!("{address}?manifest={kept}"),
         key: None,
@@ -42,8 +44,9 @@ pub fn page(VersionManifest { manifest, version, target, kept }: &VersionManifes
     ];
     let top = html! {
         (head(&title, state, copy, &facts))
-        @if kept.len() > 1 { (tabs(&versions.collect::<Vec<_>>())) }
+        @if kept.len() > 1 { (tabs(&version_tabs.collect::<Vec<_>>())) }
     };
+
     let commands = html! {
         p.dim { "On the command line:" }
         div.actions {
@@ -54,6 +57,7 @@ pub fn page(VersionManifest { manifest, version, target, kept }: &VersionManifes
             }
         }
     };
+
     let blocks = vec![
         Block::new("top", top),
         Block::new("manifest", html! { pre { (yaml) } }),

@@ -35,10 +35,11 @@ pub(super) struct ListLayout {
 }
 
 impl ListLayout {
-    /// `row` returns the name of an object, and its cells.
+    /// Renders the page: the search field, and a table of the matches or the reason why there are none. `row` returns
+    /// the name of an object, and its cells.
     pub(super) fn page<T>(self, shown: &NameMatches<T>, row: impl Fn(&T) -> (String, Markup)) -> Page {
         let Self { title, id, columns, none, same } = self;
-        let field = find(&format!("/ui/{id}"), "name", &shown.name, "Find: a part of a name");
+        let search_field = find(&format!("/ui/{id}"), "name", &shown.name, "Find: a part of a name");
         let rows = shown.first.iter().map(row).map(|(name, cells)| {
             // Hash the name, because it may have characters that an HTML id must not have.
             let id = format!("n-{:016x}", xxh3_64(name.as_bytes()));
@@ -51,15 +52,15 @@ impl ListLayout {
                 html! { table.named { thead { tr { (columns) } } tbody id={ (id) "-rows" } { (rows) } } }
             }),
         };
-        let others = html! {
+        let footer = html! {
             @if shown.more > 0 { p.dim { (shown.more) " more. Find them by name." } }
             @if !shown.first.is_empty() { (command(same)) }
         };
-        let top = Block::new("top", head(title, field, html! {}, &[]));
+        let top = Block::new("top", head(title, search_field, html! {}, &[]));
         Page {
             title: title.to_owned(),
             section: Section::More,
-            blocks: vec![top, list, Block::new("others", others)],
+            blocks: vec![top, list, Block::new("others", footer)],
         }
     }
 }

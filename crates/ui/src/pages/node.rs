@@ -60,6 +60,7 @@ pub struct Node {
     pub now: UtcTime,
 }
 
+/// Renders the page of a server or a worker.
 pub fn page(shown: &Node) -> Page {
     let id = shown.machine.id;
     let name = words::machine(id, Some(&shown.machine.name));
@@ -78,6 +79,7 @@ pub fn page(shown: &Node) -> Page {
             Block::new("problems", worker::problems(shown)),
         ],
     };
+
     blocks.push(Block::new(
         "usage",
         html! { h2 { "CPU and memory of the machine" } (usage::graphs(&shown.usage)) },
@@ -108,6 +110,7 @@ fn identity_facts(shown: &Node) -> Vec<Markup> {
     facts
 }
 
+/// Renders the title of a server with its state, its buttons and its addresses.
 fn top(shown: &Node, seen: &ObservedNode<'_>, title: &str) -> Markup {
     let (style, word) = seen.state(shown.cell.as_ref().map(|cell| &cell.status));
     let actions = match &shown.refused {
@@ -116,8 +119,8 @@ fn top(shown: &Node, seen: &ObservedNode<'_>, title: &str) -> Markup {
     };
     let mut facts = identity_facts(shown);
     facts.extend(seen.known.map(|known| html! { "callers use " (known.http) }));
-    let peers = seen.known.map(|known| &known.address).or(seen.member.map(|member| &member.address));
-    facts.extend(peers.map(|address| html! { "other nodes use " (address) }));
+    let peer_address = seen.known.map(|known| &known.address).or(seen.member.map(|member| &member.address));
+    facts.extend(peer_address.map(|address| html! { "other nodes use " (address) }));
     facts.push(match &shown.address {
         // The browser has another session at that address.
         Some(address) => {
@@ -134,7 +137,8 @@ fn problems(shown: &Node, seen: &ObservedNode<'_>) -> Markup {
     let restarting = shown.cell.as_ref().map(|cell| &cell.status).filter(|cell| restarts(cell));
     let alarms = seen.status.into_iter().flat_map(|status| &status.alarms);
     let not_ready = seen.status.map(|status| status.not_ready.join("; ")).unwrap_or_default();
-    let rest = html! { @if seen.is_drained() { a.go href="/ui/cluster#drains" { "What is left here" } } };
+    let drain_link =
+        html! { @if seen.is_drained() { a.go href="/ui/cluster#drains" { "What is left here" } } };
     html! {
         @if let Some(cell) = restarting {
             (problem(StatusStyle::Again, "restarts", restart_effect(cell), None, html! {}))
@@ -142,7 +146,7 @@ fn problems(shown: &Node, seen: &ObservedNode<'_>) -> Markup {
             (failure(&format!("Node {} does not respond: {error}", seen.name())))
         }
         @if !not_ready.is_empty() {
-            (problem(StatusStyle::Again, "not ready", html! { "Not ready, because " (not_ready) }, None, rest))
+            (problem(StatusStyle::Again, "not ready", html! { "Not ready, because " (not_ready) }, None, drain_link))
         }
         @for alarm in alarms { (problem(StatusStyle::Asks, "alarm", html! { (alarm) }, None, html! {})) }
     }
@@ -169,10 +173,12 @@ fn last_restart(restart: &CellRestart, now: UtcTime) -> Markup {
     }
 }
 
+/// Renders the zone of a cell, its reserved resources, its last restart, its isolation and its tasks.
 fn cell_facts(cell: &CellDetail, now: UtcTime) -> Markup {
     let status = &cell.status;
     let in_use = &status.used;
     let capacity = &status.capacity;
+    // A scheme without names accepts any root file system, except `preloaded`, which then has none.
     let rootfs = status.rootfs_providers.iter().flat_map(|(scheme, names)| match &names[..] {
         [] if scheme == "preloaded" => vec![],
         [] if scheme == IMAGE_SCHEME => vec!["images".to_owned()],

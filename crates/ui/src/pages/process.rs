@@ -142,6 +142,8 @@ pub fn page(shown: &Process) -> Page {
     Page { title: shown.explanation.process_guid.clone(), section: Section::Processes, blocks }
 }
 
+/// Renders the title with the number of running instances, the buttons and the facts. A deleted process has only its
+/// state.
 fn top(shown: &Process) -> Markup {
     let guid = &shown.explanation.process_guid;
     let Some(desired) = &shown.desired else {
@@ -187,7 +189,8 @@ enum Move {
     Update,
 }
 
-/// The indices with two instances.
+/// Returns the indices whose instance is being replaced, each with the reason. The records of an index are adjacent,
+/// and the evacuating one comes last.
 fn moving_indices(shown: &Process) -> BTreeMap<u32, Move> {
     let by_index = shown.explanation.records.chunk_by(|one, next| one.index == next.index);
     let moving = by_index.filter_map(|records| {
@@ -198,6 +201,7 @@ fn moving_indices(shown: &Process) -> BTreeMap<u32, Move> {
     moving.collect()
 }
 
+/// Renders the buttons that scale, restart and delete a process. `wanted` is its desired number of instances.
 fn actions(shown: &Process, wanted: u32) -> Markup {
     let guid = &shown.explanation.process_guid;
     let path = format!("/v1/desired_lrps/{guid}");
@@ -216,14 +220,14 @@ fn actions(shown: &Process, wanted: u32) -> Markup {
             format!("Change the number of instances of {guid}? A lower number stops the last ones."),
         )
     };
+
+    // An empty reason only disables the button: "Scale" shows the real one. With `everywhere` there is no "Scale".
+    let delete_refusal =
+        shown.refused.clone().map(|reason| if shown.is_everywhere() { reason } else { String::new() });
     let ask = format!("Delete {guid}? All its instances stop, and nothing starts it again.");
     let delete = Action {
         method: "DELETE",
-        // An empty reason only disables the button: "Scale" shows the real one. With `everywhere` there is no "Scale".
-        refused: shown
-            .refused
-            .clone()
-            .map(|reason| if shown.is_everywhere() { reason } else { String::new() }),
+        refused: delete_refusal,
         then: Some("/ui/processes".to_owned()),
         ..Action::post("Delete", path, ask)
     };
@@ -248,26 +252,29 @@ fn restart_action(shown: &Process, wanted: u32) -> Option<Action> {
     })
 }
 
+/// Returns the facts below the title: the URLs of a process, its version, placement, resources, ports and other routes.
 fn facts(shown: &Process, desired: &DesiredLrp) -> Vec<Markup> {
     let lrp = &desired.manifest;
     let update = shown.explanation.update.as_ref();
-    let each = |mib: i64, what: &str| {
+    let per_instance = |mib: i64, what: &str| {
         let mib = u64::try_from(mib).ok().filter(|mib| *mib > 0)?;
         Some(html! { (size(mib)) " of " (what) " each" })
     };
     let ports: Vec<String> = lrp.ports.iter().map(ToString::to_string).collect();
-    let served = &shown.explanation.routes;
-    let urls = served.iter().map(|route| match &route.url {
+
+    let ingress_routes = &shown.explanation.routes;
+    let urls = ingress_routes.iter().map(|route| match &route.url {
         Some(url) => html! { a href=(url) rel="noreferrer" { (url) } },
         None => html! { "not routed: " (route.problem.as_deref().unwrap_or_default()) },
     });
-    let is_shown_as_url = |name: &str| !served.is_empty() && matches!(name, "hosts" | "cf-router");
+    let is_shown_as_url = |name: &str| !ingress_routes.is_empty() && matches!(name, "hosts" | "cf-router");
     let routes = lrp
         .routes
         .iter()
         .filter(|(name, _)| !is_shown_as_url(name))
         .map(|(name, value)| route_label(name, value.get()));
     let routes: Vec<String> = routes.collect();
+
     let has_image = matches!(Image::from_rootfs(&lrp.rootfs), Some(Ok(_)));
     let version_link = match update {
         Some(update) if shown.service.is_none() => {
@@ -280,8 +287,8 @@ fn facts(shown: &Process, desired: &DesiredLrp) -> Vec<Markup> {
         version_link,
         Some(stack_or_domain_link(&lrp.domain, shown.service.as_ref())),
         shown.explanation.desired.as_ref().and_then(placement),
-        each(lrp.memory_mb, "memory"),
-        each(lrp.disk_mb, "disk"),
+        per_instance(lrp.memory_mb, "memory"),
+        per_instance(lrp.disk_mb, "disk"),
         (!has_image).then(|| html! { "root file system " (lrp.rootfs) }),
         (!ports.is_empty()).then(|| html! { "listens on " (ports.join(", ")) }),
         (!routes.is_empty()).then(|| html! { "routes: " (routes.join(", ")) }),

@@ -170,9 +170,11 @@ fn create_menu() -> Markup {
     }
 }
 
+/// Renders the table of the processes with problems, above the main list.
 fn problems(shown: &Processes) -> Block {
     let all = Filter { only_problems: true, after: None, ..shown.filter.clone() }.address();
-    let row = |lrp: &LrpSummary| row(shown, "x", lrp, html! { " " small { (domain(&lrp.domain)) } });
+    let id_prefix = "x";
+    let row = |lrp: &LrpSummary| row(shown, id_prefix, lrp, html! { " " small { (domain(&lrp.domain)) } });
     let rows = shown.problems.iter().map(row).collect();
     table(shown, "problems", rows, |table| {
         html! {
@@ -183,13 +185,14 @@ fn problems(shown: &Processes) -> Block {
     })
 }
 
+/// Renders the main list, grouped by domain. It leaves out the processes that the table of problems already has.
 fn list(shown: &Processes) -> Block {
     if shown.list.is_empty() {
         return Block::new("processes", empty_state(&shown.filter));
     }
-    let is_above =
+    let is_among_problems =
         |lrp: &LrpSummary| shown.problems.iter().any(|above| above.process_guid == lrp.process_guid);
-    let mut others: Vec<&LrpSummary> = shown.list.iter().filter(|lrp| !is_above(lrp)).collect();
+    let mut others: Vec<&LrpSummary> = shown.list.iter().filter(|lrp| !is_among_problems(lrp)).collect();
     others.sort_by_key(|lrp| &lrp.domain);
     let mut rows = Vec::new();
     for lrps in others.chunk_by(|one, next| one.domain == next.domain) {
@@ -238,6 +241,7 @@ fn heading(shown: &Processes, name: &str) -> Row {
         shown.details.get(&lrp.process_guid).is_some_and(|details| details.service.is_some())
     };
     let is_stack = shown.list.iter().filter(|lrp| lrp.domain == name).all(is_service);
+    // The heading spans the three fixed columns and those with details.
     let markup = html! {
         tr.domain id=(id) { th colspan=(3 + shown.columns().count()) scope="rowgroup" {
             @if is_stack { "Stack " a href={ "/ui/compose/" (encoded(name)) } { (name) } } @else { "Domain " (domain(name)) }
@@ -246,8 +250,9 @@ fn heading(shown: &Processes, name: &str) -> Row {
     Row::new(id, markup)
 }
 
-/// `after` comes behind the name. `prefix` makes the id of the row unique in the page.
-fn row(shown: &Processes, prefix: &str, lrp: &LrpSummary, after: Markup) -> Row {
+/// Renders the row of a process. `after_name` comes behind its name. `prefix` makes the id of the row unique in the
+/// page.
+fn row(shown: &Processes, prefix: &str, lrp: &LrpSummary, after_name: Markup) -> Row {
     let LrpSummary { process_guid: guid, wanted, running, crashed, unplaced, problem, .. } = lrp;
     let (style, word) = if *unplaced > 0 {
         (StatusStyle::Bad, "has no node for all instances")
@@ -271,7 +276,7 @@ fn row(shown: &Processes, prefix: &str, lrp: &LrpSummary, after: Markup) -> Row 
     let markup = html! {
         tr id=(id) {
             td {
-                (icon(style, word)) " " a href={ "/ui/processes/" (guid) } { (guid) } (after)
+                (icon(style, word)) " " a href={ "/ui/processes/" (guid) } { (guid) } (after_name)
                 @if let Some((style, word)) = update { " " (badge(style, word)) }
             }
             td data-name="Running" { (amount(&parts, (*wanted).into(), &words, &words)) }

@@ -48,32 +48,33 @@ pub struct Records {
 }
 
 impl Audit {
-    /// The address of the records that the filters select. `place` is the parameter for
-    /// `number`, the number of a record.
-    fn address(&self, place: &str, number: Option<u64>) -> String {
+    /// Returns the address of the records that the filters select, with the number of a record in the query parameter
+    /// `parameter`. Without a number, it leads to the newest records.
+    fn address(&self, parameter: &str, number: Option<u64>) -> String {
         let number = number.map(|number| number.to_string()).unwrap_or_default();
         let Self { caller, operation, .. } = self;
         let parameters: [(&str, &str); 4] =
-            [("view", "audit"), ("caller", caller), ("operation", operation), (place, &number)];
+            [("view", "audit"), ("caller", caller), ("operation", operation), (parameter, &number)];
         address("/ui/access", &parameters)
     }
 }
 
-pub(super) fn blocks(shown: &Audit) -> Vec<Block> {
-    let filters = filters(shown);
-    match &shown.found {
+/// Renders the audit log: the filters, and either the records that they select or the error in a filter.
+pub(super) fn blocks(audit: &Audit) -> Vec<Block> {
+    let filters = filters(audit);
+    match &audit.found {
         Err(message) => vec![Block::new("filters", html! { (filters) (failure(message)) })],
-        Ok(found) => {
-            let records = &found.page.records;
+        Ok(selected) => {
+            let records = &selected.page.records;
             let list = if records.is_empty() {
-                Block::new("audit", empty_notice(found))
+                Block::new("audit", empty_notice(selected))
             } else {
                 Block::list("audit", records.iter().map(row).collect(), |rows| {
                     html! { ol.sentences id="audit-rows" { (rows) } }
                 })
             };
-            let filters = html! { (filters) (position_line(shown, found)) };
-            vec![Block::new("filters", filters), list, Block::new("others", footer(shown, found))]
+            let filters = html! { (filters) (position_line(audit, selected)) };
+            vec![Block::new("filters", filters), list, Block::new("others", footer(audit, selected))]
         }
     }
 }

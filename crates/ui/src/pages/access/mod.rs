@@ -66,6 +66,7 @@ pub fn page(shown: &Access) -> Page {
     Page { title: "Access".to_owned(), section: Section::More, blocks }
 }
 
+/// Renders the title, the name and the roles of the reader, and the tabs.
 fn top(shown: &Access) -> Markup {
     let caller = &shown.status.caller;
     let mut facts = vec![html! {
@@ -88,6 +89,7 @@ fn top(shown: &Access) -> Markup {
     html! { (head("Access", html! {}, html! {}, &facts)) (tabs(&views)) }
 }
 
+/// Lists each operation with whether the reader may do it: everywhere, only in some projects, or not at all.
 fn rights(shown: &Access) -> Markup {
     html! {
         @if shown.status.required {
@@ -141,37 +143,40 @@ fn words(operation: &str) -> &str {
     }
 }
 
+/// Renders the rules for callers, with buttons that toggle `required` and `strict` if the reader may change them.
 fn rules(shown: &Access) -> Markup {
     let AuthStatus { required, strict, admin_roles, caller, .. } = &shown.status;
     // A caller without an admin role could not undo these changes.
     let may_change = *required || caller.roles.iter().any(|role| admin_roles.contains(role));
-    let change = |label: &str, rule: &str, value: bool, question: &str| {
+    let toggle_button = |label: &str, rule: &str, value: bool, question: &str| {
         let action = Action::post(label, "/cluster/v1/auth".to_owned(), question.to_owned());
         let body = Some(json!({ rule: value }));
         let refused = shown.refused.clone();
         html! { @if may_change { (Action { method: "PATCH", body, refused, ..action }.button()) } }
     };
-    let tokens = if *required {
+
+    let token_rule = if *required {
         let question = "Stop requiring tokens? Everybody who reaches a node can then change the cluster.";
-        html! { "Every API call needs one. " (change("Stop requiring tokens", "required", false, question)) }
+        html! { "Every API call needs one. " (toggle_button("Stop requiring tokens", "required", false, question)) }
     } else {
         let question = "Require tokens? Calls without one then fail, for instance those of pipelines.";
-        html! { "No API call needs one. " (change("Require tokens", "required", true, question)) }
+        html! { "No API call needs one. " (toggle_button("Require tokens", "required", true, question)) }
     };
-    let requests = if *strict {
+
+    let request_rule = if *strict {
         let question = "Allow all callers to start and stop requests whose spec names no roles?";
-        html! { "Only admin roles may start them. " (change("Allow all callers", "strict", false, question)) }
+        html! { "Only admin roles may start them. " (toggle_button("Allow all callers", "strict", false, question)) }
     } else {
         let question = "Allow only admin roles to start and stop requests whose spec names no roles?";
-        html! { "Every caller may start them. " (change("Allow only admin roles", "strict", true, question)) }
+        html! { "Every caller may start them. " (toggle_button("Allow only admin roles", "strict", true, question)) }
     };
     html! {
         h2 { "Rules for callers" }
         dl.args.rules {
             dt { "Tokens" }
-            dd { (tokens) }
+            dd { (token_rule) }
             dt { "Requests whose spec names no roles" }
-            dd { (requests) }
+            dd { (request_rule) }
             dt { "Admin roles" }
             dd { b { (admin_roles.join(", ")) } " " (command("capstan auth set --admin-role ROLE,ROLE")) }
         }

@@ -49,6 +49,7 @@ pub struct NewToken {
     pub days: String,
 }
 
+/// Renders the form for a new token, one page of the tokens, and the links to other pages.
 pub(super) fn blocks(shown: &Tokens, admin_roles: &[String], now: UtcTime) -> Vec<Block> {
     let tokens = &shown.list.tokens;
     let list = if tokens.is_empty() {
@@ -69,7 +70,7 @@ pub(super) fn blocks(shown: &Tokens, admin_roles: &[String], now: UtcTime) -> Ve
             }
         })
     };
-    let others = html! {
+    let footer = html! {
         div.actions {
             @if shown.is_later { a.go href="/ui/access?view=tokens" { "First" } }
             @if let Some(next) = &shown.list.next {
@@ -78,24 +79,25 @@ pub(super) fn blocks(shown: &Tokens, admin_roles: &[String], now: UtcTime) -> Ve
             @if !tokens.is_empty() { (command("capstan token ls")) }
         }
     };
-    vec![Block::new("new", new(&shown.new, admin_roles)), list, Block::new("others", others)]
+    vec![Block::new("new", new(&shown.new, admin_roles)), list, Block::new("others", footer)]
 }
 
+/// Renders a token or a session, with the button that revokes it.
 fn row(token: &TokenEntry, now: UtcTime) -> Row {
     let TokenEntry { id, name, roles, created_at, created_by, expires_at, session_of } = token;
-    let what = if session_of.is_some() { "session" } else { "token" };
-    let end = if session_of.is_some() { "" } else { ", and its sessions end" };
+    let kind = if session_of.is_some() { "session" } else { "token" };
+    let effect_on_sessions = if session_of.is_some() { "" } else { ", and its sessions end" };
     let revoke = Action {
         method: "DELETE",
         ..Action::post(
             "Revoke",
             format!("/cluster/v1/auth/tokens/{}", encoded(id)),
-            format!("Revoke the {what} {id} of {name}? Calls with it fail from then on{end}."),
+            format!("Revoke the {kind} {id} of {name}? Calls with it fail from then on{effect_on_sessions}."),
         )
     };
-    let row = format!("t-{id}");
+    let row_id = format!("t-{id}");
     let markup = html! {
-        tr id=(row) {
+        tr id=(row_id) {
             td {
                 b { (name) }
                 @if let Some(parent) = session_of {
@@ -111,7 +113,7 @@ fn row(token: &TokenEntry, now: UtcTime) -> Row {
             td { (revoke.button()) }
         }
     };
-    Row::new(row, markup)
+    Row::new(row_id, markup)
 }
 
 /// The form and, once it was sent, the question with the button that creates the token.
@@ -131,6 +133,8 @@ fn new(new: &NewToken, admin_roles: &[String]) -> Markup {
     }
 }
 
+/// Validates the form, and renders the confirmation with the button that creates the token. The error is a message for
+/// the reader.
 fn question(new: &NewToken) -> Result<Markup, &'static str> {
     let NewToken { name, roles, days } = new;
     if roles.is_empty() {
@@ -143,6 +147,7 @@ fn question(new: &NewToken) -> Result<Markup, &'static str> {
             _ => return Err("Give the lifetime in whole days, or nothing for a token that never expires."),
         },
     };
+
     let create = TokenCreate {
         name: name.clone(),
         roles: roles.clone(),
@@ -154,6 +159,7 @@ fn question(new: &NewToken) -> Result<Markup, &'static str> {
         ask: None,
         is_main: true,
         then: Some("/ui/access?view=tokens".to_owned()),
+        // The browser shows this field of the response.
         shows: Some("token"),
         ..Action::post("Create", "/cluster/v1/auth/tokens".to_owned(), String::new())
     };
@@ -170,12 +176,16 @@ fn question(new: &NewToken) -> Result<Markup, &'static str> {
     Ok(problem(StatusStyle::Asks, "new token", headline, None, actions))
 }
 
+/// Renders the form for a new token with the values that the reader has entered. Known roles are checkboxes, and all
+/// others go into a text field.
 fn form(new: &NewToken, admin_roles: &[String]) -> Markup {
     let admins = admin_roles.iter().map(|role| (&**role, "everything"));
     let known: Vec<(&str, &str)> = admins.chain(ROLES).collect();
     let is_known = |role: &&String| known.iter().any(|(name, _)| name == role);
-    let others: Vec<&str> = new.roles.iter().filter(|role| !is_known(role)).map(|role| &**role).collect();
-    let days = if new.name.is_empty() { DAYS } else { &new.days };
+    let other_roles: Vec<&str> =
+        new.roles.iter().filter(|role| !is_known(role)).map(|role| &**role).collect();
+    let is_sent = !new.name.is_empty();
+    let days: &str = if is_sent { &new.days } else { DAYS };
     html! {
         form.start action="/ui/access" {
             input type="hidden" name="view" value="tokens";
@@ -186,9 +196,9 @@ fn form(new: &NewToken, admin_roles: &[String]) -> Markup {
             }
             fieldset {
                 legend { b { "Roles" } }
-                @for (at, (role, effect)) in known.iter().enumerate() {
+                @for (index, (role, effect)) in known.iter().enumerate() {
                     label {
-                        input type="checkbox" id={ "new-role-" (at) } name="role" value=(role)
+                        input type="checkbox" id={ "new-role-" (index) } name="role" value=(role)
                             checked[new.roles.iter().any(|given| given == role)];
                         " " b { (role) } " " span.dim { (effect) }
                     }
@@ -196,7 +206,7 @@ fn form(new: &NewToken, admin_roles: &[String]) -> Markup {
             }
             div.field {
                 label for="new-roles" { b { "Other roles" } }
-                input type="text" id="new-roles" name="role" value=(others.join(", ")) autocomplete="off";
+                input type="text" id="new-roles" name="role" value=(other_roles.join(", ")) autocomplete="off";
                 small.dim { "Roles that specs name, with commas between them." }
             }
             div.field {

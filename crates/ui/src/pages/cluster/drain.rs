@@ -49,20 +49,21 @@ pub struct StuckInstance {
 }
 
 impl Drain {
-    /// `refused` is the reason why the reader cannot drain nodes.
+    /// Renders the card of a drain, or of its plan: what happens to the work, whether the node may be stopped, and the
+    /// buttons. `refused` is the reason why the reader cannot drain nodes.
     pub(super) fn shown(&self, votes: Option<&Votes>, refused: Option<&String>) -> Markup {
         let node = self.node;
-        let named = words::machine(self.node, self.name.as_deref());
+        let name = words::machine(self.node, self.name.as_deref());
         let (style, word, headline) = match (self.is_on, self.is_empty()) {
-            (false, _) => (StatusStyle::Asks, "plan", format!("If node {named} is drained")),
-            (true, false) => (StatusStyle::Again, "moves", format!("Node {named} hands over its work")),
+            (false, _) => (StatusStyle::Asks, "plan", format!("If node {name} is drained")),
+            (true, false) => (StatusStyle::Again, "moves", format!("Node {name} hands over its work")),
             (true, true) if !self.pinned.is_empty() => (
                 StatusStyle::Asks,
                 "pinned",
-                format!("Node {named} is drained, and keeps only pinned instances"),
+                format!("Node {name} is drained, and keeps only pinned instances"),
             ),
             (true, true) => {
-                (StatusStyle::Good, "empty", format!("Node {named} is drained, and has no work left"))
+                (StatusStyle::Good, "empty", format!("Node {name} is drained, and has no work left"))
             }
         };
         html! {
@@ -72,13 +73,13 @@ impl Drain {
                 @if let Some(votes) = votes { p { (self.may_stop(votes)) } }
                 div.actions {
                     @if self.is_on {
-                        (undrain(node, &named, refused))
+                        (undrain(node, &name, refused))
                         a.go href={ "/ui/events?kind=node&node=" (node) } { "Who drained it" }
-                        (command(&format!("capstan node undrain {named}")))
+                        (command(&format!("capstan node undrain {name}")))
                     } @else {
-                        (self.button(&named, refused))
+                        (self.button(&name, refused))
                         a.go href="/ui/cluster" { "Cancel" }
-                        (command(&format!("capstan node drain {named} --wait")))
+                        (command(&format!("capstan node drain {name} --wait")))
                     }
                 }
             }
@@ -104,20 +105,21 @@ impl Drain {
         self.moves.values().sum()
     }
 
+    /// Lists the work of the node by what happens to it: it moves, it stays, or it has no other place.
     fn work(&self) -> Markup {
         let moves = self.moves.iter().map(|(cell, instances)| match &**cell {
             "" => format!("{instances} to a node that is not chosen yet"),
             cell => format!("{instances} to {cell}"),
         });
         let moves: Vec<String> = moves.collect();
-        let requests = self.requests.saturating_sub(self.bound_count);
-        let more = self.staying_count.saturating_sub(self.staying.len() as u64);
+        let moving_requests = self.requests.saturating_sub(self.bound_count);
+        let unlisted_instances = self.staying_count.saturating_sub(self.staying.len() as u64);
         html! {
             ul {
                 @if self.is_empty() && self.pinned.is_empty() && !self.is_on { li { "It has no work." } }
-                @if requests > 0 {
+                @if moving_requests > 0 {
                     li {
-                        "To other nodes: " b { (count(requests, "request")) }
+                        "To other nodes: " b { (count(moving_requests, "request")) }
                         ". Running jobs are stopped, and run again there."
                     }
                 }
@@ -154,20 +156,21 @@ impl Drain {
                         ", " (reason) ". It stays until a node has room."
                     }
                 }
-                @if more > 0 { li.bad { "Without a place: " b { (count(more, "more instance")) } "." } }
+                @if unlisted_instances > 0 { li.bad { "Without a place: " b { (count(unlisted_instances, "more instance")) } "." } }
             }
         }
     }
 
+    /// Renders the button that drains the node, after a question that says how much work moves.
     fn button(&self, name: &str, refused: Option<&String>) -> Markup {
         let node = self.node;
         let moving = [count(self.requests, "request"), count(self.moving(), "instance")].join(" and ");
         let without_place = self.bound_count + self.staying_count;
-        let rest = match without_place {
+        let warning = match without_place {
             0 => String::new(),
             _ => format!(" For {without_place} of its requests and instances there is no other place."),
         };
-        let ask = format!("Drain node {name}? It hands over {moving}, and takes no new work.{rest}");
+        let ask = format!("Drain node {name}? It hands over {moving}, and takes no new work.{warning}");
         let label = format!("Drain node {name}");
         let action = Action {
             refused: refused.cloned(),

@@ -86,7 +86,7 @@ impl<'a> ObservedNode<'a> {
         if self.is_asked { self.error } else { None }
     }
 
-    /// The reason of its state.
+    /// Explains its state: the error of the call to it, why it is not ready, or why it does not vote.
     pub(crate) fn reason(&self) -> Option<String> {
         if let Some(error) = self.error() {
             return Some(error.to_owned());

@@ -59,16 +59,20 @@ impl Backdrop {
 }
 
 impl Graph<'_> {
+    /// Draws the graph as SVG, in front of the incidents and releases of `backdrop`. Each column shows the peak of its
+    /// minutes.
     pub(super) fn draw(&self, backdrop: &Backdrop) -> Markup {
         let Range { start, end } = backdrop.minutes;
-        let step = (end - start).div_ceil(COLUMNS_MAX);
-        let peak_from =
-            |first: Minute| self.values.range(first..end.min(first + step)).map(|(_, value)| *value).max();
-        let columns: Vec<Option<u64>> = (start..end).step_by(step as usize).map(peak_from).collect();
+        let minutes_per_column = (end - start).div_ceil(COLUMNS_MAX);
+        let peak_from = |first: Minute| {
+            self.values.range(first..end.min(first + minutes_per_column)).map(|(_, value)| *value).max()
+        };
+        let columns: Vec<Option<u64>> =
+            (start..end).step_by(minutes_per_column as usize).map(peak_from).collect();
         let peak = columns.iter().flatten().copied().max();
         // The scale ends a quarter above the peak.
-        let top = peak.unwrap_or(0).saturating_mul(5).div_ceil(4).max(self.scale_min);
-        let (line, area) = paths(&columns, columns.len(), top);
+        let scale_max = peak.unwrap_or(0).saturating_mul(5).div_ceil(4).max(self.scale_min);
+        let (line, area) = paths(&columns, columns.len(), scale_max);
         let summary =
             peak.map_or_else(|| "no data".to_owned(), |peak| format!("peak {}", (self.format)(peak)));
         html! {
@@ -77,6 +81,7 @@ impl Graph<'_> {
                 svg role="img" aria-label={ (self.title) ": " (summary) } {
                     @for (minutes, is_outage) in &backdrop.incidents {
                         @let left = backdrop.x(minutes.start);
+                        // The minimum width keeps a short incident visible.
                         @let width = (backdrop.x(minutes.end) - left).max(0.6);
                         rect class=(if *is_outage { "outage" } else { "degraded" })
                             x=(format!("{left:.1}%")) width=(format!("{width:.1}%")) height="100%" {}

@@ -93,6 +93,7 @@ fn latency(ms: u64) -> String {
     if ms < 1_000 { format!("{ms} ms") } else { format!("{:.1} s", ms as f64 / 1_000.0) }
 }
 
+/// Renders the graphs of each site and each service, below the tabs that select the time span.
 pub(super) fn graphs(project: &ComposeProject, history: &StackHistory) -> Markup {
     if history.minutes.is_empty() || project.running.is_empty() {
         return html! {};
@@ -128,13 +129,15 @@ pub(super) fn graphs(project: &ComposeProject, history: &StackHistory) -> Markup
     }
 }
 
+/// Collects the releases, the incidents and the slow periods that lie in the minutes shown.
 fn backdrop(project: &ComposeProject, history: &StackHistory) -> Backdrop {
     let minutes = history.minutes.clone();
     let releases =
         project.record.releases.iter().filter_map(|release| Some((minute_of(release.at?), release.number)));
     let is_in_view = |period: &Range<Minute>| period.start < minutes.end && minutes.start < period.end;
-    let incidents = history.incidents.iter().filter(|it| is_in_view(&it.minutes));
-    let mut bands: Vec<_> = incidents.map(|it| (it.minutes.clone(), it.is_outage)).collect();
+    let incidents = history.incidents.iter().filter(|incident| is_in_view(&incident.minutes));
+    let mut bands: Vec<_> =
+        incidents.map(|incident| (incident.minutes.clone(), incident.is_outage)).collect();
     for slow in history.sites.iter().flat_map(|(site, traffic)| slow_periods(site, traffic)) {
         let first = minute_of(slow.begin);
         let period = first..first + slow.minutes;
@@ -150,28 +153,30 @@ fn backdrop(project: &ComposeProject, history: &StackHistory) -> Backdrop {
     }
 }
 
+/// Returns the graphs of a site: its requests, errors and latency.
 fn of_site(minutes: &BTreeMap<Minute, Traffic>) -> [Graph<'static>; 3] {
-    let values =
-        |value: fn(&Traffic) -> u32| minutes.iter().map(|(minute, it)| (*minute, value(it).into())).collect();
+    let values = |value: fn(&Traffic) -> u32| {
+        minutes.iter().map(|(minute, traffic)| (*minute, value(traffic).into())).collect()
+    };
     let count = |count: u64| count.to_string();
     [
         Graph {
             title: "Requests a minute",
-            values: values(|it| it.requests),
+            values: values(|traffic| traffic.requests),
             format: count,
             scale_min: 10,
             class: "requests",
         },
         Graph {
             title: "Errors a minute",
-            values: values(|it| it.errors),
+            values: values(|traffic| traffic.errors),
             format: count,
             scale_min: 5,
             class: "errors",
         },
         Graph {
             title: "Latency, 95th percentile",
-            values: values(|it| it.p95_ms),
+            values: values(|traffic| traffic.p95_ms),
             format: latency,
             scale_min: 100,
             class: "latency",
@@ -253,23 +258,25 @@ fn of_incident(Incident { service, minutes, is_outage, reason }: &Incident) -> H
     Happening { begin: time_of(minutes.start), minutes: minutes.end - minutes.start, style, word, text }
 }
 
+/// Finds the periods in which the 95th percentile of the latency of a site was far above its usual value.
 fn slow_periods(site: &str, minutes: &BTreeMap<Minute, Traffic>) -> Vec<Happening> {
-    let healthy = minutes.values().filter(|it| !it.has_errors() && it.p95_ms > 0);
-    let mut latencies: Vec<u32> = healthy.map(|it| it.p95_ms).collect();
+    let healthy = minutes.values().filter(|traffic| !traffic.has_errors() && traffic.p95_ms > 0);
+    let mut latencies: Vec<u32> = healthy.map(|traffic| traffic.p95_ms).collect();
     latencies.sort_unstable();
     // The lowest decile, so that a site that was slow for most of the time still has a usual latency.
     let usual_ms = latencies.get(latencies.len() / 10).copied().unwrap_or(0);
-    let slow_from = SLOW_MS_MIN.max(usual_ms.saturating_mul(SLOW_FACTOR));
+    let slow_threshold_ms = SLOW_MS_MIN.max(usual_ms.saturating_mul(SLOW_FACTOR));
+
     let describe = |period: Range<Minute>| {
         let peak = |value: fn(&Traffic) -> u32| {
-            minutes.range(period.clone()).map(|(_, it)| value(it)).max().unwrap_or(0)
+            minutes.range(period.clone()).map(|(_, traffic)| value(traffic)).max().unwrap_or(0)
         };
         let text = format!(
             "{site}: 95th percentile up to {}, usually {}; median up to {}; up to {} requests a minute",
-            latency(peak(|it| it.p95_ms).into()),
+            latency(peak(|traffic| traffic.p95_ms).into()),
             latency(usual_ms.into()),
-            latency(peak(|it| it.median_ms).into()),
-            peak(|it| it.requests),
+            latency(peak(|traffic| traffic.median_ms).into()),
+            peak(|traffic| traffic.requests),
         );
         Happening {
             begin: time_of(period.start),
@@ -279,15 +286,19 @@ fn slow_periods(site: &str, minutes: &BTreeMap<Minute, Traffic>) -> Vec<Happenin
             text,
         }
     };
-    periods(minutes, |it| it.p95_ms >= slow_from).into_iter().map(describe).collect()
+    periods(minutes, |traffic| traffic.p95_ms >= slow_threshold_ms).into_iter().map(describe).collect()
 }
 
 fn error_periods(site: &str, minutes: &BTreeMap<Minute, Traffic>) -> Vec<Happening> {
     let describe = |period: Range<Minute>| {
         let sum = |value: fn(&Traffic) -> u32| {
-            minutes.range(period.clone()).map(|(_, it)| u64::from(value(it))).sum::<u64>()
+            minutes.range(period.clone()).map(|(_, traffic)| u64::from(value(traffic))).sum::<u64>()
         };
-        let text = format!("{site}: {} of {} requests failed", sum(|it| it.errors), sum(|it| it.requests));
+        let text = format!(
+            "{site}: {} of {} requests failed",
+            sum(|traffic| traffic.errors),
+            sum(|traffic| traffic.requests)
+        );
         Happening {
             begin: time_of(period.start),
             minutes: period.end - period.start,

@@ -40,15 +40,17 @@ pub(in crate::pages) fn fold<'a>(
                 }
             }
         }
-        let repeated = lines.iter().rposition(|line| {
-            let is_near =
-                sentence.at.zip(line.first_at).is_some_and(|(at, next)| ms_between(at, next) <= PAUSE_MS_MAX);
+        let same_line = lines.iter().rposition(|line| {
+            let is_near = sentence
+                .at
+                .zip(line.first_at)
+                .is_some_and(|(at, line_start)| ms_between(at, line_start) <= PAUSE_MS_MAX);
             is_near && line.gist == gist && line.event.by == event.by
         });
-        match repeated {
-            Some(line) => {
-                lines[line].count += 1;
-                lines[line].first_at = sentence.at;
+        match same_line {
+            Some(index) => {
+                lines[index].count += 1;
+                lines[index].first_at = sentence.at;
             }
             None => lines.push(FoldedEvent { event, first_at: sentence.at, sentence, count: 1, gist }),
         }

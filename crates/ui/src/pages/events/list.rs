@@ -29,7 +29,8 @@ pub fn block(id: &str, events: &[PastEvent], types: &Types) -> Block {
     marked_block(id, events, types, &Args::new(), None)
 }
 
-/// The same with the args of their requests, and with a mark at a moment.
+/// Renders events, the newest first, with the args of their requests. If `mark` is given, a row at that moment divides
+/// them, and repeats are not folded across it.
 pub(super) fn marked_block(
     id: &str,
     events: &[PastEvent],

@@ -98,38 +98,40 @@ impl Filters {
     }
 }
 
+/// Renders the events page: the filters, and either the events that they select or the error in a filter.
 pub fn page(shown: &Events) -> Page {
-    let Events { filters, found } = shown;
-    let blocks = match found {
+    let Events { filters, found: results } = shown;
+    let blocks = match results {
         Err(message) => vec![Block::new("top", html! { (top(filters, &[])) (failure(message)) })],
-        Ok(found) => {
-            let mark = match found.place {
+        Ok(results) => {
+            let mark = match results.place {
                 PagePosition::Around(moment) => Some(moment),
                 _ => None,
             };
-            let events = &found.page.events;
+            let events = &results.page.events;
             let events = if events.is_empty() {
-                Block::new("events", empty_notice(filters, found))
+                Block::new("events", empty_notice(filters, results))
             } else {
-                list::marked_block("events", events, &found.types, &found.args, mark)
+                list::marked_block("events", events, &results.types, &results.args, mark)
             };
             vec![
-                Block::new("top", top(filters, &[position_line(filters, found)])),
+                Block::new("top", top(filters, &[position_line(filters, results)])),
                 events,
-                Block::new("others", footer(filters, found)),
+                Block::new("others", footer(filters, results)),
             ]
         }
     };
     Page { title: "Events".to_owned(), section: Section::More, blocks }
 }
 
+/// Renders the title, a tab for each kind of event, and the form with the other filters.
 fn top(filters: &Filters, facts: &[Markup]) -> Markup {
     let Filters { kinds, request, process, node, at } = filters;
     let tab = |name: &'static str, kind: &str| {
         let of_kind = Filters { kinds: kind.to_owned(), ..filters.clone() };
         Tab { name, address: of_kind.address(&[("at", at)]), key: None, is_open: kinds == kind }
     };
-    let all: Vec<Tab<'_>> =
+    let kind_tabs: Vec<Tab<'_>> =
         [tab("All", "")].into_iter().chain(KINDS.map(|(kind, name)| tab(name, kind))).collect();
     let fields = [
         ("at", at, "Time: 2h ago, or 2026-11-20 14:00 UTC"),
@@ -139,7 +141,7 @@ fn top(filters: &Filters, facts: &[Markup]) -> Markup {
     ];
     html! {
         (head("Events", html! {}, html! {}, facts))
-        (tabs(&all))
+        (tabs(&kind_tabs))
         form.narrow action="/ui/events" role="search" {
             @if !kinds.is_empty() { input type="hidden" name="kind" value=(kinds); }
             @for (name, value, hint) in fields {
@@ -151,34 +153,35 @@ fn top(filters: &Filters, facts: &[Markup]) -> Markup {
     }
 }
 
-/// Which events these are, and the way to the newest ones.
+/// Says where the page is among the events, and links to the newest ones. It also has a permalink if the address is
+/// relative, such as "the newest" or "2h ago".
 fn position_line(filters: &Filters, found: &EventResults) -> Markup {
     let newest = filters.address(&[]);
     // The script of the page puts this address into the address bar.
-    let (permalink, order) = match &found.place {
+    let (permalink, position) = match &found.place {
         PagePosition::Newest { newer } => {
             let first = found.page.events.first().map(|first| filters.address(&[("first", &first.id)]));
-            let order = match *newer {
+            let position = match *newer {
                 0 => html! { "newest first" },
                 1..=ROWS_MAX => html! { a href=(newest) { (newer) " newer · show" } },
                 _ => html! { a href=(newest) { "more than " (ROWS_MAX) " newer · show" } },
             };
-            (first, order)
+            (first, position)
         }
         PagePosition::Around(moment) => {
             let moment_text = moment.to_string();
             let permalink = (filters.at != moment_text).then(|| filters.address(&[("at", &moment_text)]));
-            let order = html! {
+            let position = html! {
                 "around " time datetime=(moment) { (clock(*moment)) } " · "
                 a href=(newest) { "show the newest" }
             };
-            (permalink, order)
+            (permalink, position)
         }
         PagePosition::Before(_) | PagePosition::After(_) => {
             (None, html! { a href=(newest) { "show the newest" } })
         }
     };
-    html! { span data-address=[permalink] { (order) } }
+    html! { span data-address=[permalink] { (position) } }
 }
 
 /// In place of an empty list.

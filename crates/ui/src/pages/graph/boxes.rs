@@ -49,7 +49,7 @@ impl Boxes<'_> {
         self.row(node, id, frame, content)
     }
 
-    /// The head of a group.
+    /// Renders the head of a group: its name, and how many of its elements are complete or have failed.
     pub(super) fn head(&self, node: &Node<'_>, id: String, frame: Rectangle) -> Row {
         let styles: Vec<StatusStyle> = node.elements.iter().map(|element| style_of(&[*element])).collect();
         let count = |wanted: StatusStyle| styles.iter().filter(|style| **style == wanted).count();
@@ -67,6 +67,7 @@ impl Boxes<'_> {
         self.row(node, id, frame, content)
     }
 
+    /// Wraps the content of a box in an `svg` element at `frame`, with its link, its tooltip and the icon of its state.
     fn row(&self, node: &Node<'_>, id: String, frame: Rectangle, content: Markup) -> Row {
         let style = style_of(&node.steps);
         let class = style.class();
@@ -87,29 +88,31 @@ impl Boxes<'_> {
         Row::new(id, markup)
     }
 
-    /// The second line in the box of a job.
-    fn of_job(&self, job: &OutlineItem, room: i64) -> Markup {
+    /// Renders the second line in the box of a job: its type and duration, or what has happened to it. `width_max` is
+    /// in pixels.
+    fn of_job(&self, job: &OutlineItem, width_max: i64) -> Markup {
         let plain = |text: Markup| html! { text.small x=(TEXT_LEFT) y="32" { (text) } };
-        // The page counts times only in HTML.
-        let counted = |text: Markup| {
-            html! { foreignObject x=(TEXT_LEFT) y="20" width=(room) height="16" { small { (text) } } }
+        // The script updates running times only in HTML, so these need a `foreignObject`.
+        let ticking = |text: Markup| {
+            html! { foreignObject x=(TEXT_LEFT) y="20" width=(width_max) height="16" { small { (text) } } }
         };
-        let called = text::cut(&job.called, SMALL, room - text::width(" · 59m 59s", SMALL));
-        let tried = self.tries.get(job.id.as_str());
-        let times = tried.map(|tried| (tried.started_at, tried.finished_at));
+        // Leave room for a duration behind the job type.
+        let called = text::cut(&job.called, SMALL, width_max - text::width(" · 59m 59s", SMALL));
+        let last_try = self.tries.get(job.id.as_str());
+        let times = last_try.map(|last_try| (last_try.started_at, last_try.finished_at));
         match (style(job).0, times) {
             _ if job.skipped => plain(html! { "skipped" }),
             (StatusStyle::Bad, _) if job.continued => plain(html! { "failed, continued" }),
             (StatusStyle::Good, Some((from, to @ Some(_)))) => {
                 plain(html! { (called) " · " (took(from, to, self.now)) })
             }
-            (StatusStyle::Runs, Some((from, _))) => counted(html! { (called) " · " (since(from, self.now)) }),
+            (StatusStyle::Runs, Some((from, _))) => ticking(html! { (called) " · " (since(from, self.now)) }),
             (StatusStyle::Again, _) => match job.waits.as_ref().and_then(|wait| wait.until) {
-                Some(moment) => counted(html! { "next try in " (until(moment, self.now)) }),
+                Some(moment) => ticking(html! { "next try in " (until(moment, self.now)) }),
                 None => plain(html! { "will be tried again" }),
             },
             (StatusStyle::Asks, _) => plain(html! { "needs approval" }),
-            (StatusStyle::Bad, _) => match tried.map_or(0, |tried| tried.exit) {
+            (StatusStyle::Bad, _) => match last_try.map_or(0, |last_try| last_try.exit) {
                 0 => plain(html! { "failed" }),
                 exit => plain(html! { "failed: exit " (exit) }),
             },
@@ -173,10 +176,11 @@ fn bar(tally: &StateCounts, width: i64) -> Vec<(StatusStyle, i64, i64)> {
         0 => 0,
         count => (count * width / tally.total() as i64).max(PART_WIDTH_MIN),
     };
-    let others: i64 = OTHERS.into_iter().map(share).sum();
-    let complete = share(StatusStyle::Good).min(width - others).max(0);
+    let others_width: i64 = OTHERS.into_iter().map(share).sum();
+    // Small parts are widened to `PART_WIDTH_MIN`, at the expense of the complete jobs.
+    let complete_width = share(StatusStyle::Good).min(width - others_width).max(0);
     let lengths =
-        [(StatusStyle::Good, complete)].into_iter().chain(OTHERS.map(|style| (style, share(style))));
+        [(StatusStyle::Good, complete_width)].into_iter().chain(OTHERS.map(|style| (style, share(style))));
     let mut from = 0;
     let mut parts = Vec::new();
     for (style, length) in lengths.filter(|(_, length)| *length > 0) {

@@ -58,13 +58,16 @@ pub fn block(
         return Block::new(ID, empty("This request has no jobs.", None));
     }
     let graph = Graph::of(outline);
-    let lists = graph.lists();
-    let elements: usize = lists.iter().sum();
-    let area = Area::of_request(&graph, elements.div_ceil(SQUARES_MAX).max(1));
-    let newest = tries.iter().map(|tried| (tried.job.as_str(), tried)).collect();
+    let list_lengths = graph.lists();
+    let elements: usize = list_lengths.iter().sum();
+    let elements_per_square = elements.div_ceil(SQUARES_MAX).max(1);
+    let area = Area::of_request(&graph, elements_per_square);
+
+    // A later try of a job replaces an earlier one in the map.
+    let newest_tries = tries.iter().map(|tried| (tried.job.as_str(), tried)).collect();
     let mut picture = Picture {
-        boxes: Boxes { tries: newest, now, link },
-        links_max: if elements <= LINKS_MAX { elements } else { LINKS_MAX / lists.len() },
+        boxes: Boxes { tries: newest_tries, now, link },
+        links_max: if elements <= LINKS_MAX { elements } else { LINKS_MAX / list_lengths.len() },
         groups: Vec::new(),
         lines: String::new(),
         rows: Vec::new(),
@@ -113,7 +116,8 @@ struct Picture<'a> {
 }
 
 impl Picture<'_> {
-    /// Adds the nodes of an area with this corner.
+    /// Draws the lines and the nodes of an area whose top left corner is at `(left, top)`, and recurses into groups.
+    /// `level` is the depth of nesting.
     fn add(&mut self, graph: &Graph<'_>, area: &Area, (left, top): (i64, i64), level: usize) {
         for line in &area.lines {
             self.lines.push_str(&path(line, left, top));
@@ -124,6 +128,7 @@ impl Picture<'_> {
             // A group may have the id of a step inside.
             let id = format!("g{level}-{}", node.steps[0].id);
             let frame = place.frame.moved(left, top);
+            // The summary links to the first box of each status style.
             if node.inside.nodes.is_empty() {
                 for (style, _) in WORDS.iter().filter(|(style, _)| node.tally.count(*style) > 0) {
                     self.first.entry(*style).or_insert_with(|| id.clone());
@@ -133,6 +138,8 @@ impl Picture<'_> {
                 self.rows.push(self.boxes.step(node, id, frame));
                 continue;
             }
+
+            // The node is a group: draw its squares, its frame, its head and the nodes inside.
             let left = frame.x + PADDING;
             if let Some(grid) = place.grid {
                 let elements = Elements {
@@ -151,46 +158,49 @@ impl Picture<'_> {
     }
 }
 
-/// The path of a line in an area with this corner.
+/// Returns the SVG path of a line in an area whose top left corner is at `(left, top)`: horizontal, vertical, or
+/// horizontal up to its bend and then a curve.
 fn path(line: &Line, left: i64, top: i64) -> String {
     let (from_x, from_y) = line.from;
     let (to_x, to_y) = line.to;
     let x = from_x + left;
     let y = from_y + top;
     let bend = line.bend + left;
-    let end = to_x + left;
+    let end_x = to_x + left;
     let end_y = to_y + top;
     if y == end_y {
-        format!("M{x} {y}H{end}")
-    } else if x == end {
+        format!("M{x} {y}H{end_x}")
+    } else if x == end_x {
         format!("M{x} {y}V{end_y}")
     } else {
-        let middle = (bend + end) / 2;
-        format!("M{x} {y}H{bend}C{middle} {y} {middle} {end_y} {end} {end_y}")
+        let middle = (bend + end_x) / 2;
+        format!("M{x} {y}H{bend}C{middle} {y} {middle} {end_y} {end_x} {end_y}")
     }
 }
 
-/// The number of jobs by state. On a phone, a link leads to the first one, which may be out of sight.
-fn summary(tally: &StateCounts, first: &BTreeMap<StatusStyle, String>, width: i64) -> Row {
-    let mut from = PADDING;
+/// Renders the number of jobs in each state, as far as `width` has room. Each links to its box in `first_box_ids`,
+/// which on a phone may be out of sight.
+fn summary(tally: &StateCounts, first_box_ids: &BTreeMap<StatusStyle, String>, width: i64) -> Row {
+    let mut left = PADDING;
     let mut parts = Vec::new();
-    for (style, id) in first {
+    for (style, id) in first_box_ids {
         let text = format!("{} {}", tally.count(*style), word(*style));
+        // The extra pixels are for the icon and the gap before the next part.
         let length = text::width(&text, SMALL) + 36;
-        if from + length > width {
+        if left + length > width {
             break;
         }
-        parts.push((style.class(), id, text, from, length));
-        from += length;
+        parts.push((style.class(), id, text, left, length));
+        left += length;
     }
     let id = format!("{ID}-summary");
     let markup = html! {
         svg id=(id) width=(width) height=(BOX_HEIGHT) {
-            @for (class, id, text, from, length) in parts {
+            @for (class, id, text, left, length) in parts {
                 a class=(class) href={ "#" (id) } {
-                    rect.target x=(from) width=(length) height=(BOX_HEIGHT) {}
-                    use href={ "#i-" (class) } x=(from) y="12" width="16" height="16" {}
-                    text.small x=(from + 22) y="24" { (text) }
+                    rect.target x=(left) width=(length) height=(BOX_HEIGHT) {}
+                    use href={ "#i-" (class) } x=(left) y="12" width="16" height="16" {}
+                    text.small x=(left + 22) y="24" { (text) }
                 }
             }
         }

@@ -53,14 +53,15 @@ pub(super) struct Node<'a> {
 }
 
 impl<'a> Graph<'a> {
+    /// Builds the graph of a request, and closes the inner groups if it has more than [`NODES_MAX`] nodes.
     pub(super) fn of(outline: &'a RequestOutline) -> Self {
         let mut graph = Self::of_steps(outline.items.iter().collect());
-        let mut sizes = Vec::new();
-        graph.measure(0, &mut sizes);
+        let mut nodes_per_level = Vec::new();
+        graph.measure(0, &mut nodes_per_level);
         // Count the outer levels whose nodes fit into the picture together.
         let mut total = 0;
         let mut levels = 0_usize;
-        for size in sizes {
+        for size in nodes_per_level {
             total += size;
             if total > NODES_MAX {
                 break;
@@ -111,23 +112,25 @@ impl<'a> Graph<'a> {
         Self::of_steps(runs.iter().flat_map(|run| &run.items).collect())
     }
 
-    /// The steps of one or more runs of a sequence. Their names are unique in a sequence.
+    /// Builds the graph of the steps of one or more runs of a sequence. Names are unique in a sequence, so steps with
+    /// the same name become one node.
     fn of_steps(steps: Vec<&'a OutlineItem>) -> Self {
         let merged = grouped(steps, |step| step.name.as_str());
-        let mut places = HashMap::new();
-        for (place, steps) in merged.iter().enumerate() {
-            places.extend(steps.iter().map(|step| (step.id.as_str(), place)));
+        let mut node_by_step_id = HashMap::new();
+        for (node, steps) in merged.iter().enumerate() {
+            node_by_step_id.extend(steps.iter().map(|step| (step.id.as_str(), node)));
         }
         let mut edges = BTreeSet::new();
-        for (place, steps) in merged.iter().enumerate() {
+        for (node, steps) in merged.iter().enumerate() {
             let predecessors =
-                steps.iter().flat_map(|step| &step.after).filter_map(|id| places.get(id.as_str()));
-            edges.extend(predecessors.filter(|from| **from != place).map(|from| (*from, place)));
+                steps.iter().flat_map(|step| &step.after).filter_map(|id| node_by_step_id.get(id.as_str()));
+            edges.extend(predecessors.filter(|from| **from != node).map(|from| (*from, node)));
         }
         Self::bounded(merged, edges.into_iter().collect(), Node::of)
     }
 
-    /// Makes a node of each group of steps, and one of the last groups in a layer with too many.
+    /// Builds a graph with one node for each group of steps in `merged`. In a layer with too many groups, the last ones
+    /// share a node.
     fn bounded(
         merged: Vec<Vec<&'a OutlineItem>>,
         edges: Vec<(usize, usize)>,
@@ -136,13 +139,14 @@ impl<'a> Graph<'a> {
         // The layers behind the last one that has room count as one.
         let layers: Vec<usize> =
             layers(merged.len(), &edges).into_iter().map(|layer| layer.min(NODES_MAX - 1)).collect();
-        let mut sizes = vec![0_usize; NODES_MAX];
+        let mut layer_sizes = vec![0_usize; NODES_MAX];
         for layer in &layers {
-            sizes[*layer] += 1;
+            layer_sizes[*layer] += 1;
         }
         // Find the most nodes per layer with which the whole picture fits.
-        let fits =
-            |layer_max: &usize| sizes.iter().map(|size| (*size).min(*layer_max)).sum::<usize>() <= NODES_MAX;
+        let fits = |layer_max: &usize| {
+            layer_sizes.iter().map(|size| (*size).min(*layer_max)).sum::<usize>() <= NODES_MAX
+        };
         let layer_max = (1..=LAYER_NODES_MAX).rev().find(fits).unwrap_or(1);
 
         // A bundle has the groups of steps that become one node.
@@ -150,22 +154,23 @@ impl<'a> Graph<'a> {
         // By layer: the number of its groups so far, and the bundle that its last groups share.
         let mut seen = vec![0_usize; NODES_MAX];
         let mut overflow_bundles = vec![None; NODES_MAX];
-        let mut places = Vec::new();
+        let mut bundle_by_group = Vec::new();
         for (steps, layer) in merged.into_iter().zip(&layers) {
             seen[*layer] += 1;
-            let has_own_node = sizes[*layer] <= layer_max || seen[*layer] < layer_max;
-            let new_place = bundles.len();
-            let place =
-                if has_own_node { new_place } else { *overflow_bundles[*layer].get_or_insert(new_place) };
-            if place == new_place {
+            let has_own_node = layer_sizes[*layer] <= layer_max || seen[*layer] < layer_max;
+            let next_index = bundles.len();
+            let bundle_index =
+                if has_own_node { next_index } else { *overflow_bundles[*layer].get_or_insert(next_index) };
+            if bundle_index == next_index {
                 bundles.push(Vec::new());
             }
-            bundles[place].push(steps);
-            places.push(place);
+            bundles[bundle_index].push(steps);
+            bundle_by_group.push(bundle_index);
         }
+
         let forward = edges.iter().filter(|(from, to)| layers[*from] < layers[*to]);
         let edges: BTreeSet<(usize, usize)> =
-            forward.map(|(from, to)| (places[*from], places[*to])).collect();
+            forward.map(|(from, to)| (bundle_by_group[*from], bundle_by_group[*to])).collect();
         let nodes = bundles.into_iter().map(|mut bundle| {
             if bundle.len() == 1 { make_node(bundle.remove(0)) } else { Node::of_more(bundle) }
         });
@@ -184,6 +189,7 @@ impl<'a> Node<'a> {
         // A conditional may choose another sequence for each element.
         let kinds = grouped(runs.clone(), |run| (is_group(run), run.called.as_str()));
         let is_one_kind = kinds.len() == 1;
+        // Runs of one sequence show its steps inside, and a single job has none. Otherwise each kind gets a node.
         let inside = if is_one_kind && (is_group(runs[0]) || !is_repeated) {
             Graph::inside(&runs)
         } else {
@@ -195,6 +201,7 @@ impl<'a> Node<'a> {
             called: if is_one_kind && !is_repeated { &first.called } else { "" },
             tally: StateCounts::of(&steps),
             times: is_repeated.then_some(runs.len()),
+            // Only a list that is not itself repeated gets squares.
             elements: if is_repeated && steps.len() == 1 { runs } else { Vec::new() },
             steps,
             inside,

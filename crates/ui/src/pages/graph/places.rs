@@ -72,17 +72,20 @@ impl Area {
         Self::new(graph, &columns, elements_per_square)
     }
 
+    /// Lays out a graph whose nodes are grouped into columns. Each of `columns` lists its nodes from top to bottom.
     fn new(graph: &Graph<'_>, columns: &[Vec<usize>], elements_per_square: usize) -> Self {
         let mut places: Vec<NodeLayout> =
             graph.nodes.iter().map(|node| NodeLayout::of(node, elements_per_square)).collect();
+
+        // Stack the nodes of each column. The layout treats a column as one box.
         let mut column_of = vec![0; places.len()];
         let mut shapes = Vec::new();
-        for (at, column) in columns.iter().enumerate() {
+        for (column_index, column) in columns.iter().enumerate() {
             let width = column.iter().map(|node| places[*node].frame.width).max().unwrap_or(0);
             let mut height = 0;
             let mut last_top = 0;
             for node in column {
-                column_of[*node] = at;
+                column_of[*node] = column_index;
                 let place = &mut places[*node];
                 place.widen(width);
                 place.frame.y = height;
@@ -92,12 +95,16 @@ impl Area {
             let leave = last_top + PORT;
             shapes.push(BoxShape { width, height: height - BOX_GAP, enter: PORT, leave });
         }
+
+        // Place the columns, and move their nodes with them.
         let edges = graph.edges.iter().map(|(from, to)| (column_of[*from], column_of[*to]));
         let layout = GraphLayout::new(&shapes, &edges.filter(|(from, to)| from != to).collect::<Vec<_>>());
         for (place, column) in places.iter_mut().zip(&column_of) {
             let (x, y) = layout.corners[*column];
             place.frame = place.frame.moved(x, y);
         }
+
+        // Vertical lines connect the nodes within a column.
         let stems = columns.iter().flat_map(|column| column.windows(2)).map(|pair| {
             let upper = places[pair[0]].frame;
             let lower = places[pair[1]].frame;
@@ -120,27 +127,33 @@ impl Area {
 }
 
 impl NodeLayout {
+    /// Computes the size of a node: a box fits its texts, and a group its head, its inner nodes and its squares. The
+    /// caller sets the position.
     fn of(node: &Node<'_>, elements_per_square: usize) -> Self {
         if node.is_box() {
-            let remark = text::width(node.called, SMALL) + text::width(" · 59m 59s", SMALL);
-            let texts = name_width(node).max(remark.min(NAME_WIDTH_MAX)).max(TEXT_WIDTH_MIN);
-            let width = TEXT_LEFT + texts + PADDING;
+            let remark_width = text::width(node.called, SMALL) + text::width(" · 59m 59s", SMALL);
+            let text_width = name_width(node).max(remark_width.min(NAME_WIDTH_MAX)).max(TEXT_WIDTH_MIN);
+            let width = TEXT_LEFT + text_width + PADDING;
             return Self {
                 frame: Rectangle { width, height: BOX_HEIGHT, ..Rectangle::default() },
                 ..Self::default()
             };
         }
+
         let mut inside = Area::new(&node.inside, &columns(&node.inside), elements_per_square);
         let grid = (!node.elements.is_empty()).then(|| Field::new(node.elements.len(), elements_per_square));
-        let head = TEXT_LEFT - PADDING + name_width(node) + text::width(&widest_remark(node), SMALL);
-        let width = head.max(inside.width).max(grid.map_or(0, Field::width));
+        let head_width = TEXT_LEFT - PADDING + name_width(node) + text::width(&widest_remark(node), SMALL);
+        let width = head_width.max(inside.width).max(grid.map_or(0, Field::width));
         inside.widen(width);
         let grid = grid.map(|grid| grid.fit(width));
-        let parts = [inside.height, grid.map_or(0, Field::height)];
-        let content: i64 =
-            parts.into_iter().filter(|height| *height > 0).map(|height| height + PADDING).sum();
-        let frame =
-            Rectangle { width: width + 2 * PADDING, height: BOX_HEIGHT + content, ..Rectangle::default() };
+        let part_heights = [inside.height, grid.map_or(0, Field::height)];
+        let content_height: i64 =
+            part_heights.into_iter().filter(|height| *height > 0).map(|height| height + PADDING).sum();
+        let frame = Rectangle {
+            width: width + 2 * PADDING,
+            height: BOX_HEIGHT + content_height,
+            ..Rectangle::default()
+        };
         Self { frame, inside, grid }
     }
 
@@ -162,23 +175,24 @@ fn widest_remark(node: &Node<'_>) -> String {
     if count > 0 { format!(" · {count} complete · {count} failed") } else { format!(" · {called}") }
 }
 
-/// The nodes of a group, with consecutive ones together.
+/// Splits the nodes of a group into columns: chains of consecutive nodes, each with at most [`COLUMN_MAX`].
 fn columns(graph: &Graph<'_>) -> Vec<Vec<usize>> {
     let count = graph.nodes.len();
-    let mut before = vec![Vec::new(); count];
-    let mut after = vec![Vec::new(); count];
+    let mut predecessors = vec![Vec::new(); count];
+    let mut successors = vec![Vec::new(); count];
     for (from, to) in &graph.edges {
-        before[*to].push(*from);
-        after[*from].push(*to);
+        predecessors[*to].push(*from);
+        successors[*from].push(*to);
     }
     // Two nodes are consecutive if nothing else depends on the first, and the second on nothing else.
-    let next = |node: &usize| match after[*node][..] {
-        [next] if before[next].len() == 1 => Some(next),
+    let next = |node: &usize| match successors[*node][..] {
+        [next] if predecessors[next].len() == 1 => Some(next),
         _ => None,
     };
-    let begins = |node: &usize| !matches!(before[*node][..], [only] if after[only].len() == 1);
+    let begins_chain =
+        |node: &usize| !matches!(predecessors[*node][..], [only] if successors[only].len() == 1);
     let mut columns = Vec::new();
-    for first in (0..count).filter(begins) {
+    for first in (0..count).filter(begins_chain) {
         let chain: Vec<usize> = iter::successors(Some(first), next).collect();
         columns.extend(chain.chunks(COLUMN_MAX).map(<[usize]>::to_vec));
     }

@@ -71,14 +71,15 @@ impl Field {
 }
 
 impl Elements<'_> {
-    /// The rows of a field with this corner. Their ids begin with `id`.
+    /// Renders a grid of squares with its top left corner at `(x, y)`, as one `svg` element for each row. Their ids
+    /// begin with `id`.
     pub(super) fn rows(&self, field: Field, id: &str, (x, y): (i64, i64)) -> Vec<Row> {
         let squares = self.squares(field.each);
         let steps = self.steps.chunks(field.columns * field.each);
-        let rows = squares.chunks(field.columns).zip(steps).enumerate().map(|(at, (squares, steps))| {
-            let id = format!("{id}-{at}");
+        let rows = squares.chunks(field.columns).zip(steps).enumerate().map(|(row_index, (squares, steps))| {
+            let id = format!("{id}-{row_index}");
             let markup = html! {
-                svg.squares.large[field.pitch == LARGE_PITCH] id=(id) x=(x) y=(y + (at * field.pitch) as i64)
+                svg.squares.large[field.pitch == LARGE_PITCH] id=(id) x=(x) y=(y + (row_index * field.pitch) as i64)
                     width=(field.width()) height=(field.pitch) { (self.row(squares, steps, field.pitch)) }
             };
             Row::new(id, markup)
@@ -90,14 +91,21 @@ impl Elements<'_> {
     fn squares(&self, each: usize) -> Vec<Square<'_>> {
         let parts = self.steps.chunks(each).enumerate();
         let mut squares: Vec<Square<'_>> = parts
-            .map(|(at, steps)| Square { steps, from: at * each, style: style_of(steps), has_link: false })
+            .map(|(index, steps)| Square {
+                steps,
+                from: index * each,
+                style: style_of(steps),
+                has_link: false,
+            })
             .collect();
-        let is_short = squares.len() <= self.links_max;
-        let is_urgent = |at: usize| squares[at].style < StatusStyle::Good;
-        let mut linked: Vec<usize> = (0..squares.len()).filter(|at| is_short || is_urgent(*at)).collect();
-        linked.sort_by_key(|at| squares[*at].style);
-        for at in linked.into_iter().take(self.links_max) {
-            squares[at].has_link = true;
+        let all_get_links = squares.len() <= self.links_max;
+        // Styles are ordered by urgency, the most urgent first.
+        let is_urgent = |index: usize| squares[index].style < StatusStyle::Good;
+        let mut linked: Vec<usize> =
+            (0..squares.len()).filter(|index| all_get_links || is_urgent(*index)).collect();
+        linked.sort_by_key(|index| squares[*index].style);
+        for index in linked.into_iter().take(self.links_max) {
+            squares[index].has_link = true;
         }
         squares
     }

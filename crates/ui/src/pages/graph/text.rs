@@ -18,12 +18,13 @@ pub(super) fn cut(text: &str, size: i64, width_max: i64) -> Cow<'_, str> {
     if width(text, size) <= width_max {
         return Cow::Borrowed(text);
     }
-    let mut left = width_max * 100 / size - char_width_percent('…');
+    // The unit is that of `char_width_percent`: hundredths of the font size.
+    let mut room_left = width_max * 100 / size - char_width_percent('…');
     let mut end = text.len();
-    for (at, char) in text.char_indices() {
-        left -= char_width_percent(char);
-        if left < 0 {
-            end = at;
+    for (index, char) in text.char_indices() {
+        room_left -= char_width_percent(char);
+        if room_left < 0 {
+            end = index;
             break;
         }
     }

@@ -67,6 +67,7 @@ fn raft_log_facts(status: &ClusterStatus, seen: &ObservedNode<'_>) -> Vec<Fact> 
     facts
 }
 
+/// Returns the facts from the diagnosis of a machine: its disk, its certificate, its backups and its image pulls.
 fn machine_facts(machine: &Diagnosis, now: UtcTime) -> Vec<Fact> {
     let mut facts = Vec::new();
     if let Some(disk) = &machine.disk {
@@ -86,8 +87,9 @@ fn machine_facts(machine: &Diagnosis, now: UtcTime) -> Vec<Fact> {
         facts.push(("Fsync of the log", html! { (ms) " ms" }));
     }
     if let Some(certificate) = &machine.certificate {
-        let left = html! { code { (certificate.file) } ", expires in " (until(certificate.expires_at, now)) };
-        facts.push(("Certificate", left));
+        let expiry =
+            html! { code { (certificate.file) } ", expires in " (until(certificate.expires_at, now)) };
+        facts.push(("Certificate", expiry));
     }
     if !machine.plain_http.is_empty() {
         facts.push(("Calls without encryption", html! { (machine.plain_http.join(", ")) }));

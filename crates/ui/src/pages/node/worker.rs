@@ -15,6 +15,7 @@ use crate::{
     parts::{StatusStyle, badge, head, problem},
 };
 
+/// Renders the title of a worker with its state, the buttons that drain or undrain it, and its facts.
 pub(super) fn top(shown: &Node, title: &str) -> Markup {
     let Machine { id, state, jobs, .. } = shown.machine;
     let (style, word) = machines::state(state);

@@ -29,6 +29,7 @@ use crate::{
 /// The longest question of an approval or reason of a missed start, in characters.
 const MESSAGE_CHARS_MAX: usize = 500;
 
+/// Renders the notice of a job that waits for an approval, with the buttons that decide.
 pub(super) fn approval(approval: &Approval, now: UtcTime) -> Markup {
     let Approval { awaited, args, refused, passed_by } = approval;
     let PendingApproval { request_id, request_type, user, job_id, name, try_no, message, .. } = awaited;
@@ -45,7 +46,7 @@ pub(super) fn approval(approval: &Approval, now: UtcTime) -> Markup {
             }
         }
     };
-    let awaited = ApprovalView {
+    let view = ApprovalView {
         request_id,
         request_type,
         job_id,
@@ -56,23 +57,27 @@ pub(super) fn approval(approval: &Approval, now: UtcTime) -> Markup {
     };
     html! {
         div id={ "a-" (request_id) "-" (job_id) } {
-            (problem(StatusStyle::Asks, "needs approval", headline, None, awaited.buttons()))
+            (problem(StatusStyle::Asks, "needs approval", headline, None, view.buttons()))
         }
     }
 }
 
+/// Renders the card of an update that has failed or waits for a person. The card also stands for the problem of its
+/// process and for the failed deploys, so dismissing it covers all of them.
 pub(super) fn update(UpdateCard { listed, requests }: &UpdateCard<'_>, now: UtcTime) -> Markup {
     let ListedUpdate { process_guid: guid, domain, service, update, lrp, last_lines, refused } = listed;
     let address = format!("/ui/processes/{}", encoded(guid));
     let (style, word) = updates::state(update).unwrap_or((StatusStyle::Good, "complete"));
-    let mut keys = Vec::new();
+
+    let mut dismiss_keys = Vec::new();
     if let Some(failed) = updates::failure(update) {
-        keys.push(FailureKey::of_update(guid, failed));
+        dismiss_keys.push(FailureKey::of_update(guid, failed));
     }
     if let Some(lrp) = lrp {
-        keys.push(FailureKey::of_lrp(lrp));
+        dismiss_keys.push(FailureKey::of_lrp(lrp));
     }
-    keys.extend(requests.iter().copied().map(FailureKey::of_request));
+    dismiss_keys.extend(requests.iter().copied().map(FailureKey::of_request));
+
     let headline = html! {
         a href=(address) { b { (guid) } } ": " (updates::sentence(update, now))
         small {
@@ -85,14 +90,21 @@ pub(super) fn update(UpdateCard { listed, requests }: &UpdateCard<'_>, now: UtcT
         (updates::buttons(guid, update, refused.as_ref()))
         (updates::output_link(guid, update))
         a.go href={ (address) "#versions" } { "Versions" }
-        @if !keys.is_empty() { (dismiss::button()) }
+        @if !dismiss_keys.is_empty() { (dismiss::button()) }
     };
+
     // The deploy job has copied the last lines of the instance, so they remain if the cell is gone.
-    let copied = requests.first().and_then(|request| failed_deploy(request)?.lines()).unwrap_or_default();
-    let evidence = updates::evidence(update, if last_lines.is_empty() { copied } else { last_lines });
-    card(Some(&notice_id("u", guid)), &keys, problem(style, word, headline, evidence.as_deref(), actions))
+    let copied_lines =
+        requests.first().and_then(|request| failed_deploy(request)?.lines()).unwrap_or_default();
+    let evidence = updates::evidence(update, if last_lines.is_empty() { copied_lines } else { last_lines });
+    card(
+        Some(&notice_id("u", guid)),
+        &dismiss_keys,
+        problem(style, word, headline, evidence.as_deref(), actions),
+    )
 }
 
+/// Renders the card of a failed request, with the last output of the failure unless that only repeats the reason.
 pub(super) fn failure(listed: &ListedRequest, may_retry: bool, now: UtcTime) -> Markup {
     let request = &listed.request;
     let address = listed.address();
@@ -123,6 +135,8 @@ pub(super) fn failure(listed: &ListedRequest, may_retry: bool, now: UtcTime) -> 
     card(Some(&format!("f-{}", request.id)), &[FailureKey::of_request(listed)], notice)
 }
 
+/// Renders the card of a process whose instances crash or have no node. It also stands for the requests that failed to
+/// deploy it.
 pub(super) fn lrp(LrpCard { listed, requests }: &LrpCard<'_>) -> Markup {
     let LrpSummary { process_guid: guid, domain, crashed, unplaced, problem: reason, .. } = &listed.summary;
     let address = format!("/ui/processes/{}", encoded(guid));
@@ -150,12 +164,13 @@ pub(super) fn lrp(LrpCard { listed, requests }: &LrpCard<'_>) -> Markup {
         a.go href=(address) { "Explain" }
         (dismiss::button())
     };
-    let mut keys = vec![FailureKey::of_lrp(listed)];
-    keys.extend(requests.iter().copied().map(FailureKey::of_request));
+    let mut dismiss_keys = vec![FailureKey::of_lrp(listed)];
+    dismiss_keys.extend(requests.iter().copied().map(FailureKey::of_request));
     let evidence = Some(&*evidence).filter(|evidence| !evidence.is_empty());
-    card(Some(&notice_id("p", guid)), &keys, problem(style, word, headline, evidence, actions))
+    card(Some(&notice_id("p", guid)), &dismiss_keys, problem(style, word, headline, evidence, actions))
 }
 
+/// Renders the card of a trigger that is paused, or has missed a start.
 pub(super) fn trigger(entry: &TriggerEntry, now: UtcTime) -> Markup {
     let name = format!("{}/{}", entry.request, entry.name);
     let (style, word) =
@@ -205,10 +220,11 @@ pub(super) fn minor_finding(finding: &Finding) -> Markup {
     )
 }
 
+/// Renders a finding of the doctor with its evidence, its consequences and the next step, followed by `button`.
 fn finding_with(finding: &Finding, style: StatusStyle, button: Markup) -> Markup {
     let Finding { problem: headline, evidence, next_step, consequences, .. } = finding;
     let mut lines = vec![evidence.clone()];
-    lines.extend(consequences.iter().map(|it| format!("so {}", it.problem)));
+    lines.extend(consequences.iter().map(|consequence| format!("so {}", consequence.problem)));
     let NextStep { advice, command: line, .. } = next_step;
     let next = html! {
         @if !advice.is_empty() { span { "Next: " (advice) @if line.is_some() { ":" } } }

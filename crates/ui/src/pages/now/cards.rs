@@ -27,6 +27,7 @@ pub(super) struct LrpCard<'a> {
 }
 
 impl<'a> Cards<'a> {
+    /// Builds the cards. Each failed deploy moves from the failed requests to the card of its update or its process.
     pub(super) fn of(shown: &'a Now) -> Self {
         let mut cards = Self { updates: vec![], lrps: vec![], failed: shown.failed.first.iter().collect() };
         for listed in &shown.updates.first {

@@ -66,11 +66,12 @@ impl Day {
     }
 }
 
+/// Renders the numbers of requests that ended in the last day, by state, and their chart.
 pub(super) fn day(day: &Day) -> Markup {
     let ended = day.sum(|hour| hour.ended);
     let failed = day.sum(|hour| hour.failed);
     let stopped = day.sum(|hour| hour.stopped);
-    let find = |state: &str| requests::address(&format!("state:{state} since:{}", day.from));
+    let search_address = |state: &str| requests::address(&format!("state:{state} since:{}", day.from));
     let at_least = if day.has_more { "at least " } else { "" };
     html! {
         h2 { "Finished in the last " (day.hours.len()) " h" }
@@ -78,24 +79,25 @@ pub(super) fn day(day: &Day) -> Markup {
             p.dim { "No request has ended." }
         } @else {
             p.ended {
+                // Without all failures and stops, the number of complete requests is unknown.
                 @if day.has_more {
                     span { (ended) " ended" }
                 } @else {
                     span {
                         (icon(StatusStyle::Good, "complete")) " "
-                        a href=(find("COMPLETE")) { (day.sum(Hour::complete)) " complete" }
+                        a href=(search_address("COMPLETE")) { (day.sum(Hour::complete)) " complete" }
                     }
                 }
                 @if failed > 0 {
                     span {
                         (icon(StatusStyle::Bad, "failed")) " "
-                        a href=(find("FAIL")) { (at_least) (failed) " failed" }
+                        a href=(search_address("FAIL")) { (at_least) (failed) " failed" }
                     }
                 }
                 @if stopped > 0 {
                     span {
                         (icon(StatusStyle::Stopped, "stopped")) " "
-                        a href=(find("STOPPED")) { (at_least) (stopped) " stopped" }
+                        a href=(search_address("STOPPED")) { (at_least) (stopped) " stopped" }
                     }
                 }
             }
@@ -104,6 +106,7 @@ pub(super) fn day(day: &Day) -> Markup {
     }
 }
 
+/// Draws a stacked bar for each hour, scaled to the hour in which most requests ended.
 fn chart(day: &Day) -> Markup {
     let highest = day.hours.iter().map(|hour| hour.ended).max().unwrap_or(0);
     html! {

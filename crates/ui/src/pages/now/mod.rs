@@ -125,18 +125,22 @@ impl<T> CountedList<T> {
     }
 }
 
+/// Renders the overview page. Its title has the number of items that need attention.
 pub fn page(shown: &Now) -> Page {
     let Now { approvals, updates, failed, lrps, triggers, findings, now, .. } = shown;
     let (outages, minor): (Vec<&Finding>, Vec<&Finding>) =
         findings.iter().partition(|finding| is_outage(finding));
     let cards = Cards::of(shown);
+
     // These failed requests appear on the card of their process, and do not count separately.
     let merged = failed.first.len() - cards.failed.len();
     let total = approvals.count + updates.count + failed.count + lrps.count + triggers.count + findings.len()
         - merged;
+
     let approvals_next = format!("/ui/?approvals={}", shown.approvals_next.as_deref().unwrap_or_default());
     let since = quoted(&shown.since);
     let all_failed = requests::address(&format!("state:FAIL since:{since}"));
+
     let blocks = vec![
         Block::new("top", top(total)),
         Block::new(

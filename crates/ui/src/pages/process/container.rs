@@ -56,7 +56,8 @@ fn network(network: &Network, guid: &str) -> Markup {
     html! { (network.name) small.dim { "as " (guid) @for name in &network.names { ", " (name) } } }
 }
 
-/// A cell that takes no work although the process is pinned to it, and pulls that fail.
+/// Renders a notice if the process is pinned to a cell that takes no work, and one for each cell whose image pull
+/// fails.
 pub(super) fn problems(shown: &Process) -> Markup {
     let records = shown.explanation.records.iter();
     let mut pulls: Vec<_> =

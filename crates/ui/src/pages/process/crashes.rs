@@ -12,6 +12,7 @@ use crate::{
 /// The most rows.
 const SHOWN_MAX: usize = 10;
 
+/// Renders the table of recent crashes, the newest first; an empty block if there are none.
 pub(super) fn block(shown: &Process) -> Block {
     let crashes = shown.past.news.iter().rev().filter_map(|news| match &news.step {
         InstanceStep::Crashed { reason } => Some((news, reason)),

@@ -18,6 +18,7 @@ use crate::{
     parts::{Action, StatusStyle, counted, empty, icon, since, until},
 };
 
+/// Renders the table of the instances that share a page with the selected index, or says why there are none.
 pub(super) fn block(shown: &Process) -> Block {
     let LrpExplanation { process_guid: guid, records, .. } = &shown.explanation;
     let indices = indices_around(shown.index);
@@ -184,6 +185,7 @@ fn time_in_state(shown: &Process, record: &ExplainedRecord) -> Markup {
 fn memory(shown: &Process, usage: &InstanceUse) -> Markup {
     let mib = memory_mib(usage.memory_bytes);
     match shown.explanation.desired.as_ref().map_or(0, |desired| desired.memory_mb) {
+        // There is no limit to compare with.
         0 => html! { (size(mib)) },
         limit => used(mib, limit.into()),
     }

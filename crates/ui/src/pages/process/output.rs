@@ -44,6 +44,8 @@ struct Line {
     style: Option<StatusStyle>,
 }
 
+/// Renders the output of one instance, or the merged output of all on the page, with a link to the raw output in the
+/// API.
 pub(super) fn block(shown: &Process) -> Block {
     let guid = &shown.explanation.process_guid;
     let index = shown.index;
@@ -59,20 +61,21 @@ pub(super) fn block(shown: &Process) -> Block {
             style: line.style,
         })
         .collect();
+
     let grep = ("grep", output.grep.as_str());
-    let (id, raw) = if output.is_merged {
-        let first = indices_around(index).start.to_string();
+    let (id, raw_address) = if output.is_merged {
+        let first_index = indices_around(index).start.to_string();
         let path = format!("/cluster/v1/lrps/{guid}/output");
-        ("out-merged".to_owned(), address(&path, &[("first_index", first.as_str()), grep]))
+        ("out-merged".to_owned(), address(&path, &[("first_index", first_index.as_str()), grep]))
     } else {
         let version = output.version.map(|version| version.to_string()).unwrap_or_default();
         let path = format!("/v1/actual_lrps/{guid}/index/{index}/logs");
         (format!("out-{index}"), address(&path, &[("version", version.as_str()), grep]))
     };
-    output_with_search(&id, &lines, toolbar(shown), Some(&raw), footer(shown, lines.is_empty()))
+    output_with_search(&id, &lines, toolbar(shown), Some(&raw_address), footer(shown, lines.is_empty()))
 }
 
-/// The heading, the way to all instances, and the search field.
+/// Renders the heading, the link to the output of all instances, and the search form.
 fn toolbar(shown: &Process) -> Markup {
     let guid = &shown.explanation.process_guid;
     let index = shown.index;
@@ -81,7 +84,7 @@ fn toolbar(shown: &Process) -> Markup {
     let indices = indices_around(index);
     let is_paged = shown.explanation.records.iter().any(|record| !indices.contains(&record.index));
     let index_text = index.to_string();
-    let all =
+    let merged_address =
         address(&path, &[("index", index_text.as_str()), ("all", "true"), ("grep", output.grep.as_str())]);
     html! {
         h2 id="output" {
@@ -90,7 +93,7 @@ fn toolbar(shown: &Process) -> Markup {
             @else if is_paged { "/" (indices.start) " to " (indices.end - 1) }
             @if let Some(version) = output.version { ", version " (version) }
         }
-        @if !output.is_merged { a href={ (all) "#output" } { "All instances" } }
+        @if !output.is_merged { a href={ (merged_address) "#output" } { "All instances" } }
         form action={ (path) "#output" } role="search" aria-label="Output" {
             input type="hidden" name="index" value=(index);
             @if output.is_merged { input type="hidden" name="all" value="true"; }
@@ -101,7 +104,8 @@ fn toolbar(shown: &Process) -> Markup {
     }
 }
 
-/// The newest lines, and the starts and ends of instances among them.
+/// Returns the output lines in the order of time. Unless the reader searches, adds a line for each start and end of an
+/// instance.
 fn lines(shown: &Process) -> Vec<Line> {
     let guid = &shown.explanation.process_guid;
     let output = &shown.output;
@@ -116,6 +120,7 @@ fn lines(shown: &Process) -> Vec<Line> {
     if !output.grep.is_empty() {
         return lines;
     }
+
     let first_line_at = lines.first().map(|line| line.at);
     for news in &shown.past.news {
         let is_shown_index = output.is_merged || news.index == shown.index;

@@ -118,6 +118,7 @@ fn uptimes_and_crashes(
     record: &ExplainedRecord,
     scale: &Scale,
 ) -> (Vec<(u64, u64)>, BTreeSet<u64>) {
+    // The instance ran before the known events if the first one is its end, or if it runs and has no events.
     let ran_before = match past.of(record.index).next() {
         Some(first) => matches!(first.step, InstanceStep::Crashed { .. } | InstanceStep::Ended),
         None => record.state == ActualLrpState::Running,

@@ -14,6 +14,7 @@ use crate::{
     parts::{StatusStyle, problem, since, until},
 };
 
+/// Renders all notices about a process: its update, its container, the indices without a node, and the crash loops.
 pub(super) fn problems(shown: &Process) -> Markup {
     let records = shown.explanation.records.iter();
     let moving = moving_indices(shown);
@@ -23,11 +24,12 @@ pub(super) fn problems(shown: &Process) -> Markup {
         let kind = (moving.get(&record.index).copied(), &*record.placement_error);
         unplaced.entry(kind).or_default().push(record);
     }
-    let more = shown.crashing_count.saturating_sub(shown.crashing.len());
-    let has_failed = shown.explanation.update.as_ref().and_then(updates::failure).is_some();
+
+    let unlisted_crashing = shown.crashing_count.saturating_sub(shown.crashing.len());
+    let has_update_failed = shown.explanation.update.as_ref().and_then(updates::failure).is_some();
     // Skip the output of a crashing instance if it is empty, or already on the page.
     let mut shown_lines = BTreeSet::from([""]);
-    if has_failed {
+    if has_update_failed {
         shown_lines.insert(shown.failed_lines.as_str());
     }
     html! {
@@ -35,14 +37,15 @@ pub(super) fn problems(shown: &Process) -> Markup {
         (container::problems(shown))
         @for ((moves, reason), records) in unplaced { (unplaced_notice(shown, moves, reason, &records)) }
         @for CrashingInstance { index, last_lines } in &shown.crashing {
-            @let are_new = shown_lines.insert(last_lines.as_str());
-            (crash_loop_notice(shown, *index, are_new.then_some(last_lines.as_str())))
+            @let are_lines_new = shown_lines.insert(last_lines.as_str());
+            (crash_loop_notice(shown, *index, are_lines_new.then_some(last_lines.as_str())))
         }
-        @if more > 0 { p.dim { (more) " more instances crash again and again." } }
+        @if unlisted_crashing > 0 { p.dim { (unlisted_crashing) " more instances crash again and again." } }
     }
 }
 
-/// The indices that found no cell for the same reason. If they are moving, their instances still run.
+/// Renders the notice for indices that found no cell for the same reason, with the time of the next attempt. `moves` is
+/// set if their old instances still run.
 fn unplaced_notice(
     shown: &Process,
     moves: Option<Move>,
@@ -51,9 +54,9 @@ fn unplaced_notice(
 ) -> Markup {
     let guid = &shown.explanation.process_guid;
     let [first, others @ ..] = records else { return html! {} };
-    let wait = i64::try_from(shown.again_after.as_nanos()).unwrap_or(i64::MAX);
-    let again_at = records.iter().map(|record| record.since.saturating_add(wait)).min();
-    let (style, one, many) = match moves {
+    let retry_delay_nanos = i64::try_from(shown.again_after.as_nanos()).unwrap_or(i64::MAX);
+    let again_at = records.iter().map(|record| record.since.saturating_add(retry_delay_nanos)).min();
+    let (style, singular, plural) = match moves {
         Some(Move::Drain) => {
             (StatusStyle::Again, "cannot leave its drained node", "cannot leave their drained nodes")
         }
@@ -65,8 +68,8 @@ fn unplaced_notice(
     let headline = html! {
         b { (guid) "/" (first.index) }
         @match others.len() {
-            0 => { " " (one) }
-            more => { " and " (more) " more " (many) }
+            0 => { " " (singular) }
+            more => { " and " (more) " more " (plural) }
         }
         ": " (reason) ". "
         @if let Some(again_at) = again_at {
@@ -77,9 +80,10 @@ fn unplaced_notice(
             " With " code { "order: stop-first" } " under " code { "update" } ", it needs no extra room."
         }
     };
-    problem(style, one, headline, None, html! { a.go href="#room" { "Show the nodes" } })
+    problem(style, singular, headline, None, html! { a.go href="#room" { "Show the nodes" } })
 }
 
+/// Renders the notice for an index whose instance keeps crashing: how often, why, and what happens next.
 fn crash_loop_notice(shown: &Process, index: u32, last_lines: Option<&str>) -> Markup {
     let guid = &shown.explanation.process_guid;
     let now = shown.now;
@@ -87,7 +91,7 @@ fn crash_loop_notice(shown: &Process, index: u32, last_lines: Option<&str>) -> M
     let Some(record) = records.find(|record| record.index == index && !record.evacuating) else {
         return html! {};
     };
-    let (style, then) = match (record.state, record.restart_at) {
+    let (style, outlook) = match (record.state, record.restart_at) {
         (ActualLrpState::Running, _) => {
             (StatusStyle::Again, html! { "Runs again for " (since(time_from_nanos(record.since), now)) "." })
         }
@@ -100,7 +104,7 @@ fn crash_loop_notice(shown: &Process, index: u32, last_lines: Option<&str>) -> M
     let headline = html! {
         b { (guid) "/" (index) } " crashed " (record.crash_count) " times in a row"
         @if !record.crash_reason.is_empty() { ": " (record.crash_reason) }
-        ". " (then)
+        ". " (outlook)
     };
     let may_start_now = record.state == ActualLrpState::Crashed && shown.refused.is_none();
     let ask = format!("Start {guid}/{index} now? Its crashes are counted from 0 again.");

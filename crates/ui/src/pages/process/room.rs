@@ -16,6 +16,8 @@ use crate::{
 /// The most cells on the page.
 const CELLS_MAX: usize = 50;
 
+/// Says where one more instance would run, with the verdict on each cell. That table is folded unless an instance waits
+/// for room.
 pub(super) fn room(shown: &Process) -> Markup {
     let (Some(desired), Some(one_more)) = (&shown.explanation.desired, &shown.explanation.one_more) else {
         return html! {};
@@ -33,6 +35,7 @@ pub(super) fn room(shown: &Process) -> Markup {
     }
 }
 
+/// Renders the table that says for each cell whether it has room for one more instance.
 fn cells(shown: &Process, desired: &ExplainedDesire, one_more: &OneMore) -> Markup {
     let verdicts = &one_more.cells;
     let more = verdicts.len().saturating_sub(CELLS_MAX) as u64 + one_more.more_cells;
@@ -53,6 +56,7 @@ fn cells(shown: &Process, desired: &ExplainedDesire, one_more: &OneMore) -> Mark
     }
 }
 
+/// Says on which node one more instance would run, or why on none.
 fn placement_headline(desired: &ExplainedDesire, one_more: &OneMore) -> String {
     match &one_more.cell_id {
         Some(cell_id) => {
@@ -114,6 +118,8 @@ fn reason(desired: &ExplainedDesire, verdict: &CellVerdict, cell: Option<&CellSt
     }
 }
 
+/// Says how much of a resource a cell has free, and how much an instance needs. A resource other than memory and disk
+/// is the number of containers.
 fn describe_shortage(resource: &str, desired: &ExplainedDesire, cell: Option<&CellStatus>) -> String {
     let Some(CellStatus { capacity, used, .. }) = cell else { return format!("too little {resource}") };
     let short = |total: u64, used: u64, needed: u32| {

@@ -48,6 +48,8 @@ impl Version {
         newest_first.map(|(at, version)| Self::of(version, found.versions.get(at + 1))).collect()
     }
 
+    /// Summarises a version with its first differences from the version `before`. The label is shown by itself, so it
+    /// does not count as a difference.
     fn of(version: &LrpVersion, before: Option<&LrpVersion>) -> Self {
         let differences = before.map(|before| differences::of(&before.extended(), &version.extended()));
         let mut differences = differences.unwrap_or_default();
@@ -137,6 +139,8 @@ pub(super) fn block(shown: &Process, update: &LrpUpdate) -> Block {
     })
 }
 
+/// Renders a version in the table. Only a version that was complete, and is not the target, has the button to revert to
+/// it.
 fn row(shown: &Process, update: &LrpUpdate, version: &Version) -> Row {
     let guid = &shown.explanation.process_guid;
     let number = version.number;

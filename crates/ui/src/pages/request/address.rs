@@ -165,6 +165,7 @@ impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut separator = "?";
         for (name, value) in self.parameters() {
+            // Only the pattern is free text. The other values are names, ids and numbers, which need no encoding.
             let value = if name == "grep" { encoded(&value) } else { value };
             write!(f, "{separator}{name}={value}")?;
             separator = "&";

@@ -57,31 +57,32 @@ impl Axis {
         now: UtcTime,
     ) -> Option<Self> {
         let start = tries.first()?.started_at;
-        let newest = tries.last()?.started_at;
-        let after = |moment| ms_between(start, moment);
-        let last_end = tries.iter().filter_map(|tried| tried.finished_at).max().map_or(0, after);
+        let last_start = tries.last()?.started_at;
+        let offset_ms = |moment| ms_between(start, moment);
+        let last_end = tries.iter().filter_map(|tried| tried.finished_at).max().map_or(0, offset_ms);
         // The clocks of the nodes differ a little, so a try may seem to start or end after the end of the axis.
-        let passed = after(finished_at.unwrap_or(now)).max(last_end).max(after(newest) + 1);
+        let elapsed_ms = offset_ms(finished_at.unwrap_or(now)).max(last_end).max(offset_ms(last_start) + 1);
+
         let working = tries.iter().filter(|tried| !waiting.contains(&*tried.job));
         let busy = merge_overlapping(working.map(|tried| {
-            let from = after(tried.started_at);
-            (from, tried.finished_at.map_or(passed, after).max(from + 1))
+            let from = offset_ms(tried.started_at);
+            (from, tried.finished_at.map_or(elapsed_ms, offset_ms).max(from + 1))
         }));
-        let mut folds = folds(&busy, passed);
-        let folded: u64 = folds.iter().map(|(from, to)| to - from).sum();
-        let (now, end) = match finished_at {
-            Some(_) => (passed, passed),
-            None => rounded_now_and_end(passed, passed.saturating_sub(folded)),
+        let mut folds = folds(&busy, elapsed_ms);
+        let folded_ms: u64 = folds.iter().map(|(from, to)| to - from).sum();
+        let (now_ms, end) = match finished_at {
+            Some(_) => (elapsed_ms, elapsed_ms),
+            None => rounded_now_and_end(elapsed_ms, elapsed_ms.saturating_sub(folded_ms)),
         };
         let end = match folds.last_mut() {
             // The last fold reaches the present, because nothing runs now. The axis ends with that fold.
-            Some((from, to)) if *to == passed => {
-                *to = now.max(*from + 1);
+            Some((from, to)) if *to == elapsed_ms => {
+                *to = now_ms.max(*from + 1);
                 *to
             }
             _ => end,
         };
-        Some(Self { start, now, is_live: finished_at.is_none(), pieces: pieces(&folds, end) })
+        Some(Self { start, now: now_ms, is_live: finished_at.is_none(), pieces: pieces(&folds, end) })
     }
 
     /// The place of a moment on the axis.
@@ -102,7 +103,8 @@ impl Axis {
         })
     }
 
-    /// The times along the axis, for the head of a table.
+    /// Renders the times along the axis, for the head of a table. Each piece gets a mark at its start and a wide one
+    /// also in its middle, as far as the labels fit.
     pub(super) fn marks(&self) -> Markup {
         let mut free_from = 0;
         let mut marks = Vec::new();
@@ -173,14 +175,15 @@ fn merge_overlapping(stretches: impl Iterator<Item = TimeRange>) -> Vec<TimeRang
 
 /// Returns the stretches to fold: the longest idle ones around the `busy` ones, ordered by time.
 fn folds(busy: &[TimeRange], end: u64) -> Vec<TimeRange> {
-    let total: u64 = busy.iter().map(|(from, to)| to - from).sum();
-    if total == 0 {
+    let busy_ms: u64 = busy.iter().map(|(from, to)| to - from).sum();
+    if busy_ms == 0 {
         return Vec::new();
     }
-    let ends = [0].into_iter().chain(busy.iter().map(|(_, to)| *to));
-    let starts = busy.iter().map(|(from, _)| *from).chain([end]);
-    let is_long = |(from, to): &TimeRange| to.saturating_sub(*from) > FOLDED_MS_MIN.max(total / FOLDED_SHARE);
-    let mut folds: Vec<TimeRange> = ends.zip(starts).filter(is_long).collect();
+    let idle_starts = [0].into_iter().chain(busy.iter().map(|(_, to)| *to));
+    let idle_ends = busy.iter().map(|(from, _)| *from).chain([end]);
+    let is_long =
+        |(from, to): &TimeRange| to.saturating_sub(*from) > FOLDED_MS_MIN.max(busy_ms / FOLDED_SHARE);
+    let mut folds: Vec<TimeRange> = idle_starts.zip(idle_ends).filter(is_long).collect();
     folds.sort_by_key(|(from, to)| std::cmp::Reverse(to - from));
     folds.truncate(FOLDS_MAX);
     folds.sort_unstable();
@@ -189,25 +192,26 @@ fn folds(busy: &[TimeRange], end: u64) -> Vec<TimeRange> {
 
 /// Divides the axis into pieces. Each fold has a fixed width, and the other pieces share the rest by their durations.
 fn pieces(folds: &[TimeRange], end: u64) -> Vec<Piece> {
-    let folded: u64 = folds.iter().map(|(from, to)| to - from).sum();
-    let room = WIDTH - FOLD_WIDTH * folds.len() as u64;
-    let unfolded = end.saturating_sub(folded).max(1);
+    let folded_ms: u64 = folds.iter().map(|(from, to)| to - from).sum();
+    let unfolded_width = WIDTH - FOLD_WIDTH * folds.len() as u64;
+    let unfolded_ms = end.saturating_sub(folded_ms).max(1);
     let mut pieces = Vec::new();
-    let mut at = 0;
+    let mut piece_start = 0;
     let mut x = 0;
     let mut unfolded_so_far = 0;
     let mut add = |to: u64, is_folded: bool| {
         let width = if is_folded {
             FOLD_WIDTH
         } else {
-            let before = room * unfolded_so_far / unfolded;
-            unfolded_so_far += to - at;
-            room * unfolded_so_far / unfolded - before
+            // Subtract two running totals, so that rounding errors do not add up.
+            let width_so_far = unfolded_width * unfolded_so_far / unfolded_ms;
+            unfolded_so_far += to - piece_start;
+            unfolded_width * unfolded_so_far / unfolded_ms - width_so_far
         };
-        if to > at {
-            pieces.push(Piece { from: at, to, x, width, is_folded });
+        if to > piece_start {
+            pieces.push(Piece { from: piece_start, to, x, width, is_folded });
         }
-        at = to;
+        piece_start = to;
         x += width;
     };
     for (from, to) in folds {

@@ -67,6 +67,8 @@ pub(super) struct StepRange<'a> {
 type NumberedItem<'a> = (usize, &'a OutlineItem);
 
 impl<'a> Choice<'a> {
+    /// Chooses the rows for an address: the part of a group that it asks for, or else the usual selection. The groups
+    /// around the open job are always open.
     pub(super) fn new(items: &'a [OutlineItem], address: &Address) -> Self {
         let open_job = address.job.as_deref();
         let located = open_job.and_then(|id| steps::find(items, 1, &|job| job.id == id).pop());
@@ -75,32 +77,37 @@ impl<'a> Choice<'a> {
             path.extend(located.groups.iter().copied().map(id));
             path.insert(id(located.job));
         }
+
         let part = address.within.as_deref().and_then(|within| empty_range_at(items, within, address.from));
-        let first: Vec<NumberedItem<'a>> = match part {
+        let top_steps: Vec<NumberedItem<'a>> = match part {
             Some(part) => {
                 let steps = part.group.map_or(items, |group| group.items.as_slice());
                 steps.iter().enumerate().skip(part.from).take(PART_MAX).collect()
             }
             None => visible_steps(items, false, &path),
         };
+
         let mut open = match &address.open {
             Some(open) => groups_among(items, open),
             None => {
-                default_open_groups(&first, part.is_some_and(|part| part.group.is_some_and(is_list)), &path)
+                let is_part_of_list = part.is_some_and(|part| part.group.is_some_and(is_list));
+                default_open_groups(&top_steps, is_part_of_list, &path)
             }
         };
         if let Some(located) = &located {
             open.extend(located.groups.iter().copied().map(id));
         }
+
         let mut choice = Self { lines: Vec::new(), open, path, part };
         match part {
-            Some(part) => choice.add_part(part, &first),
-            None => choice.add(None, &first, items.len(), 0),
+            Some(part) => choice.add_part(part, &top_steps),
+            None => choice.add(None, &top_steps, items.len(), 0),
         }
         choice
     }
 
-    /// Adds some steps of a group, and those of the open groups among them.
+    /// Adds rows for `steps` and the open groups among them, until the page is full. Steps on the path to the open job
+    /// are added even then. One more row counts the rest of the `total` steps of the group.
     fn add(
         &mut self,
         group: Option<&'a OutlineItem>,
@@ -163,23 +170,23 @@ fn find_group<'a>(items: &'a [OutlineItem], id: &str) -> Option<&'a OutlineItem>
         .find_map(|item| if item.id == id { Some(item) } else { find_group(&item.items, id) })
 }
 
-/// The ids that belong to groups.
+/// Returns those of `ids` that belong to groups, at any depth.
 fn groups_among<'a>(items: &'a [OutlineItem], ids: &BTreeSet<String>) -> BTreeSet<&'a str> {
-    let mut found = BTreeSet::new();
-    let mut left: Vec<&OutlineItem> = items.iter().collect();
-    while let Some(item) = left.pop() {
+    let mut group_ids = BTreeSet::new();
+    let mut to_visit: Vec<&OutlineItem> = items.iter().collect();
+    while let Some(item) = to_visit.pop() {
         if is_group(item) {
-            left.extend(&item.items);
+            to_visit.extend(&item.items);
             if ids.contains(&item.id) {
-                found.insert(id(item));
+                group_ids.insert(id(item));
             }
         }
     }
-    found
+    group_ids
 }
 
-/// The steps of a group that a page shows. Of too many, those that need a person and the open one come first.
-/// The others are around the first one that is not complete.
+/// Selects the steps of a group that a page shows. Of too many, those that need a person and those on `path` to the
+/// open job come first. The others are around the first one that is not complete.
 fn visible_steps<'a>(items: &'a [OutlineItem], is_list: bool, path: &HashSet<&str>) -> Vec<NumberedItem<'a>> {
     let max = if is_list { ELEMENTS_MAX } else { USUAL_ROWS_MAX };
     let all = items.iter().enumerate();
@@ -196,6 +203,7 @@ fn visible_steps<'a>(items: &'a [OutlineItem], is_list: bool, path: &HashSet<&st
     let room = max - chosen.len();
     if room > 0 {
         let first_incomplete = rest.iter().position(|(_, item)| item.state != "COMPLETE").unwrap_or(0);
+        // The window moves a whole page at a time, so that rows keep their places.
         let page_start = first_incomplete - first_incomplete % room;
         let from = page_start.min(rest.len().saturating_sub(room));
         chosen.extend(rest.into_iter().skip(from).take(room));
@@ -224,22 +232,22 @@ enum Urgency {
 
 /// The groups that are open at first: the most urgent ones, as long as the page stays short.
 fn default_open_groups<'a>(
-    first: &[NumberedItem<'a>],
+    top_steps: &[NumberedItem<'a>],
     is_list: bool,
     path: &HashSet<&str>,
 ) -> BTreeSet<&'a str> {
     let mut open = BTreeSet::new();
-    let mut room = USUAL_ROWS_MAX.saturating_sub(first.len());
-    let mut waiting = bundles(first, is_list, path);
+    let mut rows_left = USUAL_ROWS_MAX.saturating_sub(top_steps.len());
+    let mut candidates = bundles(top_steps, is_list, path);
     loop {
-        let fitting = waiting.iter().enumerate().filter(|(_, bundle)| bundle.rows <= room);
-        let next = fitting.min_by_key(|(at, bundle)| (bundle.urgency, *at)).map(|(at, _)| at);
+        let fitting = candidates.iter().enumerate().filter(|(_, bundle)| bundle.rows <= rows_left);
+        let next = fitting.min_by_key(|(index, bundle)| (bundle.urgency, *index)).map(|(index, _)| index);
         let Some(next) = next else { return open };
-        let bundle = waiting.remove(next);
-        room -= bundle.rows;
+        let bundle = candidates.remove(next);
+        rows_left -= bundle.rows;
         for group in bundle.groups {
             open.insert(id(group));
-            waiting.extend(bundles(&visible_steps_of(group, path), steps::is_list(group), path));
+            candidates.extend(bundles(&visible_steps_of(group, path), steps::is_list(group), path));
         }
     }
 }

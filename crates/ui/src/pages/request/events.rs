@@ -15,10 +15,11 @@ use crate::{
     parts::empty,
 };
 
+/// Renders the events of a request with repeats folded, and the links to older and to other events.
 pub(super) fn blocks(shown: &RequestView, address: &Address) -> Vec<Block> {
     let events = &shown.events.events;
-    let jobs = events.iter().filter_map(|event| event.data.get("id")?.as_str());
-    let names = names(&shown.outline.items, jobs);
+    let job_ids = events.iter().filter_map(|event| event.data.get("id")?.as_str());
+    let names = names(&shown.outline.items, job_ids);
     let lines = fold(events.iter().filter_map(|event| Some((event, sentence(event, &names)?))));
     let rows: Vec<Row> = lines.iter().map(|line| list::row("e", line, &Types::new(), &Args::new())).collect();
     let older = shown.events.next.clone();
@@ -28,17 +29,17 @@ pub(super) fn blocks(shown: &RequestView, address: &Address) -> Vec<Block> {
     } else {
         Block::list("events", rows, |rows| html! { ol.sentences id="events-rows" { (rows) } })
     };
-    let others = html! {
+    let footer = html! {
         div.actions {
             @if older.is_some() { a.go href=(Address { before: older, ..address.clone() }) { "Older" } }
             a.go href={ "/ui/events?at=" (shown.request.created_at) "#at" } { "What else happened then" }
         }
     };
-    vec![events, Block::new("others", others)]
+    vec![events, Block::new("others", footer)]
 }
 
-/// The event in words. They name jobs with their elements, and not the request, which the page is about.
-/// `None` for an event about a job that no author wrote.
+/// Describes an event for the page of its request: takes the name of a job from `names`, and does not name the request
+/// again. `None` if `names` lacks the job, because no author wrote it.
 fn sentence(event: &PastEvent, names: &HashMap<String, String>) -> Option<Sentence> {
     let mut sentence = Sentence::of_past(event);
     if let Some(Part::Job { id, name, .. }) = sentence.parts.first_mut() {

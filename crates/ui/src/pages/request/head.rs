@@ -13,6 +13,7 @@ use crate::{
     parts::{Action, StatusStyle, at, badge, bar, copy_link, head, since, took, until},
 };
 
+/// Renders the top of the page: the type and the state of the request, its buttons, its facts and a progress bar.
 pub(super) fn block(shown: &RequestView, address: &Address) -> Block {
     let request = &shown.request;
     let (style, word) = state(shown);
@@ -22,6 +23,7 @@ pub(super) fn block(shown: &RequestView, address: &Address) -> Block {
     let count = |state: &str| u64::from(counts.get(state).copied().unwrap_or(0));
     let total: u64 = counts.values().copied().map(u64::from).sum();
     let running = count("RUNNING");
+    // Jobs that wait for an approval count as running, and get their own part of the bar.
     let asking = running.min(request.awaiting.len() as u64);
     let parts = [
         (StatusStyle::Good, count("COMPLETE")),
@@ -71,6 +73,7 @@ pub(super) fn state(shown: &RequestView) -> (StatusStyle, String) {
     }
 }
 
+/// Renders the buttons: pause and stop while the request runs, and retry and start again once it has ended.
 fn actions(shown: &RequestView, address: &Address) -> Markup {
     let request = &shown.request;
     if !is_over(request) {
@@ -153,6 +156,8 @@ pub(super) fn start_and_duration(started: UtcTime, finished: Option<UtcTime>, no
     }
 }
 
+/// Returns the facts below the title, such as the times, the caller and related requests. `jobs` says how many jobs are
+/// complete.
 fn facts(shown: &RequestView, jobs: &str) -> Vec<Markup> {
     let request = &shown.request;
     let now = shown.now;
@@ -162,6 +167,7 @@ fn facts(shown: &RequestView, jobs: &str) -> Vec<Markup> {
         None => html! { "created " (since(request.created_at, now)) " ago" },
     });
     facts.push(html! { (jobs) });
+
     // If a trigger fired by itself, the user is `trigger NAME`, which would only repeat the next fact.
     let is_trigger = request.trigger.as_ref().is_some_and(|name| request.user == format!("trigger {name}"));
     if !request.user.is_empty() && !is_trigger {
@@ -185,14 +191,15 @@ fn facts(shown: &RequestView, jobs: &str) -> Vec<Markup> {
     if let Some(deadline) = request.deadline {
         facts.push(html! { "times out in " (until(deadline, now)) });
     }
-    let other = |id: &str| html! { a href={ "/ui/requests/" (id) } { code { (id) } } };
+
+    let request_link = |id: &str| html! { a href={ "/ui/requests/" (id) } { code { (id) } } };
     if let Some(retried) = &request.retry_of {
-        facts.push(html! { "retry of " (other(retried)) });
+        facts.push(html! { "retry of " (request_link(retried)) });
     }
     if let Some(retry) = request.retried_by.last() {
-        facts.push(html! { "retried as " (other(retry)) });
+        facts.push(html! { "retried as " (request_link(retry)) });
     } else if let Some(later) = &request.superseded_by {
-        facts.push(html! { @if request.state == "FAIL" { "succeeded later as " } @else { "superseded by " } (other(later)) });
+        facts.push(html! { @if request.state == "FAIL" { "succeeded later as " } @else { "superseded by " } (request_link(later)) });
     }
     facts.push(html! { "id " code { (request.id) } " " (copy_link()) });
     facts

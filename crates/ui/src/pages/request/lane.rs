@@ -30,16 +30,16 @@ pub(super) fn of_job(axis: &Axis, tries: &[&JobTry], style: StatusStyle, is_wait
     let Some(first) = tries.first() else { return html! {} };
     let mut bars = BTreeMap::<StatusStyle, String>::new();
     let mut waits = String::new();
-    let mut free_from = axis.x(first.started_at);
+    let mut previous_end = axis.x(first.started_at);
     for tried in &tries[tries.len().saturating_sub(BARS_MAX)..] {
         let (from, to) = x_range(axis, tried);
         let style = if tried.finished_at.is_none() { style } else { StatusStyle::of_state(&tried.state) };
-        push_line(&mut waits, free_from, from);
+        push_line(&mut waits, previous_end, from);
         push_line(bars.entry(style).or_default(), from, to.max(from + BAR_WIDTH_MIN));
-        free_from = to;
+        previous_end = to;
     }
     if is_waiting {
-        push_line(&mut waits, free_from, axis.x_now());
+        push_line(&mut waits, previous_end, axis.x_now());
     }
     let drawn = html! {
         @if !waits.is_empty() { path.wait d=(waits) {} }
@@ -48,16 +48,17 @@ pub(super) fn of_job(axis: &Axis, tries: &[&JobTry], style: StatusStyle, is_wait
     lane(tries, drawn)
 }
 
-/// The lane of a group. `tries` are those of all its jobs, in any order.
+/// Draws the lane of a group: how many jobs ran at a time, or a plain line if none overlapped, and a mark at the end of
+/// each failed try. `tries` are those of all its jobs, in any order.
 pub(super) fn of_group(axis: &Axis, tries: &[&JobTry]) -> Markup {
     let spans: Vec<(u64, u64)> = tries.iter().map(|tried| x_range(axis, tried)).collect();
     let Some(from) = spans.iter().map(|(from, _)| *from).min() else { return html! {} };
     let to = spans.iter().map(|(_, to)| *to).max().unwrap_or(from);
     let failed_spans = tries.iter().zip(&spans).filter(|(tried, _)| is_failure(tried));
-    let mut failed: Vec<u64> = failed_spans.map(|(_, (_, end))| *end).collect();
-    failed.sort_unstable();
-    failed.dedup_by(|next, kept| *next < *kept + MARK_DISTANCE);
-    let marks: String = failed.iter().map(|x| format!("M{x} 0v{HEIGHT}")).collect();
+    let mut failure_xs: Vec<u64> = failed_spans.map(|(_, (_, end))| *end).collect();
+    failure_xs.sort_unstable();
+    failure_xs.dedup_by(|next, kept| *next < *kept + MARK_DISTANCE);
+    let marks: String = failure_xs.iter().map(|x| format!("M{x} 0v{HEIGHT}")).collect();
     let drawn = html! {
         @if let Some(load) = concurrency_area(axis, tries) {
             path.load d=(load) {}
@@ -69,6 +70,7 @@ pub(super) fn of_group(axis: &Axis, tries: &[&JobTry]) -> Markup {
     lane(tries, drawn)
 }
 
+/// Wraps `drawn` in the SVG of a lane, whose tooltip says when the tries began and how many failed.
 fn lane(tries: &[&JobTry], drawn: Markup) -> Markup {
     let begun = tries.iter().map(|tried| tried.started_at).min();
     let begun = begun.map_or_else(String::new, |begun| format!("from {} UTC, ", clock(begun)));
@@ -112,27 +114,31 @@ fn concurrency_area(axis: &Axis, tries: &[&JobTry]) -> Option<String> {
         changes.extend([(begun, 1, from), (ended, -1, to)]);
     }
     changes.sort_unstable();
-    let mut highest = [0; COLUMNS];
+
+    // Sweep over the changes, and keep the most tries that ran at a time in each column.
+    let mut peaks = [0; COLUMNS];
     let mut running = 0;
     let mut column = 0;
     for (_, change, x) in changes {
         let next = usize::try_from(x / COLUMN_WIDTH).map_or(COLUMNS - 1, |next| next.min(COLUMNS - 1));
         let next = next.max(column);
-        for height in &mut highest[column..=next] {
+        for height in &mut peaks[column..=next] {
             *height = running.max(*height);
         }
         running += change;
-        highest[next] = running.max(highest[next]);
+        peaks[next] = running.max(peaks[next]);
         column = next;
     }
-    let most = highest.into_iter().max().filter(|most| *most > 1)?;
+
+    // Trace the peaks as steps. The highest one leaves 2 of the 20 units of the lane free.
+    let overall_peak = peaks.into_iter().max().filter(|peak| *peak > 1)?;
     let mut area = format!("M0 {HEIGHT}");
-    let mut before = 0;
-    for (at, height) in highest.into_iter().enumerate() {
-        if height != before {
-            let top = HEIGHT - u64::try_from(height * 18 / most).unwrap_or(0);
-            let _ = write!(area, "H{}V{top}", at as u64 * COLUMN_WIDTH);
-            before = height;
+    let mut previous_height = 0;
+    for (index, height) in peaks.into_iter().enumerate() {
+        if height != previous_height {
+            let top = HEIGHT - u64::try_from(height * 18 / overall_peak).unwrap_or(0);
+            let _ = write!(area, "H{}V{top}", index as u64 * COLUMN_WIDTH);
+            previous_height = height;
         }
     }
     let _ = write!(area, "H{WIDTH}V{HEIGHT}z");

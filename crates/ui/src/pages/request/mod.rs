@@ -127,6 +127,7 @@ pub fn tries_with_output<'a>(tries: &'a [JobTry], address: &Address) -> Vec<&'a 
     if address.view == View::Output { output::tries_on_page(tries, address) } else { Vec::new() }
 }
 
+/// Renders the page of a request in the view that `address` selects.
 pub fn page(shown: &RequestView, address: &Address) -> Page {
     let tries = Tries::new(&shown.tries);
     let mut blocks = vec![
@@ -134,9 +135,10 @@ pub fn page(shown: &RequestView, address: &Address) -> Page {
         problems::block(shown, &tries, address),
         Block::new("views", views(address)),
     ];
+    // The output of the open job gets the bytes that the timeline or the graph leaves.
     let panel = |bytes_before: usize| {
-        let left = OUTPUT_BYTES_MAX.saturating_sub(bytes_before);
-        panel::blocks(shown, &tries, address, left.max(OUTPUT_BYTES_MIN))
+        let bytes_left = OUTPUT_BYTES_MAX.saturating_sub(bytes_before);
+        panel::blocks(shown, &tries, address, bytes_left.max(OUTPUT_BYTES_MIN))
     };
     match address.view {
         View::Timeline => {

@@ -29,7 +29,8 @@ const LINE_CHARS_MAX: usize = 1_000;
 /// A line of output: its time, its text, its style, and whether it is from standard error.
 type Line = (Option<UtcTime>, String, Option<StatusStyle>, bool);
 
-/// The tries whose output the page shows, in its order.
+/// Returns the tries whose output the page shows, ordered by their ends, with running ones last. Skips the
+/// `address.from` newest ones.
 pub(super) fn tries_on_page<'a>(tries: &'a [JobTry], address: &Address) -> Vec<&'a JobTry> {
     let mut tries: Vec<&JobTry> = tries.iter().collect();
     tries.sort_by_key(|tried| (tried.finished_at.is_none(), tried.finished_at, tried.started_at));
@@ -37,31 +38,33 @@ pub(super) fn tries_on_page<'a>(tries: &'a [JobTry], address: &Address) -> Vec<&
     tries.split_off(tries.len().saturating_sub(TRIES_MAX))
 }
 
+/// Renders the output of one page of tries. If it exceeds `bytes_max`, only the last lines are shown.
 pub(super) fn block(shown: &RequestView, address: &Address, bytes_max: usize) -> Block {
     let tries = tries_on_page(&shown.tries, address);
     let names = names(&shown.outline.items, tries.iter().map(|tried| &*tried.job));
     let mut lines: Vec<Line> = Vec::new();
-    for (tried, read) in tries.iter().zip(&shown.outputs) {
-        lines.extend(lines_of_try(tried, names.get(&tried.job).unwrap_or(&tried.job), read));
+    for (tried, try_output) in tries.iter().zip(&shown.outputs) {
+        lines.extend(lines_of_try(tried, names.get(&tried.job).unwrap_or(&tried.job), try_output));
     }
-    let first = first_fitting(lines.iter().map(|(_, text, ..)| &**text), bytes_max);
-    let fitting: Vec<OutputLine<'_>> = lines[first..]
+    let first_shown = first_fitting(lines.iter().map(|(_, text, ..)| &**text), bytes_max);
+    let fitting: Vec<OutputLine<'_>> = lines[first_shown..]
         .iter()
         .map(|&(at, ref text, style, is_stderr)| OutputLine { at, instance: None, text, is_stderr, style })
         .collect();
-    let older = shown.tries.len().saturating_sub(address.from + tries.len());
-    let from = |from: usize| Address { from, ..address.clone() };
-    let tools = html! {
-        @if older > 0 { a href=(from(address.from + TRIES_MAX)) { "Earlier tries" } }
-        @if address.from > 0 { a href=(from(address.from.saturating_sub(TRIES_MAX))) { "Later tries" } }
+
+    let older_tries = shown.tries.len().saturating_sub(address.from + tries.len());
+    let skipping = |from: usize| Address { from, ..address.clone() };
+    let page_links = html! {
+        @if older_tries > 0 { a href=(skipping(address.from + TRIES_MAX)) { "Earlier tries" } }
+        @if address.from > 0 { a href=(skipping(address.from.saturating_sub(TRIES_MAX))) { "Later tries" } }
     };
-    let end = html! {
+    let footer = html! {
         @if tries.is_empty() { "No job has run yet. " }
         @else if lines.is_empty() { "These jobs have written nothing. " }
         @if tries.iter().any(|tried| tried.finished_at.is_none()) { "New lines follow. " }
-        @if first > 0 { "These are the last lines. Open a job in the timeline to see more of its output." }
+        @if first_shown > 0 { "These are the last lines. Open a job in the timeline to see more of its output." }
     };
-    output("out-all", &fitting, tools, None, end)
+    output("out-all", &fitting, page_links, None, footer)
 }
 
 /// The output of a try, below a line that names it. Nothing if it has written nothing and has not failed.

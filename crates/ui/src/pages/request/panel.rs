@@ -48,7 +48,7 @@ pub(super) fn blocks(
         Some(try_no) => tries.iter().find(|tried| tried.try_no == try_no),
         None => tries.last(),
     };
-    let has_other_tries = tries.len() > usize::from(opened.is_some());
+    let has_other_tries = if opened.is_some() { tries.len() > 1 } else { !tries.is_empty() };
     let content = html! {
         div.panel {
             (top(shown, &found, address))
@@ -105,21 +105,22 @@ fn why_never_ran(shown: &RequestView, job: &str) -> Markup {
     }
 }
 
-/// A link for each try, the newest first.
+/// Renders a link for each try, the newest first. Of many tries, it shows the page of [`TABS_MAX`] that has the open
+/// one, with links to the neighbouring pages.
 fn tabs(tries: &[&JobTry], opened: Option<&JobTry>, address: &Address, now: UtcTime) -> Markup {
     let is_open = |tried: &JobTry| opened.is_some_and(|opened| opened.try_no == tried.try_no);
     let newest_first: Vec<&JobTry> = tries.iter().rev().copied().collect();
-    let at = newest_first.iter().position(|tried| is_open(tried)).unwrap_or(0);
-    let from = at / TABS_MAX * TABS_MAX;
-    let newer = from.checked_sub(1).map(|at| newest_first[at]);
-    let older = newest_first.get(from + TABS_MAX);
-    let to = |tried: &JobTry| Address { try_no: Some(tried.try_no), ..address.clone() };
+    let open_index = newest_first.iter().position(|tried| is_open(tried)).unwrap_or(0);
+    let page_start = open_index / TABS_MAX * TABS_MAX;
+    let newer = page_start.checked_sub(1).map(|index| newest_first[index]);
+    let older = newest_first.get(page_start + TABS_MAX);
+    let address_of = |tried: &JobTry| Address { try_no: Some(tried.try_no), ..address.clone() };
     html! {
         nav.tabs aria-label="Tries" {
-            @if let Some(tried) = newer { a href=(to(tried)) { "Newer" } }
-            @for tried in newest_first.iter().skip(from).take(TABS_MAX) {
+            @if let Some(tried) = newer { a href=(address_of(tried)) { "Newer" } }
+            @for tried in newest_first.iter().skip(page_start).take(TABS_MAX) {
                 @let style = StatusStyle::of_state(&tried.state);
-                a href=(to(tried)) aria-current=[is_open(tried).then_some("page")] {
+                a href=(address_of(tried)) aria-current=[is_open(tried).then_some("page")] {
                     (icon(style, state_word(&tried.state))) " Try " (tried.try_no) " "
                     small {
                         (took(tried.started_at, tried.finished_at, now))
@@ -127,7 +128,7 @@ fn tabs(tries: &[&JobTry], opened: Option<&JobTry>, address: &Address, now: UtcT
                     }
                 }
             }
-            @if let Some(tried) = older { a href=(to(tried)) { "Older" } }
+            @if let Some(tried) = older { a href=(address_of(tried)) { "Older" } }
         }
     }
 }

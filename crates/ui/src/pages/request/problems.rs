@@ -30,19 +30,22 @@ const LINES_MAX: usize = 4;
 /// The longest line of output in a notice, in characters.
 const LINE_CHARS_MAX: usize = 200;
 
+/// Renders the notices of a request: why it does not run, its approvals and its failed jobs. Those beyond
+/// [`NOTICES_MAX`] are only counted.
 pub(super) fn block(shown: &RequestView, tries: &Tries<'_>, address: &Address) -> Block {
     let request = &shown.request;
     let failed = steps::failed(&shown.outline.items, NOTICES_MAX);
     let more_failed = count_failed_jobs(shown).saturating_sub(failed.len());
     let more_awaiting = request.awaiting.len().saturating_sub(NOTICES_MAX);
-    let is_unexplained = request.state == "FAIL" && request.timed_out_at.is_none() && failed.is_empty();
+    let has_failed_without_job =
+        request.state == "FAIL" && request.timed_out_at.is_none() && failed.is_empty();
     let content = html! {
         @if !is_over(request) { (not_running_notice(shown)) }
         @if request.closing { (stopping_notice()) }
         @if let Some(at) = request.timed_out_at { (timed_out(request, at)) }
         @for awaited in request.awaiting.iter().take(NOTICES_MAX) { (approval(shown, awaited, address)) }
         @for found in &failed { (failure(shown, found, tries.of_job(&found.job.id), address)) }
-        @if is_unexplained { (failed_group(shown)) }
+        @if has_failed_without_job { (failed_group(shown)) }
         @if more_failed + more_awaiting > 0 {
             p.problem {
                 @match more_failed {
@@ -139,6 +142,8 @@ pub(super) fn approval_buttons(shown: &RequestView, awaited: &AwaitedApproval) -
     .buttons()
 }
 
+/// Renders the notice of a failed job with its last lines of output, or with those of the instance if it is a failed
+/// deploy.
 fn failure(shown: &RequestView, found: &LocatedJob<'_>, tries: &[&JobTry], address: &Address) -> Markup {
     let job = found.job;
     let elements = found.elements();

@@ -51,6 +51,8 @@ impl Columns for KeptColumns {
     }
 }
 
+/// Renders the retry view: what a retry would do and its button, or why there can be none. For sequences, a table shows
+/// which jobs it keeps.
 pub(super) fn blocks(shown: &RequestView, address: &Address) -> Vec<Block> {
     let request = &shown.request;
     let counts = &shown.outline.counts;
@@ -59,14 +61,15 @@ pub(super) fn blocks(shown: &RequestView, address: &Address) -> Vec<Block> {
     let jobs = count(runs.into(), "job");
     // The outline does not show what a retry keeps of workspaces, `finally` and tolerated failures.
     let has_preview = shown.format == SpecFormat::Sequences;
-    let effect = match has_preview {
-        true => format!("It runs {jobs}, and keeps {kept}."),
-        false => "It continues at the steps that ended this one. Workspaces and finally run again in full."
-            .to_owned(),
+    let effect = if has_preview {
+        format!("It runs {jobs}, and keeps {kept}.")
+    } else {
+        "It continues at the steps that ended this one. Workspaces and finally run again in full.".to_owned()
     };
     let action = Action {
         refused: shown.start_refusal.clone(),
         is_main: true,
+        // The script replaces `{id}` with the id of the new request.
         then: Some("/ui/requests/{id}".to_owned()),
         ..Action::post(
             "Retry",
