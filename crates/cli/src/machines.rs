@@ -83,6 +83,7 @@ impl NamedNode {
             let stale = ReadOptions { consistency: Consistency::Stale, at_least: None };
             let machine = match client.machines(&query, stale).await {
                 Err(error) if error.status().is_none() => return Err(error.into()),
+                // An error response leaves the node without a name, because the id is enough.
                 listed => listed.unwrap_or_default().machines.pop(),
             };
             return Ok(Self { id, name: machine.map(|machine| machine.name) });

@@ -279,7 +279,8 @@ impl CallOptions {
         given.filter(|token| !token.is_empty() && matches!(self.given_token(), Ok(None)))
     }
 
-    /// The client with the given token, else that of the context, else the admin token of this machine.
+    /// Adds a token to the client: the one that the user gave, else that of the context, else the admin token of this
+    /// machine. The token of a context goes only to the addresses of that context.
     fn authenticated(&self, client: Client) -> Result<Client, Failure> {
         if let Some(token) = self.given_token()? {
             return with_token(client, &token);

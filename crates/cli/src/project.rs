@@ -118,6 +118,7 @@ fn port_range(text: &str) -> Result<RangeInclusive<u16>, RuleError> {
 const PLAN_ONLY: bool = true;
 const APPLY: bool = false;
 
+/// Runs a project command. `create` and `rm` first show their effect, and ask if it reaches beyond the project.
 pub(crate) async fn run(
     command: ProjectCommand,
     options: &CallOptions,
@@ -157,7 +158,7 @@ pub(crate) async fn run(
     options.output.print(&effect, format!("{verb} project {name}"), console)
 }
 
-/// Prints the effect of a change, and returns whether it affects objects or tokens.
+/// Prints the effect of a change, and returns whether it affects objects or tokens. `verb` is `gains` or `loses`.
 fn preview(effect: &ProjectEffect, verb: &str, console: &mut Console) -> Result<bool, Failure> {
     note_owner_changes(effect, console)?;
     for token in &effect.tokens {
@@ -170,10 +171,9 @@ fn preview(effect: &ProjectEffect, verb: &str, console: &mut Console) -> Result<
     for grant in &effect.grants {
         console.note(&escape::line(&format!("a grant {verb} rights in this project: issuer {grant}")))?;
     }
-    effect
-        .warnings
-        .iter()
-        .try_for_each(|warning| console.note(&escape::line(&format!("warning: {warning}"))))?;
+    for warning in &effect.warnings {
+        console.note(&escape::line(&format!("warning: {warning}")))?;
+    }
     Ok(!effect.objects.is_empty() || !effect.tokens.is_empty())
 }
 

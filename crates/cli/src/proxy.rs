@@ -30,14 +30,15 @@ pub struct Proxy {
     listen: SocketAddr,
 }
 
+/// Listens on the address of `--listen`, and forwards each connection to a node.
 pub(crate) async fn run(proxy: &Proxy, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     let client = options.client()?;
     let listen = proxy.listen;
     let nodes = client.addresses();
-    if let Some(own) = nodes.iter().find(|node| leads_to(node, listen)) {
+    if let Some(own_address) = nodes.iter().find(|node| leads_to(node, listen)) {
         return Err(Failure::new(
             Exit::Usage,
-            format!("the proxy would call itself at {own}"),
+            format!("the proxy would call itself at {own_address}"),
             "name the nodes with --addr or in CAPSTAN_ADDR, or choose another address with --listen",
         ));
     }
@@ -58,7 +59,7 @@ fn leads_to(node: &str, listener: SocketAddr) -> bool {
     is_same_host && node.port() == listener.port()
 }
 
-/// Forwards connections until `note`, which gets the problems, fails.
+/// Forwards each accepted connection in its own task, and reports errors through `note`. Returns only if `note` fails.
 pub(crate) async fn serve(
     listener: &TcpListener,
     client: &Client,

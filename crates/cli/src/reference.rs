@@ -88,11 +88,12 @@ fn write_page(command: &clap::Command, source: &str, directory: &Path) -> io::Re
         write_page(subcommand, source, directory)?;
     }
     let notes = command.get_after_help().map(ToString::to_string);
-    let man = Man::new(command.clone().after_help(None::<&str>)).source(source).manual("Capstan");
+    let without_notes = command.clone().after_help(None::<&str>);
+    let man = Man::new(without_notes).source(source).manual("Capstan");
     let mut page = Vec::new();
     man.render(&mut page)?;
     if let Some(notes) = notes {
-        // The notes have tables, so their lines stay as they are.
+        // The notes have tables, so roff's `nf` (no fill) and `fi` keep their lines as they are.
         let mut section = Roff::new();
         section.control("SH", ["NOTES"]).control("nf", []);
         for line in notes.lines() {

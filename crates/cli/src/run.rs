@@ -78,6 +78,8 @@ pub struct Run {
     command: Vec<String>,
 }
 
+/// Checks a file of steps or a command, and starts it on the cluster or on a temporary node. Unless detached, shows its
+/// output until it ends, and stops it on a signal.
 pub(crate) async fn run(
     run: Run,
     options: &CallOptions,
@@ -106,10 +108,12 @@ pub(crate) async fn run(
             "correct them, and run it again",
         ));
     };
+
     let files =
         files.into_iter().filter_map(|(path, text)| Some(SpecText { path, text: text.ok()? })).collect();
     let file = RunFile { spec, files, args: arg::by_name(run.args, console)? };
     check_start(sequence, &file, run.local)?;
+
     let has_images = sequence.frame.as_ref().is_some_and(|frame| frame.has_images());
     let mut node = if run.local { Some(tools.local_node(run.jobs.as_deref(), has_images)?) } else { None };
     let client = match &mut node {
@@ -117,6 +121,7 @@ pub(crate) async fn run(
         None => run.scope.client(options).await?,
     };
     run.scope.warn_of_cluster_wide_rights(linted.built(), &client, console).await?;
+
     // From here on, ctrl-C must not leave a request behind.
     let mut interrupts = signal(SignalKind::interrupt())?;
     let mut terminations = signal(SignalKind::terminate())?;
@@ -129,7 +134,8 @@ pub(crate) async fn run(
         return Ok(console.note(&format!("next: capstan request log {} --follow", request.id))?);
     }
     console.note(&format!("started {} request {}", request.kind, request.id))?;
-    let stop = async {
+
+    let stop_on_signals = async {
         // Any of these signals stops the request. Only ctrl-C then forces the stop, because `timeout` and a closing
         // terminal send their signal twice.
         tokio::select! {
@@ -149,21 +155,22 @@ pub(crate) async fn run(
             format!("capstan request wait {}", request.id),
         ))
     };
-    let temporary = node.as_ref().map(|node| node.address());
+
+    let temporary_address = node.as_ref().map(|node| node.address());
     let follow = async {
-        match request::follow_to_end(&client, &request.id, temporary, options, console).await {
+        match request::follow_to_end(&client, &request.id, temporary_address, options, console).await {
             // A closed terminal must not end the temporary node before `finally` has run.
             Err(Failure::Io(_)) if console.terminal.out || console.terminal.err => {
                 console.out = Box::new(io::sink());
                 console.err = Box::new(io::sink());
-                request::follow_to_end(&client, &request.id, temporary, options, console).await
+                request::follow_to_end(&client, &request.id, temporary_address, options, console).await
             }
             followed => followed,
         }
     };
     let ended = tokio::select! {
         followed = follow => followed,
-        stopped = stop => stopped,
+        stopped = stop_on_signals => stopped,
     };
     ended.map_err(|failure| match failure {
         // `Unavailable` promises that nothing has changed, so a script might start the request a second time.
@@ -208,27 +215,28 @@ fn read(file: &Path, tools: &dyn SpecTools) -> Result<(String, Vec<SpecFile>), F
         |reason| Failure::new(Exit::Usage, reason, "name a file in the steps format, or a command after --");
     let name = if file.is_file() { file.file_name() } else { None };
     let name = name.ok_or_else(|| unreadable(format!("there is no file {}", file.display())))?;
-    Ok((
-        name.to_string_lossy().into_owned(),
-        tools.read(file).map_err(|error| unreadable(error.to_string()))?.files,
-    ))
+    let files = tools.read(file).map_err(|error| unreadable(error.to_string()))?.files;
+    Ok((name.to_string_lossy().into_owned(), files))
 }
 
 /// Builds a spec with one step that runs the command after `--`. Returns the same as [`read`].
 fn spec_for_command(run: &Run) -> (String, Vec<SpecFile>) {
     // The spec is written as JSON, which is YAML too. Escaping `{{` keeps the words from being read as templates.
     let words: Vec<String> = run.command.iter().map(|word| word.replace("{{", "${{ '{{' }}")).collect();
-    let labels = |selector: &Selector| {
+    let selector_as_json = |selector: &Selector| {
         let values =
             |values: &[Arc<str>]| values.iter().map(|value| Value::from(&**value)).collect::<Value>();
-        selector.terms().map(|(key, of_key)| (key.to_string(), values(of_key))).collect::<Value>()
+        selector
+            .terms()
+            .map(|(key, allowed_values)| (key.to_string(), values(allowed_values)))
+            .collect::<Value>()
     };
     let mut step = json!({ "run": words });
     if let Some(selector) = &run.selector {
-        step["where"] = labels(selector);
+        step["where"] = selector_as_json(selector);
     }
     if let Some(selector) = &run.everywhere {
-        step["everywhere"] = labels(selector);
+        step["everywhere"] = selector_as_json(selector);
         step["skip_down"] = run.skip_down.into();
         step["fail_fast"] = false.into();
     }
@@ -236,10 +244,11 @@ fn spec_for_command(run: &Run) -> (String, Vec<SpecFile>) {
         step["parallel"] = parallel.get().into();
     }
     let spec = format!("{COMMAND}.yaml");
-    (spec.clone(), vec![(spec, Ok(json!({ "steps": { COMMAND: step } }).to_string()))])
+    let text = json!({ "steps": { COMMAND: step } }).to_string();
+    (spec.clone(), vec![(spec, Ok(text))])
 }
 
-/// Waits until the node can run steps, and gives it the secrets of the file.
+/// Returns a client of the temporary node, once that can run steps and has the secrets of the file.
 async fn local_client(node: &mut dyn LocalNode, sequence: &Sequence) -> Result<Client, Failure> {
     let client = Client::new(vec![node.address().to_owned()])?;
     let began = Instant::now();
@@ -252,6 +261,13 @@ async fn local_client(node: &mut dyn LocalNode, sequence: &Sequence) -> Result<C
         }
         sleep(Duration::from_millis(5)).await;
     }
+    put_secrets_from_environment(&client, sequence).await?;
+    Ok(client)
+}
+
+/// Stores each secret that the steps use. Its value comes from the environment variable that has the name of the key or
+/// file under which a step gets the secret, with `_` for `.` and `-`.
+async fn put_secrets_from_environment(client: &Client, sequence: &Sequence) -> Result<(), Failure> {
     let environments = sequence
         .frame
         .iter()
@@ -277,9 +293,10 @@ async fn local_client(node: &mut dyn LocalNode, sequence: &Sequence) -> Result<C
         };
         client.put_secret(secret.as_str(), value.into_encoded_bytes()).await?;
     }
-    Ok(client)
+    Ok(())
 }
 
+/// Whether the node is ready, and its cluster has reached version 4. Does not wait for the node to start.
 async fn is_usable(address: &str) -> bool {
     let options = capstan_client::ClientOptions { connect_patience: Duration::ZERO, ..Default::default() };
     let Ok(client) = Client::with_options(vec![address.to_owned()], options) else { return false };

@@ -64,11 +64,12 @@ pub(crate) async fn run(
         }
         SecretCommand::Rotate => {
             let mut rotated = client.rotate_secrets().await?;
+            // One call may encrypt only some of the secrets again. The result sums up all calls.
             while rotated.left > 0 {
                 console.note(&format!("{} secrets are left", rotated.left))?;
-                let before = rotated.resealed;
+                let resealed_so_far = rotated.resealed;
                 rotated = client.rotate_secrets().await?;
-                rotated.resealed += before;
+                rotated.resealed += resealed_so_far;
             }
             let line =
                 format!("key {} is current; secrets encrypted again: {}", rotated.key, rotated.resealed);
@@ -77,6 +78,8 @@ pub(crate) async fn run(
     }
 }
 
+/// Reads the value of a secret from `file`, else from a prompt at a terminal, else from standard input. There a single
+/// line loses its line ending.
 fn value(name: &str, file: Option<PathBuf>, console: &mut Console) -> Result<Vec<u8>, Failure> {
     let mut value = Vec::new();
     // One byte more, so that the cluster refuses a value that is too large.
@@ -95,8 +98,9 @@ fn value(name: &str, file: Option<PathBuf>, console: &mut Console) -> Result<Vec
     } else {
         // Two more bytes leave room for the line ending, which a single line loses.
         (&mut console.input).take(bytes_max + 2).read_to_end(&mut value)?;
-        let line = value.strip_suffix(b"\n").map(|line| line.strip_suffix(b"\r").unwrap_or(line));
-        if let Some(length) = line.filter(|line| !line.contains(&b'\n')).map(<[u8]>::len) {
+        let without_ending = value.strip_suffix(b"\n").map(|line| line.strip_suffix(b"\r").unwrap_or(line));
+        let single_line = without_ending.filter(|text| !text.contains(&b'\n'));
+        if let Some(length) = single_line.map(<[u8]>::len) {
             value.truncate(length);
         }
     }
@@ -114,6 +118,7 @@ fn prompt(name: &str, console: &mut Console) -> Result<String, Failure> {
     })
 }
 
+/// Prints the secrets as a table, and warns of instances that still have an older revision of one.
 fn list(secrets: &[SecretEntry], console: &mut Console) -> Result<(), Failure> {
     if secrets.is_empty() {
         return Ok(console.note("no secrets")?);

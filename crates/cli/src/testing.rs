@@ -227,10 +227,11 @@ fn is_complete_request(call: &str) -> bool {
     body.len() >= length.map_or(0, |length| length.parse().unwrap())
 }
 
+/// Returns the first reply that matches `call`, and removes it unless it is the only match. Without one, returns a 404.
 fn take_reply(replies: &mut Vec<Reply>, call: &str) -> Reply {
-    let fitting: Vec<usize> =
-        (0..replies.len()).filter(|place| call.contains(replies[*place].call)).collect();
-    match fitting[..] {
+    let matching_indexes: Vec<usize> =
+        (0..replies.len()).filter(|index| call.contains(replies[*index].call)).collect();
+    match matching_indexes[..] {
         [] => Reply {
             call: "",
             status: "404 Not Found",

@@ -75,16 +75,12 @@ pub(crate) async fn run(
         }
         TriggerCommand::Run { named, wait } => {
             let (request, name) = named.find(&client).await?;
-            return request::report_started(
-                &client,
-                &client.run_trigger(&request, &name).await?,
-                *wait,
-                options,
-                console,
-            )
-            .await;
+            let started = client.run_trigger(&request, &name).await?;
+            return request::report_started(&client, &started, *wait, options, console).await;
         }
     };
+
+    // Only `show`, `next`, `pause` and `resume` get here, and print the trigger.
     match command {
         _ if is_json => console.json(&trigger)?,
         TriggerCommand::Next(_) if trigger.next.is_empty() => {
@@ -109,14 +105,15 @@ pub(crate) async fn run(
 }
 
 impl TriggerArg {
-    /// The request type and the name.
+    /// Resolves the argument to a request type and a trigger name. A request type alone must have exactly one trigger.
     async fn find(&self, client: &Client) -> Result<(String, String), Failure> {
         if let Some((request, name)) = self.trigger.rsplit_once('/') {
             return Ok((request.to_owned(), name.to_owned()));
         }
         let triggers = client.triggers(ReadOptions::default()).await?.triggers;
-        let of_request: Vec<_> = triggers.iter().filter(|trigger| trigger.request == self.trigger).collect();
-        match &of_request[..] {
+        let triggers_of_request: Vec<_> =
+            triggers.iter().filter(|trigger| trigger.request == self.trigger).collect();
+        match &triggers_of_request[..] {
             [only] => Ok((only.request.clone(), only.name.clone())),
             [] => Err(Failure::new(
                 Exit::NotFound,
@@ -164,22 +161,20 @@ fn deliveries(trigger: &TriggerEntry, now: UtcTime) -> Table {
     table
 }
 
+/// Formats the name, the condition, and the next, last and missed runs of a trigger, one per line, if it has them.
 fn facts(trigger: &TriggerEntry, now: UtcTime) -> String {
+    let last_run =
+        trigger.last.as_ref().zip(last(trigger, now)).map(|(run, summary)| format!("{} {summary}", run.id));
+    let missed_runs = trigger
+        .missed
+        .as_ref()
+        .map(|missed| format!("{}, {}: {}", missed.count, ago(missed.at, now), missed.reason));
     let facts = [
         ("trigger", Some(format!("{}/{}", trigger.request, trigger.name))),
         ("when", Some(trigger.when.clone())),
         ("next", next(trigger, now)),
-        (
-            "last",
-            trigger.last.as_ref().zip(last(trigger, now)).map(|(last, words)| format!("{} {words}", last.id)),
-        ),
-        (
-            "missed",
-            trigger
-                .missed
-                .as_ref()
-                .map(|missed| format!("{}, {}: {}", missed.count, ago(missed.at, now), missed.reason)),
-        ),
+        ("last", last_run),
+        ("missed", missed_runs),
     ];
     let known =
         facts.into_iter().filter_map(|(name, value)| Some(format!("{name:<10}{}", escape::line(&value?))));

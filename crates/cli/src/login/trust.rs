@@ -17,24 +17,24 @@ pub(super) fn empty_ca() -> Ca {
     Ca::Hash(KeyHash([0; 32]).to_string())
 }
 
-/// The CA of nodes for which the user has named none; `None` if they need none. `known` is the CA of an
-/// earlier login.
+/// Chooses the CA to trust if the user has named none, and asks the user to confirm an unknown one. Returns `None` for
+/// plain HTTP, or if the CAs of this machine verify the nodes. `known` is the CA of an earlier login.
 pub(super) async fn choose_ca(
     urls: &[String],
     known: Option<Ca>,
     options: &CallOptions,
     console: &mut Console,
 ) -> Result<Option<Ca>, Failure> {
-    let secure: Vec<_> = urls.iter().filter(|url| url.starts_with("https://")).cloned().collect();
-    if secure.is_empty() {
+    let https_urls: Vec<_> = urls.iter().filter(|url| url.starts_with("https://")).cloned().collect();
+    if https_urls.is_empty() {
         return Ok(None);
     }
-    let verifies = async |ca: Option<Ca>| match client(&secure, ca, options) {
+    let verifies = async |ca: Option<Ca>| match client(&https_urls, ca, options) {
         Ok(client) => handshake(&client).await.is_ok(),
         // This machine may have no CAs at all.
         Err(_) => false,
     };
-    let fingerprint = client(&secure, Some(empty_ca()), options)?.presented_ca().await?;
+    let fingerprint = client(&https_urls, Some(empty_ca()), options)?.presented_ca().await?;
     let presented = Some(Ca::Hash(fingerprint.clone()));
     if known == presented {
         return Ok(known);
@@ -47,9 +47,9 @@ pub(super) async fn choose_ca(
         return Ok(None);
     }
     // Report a wrong host name or an expired certificate before asking the user to trust the CA.
-    handshake(&client(&secure, presented.clone(), options)?).await?;
+    handshake(&client(&https_urls, presented.clone(), options)?).await?;
 
-    let url = secure.join(",");
+    let url = https_urls.join(",");
     let changed = if known.is_some() { ", and not the one of your last login" } else { "" };
     let unknown = format!("the CA of {url} is unknown{changed}; its fingerprint is\n  {fingerprint}");
     let next = format!(
@@ -57,7 +57,8 @@ pub(super) async fn choose_ca(
          FINGERPRINT",
         quoted(&url)
     );
-    if !(console.terminal.input && console.terminal.err) {
+    let can_ask = console.terminal.input && console.terminal.err;
+    if !can_ask {
         return Err(Failure::new(Exit::Usage, unknown, next));
     }
     console.note(&unknown)?;

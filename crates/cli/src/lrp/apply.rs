@@ -58,15 +58,17 @@ pub(super) async fn apply(args: &Apply, options: &CallOptions, console: &mut Con
         let if_version = None;
         plan_all(&lrps, if_version, &client).await?;
     }
-    for (at, lrp) in lrps.iter().enumerate() {
-        let applied = async {
+    for (position, lrp) in lrps.iter().enumerate() {
+        let apply_and_wait = async {
             let applied = client.apply_extended_lrp(&lrp.manifest, args.given.if_version, None).await;
             let (applied, not_enforced) = applied.map_err(|error| lrp.explain_refusal(error))?;
             note_not_enforced(&not_enforced, console)?;
             ingress::note_routes(&client, lrp.guid(), &lrp.manifest.lrp.routes, console).await?;
             wait_and_show(&applied, args.wait, options, console).await
         };
-        applied.await.map_err(|failure| with_progress_so_far(failure, &lrps[..at], &lrps[at + 1..]))?;
+        let earlier = &lrps[..position];
+        let later = &lrps[position + 1..];
+        apply_and_wait.await.map_err(|failure| with_progress_so_far(failure, earlier, later))?;
         console.flush()?;
     }
     Ok(())
@@ -129,20 +131,23 @@ fn rules(plan: &LrpPlan) -> Rules {
 pub(crate) fn check_placement(plan: &LrpPlan) -> Result<(), Failure> {
     let Some(index) = plan.unplaced else { return Ok(()) };
     let instances_before = plan.before.as_ref().and_then(|before| before.own.instances).unwrap_or(0);
-    let has_old_copy =
+    let starts_beside_old_copy =
         i64::from(index) < instances_before && rules(plan).order == ReplacementOrder::StartFirst;
     let cause =
         plan.placement_cause.clone().unwrap_or_else(|| legacy::placement_error(&plan.placement_error));
-    let (qualifier, next) = match has_old_copy {
-        _ if cause.kind == PlacementErrorKind::Labels => ("", LABELS),
-        true => (" beside its old copy", MORE_ROOM),
-        false => ("", ROOM),
+    let (qualifier, next) = if cause.kind == PlacementErrorKind::Labels {
+        ("", LABELS)
+    } else if starts_beside_old_copy {
+        (" beside its old copy", MORE_ROOM)
+    } else {
+        ("", ROOM)
     };
     let guid = &plan.process_guid;
     let error = &plan.placement_error;
     Err(Failure::new(Exit::Refused, format!("{guid}/{index} finds no node{qualifier}: {error}"), next))
 }
 
+/// Prints which version the plan would create or keep, the changed fields, and how the instances would be replaced.
 pub(crate) async fn show_plan(plan: &LrpPlan, client: &Client, console: &mut Console) -> Result<(), Failure> {
     let LrpPlan { process_guid: guid, version, before, after, .. } = plan;
     explain_not_enforced(guid, &plan.not_enforced, console)?;
@@ -150,16 +155,18 @@ pub(crate) async fn show_plan(plan: &LrpPlan, client: &Client, console: &mut Con
         .extended_before()
         .map(|before| differences::of(&before, &plan.extended_after()))
         .unwrap_or_default();
-    let new = words::version(*version, after.own.label.as_deref());
-    console.line(match plan.replaces {
-        None => format!("{guid}: {new} of a new LRP"),
+    let new_version = words::version(*version, after.own.label.as_deref());
+    let headline = match plan.replaces {
+        None => format!("{guid}: {new_version} of a new LRP"),
         Some(old) if old != *version => {
             let label = before.as_ref().and_then(|before| before.own.label.as_deref());
-            format!("{guid}: {new} would replace {}", words::version(old, label))
+            format!("{guid}: {new_version} would replace {}", words::version(old, label))
         }
         Some(old) if changes.is_empty() => format!("{guid}: no change; version {old} stays"),
         Some(old) => format!("{guid}: version {old} stays; these fields would change at once"),
-    })?;
+    };
+    console.line(headline)?;
+
     let mut rows: Vec<(String, String)> = changes.iter().map(row).collect();
     if before.is_none() {
         rows.extend(words::image(&after.lrp.rootfs).map(|image| ("image".to_owned(), image)));

@@ -85,18 +85,19 @@ pub(super) fn explain_not_enforced(
     Ok(())
 }
 
-/// Waits until a changed LRP runs, unless `--no-wait` was given, and shows the result.
+/// Waits until a changed LRP runs, unless `--no-wait` was given, and shows the result. `past_verb` names the change,
+/// such as `scaled`.
 pub(super) async fn wait_and_show(
     guid: &str,
-    done: &str,
+    past_verb: &str,
     wait: Wait,
     options: &CallOptions,
     console: &mut Console,
 ) -> Result<(), Failure> {
     let client = options.client()?;
-    let reached =
+    let rollout =
         if wait.no_wait { None } else { Some(wait::until_running(&client, guid, wait, console).await?) };
-    match (options.output, reached) {
+    match (options.output, rollout) {
         (Output::Json, _) => {
             let desired = client.desired_lrp(guid).await?;
             let actual = client.instances_of(guid).await?;
@@ -104,7 +105,7 @@ pub(super) async fn wait_and_show(
         }
         (Output::Table, Some(rollout)) => console.line(format!("{guid}: {rollout}"))?,
         (Output::Table, None) => {
-            console.line(format!("{done} {guid}"))?;
+            console.line(format!("{past_verb} {guid}"))?;
             console.note(&format!("next: capstan lrp show {guid}"))?;
         }
     }

@@ -26,13 +26,14 @@ pub struct Events {
     after: Option<String>,
 }
 
+/// Prints the events of LRPs as they happen, until the stream fails.
 pub(super) async fn run(
     events: &Events,
     options: &CallOptions,
     console: &mut Console,
 ) -> Result<(), Failure> {
     let client = options.client()?;
-    let mut names = BTreeMap::<String, String>::new();
+    let mut names_by_cell_id = BTreeMap::<String, String>::new();
     let opened = client.lrp_events(events.after.as_deref()).await;
     let hint = "capstan lrp ls to see the current LRPs, then follow without --after";
     let mut stream = opened.map_err(suggest_on(410, hint))?;
@@ -53,16 +54,7 @@ pub(super) async fn run(
                 console.line(json!({ "id": notice.id, "event": notice.name, "data": data }))?;
             }
             Output::Table => {
-                for part in &mut sentence.parts {
-                    let Part::Cell(cell) = part else { continue };
-                    if let Some(name) = names.get(cell) {
-                        cell.clone_from(name);
-                    } else {
-                        let id = cell.clone();
-                        CellNames::replace(&client, slice::from_mut(cell)).await;
-                        names.insert(id, cell.clone());
-                    }
-                }
+                replace_cell_ids(&mut sentence, &mut names_by_cell_id, &client).await;
                 console.line(line(&notice, &sentence))?;
             }
         }
@@ -70,13 +62,31 @@ pub(super) async fn run(
     }
 }
 
-async fn next(stream: &mut EventStream, last: Option<&str>) -> Result<Notice, Failure> {
+/// Replaces the cell ids in `sentence` with the names of their machines, and caches these in `names_by_cell_id`.
+async fn replace_cell_ids(
+    sentence: &mut Sentence,
+    names_by_cell_id: &mut BTreeMap<String, String>,
+    client: &capstan_client::Client,
+) {
+    for part in &mut sentence.parts {
+        let Part::Cell(cell) = part else { continue };
+        if let Some(name) = names_by_cell_id.get(cell) {
+            cell.clone_from(name);
+        } else {
+            let id = cell.clone();
+            CellNames::replace(client, slice::from_mut(cell)).await;
+            names_by_cell_id.insert(id, cell.clone());
+        }
+    }
+}
+
+/// Waits for the next event. A failure suggests the command that resumes after `last_id`.
+async fn next(stream: &mut EventStream, last_id: Option<&str>) -> Result<Notice, Failure> {
     stream.next().await.map_err(|error| {
         let failure = Failure::from(error);
-        match last {
-            Some(last) => {
-                failure.suggesting(format!("capstan lrp events --after {last}, when a node responds again"))
-            }
+        match last_id {
+            Some(last_id) => failure
+                .suggesting(format!("capstan lrp events --after {last_id}, when a node responds again")),
             None => failure,
         }
     })

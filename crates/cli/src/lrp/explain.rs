@@ -48,7 +48,7 @@ pub(super) async fn run(
     advise_on_volumes(&client, &explanation, console).await
 }
 
-/// Names the next command if the machine of its volumes is gone.
+/// Suggests a command for recovery if a named volume of the LRP is lost, or is on a lost machine.
 async fn advise_on_volumes(
     client: &Client,
     explanation: &LrpExplanation,
@@ -62,8 +62,11 @@ async fn advise_on_volumes(
     // The explanation is complete without the advice.
     let mut volumes = client.volumes().await.unwrap_or_default();
     volumes.retain(|volume| volume.lrps.contains(&explanation.process_guid));
-    let lost: Vec<&str> =
-        volumes.iter().filter(|it| it.state == VolumeState::Lost).map(|it| &*it.name).collect();
+    let lost: Vec<&str> = volumes
+        .iter()
+        .filter(|volume| volume.state == VolumeState::Lost)
+        .map(|volume| &*volume.name)
+        .collect();
     let next = if !lost.is_empty() {
         format!(
             "capstan volume move {} --node NODE, if NODE has the data; otherwise add --empty, and restore a backup",
@@ -82,6 +85,7 @@ async fn advise_on_volumes(
     Ok(console.note(&escape::line(&format!("next: {next}")))?)
 }
 
+/// Prints what the LRP asks for, the state of each instance, and how each node would fit one more instance.
 fn show(explanation: &LrpExplanation, console: &mut Console) -> Result<(), Failure> {
     let now = (console.now)();
     let guid = &explanation.process_guid;
@@ -99,6 +103,7 @@ fn show(explanation: &LrpExplanation, console: &mut Console) -> Result<(), Failu
     for record in &explanation.records {
         console.line(escape::line(&words::record(guid, record, update.is_some(), now)))?;
     }
+
     if let Some(one_more) = &explanation.one_more {
         console.line(format!("\n{}", escape::line(&words::one_more(one_more))))?;
         if !one_more.cells.is_empty() {
@@ -117,13 +122,10 @@ fn show(explanation: &LrpExplanation, console: &mut Console) -> Result<(), Failu
 fn table(one_more: &OneMore) -> Table {
     let mut table = Table::new(&["NODE", "ZONE", "IN ZONE", "ON NODE", "VERDICT"]);
     for cell in &one_more.cells {
-        let chosen = one_more.cell_id.as_ref() == Some(&cell.cell_id);
+        let is_chosen = one_more.cell_id.as_ref() == Some(&cell.cell_id);
+        let name_shade = if is_chosen { Shade::Good } else { Shade::Plain };
         let cells = [
-            Cell::text(cell.cell_name.as_ref().unwrap_or(&cell.cell_id)).shaded(if chosen {
-                Shade::Good
-            } else {
-                Shade::Plain
-            }),
+            Cell::text(cell.cell_name.as_ref().unwrap_or(&cell.cell_id)).shaded(name_shade),
             Cell::text(&cell.zone),
             Cell::number(cell.zone_instances),
             Cell::number(cell.instances),

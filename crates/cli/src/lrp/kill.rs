@@ -23,10 +23,10 @@ pub(super) async fn run(kill: &Kill, options: &CallOptions, console: &mut Consol
     let guid = &kill.guid;
     let index = kill.index;
     options.client()?.kill_instance(guid, index).await.map_err(|error| {
-        let missing = error.is_not_found();
+        let is_not_found = error.is_not_found();
         let text = format!("LRP {guid} does not exist or has no instance at index {index}");
         let next = format!("capstan lrp show {} lists its instances", quoted(guid));
-        lrp_failure(with_not_found_message(error, text)).suggesting_if(missing, next)
+        lrp_failure(with_not_found_message(error, text)).suggesting_if(is_not_found, next)
     })?;
     let line = format!("stopping {guid}/{index}; another instance takes its place");
     options.output.print(&json!({ "process_guid": guid, "index": index }), line, console)

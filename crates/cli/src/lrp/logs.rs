@@ -70,6 +70,7 @@ enum StreamArg {
     Stderr,
 }
 
+/// Prints the output of one instance, or with `--all` the merged output of all instances.
 pub(super) async fn run(logs: &Logs, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     let until = period::end(logs.since, logs.until, (console.now)())?;
     let query = LogQuery {
@@ -92,6 +93,7 @@ pub(super) async fn run(logs: &Logs, options: &CallOptions, console: &mut Consol
         return all::run(&client, guid, query, LineWindow::new(until, logs.tail), options.output, console)
             .await;
     }
+
     let indexes: BTreeSet<u32> = match client.instances_of(guid).await {
         Ok(instances) => instances.iter().map(|instance| instance.index).collect(),
         // Opening the logs below reports the missing LRP, in a message that names the index.
@@ -109,6 +111,7 @@ pub(super) async fn run(logs: &Logs, options: &CallOptions, console: &mut Consol
         let others = if logs.version.is_some() { "--index selects another" } else { "--all merges them" };
         console.note(&format!("showing {guid}/{index}, one of {} instances; {others}", indexes.len()))?;
     }
+
     let mut last_shown_at = None;
     let mut window = LineWindow::new(until, logs.tail);
     while let Some(line) =
@@ -127,6 +130,7 @@ pub(super) async fn run(logs: &Logs, options: &CallOptions, console: &mut Consol
     for line in window.finish() {
         last_shown_at = show_line(line, options.output, console)?;
     }
+
     if until.is_some() && last_shown_at.is_none() {
         console.note(&format!(
             "the present node of {guid}/{index} has no such lines; --all also reads its earlier nodes"
@@ -142,7 +146,8 @@ pub(super) async fn run(logs: &Logs, options: &CallOptions, console: &mut Consol
     Ok(())
 }
 
-/// The instance that made the selected version fail. The others may never have run it.
+/// Returns the index of the instance that made the version of `--version` fail, unless `--index` selects one. The other
+/// instances may never have run that version.
 async fn failed_index(client: &Client, logs: &Logs) -> Option<u32> {
     if logs.index.is_some() {
         return None;
@@ -191,16 +196,18 @@ fn resume_command(logs: &Logs, index: u32, last: UtcTime) -> String {
     format!("capstan lrp logs {guid} --index {index}{version}{grep} --follow --since {last}")
 }
 
-fn instance_failure(error: CallError, logs: &Logs, instances: usize) -> Failure {
-    if error.status() == Some(409) {
+/// Adds a suggestion to an error from opening the logs of an instance.
+fn instance_failure(error: CallError, logs: &Logs, instance_count: usize) -> Failure {
+    let cannot_search = error.status() == Some(409);
+    if cannot_search {
         return Failure::from(error).suggesting("leave out --grep, and pipe the lines through grep");
     }
-    let missing = error.is_not_found();
+    let is_not_found = error.is_not_found();
     let guid = quoted(&logs.guid);
-    let next = if logs.version.is_some() && instances > 1 {
+    let next = if logs.version.is_some() && instance_count > 1 {
         format!("try another --index; capstan lrp logs {guid} --all shows all instances and versions")
     } else {
         format!("capstan lrp show {guid} lists its instances")
     };
-    lrp_failure(error).suggesting_if(missing, next)
+    lrp_failure(error).suggesting_if(is_not_found, next)
 }

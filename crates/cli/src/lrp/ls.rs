@@ -48,11 +48,13 @@ pub(super) async fn run(ls: &Ls, options: &CallOptions, console: &mut Console) -
     Ok(())
 }
 
+/// Builds a table with a row for each LRP. It has columns for volumes and published ports only if an LRP has any.
 fn table(desired: &[DesiredLrp], actual: Vec<ActualLrp>) -> Table {
     let mut by_guid: BTreeMap<String, Vec<ActualLrp>> = BTreeMap::new();
     for instance in actual {
         by_guid.entry(instance.process_guid.clone()).or_default().push(instance);
     }
+
     let has_extra_columns =
         desired.iter().any(|lrp| !lrp.manifest.volumes.is_empty() || !lrp.manifest.publish.is_empty());
     let extra_columns: &[&str] = if has_extra_columns { &["VOLUMES", "PUBLISH"] } else { &[] };
@@ -64,6 +66,8 @@ fn table(desired: &[DesiredLrp], actual: Vec<ActualLrp>) -> Table {
         let rollout = Rollout::of_lrp(&desired.manifest, instances);
         let shade = if rollout.is_done() { Shade::Good } else { Shade::Busy };
         let image = Image::from_rootfs(&lrp.rootfs).and_then(Result::ok);
+        let rootfs = image.map_or_else(|| lrp.rootfs.clone(), |image| image.without_digest().to_string());
+        // A mount has either the name of a volume or a host path.
         let volumes: Vec<_> =
             lrp.volumes.iter().map(|mount| format!("{}{}", mount.name, mount.host)).collect();
         let memory = if lrp.memory_mb == 0 { "-".to_owned() } else { format!("{} MiB", lrp.memory_mb) };
@@ -73,7 +77,7 @@ fn table(desired: &[DesiredLrp], actual: Vec<ActualLrp>) -> Table {
             Cell::text(format!("{} of {}", rollout.running, rollout.wanted)).shaded(shade),
             Cell::maybe(trouble(rollout.crashed, rollout.unplaced)).shaded(Shade::Bad),
             Cell::number(memory),
-            Cell::text(image.map_or_else(|| lrp.rootfs.clone(), |image| image.without_digest().to_string())),
+            Cell::text(rootfs),
         ];
         if has_extra_columns {
             cells.push(Cell::text(or_dash(&volumes.join(","))));

@@ -37,7 +37,7 @@ pub(super) struct GivenLrp {
 }
 
 impl ManifestFlags {
-    /// Reads all manifests, without the cluster.
+    /// Reads all manifests and applies the flags to them, without calling the cluster. Fails if two name the same LRP.
     pub(super) fn read(&self, console: &mut Console) -> Result<Vec<GivenLrp>, Failure> {
         let sources = manifest::open_all(&self.files, console)?;
         if self.if_version.is_some() && sources.len() > 1 {
@@ -48,18 +48,22 @@ impl ManifestFlags {
             check_one_repository(&sources)?;
         }
         let lrps = sources.into_iter().map(|source| self.lrp(source)).collect::<Result<Vec<_>, _>>()?;
-        let mut seen = BTreeMap::new();
+        let mut places_by_guid = BTreeMap::new();
         for lrp in &lrps {
             note_misspelt_routes(lrp.guid(), &lrp.manifest.lrp.routes, console)?;
-            if let Some(first) = seen.insert(lrp.guid(), lrp.source.place()) {
-                let message =
-                    format!("{} is defined twice: in {first}, and in {}", lrp.guid(), lrp.source.place());
+            if let Some(first_place) = places_by_guid.insert(lrp.guid(), lrp.source.place()) {
+                let message = format!(
+                    "{} is defined twice: in {first_place}, and in {}",
+                    lrp.guid(),
+                    lrp.source.place()
+                );
                 return Err(Failure::new(Exit::Usage, message, "remove or rename one of them"));
             }
         }
         Ok(lrps)
     }
 
+    /// Parses the LRP in `source`, with the changes of `--set` and `--label`.
     fn lrp(&self, mut source: Manifest) -> Result<GivenLrp, Failure> {
         for assignment in &self.set {
             source.set(assignment)?;

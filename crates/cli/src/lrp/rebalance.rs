@@ -28,6 +28,7 @@ pub struct Rebalance {
     wait: Wait,
 }
 
+/// Starts rounds of moves and waits for each, until a round moves nothing. With `--no-wait`, starts only one round.
 pub(super) async fn run(
     args: &Rebalance,
     options: &CallOptions,
@@ -52,6 +53,7 @@ pub(super) async fn run(
         }
         until_moved(&client, &moves, args.wait, console).await?;
     }
+
     match (options.output, all_rounds.moves.len()) {
         (Output::Json, _) => console.json(&all_rounds)?,
         (Output::Table, 0) => {
@@ -76,9 +78,10 @@ async fn until_moved(
 ) -> Result<(), Failure> {
     let mut poller = Poller::new(wait.wait_max);
     let mut progress = Progress::new(console);
-    let mut done = 0;
-    while let Some(InstanceMove { process_guid: guid, .. }) = moves.get(done) {
-        let [count, total] = [done, moves.len()].map(|count| u32::try_from(count).unwrap_or(u32::MAX));
+    let mut finished_moves = 0;
+    while let Some(InstanceMove { process_guid: guid, .. }) = moves.get(finished_moves) {
+        let count = u32::try_from(finished_moves).unwrap_or(u32::MAX);
+        let total = u32::try_from(moves.len()).unwrap_or(u32::MAX);
         progress.show(
             format!("{count} of {total} moved"),
             &ProgressCount { count, of: total, doing: "moving" },
@@ -88,8 +91,8 @@ async fn until_moved(
         match poller.read(client.instances_of(guid)).await? {
             Some(instances) if instances.iter().all(|instance| !instance.evacuating) => {
                 let moves_of_lrp =
-                    moves[done..].iter().take_while(|later| later.process_guid == *guid).count();
-                done += moves_of_lrp;
+                    moves[finished_moves..].iter().take_while(|later| later.process_guid == *guid).count();
+                finished_moves += moves_of_lrp;
                 continue;
             }
             Some(_) => {}

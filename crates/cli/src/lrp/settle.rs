@@ -52,7 +52,9 @@ pub(super) async fn wait_and_show(
             console.note(&format!("next: capstan lrp show {guid}"))?;
         }
         Output::Table if update.stage == UpdateStage::Waiting => {
-            for record in client.explain_lrp(guid).await?.records.iter().filter(|r| r.version == version) {
+            // The update waits for a promotion, so the instances of the new version are its canaries.
+            let explanation = client.explain_lrp(guid).await?;
+            for record in explanation.records.iter().filter(|record| record.version == version) {
                 if let Some(line) = canary(guid, record, console) {
                     console.line(escape::line(&line))?;
                 }
@@ -116,9 +118,11 @@ pub(crate) async fn until_settled(
             &ProgressCount { count: update.updated, of: update.instances, doing: "updating" },
             console,
         )?;
+
+        let all_are_updated = update.updated >= update.instances.max(1);
         if !update.waits_for.is_empty() {
             progress.note_once(update.waits_for, console)?;
-        } else if update.stage == UpdateStage::Rolling && update.updated >= update.instances.max(1) {
+        } else if update.stage == UpdateStage::Rolling && all_are_updated {
             progress.note_once(STAYS_HEALTHY.to_owned(), console)?;
         }
         for record in &records {
@@ -127,6 +131,7 @@ pub(crate) async fn until_settled(
             progress.note_once(format!("{guid}/{index} {}", pull_progress(pull)), console)?;
         }
     }
+
     let waited = humantime::format_duration(wait.wait_max);
     let last_state = progress.last_state();
     Err(Failure::new(

@@ -71,12 +71,14 @@ impl clap::FromArgMatches for Format {
     }
 }
 
+/// Prints an LRP and its instances, with the details that the caller may read; or only its manifest as YAML.
 pub(super) async fn run(show: &Show, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     let client = options.client()?;
     if show.format.is_yaml {
         let yaml = yaml::of_extended_lrp(&target_manifest(&client, &show.guid).await?);
         return Ok(console.line(yaml.trim_end_matches('\n'))?);
     }
+
     let desired = client.desired_lrp(&show.guid).await.map_err(desired_lrp_failure(&show.guid))?;
     let actual = client.instances_of(&show.guid).await?;
     // This call may fail for a caller with only a user name and a password, which are enough for the calls above.
@@ -85,19 +87,21 @@ pub(super) async fn run(show: &Show, options: &CallOptions, console: &mut Consol
     let mut pinned_to =
         explained.as_ref().and_then(|explained| explained.desired.as_ref()?.pinned_to.clone());
     let update = explained.as_ref().and_then(|explained| explained.update.as_ref());
+
     // While an index has two instances, `evacuating` tells them apart.
     let records = explained.iter().flat_map(|explained| &explained.records);
     let records: BTreeMap<_, _> = records.map(|record| ((record.index, record.evacuating), record)).collect();
-    let record = |lrp: &ActualLrp| records.get(&(lrp.index, lrp.evacuating));
+    let record_of = |lrp: &ActualLrp| records.get(&(lrp.index, lrp.evacuating));
     let has_versions = update.is_some();
-    let version =
-        |lrp: &ActualLrp| if has_versions { record(lrp).map(|record| record.version) } else { None };
+    let version_of =
+        |lrp: &ActualLrp| if has_versions { record_of(lrp).map(|record| record.version) } else { None };
     // The instance may have moved between the two reads.
-    let name = |lrp: &ActualLrp| {
-        let record = record(lrp)?;
+    let node_name_of = |lrp: &ActualLrp| {
+        let record = record_of(lrp)?;
         let is_on_same_cell = record.cell_id.as_ref() == Some(&lrp.cell_id);
         if is_on_same_cell { record.cell_name.clone() } else { None }
     };
+
     // Diego's API does not show `health`. The outer `None` means that it is unknown.
     let health = match update {
         Some(update) => client.lrp_versions(&show.guid, None).await.ok().and_then(|history| {
@@ -112,12 +116,13 @@ pub(super) async fn run(show: &Show, options: &CallOptions, console: &mut Consol
     let not_enforced = explained.as_ref().map_or(&[][..], |explained| &explained.not_enforced);
     explain_not_enforced(&show.guid, not_enforced, console)?;
     let urls: Vec<&String> = routes.iter().filter_map(|route| route.url.as_ref()).collect();
+
     if options.output == Output::Json {
         let actual: Vec<Value> = actual
             .iter()
             .map(|lrp| {
                 let mut shown = json!(lrp);
-                if let Some(version) = version(lrp) {
+                if let Some(version) = version_of(lrp) {
                     shown["version"] = version.into();
                 }
                 shown
@@ -132,6 +137,7 @@ pub(super) async fn run(show: &Show, options: &CallOptions, console: &mut Consol
         }
         return Ok(console.json(&shown)?);
     }
+
     CellNames::replace(&client, pinned_to.as_mut_slice()).await;
     let now = (console.now)();
     let next = update.and_then(|update| update.failed.as_ref()).and_then(|failed| {
@@ -147,7 +153,10 @@ pub(super) async fn run(show: &Show, options: &CallOptions, console: &mut Consol
         described.into_iter().chain(urls).chain(optional_facts(&desired, pinned_to)).chain(next),
     ))?;
     if !actual.is_empty() {
-        console.line(format!("\n{}", instances::table(&actual, &version, &name, now).render(console)))?;
+        console.line(format!(
+            "\n{}",
+            instances::table(&actual, &version_of, &node_name_of, now).render(console)
+        ))?;
     }
     Ok(())
 }
@@ -233,38 +242,27 @@ fn optional_facts(
     DesiredLrp { manifest: lrp, extras, .. }: &DesiredLrp,
     pinned_to: Option<String>,
 ) -> impl Iterator<Item = (&'static str, String)> {
-    let network = |network: &Network| {
+    let describe_network = |network: &Network| {
         let names: Vec<&str> =
             [&lrp.process_guid].into_iter().chain(&network.names).map(String::as_str).collect();
         format!("{}, as {}", network.name, names.join(", "))
     };
+    let selector = if lrp.selector.is_empty() { Vec::new() } else { vec![lrp.selector.to_string()] };
+    let everywhere = lrp.everywhere.iter().map(|selector| format!("on every {}", words::cell_with(selector)));
+    let kept_paths = extras.kept_paths(&lrp.volumes, lrp.container.as_ref());
+    let egress =
+        extras.egress.iter().map(|rules| if rules.is_empty() { "none".to_owned() } else { rules.join(", ") });
     let lists = [
         ("pinned to", Vec::from_iter(pinned_to)),
-        ("where", if lrp.selector.is_empty() { Vec::new() } else { vec![lrp.selector.to_string()] }),
+        ("where", selector),
         ("per cell", lrp.per_cell.iter().map(|count| format!("at most {count}")).collect()),
-        (
-            "everywhere",
-            lrp.everywhere
-                .iter()
-                .map(|selector| format!("on every {}", words::cell_with(selector)))
-                .collect(),
-        ),
+        ("everywhere", everywhere.collect()),
         ("volumes", lrp.volumes.iter().map(words::mount).collect()),
-        (
-            "keeps",
-            extras.kept_paths(&lrp.volumes, lrp.container.as_ref()).into_iter().map(str::to_owned).collect(),
-        ),
+        ("keeps", kept_paths.into_iter().map(str::to_owned).collect()),
         ("files", lrp.files.iter().map(|file| file.path.clone()).collect()),
         ("publish", lrp.publish.clone()),
-        ("network", lrp.network.iter().chain(&extras.networks).map(network).collect()),
-        (
-            "egress",
-            extras
-                .egress
-                .iter()
-                .map(|rules| if rules.is_empty() { "none".into() } else { rules.join(", ") })
-                .collect(),
-        ),
+        ("network", lrp.network.iter().chain(&extras.networks).map(describe_network).collect()),
+        ("egress", egress.collect()),
     ];
     let given = lists.into_iter().filter(|(_, list)| !list.is_empty());
     given.map(|(name, list)| (name, escape::line(&list.join(", "))))

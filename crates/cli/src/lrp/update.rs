@@ -108,18 +108,20 @@ async fn read(
     console: &mut Console,
 ) -> Result<DesiredLrpUpdate, Failure> {
     let mut manifest = Manifest::open(file, console)?;
-    let can_change = |member: &str| DesiredLrpUpdate::MEMBERS.contains(&member);
+    let can_change = |field_name: &str| DesiredLrpUpdate::MEMBERS.contains(&field_name);
     if !manifest.members().all(can_change) {
         let wanted = to_json(&manifest.read_lrp()?)?;
-        let desired = to_json(&client.desired_lrp(guid).await.map_err(desired_lrp_failure(guid))?)?;
-        let differs = |member: &&str| {
-            let long_forms: &[&str] = match *member {
+        let current = to_json(&client.desired_lrp(guid).await.map_err(desired_lrp_failure(guid))?)?;
+        let differs = |field_name: &&str| {
+            // The parsed LRP has only the long forms of the fields, so a short form is compared through them.
+            let long_forms: &[&str] = match *field_name {
                 "name" => &["process_guid"],
                 "image" => &["rootfs"],
                 "run" | "user" => &["setup", "action", "monitor", "container"],
-                _ => std::slice::from_ref(member),
+                _ => std::slice::from_ref(field_name),
             };
-            !can_change(member) && long_forms.iter().any(|field| wanted.get(*field) != desired.get(*field))
+            !can_change(field_name)
+                && long_forms.iter().any(|field| wanted.get(*field) != current.get(*field))
         };
         let differing: Vec<_> = manifest.members().filter(differs).collect();
         if !differing.is_empty() {

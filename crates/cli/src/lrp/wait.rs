@@ -38,7 +38,7 @@ enum WaitGoal {
     Gone,
 }
 
-/// Waits until all desired instances run, and no others.
+/// Waits until all desired instances run, and no others. If none is desired, also waits until the processes have ended.
 pub(crate) async fn until_running(
     client: &Client,
     guid: &str,
@@ -85,9 +85,12 @@ async fn until(
         };
         let rollout = Rollout::of_lrp(&lrp, &instances);
         if rollout.is_done() {
-            let Some(text) = client.runs_nowhere(&lrp).await? else { return Ok(rollout) };
-            return Err(Failure::new(Exit::Refused, text, words::AWAITS_MACHINE));
-        } else if goal == WaitGoal::Running {
+            return match client.runs_nowhere(&lrp).await? {
+                Some(reason) => Err(Failure::new(Exit::Refused, reason, words::AWAITS_MACHINE)),
+                None => Ok(rollout),
+            };
+        }
+        if goal == WaitGoal::Running {
             check_crashes(client, &instances).await?;
         }
         let doing = if rollout.leaving > 0 { "stopping" } else { "starting" };
@@ -96,9 +99,8 @@ async fn until(
             &ProgressCount { count: rollout.running, of: rollout.wanted, doing },
             console,
         )?;
-        for ActualLrp { index, placement_error, .. } in
-            instances.iter().filter(|it| !it.placement_error.is_empty())
-        {
+        let unplaced = instances.iter().filter(|instance| !instance.placement_error.is_empty());
+        for ActualLrp { index, placement_error, .. } in unplaced {
             progress.note_once(format!("index {index} finds no node: {placement_error}"), console)?;
         }
     }
@@ -111,6 +113,7 @@ async fn until(
     ))
 }
 
+/// Reads the desired LRP and its instances. A removed LRP counts as one with no desired instances.
 async fn poll(
     goal: WaitGoal,
     client: &Client,

@@ -25,12 +25,13 @@ const FULL: u64 = 1 << 20;
 /// `sha256:` and twelve digits.
 const DIGEST_CHARS: usize = 19;
 
+/// Describes the desired number of instances, their memory and disk, and their image in one sentence.
 pub(super) fn desire(explanation: &LrpExplanation) -> String {
     let guid = &explanation.process_guid;
     let Some(desired) = &explanation.desired else {
         return format!("{guid} is no longer desired; its last instances are stopping");
     };
-    let room = match (desired.memory_mb, desired.disk_mb) {
+    let resources = match (desired.memory_mb, desired.disk_mb) {
         (0, 0) => String::new(),
         (memory, 0) => format!(" with {memory} MiB of memory"),
         (0, disk) => format!(" with {disk} MiB of disk"),
@@ -38,9 +39,12 @@ pub(super) fn desire(explanation: &LrpExplanation) -> String {
     };
     let count = match desired.instances {
         1 => "1 desired instance".to_owned(),
-        count => format!("{count} desired instances{}", if room.is_empty() { "" } else { ", each" }),
+        count => format!("{count} desired instances{}", if resources.is_empty() { "" } else { ", each" }),
     };
-    format!("{guid} has {count}{room}, from {}", image(&desired.rootfs).as_ref().unwrap_or(&desired.rootfs))
+    format!(
+        "{guid} has {count}{resources}, from {}",
+        image(&desired.rootfs).as_ref().unwrap_or(&desired.rootfs)
+    )
 }
 
 /// The labels, the pin, the volumes and the fixed ports, which limit the choice of a cell.
@@ -173,16 +177,18 @@ fn describe_usage(usage: &InstanceUse) -> String {
     format!("{} of memory, and has used {spent} of CPU time", size(usage.memory_bytes))
 }
 
+/// Says which node one more instance would go to and why, or why it would find none.
 pub(super) fn one_more(one_more: &OneMore) -> String {
     let winner = one_more.cells.iter().find(|cell| one_more.cell_id.as_ref() == Some(&cell.cell_id));
     let Some(winner) = winner else {
         return format!("One more instance would find no node: {}.", one_more.placement_error);
     };
     let fits = |cell: &&CellVerdict| cell.verdict == Verdict::Fits;
-    let others = || one_more.cells.iter().filter(fits).filter(|cell| cell.cell_id != winner.cell_id);
-    let why = if others().next().is_none() {
+    let other_candidates =
+        || one_more.cells.iter().filter(fits).filter(|cell| cell.cell_id != winner.cell_id);
+    let why = if other_candidates().next().is_none() {
         "no other node would take it".to_owned()
-    } else if others().all(|cell| cell.zone_instances > winner.zone_instances) {
+    } else if other_candidates().all(|cell| cell.zone_instances > winner.zone_instances) {
         format!("zone {} has the fewest instances", winner.zone)
     } else {
         "of the zones with the fewest instances its score is the lowest".to_owned()
@@ -224,16 +230,17 @@ pub(super) fn isolation(cells: &[CellVerdict]) -> Vec<String> {
             own_networks.join(", ")
         ));
     }
-    let mut unlimited: BTreeMap<(&str, &str), Vec<String>> = BTreeMap::new();
+
+    let mut cells_by_unenforced_limit: BTreeMap<(&str, &str), Vec<String>> = BTreeMap::new();
     for cell in cells {
         for Unlimited { limit, reason } in &cell.isolation.unlimited {
-            unlimited.entry((limit, reason)).or_default().push(name(cell));
+            cells_by_unenforced_limit.entry((limit, reason)).or_default().push(name(cell));
         }
     }
-    let unlimited = unlimited.into_iter().map(|((limit, reason), cells)| {
+    let limit_lines = cells_by_unenforced_limit.into_iter().map(|((limit, reason), cells)| {
         format!("Its {limit} would not be limited on {}: {reason}.", cells.join(", "))
     });
-    lines.extend(unlimited);
+    lines.extend(limit_lines);
     lines
 }
 

@@ -25,7 +25,8 @@ pub(crate) fn open_all(paths: &[PathBuf], console: &mut Console) -> Result<Vec<M
     let mut manifests = Vec::new();
     for path in paths {
         let is_directory = path != Path::new(STANDARD_INPUT) && path.is_dir();
-        for file in if is_directory { files_in(path)? } else { vec![path.clone()] } {
+        let files = if is_directory { files_in(path)? } else { vec![path.clone()] };
+        for file in files {
             let (name, text) = read(&file, console)?;
             for document in documents(&text) {
                 manifests.push(Manifest::parse(name.clone(), &document)?);
@@ -80,14 +81,16 @@ fn unreadable(path: &Path, error: &io::Error) -> Failure {
 /// each document keep its line numbers.
 fn documents(text: &str) -> Vec<String> {
     let mut documents = vec![String::new()];
-    for (number, line) in text.split_inclusive('\n').enumerate() {
-        let is_start =
+    for (lines_before, line) in text.split_inclusive('\n').enumerate() {
+        let starts_document =
             line.strip_prefix("---").is_some_and(|rest| rest.chars().next().is_none_or(char::is_whitespace));
         match documents.last_mut() {
-            Some(document) if !is_start => document.push_str(line),
-            _ => documents.push("\n".repeat(number) + line),
+            Some(document) if !starts_document => document.push_str(line),
+            _ => documents.push("\n".repeat(lines_before) + line),
         }
     }
+
+    // Document markers, comments and `%` directives are not content.
     let has_content = |line: &str| {
         let rest = line.strip_prefix("---").or(line.strip_prefix("...")).unwrap_or(line).trim();
         !rest.is_empty() && !rest.starts_with(['#', '%'])

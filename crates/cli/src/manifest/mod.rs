@@ -101,9 +101,9 @@ impl Manifest {
     /// Fails if the name is not a legal guid, and says why. Diego's API would only name the field.
     fn check_guid(&self) -> Result<(), Failure> {
         let Value::Mapping(fields) = &self.tree.value else { return Ok(()) };
-        for (name, value) in
-            fields.iter().filter(|(name, _)| matches!(&*name.value, "name" | "process_guid" | "task_guid"))
-        {
+        let guid_fields =
+            fields.iter().filter(|(name, _)| matches!(&*name.value, "name" | "process_guid" | "task_guid"));
+        for (name, value) in guid_fields {
             if let Some(Err(error)) = value.literal().map(str::parse::<Guid>) {
                 let reason = format!("{} is {}, but {error}", name.value, value.describe());
                 let message = located(&self.name, &ParseError { at: Some(value.at), reason });
@@ -113,7 +113,8 @@ impl Manifest {
         Ok(())
     }
 
-    /// Adds the locations of the fields that the message of a failure names.
+    /// Rewrites the field names in the message of a failure as the manifest spells them, and appends where each was
+    /// set: in the file, or with `--set`. If the message names no field, appends where the manifest begins.
     pub(crate) fn locate(&self, mut failure: Failure) -> Failure {
         if let Failure::Message(message) = &mut failure {
             let named_fields = forms::named(&self.tree, &message.text);

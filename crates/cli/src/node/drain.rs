@@ -47,6 +47,7 @@ pub struct Undrain {
     node: String,
 }
 
+/// Starts to drain a node. With `--wait`, waits until its work has moved and its processes have ended.
 pub(super) async fn drain(
     drain: &Drain,
     options: &CallOptions,
@@ -71,6 +72,7 @@ pub(super) async fn drain(
         }
     };
     print_what_stays(&response, console)?;
+
     if drain.wait {
         let processes = StopWait::begin(&client, StopSubject::Node(node.id), drain.wait_max).await;
         wait_until_empty(&client, &node, drain.wait_max, console).await?;
@@ -109,20 +111,21 @@ async fn wait_until_empty(
 ) -> Result<(), Failure> {
     let started = Instant::now();
     let mut reported = None;
-    let Ok(handed_over) = timeout(wait_max, until_handed_over(client, node, &mut reported, console)).await
-    else {
-        let what = reported.map_or("request", |(_, what)| what);
+    let handover = timeout(wait_max, until_handed_over(client, node, &mut reported, console)).await;
+    let Ok(handed_over) = handover else {
+        let work_kind = reported.map_or("request", |(_, work_kind)| work_kind);
         let waited = humantime::format_duration(wait_max);
         return Err(Failure::new(
             Exit::Unknown,
-            format!("node {node} still has {what}s after {waited}; the drain continues"),
+            format!("node {node} still has {work_kind}s after {waited}; the drain continues"),
             "capstan status shows what runs or waits for approval. A workspace keeps its node until it ends, and other \
              requests need a ready server",
         ));
     };
     handed_over?;
+
     let mut evacuation = Evacuation::new(node);
-    let empty = async {
+    let until_cell_is_empty = async {
         loop {
             match evacuation.poll(client, console).await {
                 // The cell is not empty yet.
@@ -133,7 +136,7 @@ async fn wait_until_empty(
             }
         }
     };
-    let ended = timeout(wait_max.saturating_sub(started.elapsed()), empty).await;
+    let ended = timeout(wait_max.saturating_sub(started.elapsed()), until_cell_is_empty).await;
     ended.unwrap_or_else(|_| Err(evacuation.unfinished(wait_max)))
 }
 
@@ -147,17 +150,21 @@ async fn until_handed_over(
 ) -> Result<(), Failure> {
     loop {
         let status = client.cluster_status().await?;
-        let left = match status.nodes.iter().find(|server| server.id == node.id) {
+        let remaining_work = match status.nodes.iter().find(|server| server.id == node.id) {
             // The node that responds may not have applied the drain yet.
             Some(server) if !server.draining => None,
             Some(server) if server.requests > 0 => Some((server.requests, "request")),
-            _ => Some((machine(client, node.id).await?.map_or(0, |machine| machine.jobs), "job")),
+            // A worker, or a server without requests, may still run jobs.
+            _ => {
+                let jobs = machine(client, node.id).await?.map_or(0, |machine| machine.jobs);
+                Some((jobs, "job"))
+            }
         };
-        match left {
+        match remaining_work {
             Some((0, _)) => return Ok(()),
-            Some((number, what)) if left != *reported => {
-                console.note(&format!("node {node} has {} to hand over", count(number, what)))?;
-                *reported = left;
+            Some((number, work_kind)) if remaining_work != *reported => {
+                console.note(&format!("node {node} has {} to hand over", count(number, work_kind)))?;
+                *reported = remaining_work;
             }
             _ => {}
         }

@@ -48,6 +48,7 @@ pub struct Withdraw {
     invitation: String,
 }
 
+/// Creates an invitation, and prints the command with which a new machine joins.
 pub(super) async fn invite(
     invite: &Invite,
     options: &CallOptions,
@@ -75,6 +76,7 @@ pub(super) async fn invite(
              for that, restart them with an --address that it can reach, and invite it again",
         )?;
     }
+
     if options.output == Output::Json {
         return Ok(console.json(&created)?);
     }
@@ -98,7 +100,7 @@ pub(super) async fn withdraw(
     console: &mut Console,
 ) -> Result<(), Failure> {
     let given = withdraw.invitation.trim();
-    // The token itself stays here, because it is a secret.
+    // Of a join token, only the id is sent and printed, because the token is a secret.
     let id = given.parse::<JoinToken>().map_or_else(|_| given.to_owned(), |token| token.id.to_string());
     options.client()?.withdraw_invitation(&id).await.map_err(|error| {
         let is_missing = error.is_not_found() && error.code() != Some("no_such_route");

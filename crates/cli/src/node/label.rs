@@ -36,6 +36,7 @@ pub struct Label {
     unreserved: bool,
 }
 
+/// Changes the labels, the name or the reservation of a node, and prints the result.
 pub(super) async fn run(label: &Label, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     let changes_reservation = label.reserved || label.unreserved;
     let change = LabelsChange {
@@ -49,12 +50,14 @@ pub(super) async fn run(label: &Label, options: &CallOptions, console: &mut Cons
     if !change.labels.is_empty() {
         warn_of_stranded_instances(&client, &machine, &change.labels, console).await?;
     }
+
     if options.output == Output::Json {
         return Ok(console.json(&machine)?);
     }
     if label.name.is_some() {
         console.line(format!("renamed node {node} to {}", escape::line(&machine.name)))?;
-        if change.labels.is_empty() && change.reserved.is_none() {
+        let is_only_renamed = change.labels.is_empty() && change.reserved.is_none();
+        if is_only_renamed {
             return Ok(());
         }
     }
@@ -64,11 +67,11 @@ pub(super) async fn run(label: &Label, options: &CallOptions, console: &mut Cons
     Ok(console.line(escape::line(&format!("node {} has {labels}{reserved}", machine.name)))?)
 }
 
-/// Names the instances that no longer match the machine, but have data there.
+/// Warns of each LRP that has the volume of an instance on `machine`, and whose selector rejects a changed label.
 async fn warn_of_stranded_instances(
     client: &Client,
     machine: &Machine,
-    changed: &BTreeMap<String, Option<String>>,
+    changed_labels: &BTreeMap<String, Option<String>>,
     console: &mut Console,
 ) -> Result<(), Failure> {
     // Errors of the calls below are ignored, because the labels have already changed.
@@ -81,12 +84,13 @@ async fn warn_of_stranded_instances(
         }
         let Some(guid) = volume.lrps.first() else { continue };
         let Ok(lrp) = client.desired_lrp(guid).await else { continue };
-        let no_longer_matches = lrp.manifest.selector.0.iter().any(|(key, values)| match changed.get(key) {
-            Some(Some(new_value)) => !values.contains(new_value),
-            // The label was removed.
-            Some(None) => true,
-            None => false,
-        });
+        let no_longer_matches =
+            lrp.manifest.selector.0.iter().any(|(key, values)| match changed_labels.get(key) {
+                Some(Some(new_value)) => !values.contains(new_value),
+                // The label was removed.
+                Some(None) => true,
+                None => false,
+            });
         if no_longer_matches {
             let name = &volume.name;
             let node = &machine.name;

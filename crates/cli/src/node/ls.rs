@@ -80,6 +80,8 @@ fn merge_rows(
     nodes
 }
 
+/// Builds the row of a machine from its row as a server, if it is one. The state of the server wins, unless the machine
+/// is unreachable.
 fn machine_row(server: Option<NodeRow>, machine: Machine) -> NodeRow {
     let Machine { id, name, kind, state, reserved, labels, wait, .. } = machine;
     let wait = wait.map(|wait| wait.sentence());
@@ -143,22 +145,18 @@ fn table(nodes: &[NodeRow]) -> Table {
             "up" => Shade::Plain,
             _ => Shade::Busy,
         };
+        let why =
+            node.replication_error.as_deref().or(node.wait.as_deref()).or(node.no_vote_reason.as_deref());
         let cells = [
             Cell::number(node.id),
             Cell::text(&node.address),
             Cell::text(&node.http).or_dash(),
             Cell::text(node.state).shaded(shade),
             Cell::text(if node.votes { "yes" } else { "no" }),
-            Cell::text(
-                node.replication_error
-                    .as_deref()
-                    .or(node.wait.as_deref())
-                    .or(node.no_vote_reason.as_deref())
-                    .unwrap_or_default(),
-            ),
+            Cell::text(why.unwrap_or_default()),
         ];
-        let added = machines::columns(node.name.as_deref(), node.kind, &node.labels, node.reserved);
-        table.row_with_extra_columns(cells, has_names.then_some(added));
+        let machine_cells = machines::columns(node.name.as_deref(), node.kind, &node.labels, node.reserved);
+        table.row_with_extra_columns(cells, has_names.then_some(machine_cells));
     }
     table
 }

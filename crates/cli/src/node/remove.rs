@@ -58,6 +58,8 @@ pub struct Remove {
     yes: bool,
 }
 
+/// Removes a node after a confirmation. As the flags say, waits for the removal and restores the node's volumes.
+/// Finally reports the LRPs that are still pinned to the node.
 pub(super) async fn run(
     remove: &Remove,
     options: &CallOptions,
@@ -78,11 +80,12 @@ pub(super) async fn run(
     } else if is_worker {
         confirm(node, remove, loses_volumes, console)?;
     }
+
     // With these flags the user has given up the processes of the node.
     let awaits_processes = remove.wait && !remove.lost && !remove.now;
-    let mut processes = None;
+    let mut stop_wait = None;
     if awaits_processes {
-        processes = Some(StopWait::begin(&client, StopSubject::Node(node.id), remove.wait_max).await);
+        stop_wait = Some(StopWait::begin(&client, StopSubject::Node(node.id), remove.wait_max).await);
     }
     let removal = if remove.now {
         client.revoke_worker(node.id, remove.lose_volumes).await
@@ -92,6 +95,7 @@ pub(super) async fn run(
         client.remove_node(node.id, remove.lost, status.members_revision).await
     };
     let NodeRemoval { mut removed, .. } = removal.map_err(|error| removal_failure(error, &status, node))?;
+
     // The volumes of a worker count as lost only when the leader has forgotten it.
     let awaits_removal = remove.wait || (remove.lost && loses_volumes);
     if !removed && awaits_removal {
@@ -105,15 +109,16 @@ pub(super) async fn run(
         // The leader removes the node when its processes have ended, or when it is down.
         tokio::select! {
             result = gone => result?,
-            Some(never) = OptionFuture::from(processes.as_mut().map(StopWait::watch)) => match never {},
+            Some(never) = OptionFuture::from(stop_wait.as_mut().map(StopWait::watch)) => match never {},
         }
         removed = true;
     }
-    if let Some(processes) = processes {
-        let mut outcome = processes.outcome();
+    if let Some(stop_wait) = stop_wait {
+        let mut outcome = stop_wait.outcome();
         outcome.failure = outcome.failure.map(|text| format!("{text}; the node is removed"));
         stopping::conclude(outcome, console)?;
     }
+
     match options.output {
         Output::Json => console.json(&NodeRemoval { id: node.id, removed })?,
         Output::Table if removed => {
@@ -136,20 +141,22 @@ pub(super) async fn run(
             console.note(&format!("next: capstan node remove {} --wait to follow it", node.id))?;
         }
     }
-    let mut restored = Ok(());
+
+    let mut restore_result = Ok(());
     if restores {
         console.note(&format!("switch node {node} off: if it still runs, it may serve its old data"))?;
         let choice = RestoreChoice::newest(Consent { yes: remove.yes });
-        restored = Box::pin(choice.restore_lost(&client, console)).await.map(drop);
+        restore_result = Box::pin(choice.restore_lost(&client, console)).await.map(drop);
     }
+
     // A restore gives the services of its stacks other nodes, so this comes last.
-    let Some(problem) = still_pinned(node, &client).await else { return restored };
+    let Some(problem) = still_pinned(node, &client).await else { return restore_result };
     let next = "change x-capstan.node or the manifest's node, and deploy again";
-    if restores && restored.is_ok() {
+    if restores && restore_result.is_ok() {
         return Err(Failure::new(Exit::Refused, problem, next));
     }
     console.note(&format!("warning: {problem}\nnext: {next}"))?;
-    restored
+    restore_result
 }
 
 /// Names the LRPs that cannot run because their manifests name the removed node. `None` if there are none, or if the
@@ -257,6 +264,7 @@ fn read_line(input: &mut dyn Read) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&line).into_owned())
 }
 
+/// Waits until the cluster does not list the worker any more.
 async fn wait_until_forgotten(client: &Client, node: &NamedNode, wait_max: Duration) -> Result<(), Failure> {
     let forgotten = async {
         while machine(client, node.id).await?.is_some() {
@@ -268,25 +276,26 @@ async fn wait_until_forgotten(client: &Client, node: &NamedNode, wait_max: Durat
     ended.unwrap_or_else(|_| Err(timeout_failure(node, "its work", wait_max)))
 }
 
+/// Waits until a server is not a member any more, and notes each change in what it still has to hand over.
 async fn wait_until_removed(
     node: &NamedNode,
     remove: &Remove,
     options: &CallOptions,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let mut reported: Option<String> = None;
+    let mut last_reported: Option<String> = None;
     let is_removed = view::until(options, remove.wait_max, |status| {
-        let Some(left) = next_handover(status, node) else { return Ok(true) };
-        if reported.as_ref() != Some(&left) {
-            console.note(&format!("node {node} has to hand over {left}"))?;
-            reported = Some(left);
+        let Some(next_to_hand_over) = next_handover(status, node) else { return Ok(true) };
+        if last_reported.as_ref() != Some(&next_to_hand_over) {
+            console.note(&format!("node {node} has to hand over {next_to_hand_over}"))?;
+            last_reported = Some(next_to_hand_over);
         }
         Ok(false)
     });
     if is_removed.await? {
         return Ok(());
     }
-    Err(timeout_failure(node, reported.as_deref().unwrap_or("its work"), remove.wait_max))
+    Err(timeout_failure(node, last_reported.as_deref().unwrap_or("its work"), remove.wait_max))
 }
 
 fn timeout_failure(node: &NamedNode, left: &str, waited: Duration) -> Failure {

@@ -98,7 +98,8 @@ impl CallOptions {
         }
     }
 
-    /// Exchanges the given ID token for the token of this command. Returns a client with that token.
+    /// Exchanges the given ID token for the token of this command, and returns a client with that token. If the
+    /// exchange fails, it stores the failure in `target`, so that making a client reports it.
     pub(crate) async fn exchange_id_token(&mut self) -> Option<capstan_client::Client> {
         let id_token = self.given_id_token()?;
         // If this fails, the command gets the same error when it makes its own client, and reports it.
@@ -116,26 +117,30 @@ impl CallOptions {
         self.client().ok()
     }
 
+    /// Decides whether the command uses a context. With given addresses, it does only if all belong to the context. Any
+    /// other address is an error, unless the addresses have precedence over the context.
     fn target_in(&self, store: &Store) -> Result<Target, Failure> {
-        let given = self.given_addresses();
-        let named = self.context.as_ref().filter(|name| !name.is_empty());
+        let given_addresses = self.given_addresses();
+        let context_name = self.context.as_ref().filter(|name| !name.is_empty());
         let find_context = || -> Result<Option<(String, Context)>, Failure> {
-            match named {
+            match context_name {
                 Some(name) if name == LOCAL => return Ok(Some((name.clone(), Context::local()))),
                 // A job, task or instance may run as a user who has logged in, but never gets that login by default.
                 None if runs_inside_workload() => return Ok(None),
                 _ => {}
             }
             let stored = store.read()?;
-            let Some(name) = named.or(stored.current.as_ref()) else { return Ok(None) };
+            let Some(name) = context_name.or(stored.current.as_ref()) else { return Ok(None) };
             Ok(Some((name.clone(), stored.get(name)?.clone())))
         };
+
         // A flag wins over a variable, and both win over the current context.
-        let outranks_context = named.is_none() || self.sources.addresses > self.sources.context;
-        let addresses_win = !given.is_empty() && outranks_context;
+        let outranks_context = context_name.is_none() || self.sources.addresses > self.sources.context;
+        let addresses_win = !given_addresses.is_empty() && outranks_context;
         let named_context = if addresses_win { find_context().unwrap_or_default() } else { find_context()? };
         let Some((name, context)) = named_context else { return Ok(Target::NoContext) };
-        match given.iter().find(|address| context.url_of(address).is_none()) {
+        let foreign_address = given_addresses.iter().find(|address| context.url_of(address).is_none());
+        match foreign_address {
             None => Ok(Target::Named(name, context)),
             Some(_) if addresses_win => Ok(Target::NoContext),
             Some(foreign) => {
@@ -169,7 +174,8 @@ impl CallOptions {
         self.selected_context().is_some() && self.given_addresses().is_empty()
     }
 
-    /// Adds the context to a failure to reach the cluster, or to authenticate.
+    /// Adapts a failure to reach the cluster, or to authenticate, to where the addresses and the token came from. It
+    /// recognizes these failures by their suggested next step.
     pub(crate) fn explain(&self, mut failure: Failure) -> Failure {
         let Failure::Message(Message { exit, text, next }) = &mut failure else { return failure };
         let is_unreachable = [failure::CHECK_NODES, failure::CHECK_ADDRESSES].contains(&next.as_str());

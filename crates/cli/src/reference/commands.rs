@@ -25,6 +25,7 @@ pub fn commands_page(definitions: Command) -> String {
     let mut definitions = definitions.disable_help_subcommand(true);
     definitions.build();
     let mut page = INTRODUCTION.to_owned();
+    // The client commands share their global options, so the introduction lists those of the first.
     let is_client = |command: &&Command| command.get_arguments().any(Arg::is_global_set);
     let mut globals = Vec::new();
     if let Some(client) = definitions.get_subcommands().find(is_client) {
@@ -37,15 +38,20 @@ pub fn commands_page(definitions: Command) -> String {
     page
 }
 
-/// Describes a command and its subcommands. Leaves out the options in `globals` and the notes in `printed`,
+/// Describes a command and its subcommands. Leaves out the options in `globals` and the notes in `printed_notes`,
 /// because the page already has them.
-fn describe(command: &mut Command, mut globals: Vec<Id>, printed: &mut BTreeSet<String>, page: &mut String) {
+fn describe(
+    command: &mut Command,
+    mut globals: Vec<Id>,
+    printed_notes: &mut BTreeSet<String>,
+    page: &mut String,
+) {
     let usage = command.render_usage().to_string();
     let path = command.get_bin_name().unwrap_or_else(|| command.get_name()).to_owned();
-    let level = "#".repeat(path.split(' ').count().max(2));
+    let heading_marks = "#".repeat(path.split(' ').count().max(2));
     let about = command.get_long_about().or(command.get_about()).map(ToString::to_string).unwrap_or_default();
     // Writing to a String cannot fail.
-    let _ = writeln!(page, "\n{level} {path}\n");
+    let _ = writeln!(page, "\n{heading_marks} {path}\n");
     for paragraph in about.split("\n\n") {
         let _ = writeln!(page, "{}\n", wrapped(&sentence(paragraph), ""));
     }
@@ -53,6 +59,7 @@ fn describe(command: &mut Command, mut globals: Vec<Id>, printed: &mut BTreeSet<
         let _ = writeln!(page, "Alias: `{alias}`.\n");
     }
     let _ = writeln!(page, "    {}", usage.trim_start_matches("Usage: "));
+
     // Settings, such as `cell.zone`, have their own page.
     let is_setting = |arg: &Arg| arg.get_id().as_str().contains('.');
     let is_inherited = |arg: &Arg| arg.is_global_set() && globals.contains(arg.get_id());
@@ -66,14 +73,15 @@ fn describe(command: &mut Command, mut globals: Vec<Id>, printed: &mut BTreeSet<
         }
     }
     globals.extend(options.iter().filter(|arg| arg.is_global_set()).map(|arg| arg.get_id().clone()));
+
     let notes = command.get_after_help().map(ToString::to_string);
     if let Some(notes) = notes
-        && printed.insert(notes.clone())
+        && printed_notes.insert(notes.clone())
     {
         let _ = writeln!(page, "\n```text\n{notes}\n```");
     }
     for subcommand in command.get_subcommands_mut().filter(|subcommand| !subcommand.is_hide_set()) {
-        describe(subcommand, globals.clone(), printed, page);
+        describe(subcommand, globals.clone(), printed_notes, page);
     }
 }
 

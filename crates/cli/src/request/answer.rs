@@ -31,8 +31,8 @@ pub(crate) enum PromptInput {
     Refused(&'static str),
 }
 
-/// Reads one answer. `shown` gets the typed text, if the terminal does not show it by itself.
-pub(crate) fn read(input: &mut dyn Read, mut shown: Option<&mut dyn Write>) -> io::Result<PromptInput> {
+/// Reads one answer from a terminal. The typed text is echoed to `echo`, if there is one.
+pub(crate) fn read(input: &mut dyn Read, mut echo: Option<&mut dyn Write>) -> io::Result<PromptInput> {
     let mut line = Line::default();
     let mut chunk = [0; CHUNK_BYTES];
     loop {
@@ -41,13 +41,13 @@ pub(crate) fn read(input: &mut dyn Read, mut shown: Option<&mut dyn Write>) -> i
             return Ok(if line.text.is_empty() { PromptInput::End } else { line.finish() });
         }
         line.pending.extend_from_slice(&chunk[..count]);
-        let response = line.parse_pending();
-        if let Some(shown) = &mut shown {
-            shown.write_all(&std::mem::take(&mut line.echo))?;
-            shown.flush()?;
+        let answer = line.parse_pending();
+        if let Some(echo) = &mut echo {
+            echo.write_all(&std::mem::take(&mut line.echo))?;
+            echo.flush()?;
         }
-        if let Some(response) = response {
-            return Ok(response);
+        if let Some(answer) = answer {
+            return Ok(answer);
         }
     }
 }
@@ -64,7 +64,8 @@ struct Line {
 }
 
 impl Line {
-    /// Parses the received bytes; `None` while the answer is not complete.
+    /// Applies the received bytes to the line: text, paste marks and editing keys. Returns `None` while the answer is
+    /// not complete.
     fn parse_pending(&mut self) -> Option<PromptInput> {
         let pending = std::mem::take(&mut self.pending);
         let mut rest = &pending[..];
@@ -81,6 +82,7 @@ impl Line {
                 return None;
             }
             match byte {
+                // A tab, printable ASCII, or a byte of a multibyte UTF-8 character.
                 b'\t' | b' '..=0x7e | 0x80.. => self.push(byte),
                 b'\r' | b'\n' if self.is_pasting => self.push(byte),
                 b'\r' | b'\n' if after.is_empty() => return Some(self.finish()),
@@ -105,10 +107,12 @@ impl Line {
 
     /// Deletes the last characters.
     fn erase(&mut self, count: usize) {
+        // In UTF-8, only continuation bytes begin with the bits 10.
         let starts_character = |byte: &u8| byte & 0b1100_0000 != 0b1000_0000;
         for _ in 0..count {
             let Some(start) = self.text.iter().rposition(starts_character) else { return };
             self.text.truncate(start);
+            // Move back, overwrite the character with a space, and move back again.
             self.echo.extend_from_slice(b"\x08 \x08");
         }
     }

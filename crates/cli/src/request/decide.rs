@@ -27,6 +27,7 @@ pub struct Decision {
     consent: Consent,
 }
 
+/// Approves or rejects a waiting job. Warns before an approval that a later run has already passed.
 pub(super) async fn run(
     Decision { id, job, comment, consent }: Decision,
     approved: bool,

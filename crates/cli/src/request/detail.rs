@@ -7,24 +7,25 @@ use capstan_client::{
 
 use crate::text::{escape, time::when, version::short};
 
-/// One line for each fact. `kept` counts the jobs that a retry has kept.
-pub(super) fn lines(request: &RequestDetail, kept: usize, now: UtcTime) -> Vec<String> {
+/// Formats the details that a request has, such as its trigger, timeout and approvals, one per line. `kept_jobs` counts
+/// the jobs that a retry has kept.
+pub(super) fn lines(request: &RequestDetail, kept_jobs: usize, now: UtcTime) -> Vec<String> {
     let mut lines = Vec::new();
-    let mut fact = |name: &str, value: String| lines.push(format!("{name:<10}{value}"));
+    let mut add_fact = |name: &str, value: String| lines.push(format!("{name:<10}{value}"));
     if let Some(specs) = &request.specs {
-        fact("specs", format!("version {}", short(specs)));
+        add_fact("specs", format!("version {}", short(specs)));
     }
     if let Some(trigger) = &request.trigger {
-        fact("trigger", escape::line(trigger));
+        add_fact("trigger", escape::line(trigger));
     }
     if let Some(priority) = request.priority {
-        fact("priority", priority.to_string());
+        add_fact("priority", priority.to_string());
     }
     if let Some(waits) = request.waits.as_ref().and_then(|waits| waits.turn(now)) {
-        fact("pending", escape::line(&waits));
+        add_fact("pending", escape::line(&waits));
     }
     if request.closing {
-        fact("stopped", "the steps of finally still run; --force stops them too".to_owned());
+        add_fact("stopped", "the steps of finally still run; --force stops them too".to_owned());
     }
     if let Some(timeout) = &request.timeout {
         let until = match (request.timed_out_at, request.deadline) {
@@ -32,29 +33,29 @@ pub(super) fn lines(request: &RequestDetail, kept: usize, now: UtcTime) -> Vec<S
             (None, Some(deadline)) => format!(", until {}", when(deadline, now)),
             (None, None) => String::new(),
         };
-        fact("timeout", format!("{timeout}{until}"));
+        add_fact("timeout", format!("{timeout}{until}"));
     }
     if let Some(pause) = &request.paused {
-        fact("paused", format!("{}since {}", by(&pause.by), when(pause.since, now)));
+        add_fact("paused", format!("{}since {}", by(&pause.by), when(pause.since, now)));
     }
     if let Some(retry_of) = &request.retry_of {
-        fact("retry of", format!("{retry_of}, {kept} jobs kept"));
+        add_fact("retry of", format!("{retry_of}, {kept_jobs} jobs kept"));
     }
     for retry in &request.retried_by {
-        fact("retried", format!("as {retry}"));
+        add_fact("retried", format!("as {retry}"));
     }
     if request.state != "FAIL"
         && let Some(later) = &request.superseded_by
     {
-        fact("outdated", format!("superseded by {later}"));
+        add_fact("outdated", format!("superseded by {later}"));
     }
     for decision in &request.decisions {
-        fact("decided", decided(decision, request, now));
+        add_fact("decided", decided(decision, request, now));
     }
     for awaited in &request.awaiting {
-        fact("waiting", waiting(awaited, now));
+        add_fact("waiting", waiting(awaited, now));
         // Suggest the id, because several jobs may share a name, and a shell may split a name.
-        fact("", format!("capstan request approve {} {}", request.id, awaited.job_id));
+        add_fact("", format!("capstan request approve {} {}", request.id, awaited.job_id));
     }
     lines
 }

@@ -50,6 +50,7 @@ pub(super) async fn run(
     let id = &download.id;
     let all = client.artifacts(id, ReadOptions::default()).await.map_err(request_failure(id))?;
     let chosen = download.choose(&all)?;
+    // Check all target directories before the first download.
     let targets = chosen.iter().map(|artifact| download.target(artifact)).collect::<Result<Vec<_>, _>>()?;
     let mut saved = Vec::new();
     for (artifact, target) in chosen.into_iter().zip(targets) {
@@ -78,8 +79,10 @@ pub(super) async fn save_all(client: &Client, id: &str, console: &mut Console) -
 }
 
 impl Download {
+    /// Selects the artifacts that the command line names, directly or by their step; by default, all that are not
+    /// superseded. Fails if a name matches nothing, or if there are no artifacts.
     fn choose<'a>(&self, all: &'a [ArtifactEntry]) -> Result<Vec<&'a ArtifactEntry>, Failure> {
-        let is_called = |artifact: &ArtifactEntry, name: &str| {
+        let matches_name = |artifact: &ArtifactEntry, name: &str| {
             let is_latest_of_step = artifact.step == name && !artifact.superseded;
             artifact.name == name || is_latest_of_step
         };
@@ -87,10 +90,10 @@ impl Download {
             if self.names.is_empty() {
                 return !artifact.superseded;
             }
-            self.names.iter().any(|name| is_called(artifact, name))
+            self.names.iter().any(|name| matches_name(artifact, name))
         };
         let chosen: Vec<_> = all.iter().filter(is_wanted).collect();
-        let exists = |name: &str| all.iter().any(|artifact| is_called(artifact, name));
+        let exists = |name: &str| all.iter().any(|artifact| matches_name(artifact, name));
         let message = match self.names.iter().find(|name| !exists(name)) {
             Some(name) => format!("request {} has no artifact {}", self.id, quoted(name)),
             None if chosen.is_empty() => format!("request {} has no artifacts", self.id),
@@ -114,19 +117,21 @@ impl Download {
         Ok(target)
     }
 
+    /// Downloads the archive of an artifact into a temporary file beside `target`, and unpacks it into `target`.
     async fn save(&self, client: &Client, artifact: &ArtifactEntry, target: &Path) -> Result<(), Failure> {
-        let failed = |error: ArchiveError| {
+        let save_failure = |error: ArchiveError| {
             let message = escape::line(&format!("cannot save {}: {error}", target.display()));
             Failure::new(Exit::Refused, message, "make room, or name another directory with --dir")
         };
         let mut stream = client.artifact(&self.id, &artifact.name).await?;
-        let part = target.with_added_extension("tar.gz.part");
-        let draft = fs::create_dir_all(&self.dir).and_then(|()| DraftFile::create(part.clone(), 0o600, &[]));
-        let mut draft = draft.map_err(|error| failed(error.into()))?;
-        while let Some(piece) = stream.next().await? {
-            draft.file.write_all(&piece).map_err(|error| failed(error.into()))?;
+        let archive_path = target.with_added_extension("tar.gz.part");
+        let draft =
+            fs::create_dir_all(&self.dir).and_then(|()| DraftFile::create(archive_path.clone(), 0o600, &[]));
+        let mut draft = draft.map_err(|error| save_failure(error.into()))?;
+        while let Some(chunk) = stream.next().await? {
+            draft.file.write_all(&chunk).map_err(|error| save_failure(error.into()))?;
         }
-        unpack(&part, target).map_err(failed)
+        unpack(&archive_path, target).map_err(save_failure)
     }
 }
 
@@ -148,16 +153,17 @@ pub(super) async fn list(client: &Client, id: &str) -> Result<Vec<ArtifactEntry>
     }
 }
 
+/// Prints the first [`ROWS_MAX`] artifacts of the request `id` as a table, or all of them with `shows_all`.
 pub(super) fn show(
     artifacts: &[ArtifactEntry],
     id: &str,
-    all: bool,
+    shows_all: bool,
     console: &mut Console,
 ) -> Result<(), Failure> {
     if artifacts.is_empty() {
         return Ok(());
     }
-    let shown_count = if all { artifacts.len() } else { artifacts.len().min(ROWS_MAX) };
+    let shown_count = if shows_all { artifacts.len() } else { artifacts.len().min(ROWS_MAX) };
     let (shown, hidden) = artifacts.split_at(shown_count);
     let mut table = Table::new(&["ARTIFACT", "SIZE", "NOTE"]);
     for artifact in shown {

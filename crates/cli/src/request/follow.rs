@@ -98,6 +98,7 @@ struct Follower<'a> {
     steps: Steps,
 }
 
+/// Prints the output of the tries that have ended, and then follows the others until the request ends.
 pub(super) async fn run(
     log: &Log,
     client: &Client,
@@ -120,17 +121,18 @@ pub(super) async fn run(
         steps: Steps::default(),
     };
     follower.show_ended(console).await?;
+
     let mut poll_at = Instant::now();
     let mut pause = FIRST_POLL_INTERVAL;
-    let mut is_over = false;
+    let mut has_request_ended = false;
     loop {
         console.flush()?;
         tokio::select! {
             Some((followed, batch)) = follower.streams.next() => {
-                batch.into_iter().try_for_each(|next| follower.handle_item(&followed, next, console))?;
+                batch.into_iter().try_for_each(|item| follower.handle_item(&followed, item, console))?;
             }
-            () = sleep_until(poll_at), if !is_over => {
-                is_over = match follower.poll(console).await {
+            () = sleep_until(poll_at), if !has_request_ended => {
+                has_request_ended = match follower.poll(console).await {
                     // The cluster has responded before, so this may be a failover.
                     Err(failure) if failure.is_unavailable() => false,
                     polled => polled?,
@@ -158,6 +160,7 @@ impl Follower<'_> {
         // This must not wait for a leader, because the streams do not need one either.
         let options = ReadOptions { consistency: Consistency::Stale, ..ReadOptions::default() };
         let status = self.client.running(Some(id), options).await?;
+
         let is_new =
             |job: &JobStatus| !is_waiting(job) && !self.tries.contains_key(&(job.job_id.clone(), job.try_no));
         let is_unknown = |job: &JobStatus| is_new(job) && !self.steps.contains(&job.job_id);
@@ -174,6 +177,7 @@ impl Follower<'_> {
                 read => drop(read?),
             }
         }
+
         for job in &status.jobs {
             let runs = !is_waiting(job);
             // `capstan run` labels lines with their item, such as `test[eu]`, which only the outline has.
@@ -194,6 +198,8 @@ impl Follower<'_> {
                 self.note_wait(format!("{} waits for its lock", escape::line(&job.name)), console)?;
             }
         }
+
+        // The status lists only running requests, so this one is pending or has ended.
         let Some(request) = status.requests.get(id) else {
             let request = self
                 .client
@@ -208,6 +214,8 @@ impl Follower<'_> {
             }
             return Ok(request.state.is_final());
         };
+
+        // If the running jobs have changed, a try may have ended, which only the log shows.
         let job_state =
             |job: &JobStatus| ((job.job_id.clone(), job.try_no), job.status.starts_with(NO_MACHINE));
         let running = (request.finished_jobs, status.jobs.iter().map(job_state).collect::<Vec<_>>());
@@ -270,6 +278,7 @@ impl Follower<'_> {
         }
     }
 
+    /// Prints a line of a followed try in the selected format, unless an earlier stream has delivered it.
     fn show_line(
         &mut self,
         followed: &FollowedTry,
@@ -282,6 +291,7 @@ impl Follower<'_> {
         if is_repeated {
             return Ok(());
         }
+        // A note stands for output that is missing.
         self.is_complete &= !line.is_note;
         if self.log.raw || self.output == Output::Json {
             return log::show_formatted_line(self.output, self.log, (job_id, name, *try_no), line, console);
@@ -289,7 +299,8 @@ impl Follower<'_> {
         if self.log.is_run {
             return steps::show_line(&self.steps.name(job_id, name), &line.text, console);
         }
-        if self.last.as_ref() != Some(key) {
+        let needs_heading = self.last.as_ref() != Some(key);
+        if needs_heading {
             console.line(log::head(&self.steps, name, job_id, kind, *try_no, console))?;
             self.last = Some(key.clone());
         }
@@ -299,7 +310,7 @@ impl Follower<'_> {
     /// Shows the tries that have ended since the last call, except those with lines that still arrive.
     /// For `capstan run` it stops at the first of those, and returns false.
     async fn show_ended(&mut self, console: &mut Console) -> Result<bool, Failure> {
-        let begun = Instant::now();
+        let read_started = Instant::now();
         let read = self.client.request_log(&self.log.id, ReadOptions::default()).await;
         let mut entries = read.map_err(request_failure(&self.log.id))?;
         let outline = self.steps.read(self.client, &self.log.id).await?;
@@ -309,7 +320,8 @@ impl Follower<'_> {
             }
         }
         self.is_log_stale = false;
-        self.next_log_read_at = Instant::now() + LOG_PAUSE * begun.elapsed();
+        self.next_log_read_at = Instant::now() + LOG_PAUSE * read_started.elapsed();
+
         entries.retain(|entry| self.log.selects_job(&self.steps, &entry.job_id, &entry.name));
         if !self.log.is_run {
             entries.retain(|entry| !self.log.hides(entry));
@@ -321,6 +333,7 @@ impl Follower<'_> {
             match (self.output, progress) {
                 (_, Some(Progress::Open)) if self.log.is_run => return Ok(false),
                 (_, Some(Progress::Open | Progress::Shown)) => continue,
+                // No stream has shown this try, so its output comes before its result.
                 (Output::Table, None) if self.log.is_run => {
                     let name = self.steps.name(&entry.job_id, &entry.name);
                     let show = |line: JobOutputLine| steps::show_line(&name, &line.text, console);
@@ -341,6 +354,7 @@ impl Follower<'_> {
                             .await?;
                     self.is_complete &= is_try_whole;
                 }
+                // A stream has shown the output, so only the result is missing.
                 (Output::Table, Some(Progress::Read)) if self.log.is_run => {
                     self.steps.show(entry, &entries, console)?;
                 }

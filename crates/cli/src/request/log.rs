@@ -94,6 +94,7 @@ impl Log {
     }
 }
 
+/// Prints the output of the ended tries of a request, and then the output so far of the running ones.
 pub(super) async fn run(log: Log, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     if log.raw && options.output == Output::Json {
         return Err(Failure::new(Exit::Usage, "--raw prints text, not JSON", "remove --raw or -o json"));
@@ -106,29 +107,33 @@ pub(super) async fn run(log: Log, options: &CallOptions, console: &mut Console) 
     let mut steps = Steps::default();
     let outline = steps.read(&client, &log.id).await?;
     // Without a search, JSON is a list of the ended tries only.
-    let is_list = options.output == Output::Json && log.grep.is_none();
+    let is_json_list = options.output == Output::Json && log.grep.is_none();
     let mut entries =
         client.request_log(&log.id, ReadOptions::default()).await.map_err(request_failure(&log.id))?;
     let running: Vec<_> = outline
         .jobs()
-        .filter(|job| !is_list && log.selects_job(&steps, &job.id, &job.name) && is_running(job, &entries))
+        .filter(|job| {
+            !is_json_list && log.selects_job(&steps, &job.id, &job.name) && is_running(job, &entries)
+        })
         .collect();
     if let Some(job) = log.job_filter() {
-        let before = entries.len();
+        let entry_count = entries.len();
         entries.retain(|entry| log.selects_job(&steps, &entry.job_id, &entry.name));
         if entries.is_empty() && running.is_empty() {
-            let message = format!("the log has {before} entries, none of job {job}; it may not have run yet");
+            let message =
+                format!("the log has {entry_count} entries, none of job {job}; it may not have run yet");
             return Err(Failure::new(Exit::NotFound, message, format!("capstan request show {}", log.id)));
         }
     }
+
     sort(&mut entries);
-    if is_list {
+    if is_json_list {
         return Ok(console.json(&entries)?);
     }
     let mut is_complete = true;
     for entry in entries.iter().filter(|entry| !log.hides(entry)) {
-        let unseen = (entry, &mut SeenLines::default());
-        is_complete &= show(&log, &client, &steps, unseen, options.output, console).await?;
+        let mut seen = SeenLines::default();
+        is_complete &= show(&log, &client, &steps, (entry, &mut seen), options.output, console).await?;
     }
     for job in running {
         is_complete &= show_running(&log, &client, &steps, job, options.output, console).await?;
@@ -142,7 +147,7 @@ fn is_running(job: &OutlineItem, ended: &[JobLogEntry]) -> bool {
     job.state == State::Running.name() && job.try_no > 0 && !ended.iter().any(is_newest)
 }
 
-/// As [`show`], for the output so far of a running try.
+/// Shows the output so far of a running try, with a heading before its first line. Returns whether it has no gap.
 async fn show_running(
     log: &Log,
     client: &Client,
@@ -185,6 +190,7 @@ pub(super) async fn show(
 ) -> Result<bool, Failure> {
     let mut is_complete = true;
     let mut needs_head = format == Output::Table && !log.raw;
+    // With `--grep`, the heading waits for the first matching line.
     if log.grep.is_none() && needs_head {
         needs_head = false;
         show_result(steps, entry, console)?;
@@ -211,11 +217,11 @@ pub(super) fn warn_if_node_lost(
 ) -> Result<bool, Failure> {
     let was_lost =
         entry.cause.map_or_else(|| legacy::is_lost_try(&entry.error), |cause| cause == TryCause::NodeLost);
-    let is_lost = log.needs_complete_output() && was_lost;
-    if is_lost {
+    let needs_warning = log.needs_complete_output() && was_lost;
+    if needs_warning {
         console.note(&escape::line(&format!("[lines of {} may be missing: {}]", entry.name, entry.error)))?;
     }
-    Ok(is_lost)
+    Ok(needs_warning)
 }
 
 /// Prints a line of a try in the format that the caller chose.
@@ -276,7 +282,7 @@ fn show_json(
     Ok(console.line(json.expect("texts and numbers are serialisable"))?)
 }
 
-/// Prints only the text. If that goes to a file, standard error also shows each note about a gap.
+/// Prints only the text of a line. If that goes to a file, standard error also shows each note about a gap.
 fn show_raw(line: &JobOutputLine, console: &mut Console) -> Result<(), Failure> {
     if console.terminal.out {
         return Ok(console.line(escape::lines(&line.text))?);

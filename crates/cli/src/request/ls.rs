@@ -31,23 +31,26 @@ pub struct Ls {
 /// The most requests in one page of the server.
 const PAGE_MAX: u64 = 1_000;
 
+/// Lists requests, reading page after page up to `--limit`, and notes the cursor for the older ones.
 pub(super) async fn run(ls: Ls, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     let now = (console.now)();
     let client = options.client()?;
     let mut filter = RequestFilter { offset: ls.offset, ..ls.filters.at(now) };
-    let mut left = if ls.limit == 0 { u64::MAX } else { ls.limit };
+    let mut requests_left = if ls.limit == 0 { u64::MAX } else { ls.limit };
     let mut requests = Vec::new();
-    let next = loop {
-        filter.limit = left.min(PAGE_MAX);
+    let next_cursor = loop {
+        filter.limit = requests_left.min(PAGE_MAX);
         let page = client.requests_page(&filter, ReadOptions::default()).await?;
-        left -= left.min(page.requests.len() as u64);
+        requests_left -= requests_left.min(page.requests.len() as u64);
         requests.extend(page.requests);
-        if page.next.is_none() || left == 0 {
+        if page.next.is_none() || requests_left == 0 {
             break page.next;
         }
         filter.after = page.next;
+        // The offset applies only to the first page.
         filter.offset = 0;
     };
+
     match options.output {
         Output::Json => console.json(&requests)?,
         Output::Table if requests.is_empty() => console.note_dim("no requests")?,
@@ -56,8 +59,8 @@ pub(super) async fn run(ls: Ls, options: &CallOptions, console: &mut Console) ->
             console.line(table(&requests, now).render(console))?;
         }
     }
-    if let Some(next) = next {
-        let note = format!("for older requests add --after {next}");
+    if let Some(next_cursor) = next_cursor {
+        let note = format!("for older requests add --after {next_cursor}");
         console.note_dim(&note)?;
     }
     Ok(())

@@ -97,37 +97,37 @@ pub(crate) async fn run(
     }
 }
 
-/// Shows the output of a request's steps until it ends, then its result. A node at the address `temporary`
-/// ends with the command, so there is no next step.
+/// Shows the output of a request's steps until it ends, then its result. Fails unless the request is complete.
+///
+/// A node at `temporary_address` ends with the command, so its artifacts are saved, and no next step is suggested.
 pub(crate) async fn follow_to_end(
     client: &Client,
     id: &str,
-    temporary: Option<&str>,
+    temporary_address: Option<&str>,
     options: &CallOptions,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let flags = temporary.map(|address| format!(" --addr {address}")).unwrap_or_default();
+    let flags = temporary_address.map(|address| format!(" --addr {address}")).unwrap_or_default();
     follow::run(&log::Log::for_capstan_run(id, flags), client, options.output, console).await?;
     let mut request = client.request(id, ReadOptions::default()).await?;
-    if temporary.is_some() {
+    if temporary_address.is_some() {
         download::save_all(client, id, console).await?;
     }
     if options.output == Output::Table {
         outline::use_outline_counts(client, &mut request).await?;
-        if request.kind.strip_prefix("run:") == Some(crate::run::COMMAND)
-            && let Some(machines) = outline::summarize_machines(client, id).await?
-        {
+        let runs_single_command = request.kind.strip_prefix("run:") == Some(crate::run::COMMAND);
+        if runs_single_command && let Some(machines) = outline::summarize_machines(client, id).await? {
             console.note(&crate::text::escape::line(&machines))?;
         }
         console.note(&wait::summary(&request, console))?;
-        if request.state != State::Complete && temporary.is_none() {
+        if request.state != State::Complete && temporary_address.is_none() {
             console.note(&format!("next: capstan request show {id}"))?;
         }
     }
     if request.state == State::Complete { Ok(()) } else { Err(Failure::Shown(Exit::Refused)) }
 }
 
-/// Names a new request, or waits for its end.
+/// Prints that a new request has started, or why it is pending. With `wait`, then waits for its end.
 pub(crate) async fn report_started(
     client: &Client,
     request: &RequestDetail,
@@ -135,10 +135,10 @@ pub(crate) async fn report_started(
     options: &CallOptions,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let waits = request.waits.as_ref().and_then(|waits| waits.turn((console.now)()));
-    let line = waits.map_or_else(
+    let pending_reason = request.waits.as_ref().and_then(|wait| wait.turn((console.now)()));
+    let line = pending_reason.map_or_else(
         || format!("started {} request {}", request.kind, request.id),
-        |waits| format!("{} request {} {waits}", request.kind, request.id),
+        |reason| format!("{} request {} {reason}", request.kind, request.id),
     );
     if wait {
         console.note(&line)?;

@@ -57,8 +57,9 @@ pub(super) async fn read(client: &Client, id: &str) -> Result<Option<Outline>, F
     let Some(steps) = steps(client, id).await? else { return Ok(None) };
     let has_failed = steps.counts.contains_key(State::Fail.name());
     let tries = if has_failed { client.request_tries(id, ReadOptions::default()).await? } else { Vec::new() };
-    // They are in the order of their start, so the newest one of each job stays.
-    Ok(Some(Outline { steps, failed: tries.into_iter().map(|tried| (tried.job.clone(), tried)).collect() }))
+    // The tries are in the order of their start, so the newest one of each job stays.
+    let failed = tries.into_iter().map(|job_try| (job_try.job.clone(), job_try)).collect();
+    Ok(Some(Outline { steps, failed }))
 }
 
 pub(super) async fn steps(client: &Client, id: &str) -> Result<Option<RequestOutline>, Failure> {
@@ -103,9 +104,9 @@ pub(super) async fn count_kept_jobs(client: &Client, retry: &RequestDetail) -> R
     let mut unvisited = Vec::from_iter(&steps.items);
     while let Some(item) = unvisited.pop() {
         // `retry` lacks the jobs of child requests. Only a kept job is complete without a try.
-        let is_kept_inside =
+        let is_kept_in_child =
             has_children && item.state == State::Complete.name() && item.try_no == 0 && !item.skipped;
-        let is_kept = kept.contains(&*item.id) || is_kept_inside;
+        let is_kept = kept.contains(&*item.id) || is_kept_in_child;
         if item.kind == OutlineKind::Job && is_kept {
             count += 1;
         }
@@ -154,6 +155,8 @@ impl Outline {
 }
 
 impl Rows<'_> {
+    /// Adds the row of a job, or the rows of a group and its steps. A group that is complete or pending gets only its
+    /// own row, unless all groups are expanded.
     fn step(&mut self, item: &OutlineItem, name: &str, depth: usize) {
         let name = format!("{}{name}", "  ".repeat(depth));
         if item.kind == OutlineKind::Job {
@@ -174,6 +177,7 @@ impl Rows<'_> {
         }
     }
 
+    /// Adds the row of a job, from its outline item, its status if it is active, and its last try if it has failed.
     fn job(&mut self, item: &OutlineItem, name: &str) {
         let live = self.running.get(item.id.as_str()).copied();
         // For a job that has not begun, the API gives the start of its request.
@@ -185,6 +189,7 @@ impl Rows<'_> {
         let tries_max =
             self.chain.jobs.get(&item.id).map(|job| format!(" of {}", job.retry + 1)).unwrap_or_default();
         let try_no = live.map(|live| live.try_no).or(failed.map(|failed| failed.try_no.into()));
+
         let state = match item {
             OutlineItem { skipped: true, .. } => "SKIPPED",
             OutlineItem { continued: true, .. } => "FAIL",
@@ -199,6 +204,7 @@ impl Rows<'_> {
             (_, _, Some(wait)) => self.reason(wait),
             _ => String::new(),
         };
+        let elapsed = since.and_then(|since| between(since, self.now));
         self.row(
             item.node_name.as_deref(),
             [
@@ -207,7 +213,7 @@ impl Rows<'_> {
                 Cell::text(&item.called),
                 Cell::text(state).shaded(shade(state)),
                 Cell::maybe(try_no.map(|try_no| format!("{try_no}{tries_max}"))),
-                Cell::maybe(since.and_then(|since| between(since, self.now)).map(duration)),
+                Cell::maybe(elapsed.map(duration)),
                 Cell::text(status),
             ],
         );
@@ -217,7 +223,7 @@ impl Rows<'_> {
         self.table.row(cells.into_iter().chain(self.has_nodes.then(|| Cell::maybe(node))));
     }
 
-    /// A row for several jobs.
+    /// Adds one row that sums up several jobs by state. `called` goes into the column TYPE.
     fn group(&mut self, name: &str, called: &str, state: Option<&str>, counts: &Counts) {
         let mut parts =
             vec![format!("{} of {} complete", count_in_state(counts, State::Complete), total(counts))];
@@ -248,22 +254,22 @@ impl Rows<'_> {
     fn elements(&mut self, items: &[OutlineItem], depth: usize) {
         let mut shown: Vec<(usize, &OutlineItem)> = (1..).zip(items).collect();
         shown.sort_by_key(|(_, item)| attention_rank(&item.state));
-        let rest = shown.split_off(shown.len().min(self.elements_max));
+        let collapsed = shown.split_off(shown.len().min(self.elements_max));
         shown.sort_by_key(|(number, _)| *number);
         for (number, item) in shown {
             self.step(item, &element_name(item, number), depth);
         }
-        if !rest.is_empty() {
+        if !collapsed.is_empty() {
             let mut counts = Counts::new();
-            for (_, item) in &rest {
+            for (_, item) in &collapsed {
                 let single_job = Counts::from([(item.state.clone(), 1)]);
-                let inside = if item.kind == OutlineKind::Job { &single_job } else { &item.counts };
-                for (state, count) in inside {
+                let item_counts = if item.kind == OutlineKind::Job { &single_job } else { &item.counts };
+                for (state, count) in item_counts {
                     *counts.entry(state.clone()).or_default() += count;
                 }
             }
             self.hidden += total(&counts);
-            self.group(&format!("{}{} more", "  ".repeat(depth), rest.len()), "", None, &counts);
+            self.group(&format!("{}{} more", "  ".repeat(depth), collapsed.len()), "", None, &counts);
         }
     }
 
@@ -299,7 +305,7 @@ pub(super) async fn summarize_machines(client: &Client, id: &str) -> Result<Opti
     let Some(step) = step.filter(|step| step.name == COMMAND && step.kind == OutlineKind::Repeat) else {
         return Ok(None);
     };
-    let mut results = BTreeMap::<&str, Vec<String>>::new();
+    let mut machines_by_result = BTreeMap::<&str, Vec<String>>::new();
     for (number, item) in (1..).zip(&step.items) {
         let result = match item.state.parse() {
             _ if item.skipped => "skipped",
@@ -308,18 +314,15 @@ pub(super) async fn summarize_machines(client: &Client, id: &str) -> Result<Opti
             Ok(State::Stopped) => "stopped",
             _ => "not started",
         };
-        results.entry(result).or_default().push(element_name(item, number));
+        machines_by_result.entry(result).or_default().push(element_name(item, number));
     }
-    let counted = results.iter().map(|(result, names)| {
+    let counted = machines_by_result.iter().map(|(result, names)| {
         let more = if names.len() > ELEMENTS_MAX { ", …" } else { "" };
-        match *result {
-            "complete" => format!("{} complete", names.len()),
-            _ => format!(
-                "{} {result} ({}{more})",
-                names.len(),
-                names[..names.len().min(ELEMENTS_MAX)].join(", ")
-            ),
+        if *result == "complete" {
+            return format!("{} complete", names.len());
         }
+        let shown_names = names[..names.len().min(ELEMENTS_MAX)].join(", ");
+        format!("{} {result} ({shown_names}{more})", names.len())
     });
     Ok(Some(format!("machines: {}", counted.collect::<Vec<_>>().join(", "))))
 }

@@ -44,6 +44,7 @@ impl SeenLines {
     }
 }
 
+/// Opens the output stream of a try; with `--grep`, the stream of its matching lines.
 pub(super) async fn open(
     log: &Log,
     client: &Client,
@@ -68,7 +69,8 @@ pub(super) async fn show_ended_try(
     seen: &mut SeenLines,
     mut show: impl FnMut(JobOutputLine) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
-    if !needs_stream(log, entry) && *seen == SeenLines::default() {
+    let nothing_was_seen = *seen == SeenLines::default();
+    if !needs_stream(log, entry) && nothing_was_seen {
         for (stream, text) in [(OutputStream::Stdout, &entry.stdout), (OutputStream::Stderr, &entry.stderr)] {
             text.lines().try_for_each(|text| show(JobOutputLine::new(stream, text.to_owned())))?;
         }

@@ -18,29 +18,13 @@ use crate::{
     },
 };
 
+/// Prints a plan: a line that counts its jobs, then its args, and a table of the jobs.
 pub(super) fn print(plan: &RequestPlan, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     if options.output == Output::Json {
         return Ok(console.json(plan)?);
     }
     let rows = flatten_jobs(&plan.jobs);
-    let jobs: Vec<&PlannedJob> =
-        rows.iter().copied().filter(|job| !job.added && job.steps.is_empty()).collect();
-    let mut types = BTreeMap::<&str, usize>::new();
-    for job in jobs.iter().filter(|job| !job.kept && !job.skipped) {
-        *types.entry(&job.kind).or_default() += 1;
-    }
-    let total = jobs.len();
-    let to_run = types.values().sum::<usize>();
-    let types: Vec<String> = types.iter().map(|(kind, count)| format!("{count} {kind}")).collect();
-    let kept = jobs.iter().filter(|job| job.kept).count();
-    let skipped =
-        if total > kept + to_run { format!("{} skipped, ", total - kept - to_run) } else { String::new() };
-    let kept = if plan.retry_of.is_some() { format!("{kept} kept, ") } else { String::new() };
-    console.line(escape::line(&format!(
-        "{}: {total} jobs, {kept}{skipped}{to_run} to run: {}",
-        plan.kind,
-        types.join(", ")
-    )))?;
+    console.line(escape::line(&headline(plan, &rows)))?;
     for arg in &plan.args {
         console.line(format!("  {}={}", escape::line(&arg.name), escape::line(&plain(&arg.value))))?;
     }
@@ -52,6 +36,26 @@ pub(super) fn print(plan: &RequestPlan, options: &CallOptions, console: &mut Con
     }
     console.line(format!("\n{}", table.render(console)))?;
     Ok(())
+}
+
+/// Counts the jobs that are kept, skipped and to be run, and the latter by type. Groups do not count, nor do the jobs
+/// that Capstan has added.
+fn headline(plan: &RequestPlan, rows: &[&PlannedJob]) -> String {
+    let jobs: Vec<&PlannedJob> =
+        rows.iter().copied().filter(|job| !job.added && job.steps.is_empty()).collect();
+    let mut to_run_by_type = BTreeMap::<&str, usize>::new();
+    for job in jobs.iter().filter(|job| !job.kept && !job.skipped) {
+        *to_run_by_type.entry(&job.kind).or_default() += 1;
+    }
+    let total = jobs.len();
+    let to_run = to_run_by_type.values().sum::<usize>();
+    let kept_count = jobs.iter().filter(|job| job.kept).count();
+    let skipped_count = total - kept_count - to_run;
+
+    let kept = if plan.retry_of.is_some() { format!("{kept_count} kept, ") } else { String::new() };
+    let skipped = if skipped_count > 0 { format!("{skipped_count} skipped, ") } else { String::new() };
+    let types: Vec<String> = to_run_by_type.iter().map(|(kind, count)| format!("{count} {kind}")).collect();
+    format!("{}: {total} jobs, {kept}{skipped}{to_run} to run: {}", plan.kind, types.join(", "))
 }
 
 /// Each job, followed by those inside it.

@@ -31,6 +31,8 @@ pub(super) fn complete(
     if missing.is_empty() {
         return Ok(());
     }
+
+    // While `keys` is `Some`, the terminal is in single-key mode, so this command echoes the input itself.
     let keys = (console.take_keys)()?;
     for arg in missing {
         if !arg.desc.is_empty() {
@@ -39,8 +41,8 @@ pub(super) fn complete(
         let value = loop {
             write!(console.err, "{}=", escape::line(&arg.name))?;
             console.err.flush()?;
-            let shown: Option<&mut dyn Write> = if keys.is_some() { Some(&mut console.err) } else { None };
-            let response = answer::read(&mut console.input, shown)?;
+            let echo: Option<&mut dyn Write> = if keys.is_some() { Some(&mut console.err) } else { None };
+            let response = answer::read(&mut console.input, echo)?;
             // End the line ourselves: the terminal echoes no newline in single-key mode, nor at the end of input.
             if keys.is_some() || response == PromptInput::End {
                 writeln!(console.err)?;
@@ -50,6 +52,7 @@ pub(super) fn complete(
                 PromptInput::Text(text) => break text,
                 PromptInput::End => return Err(not_entered(&entry.name, &arg.name)),
                 PromptInput::Interrupted => {
+                    // Restore the terminal before the interrupt ends the process.
                     drop(keys);
                     keys::interrupt();
                     return Err(not_entered(&entry.name, &arg.name));

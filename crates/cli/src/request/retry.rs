@@ -27,6 +27,7 @@ pub struct Retry {
     wait: bool,
 }
 
+/// Retries a finished request, or previews the retry. Warns first if the retry may repeat or undo work.
 pub(super) async fn run(retry: Retry, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     let client = options.client()?;
     let args = arg::by_name(retry.args, console)?;
@@ -39,6 +40,7 @@ pub(super) async fn run(retry: Retry, options: &CallOptions, console: &mut Conso
         let plan = client.preview_retry(&retry.id, args).await.map_err(request_failure(&retry.id))?;
         return plan::print(&plan, options, console);
     }
+
     let request = client.retry_request(&retry.id, args).await.map_err(request_failure(&retry.id))?;
     // The retry has started, so its id must be shown even if no node responds now.
     let counts = outline::count_kept_jobs(&client, &request).await.ok();

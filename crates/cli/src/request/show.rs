@@ -40,6 +40,7 @@ struct RequestJson {
     artifacts: Vec<ArtifactEntry>,
 }
 
+/// Prints the facts of a request, its args, its jobs and its artifacts.
 pub(super) async fn run(show: Show, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     let client = options.client()?;
     let request =
@@ -50,6 +51,7 @@ pub(super) async fn run(show: Show, options: &CallOptions, console: &mut Console
     if options.output == Output::Json {
         return Ok(console.json(&RequestJson { request, capstan, artifacts })?);
     }
+
     let running = if request.state.is_final() {
         Vec::new()
     } else {
@@ -71,14 +73,15 @@ pub(super) async fn run(show: Show, options: &CallOptions, console: &mut Console
     if !request.args.is_empty() {
         console.line(format!("\n{}", arg_table(&request.args).render(console)))?;
     }
+
     let Some(chain) = &request.job_chain else { return Ok(()) };
-    let (table, hidden) = match &outline {
+    let (table, hidden_jobs) = match &outline {
         Some(outline) => outline.table(chain, &running, now, show.all),
         None => (job_table(&chain.in_order(), &running, now), 0),
     };
     console.line(format!("\n{}", table.render(console)))?;
-    if hidden > 0 {
-        let note = format!("{hidden} jobs not shown; use --all to show all");
+    if hidden_jobs > 0 {
+        let note = format!("{hidden_jobs} jobs not shown; use --all to show all");
         console.note_dim(&note)?;
     }
     download::show(&artifacts, &request.id, show.all, console)?;
@@ -99,7 +102,8 @@ fn facts(
     let moment = |moment: Option<UtcTime>| moment.map_or_else(|| "-".to_owned(), |moment| when(moment, now));
     let or_dash = |text: &str| if text.is_empty() { "-".to_owned() } else { escape::line(text) };
     let took = request.started_at.and_then(|start| between(start, request.finished_at.unwrap_or(now)));
-    let name = if request.jr_url.is_empty() { None } else { detail.node_name.as_ref() };
+    // `jr_url` is Spin Cycle's field for the node that runs the request.
+    let node_name = if request.jr_url.is_empty() { None } else { detail.node_name.as_ref() };
     let mut facts = vec![
         ("id", escape::line(&request.id)),
         ("request", escape::line(&request.kind)),
@@ -110,7 +114,7 @@ fn facts(
         ("finished", moment(request.finished_at)),
         ("took", took.map_or_else(|| "-".to_owned(), duration)),
         ("jobs", format!("{complete} of {total} complete")),
-        ("node", or_dash(name.unwrap_or(&request.jr_url))),
+        ("node", or_dash(node_name.unwrap_or(&request.jr_url))),
     ];
     if let Some(title) = &request.title {
         facts.insert(2, ("title", escape::line(title)));

@@ -28,6 +28,7 @@ pub struct Start {
     at: Option<jiff::ZonedDateTime>,
 }
 
+/// Completes and checks the args of a request. Then schedules it, plans it or starts it, as the flags say.
 pub(super) async fn run(start: Start, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     let client = options.client()?;
     let mut args = arg::by_name(start.args, console)?;
@@ -42,12 +43,14 @@ pub(super) async fn run(start: Start, options: &CallOptions, console: &mut Conso
         return Err(error.into());
     }
     suggest::check(&start.name, &args, &offered)?;
+
     if let Some(at) = start.at {
         console.note(&format!("the time is {}", at.strftime("%Y-%m-%d %H:%M:%S %Z (%:z)")))?;
         let at = UtcTime::from_unix_nanos(u64::try_from(at.timestamp().as_nanosecond()).unwrap_or_default());
         let request = client.schedule_request(&ScheduleRequest { kind: start.name, args, at }).await?;
         return super::report_started(&client, &request, start.wait, options, console).await;
     }
+
     let args = if args.is_empty() { None } else { Some(args) };
     let create = CreateRequest { kind: start.name, args };
     if start.dry_run {

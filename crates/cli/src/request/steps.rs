@@ -43,12 +43,12 @@ impl Steps {
         Ok(outline)
     }
 
-    /// Records the steps of an outline, and those inside them. `outer` are the items around the steps, such as
-    /// `[eu]`.
-    pub(super) fn add_outline(&mut self, outline: &[OutlineItem], outer: &str) {
+    /// Records the steps of an outline, and those inside them. `outer_items` are the items around the steps, such
+    /// as `[eu]`.
+    pub(super) fn add_outline(&mut self, outline: &[OutlineItem], outer_items: &str) {
         for step in outline {
             let item = step.element.get("item").and_then(|item| item.as_str());
-            let items = item.map_or(outer.to_owned(), |item| format!("{outer}[{item}]"));
+            let items = item.map_or(outer_items.to_owned(), |item| format!("{outer_items}[{item}]"));
             self.add_outline(&step.items, &items);
             self.0.insert(step.id.clone(), Step { items, is_skipped: step.skipped });
         }
@@ -106,13 +106,15 @@ impl Steps {
     }
 }
 
-/// The last lines of a step, if those of its services have followed them.
+/// Returns the last lines that a step wrote itself, if the output of its services follows and so hides them. The lines
+/// of services have a label. Standard output comes first.
 fn hidden_by_services<'a>(stdout: &'a str, stderr: &'a str) -> Vec<&'a str> {
     if !stderr.lines().next_back().is_some_and(is_labelled) {
         return Vec::new();
     }
-    let last = |text: &'a str| text.lines().rev().filter(|line| is_in_summary(line)).take(REPEATED_LINES);
-    let mut lines: Vec<&str> = last(stderr).chain(last(stdout)).collect();
+    let last_lines_reversed =
+        |text: &'a str| text.lines().rev().filter(|line| is_in_summary(line)).take(REPEATED_LINES);
+    let mut lines: Vec<&str> = last_lines_reversed(stderr).chain(last_lines_reversed(stdout)).collect();
     lines.reverse();
     lines
 }

@@ -14,11 +14,13 @@ pub struct Stop {
     force: bool,
 }
 
+/// Stops a request, and prints whether it has stopped, is still stopping, or had already ended.
 pub(super) async fn run(stop: Stop, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     let client = options.client()?;
     if stop.force {
         match client.force_stop_request(&stop.id).await {
             Err(error) if error.code() != Some("ended") => return Err(request_failure(&stop.id)(error)),
+            // A request that has already ended is not an error, and is reported below.
             Ok(_) | Err(_) => {}
         }
     }

@@ -64,23 +64,29 @@ pub(super) async fn until_ended(
         let _ = outline::use_outline_counts(client, &mut request).await;
         console.line(summary(&request, console))?;
         if !complete {
-            let log = client.request_log(id, ReadOptions::default()).await?;
-            let mut steps = Steps::default();
-            if log.iter().any(|entry| is_child(&entry.kind))
-                && let Ok(Some(outline)) = outline::steps(client, id).await
-            {
-                steps.add_outline(&outline.items, "");
-            }
-            for line in failed_jobs(&log, &steps) {
-                console.note(&escape::indented(&line))?;
-            }
-            console.note(&format!("next: capstan request log {id}"))?;
+            note_failed_jobs(client, id, console).await?;
         }
     }
     if complete { Ok(()) } else { Err(Failure::Shown(Exit::Refused)) }
 }
 
-/// Looks at the request until it ends. After the first response, errors of an unavailable cluster do not end
+/// Prints the failed jobs of a request to standard error, and suggests the command that shows all output.
+async fn note_failed_jobs(client: &Client, id: &str, console: &mut Console) -> Result<(), Failure> {
+    let log = client.request_log(id, ReadOptions::default()).await?;
+    // The outline adds the items to the names of steps in lists, as in `test[eu]`.
+    let mut steps = Steps::default();
+    if log.iter().any(|entry| is_child(&entry.kind))
+        && let Ok(Some(outline)) = outline::steps(client, id).await
+    {
+        steps.add_outline(&outline.items, "");
+    }
+    for line in failed_jobs(&log, &steps) {
+        console.note(&escape::indented(&line))?;
+    }
+    Ok(console.note(&format!("next: capstan request log {id}"))?)
+}
+
+/// Polls the request until it ends. After the first response, errors of an unavailable cluster do not end
 /// the wait, because they may come from a failover.
 async fn follow(
     client: &Client,
@@ -90,9 +96,9 @@ async fn follow(
 ) -> Result<Request, Failure> {
     let mut pause = REPOLL_MIN;
     let mut has_responded = false;
-    let mut counted = None;
+    let mut cached_counts = None;
     loop {
-        match poll(client, id, &mut counted).await {
+        match poll(client, id, &mut cached_counts).await {
             Ok(polled) if polled.request.state.is_final() => return Ok(polled.request),
             Ok(polled) => {
                 has_responded = true;
@@ -115,27 +121,44 @@ struct PolledRequest {
     waits_for: Option<&'static str>,
 }
 
-/// Reads the request, without its chain while it runs: the chain may have ten thousand jobs. `counted` caches the
-/// outline's counts `(complete, total)` under the chain's number of complete jobs, so that the outline is read
-/// again only when that number changes.
+/// The job counts of a request's outline, which stay valid until more jobs of its chain finish.
+#[derive(Clone, Copy)]
+struct OutlineCounts {
+    finished_in_chain: u64,
+    finished_jobs: u64,
+    total_jobs: u64,
+}
+
+/// Reads the request, without its chain while it runs: the chain may have ten thousand jobs. Its job counts are
+/// those of the outline, which is read again only when `cached_counts` is out of date.
 async fn poll(
     client: &Client,
     id: &str,
-    counted: &mut Option<(u64, (u64, u64))>,
+    cached_counts: &mut Option<OutlineCounts>,
 ) -> Result<PolledRequest, Failure> {
     let mut running = client.running(Some(id), ReadOptions::default()).await?;
     if let Some(mut request) = running.requests.remove(id) {
         let finished_in_chain = request.finished_jobs;
-        match *counted {
-            Some((before, counts)) if before == finished_in_chain => {
-                (request.finished_jobs, request.total_jobs) = counts;
+        match *cached_counts {
+            Some(cached) if cached.finished_in_chain == finished_in_chain => {
+                request.finished_jobs = cached.finished_jobs;
+                request.total_jobs = cached.total_jobs;
             }
             _ => outline::use_outline_counts(client, &mut request).await?,
         }
-        *counted = Some((finished_in_chain, (request.finished_jobs, request.total_jobs)));
-        let is_shown = |status: &&str| running.jobs.iter().any(|job| job.status == **status);
-        return Ok(PolledRequest { request, waits_for: WAITS_FOR_PERSON.into_iter().find(is_shown) });
+        *cached_counts = Some(OutlineCounts {
+            finished_in_chain,
+            finished_jobs: request.finished_jobs,
+            total_jobs: request.total_jobs,
+        });
+        let has_job_with_status = |status: &&str| running.jobs.iter().any(|job| job.status == **status);
+        return Ok(PolledRequest {
+            request,
+            waits_for: WAITS_FOR_PERSON.into_iter().find(has_job_with_status),
+        });
     }
+
+    // The request does not run, so it is pending or has ended.
     let mut request = client.request(id, ReadOptions::default()).await.map_err(request_failure(id))?;
     if !request.state.is_final() {
         outline::use_outline_counts(client, &mut request).await?;
@@ -213,10 +236,11 @@ pub(super) fn summary(request: &Request, console: &Console) -> String {
 
 /// A line for each job whose last try failed, with the reason, and the end of its standard error.
 fn failed_jobs(log: &[JobLogEntry], steps: &Steps) -> Vec<String> {
-    let newest = |entry: &JobLogEntry| {
+    let is_last_try = |entry: &JobLogEntry| {
         log.iter().filter(|other| other.job_id == entry.job_id).all(|other| other.try_no <= entry.try_no)
     };
-    let mut failed: Vec<_> = log.iter().filter(|entry| entry.state == State::Fail && newest(entry)).collect();
+    let mut failed: Vec<_> =
+        log.iter().filter(|entry| entry.state == State::Fail && is_last_try(entry)).collect();
     // A group only repeats the errors of its steps.
     if failed.iter().any(|entry| !is_child(&entry.kind)) {
         failed.retain(|entry| !is_child(&entry.kind));
@@ -227,8 +251,9 @@ fn failed_jobs(log: &[JobLogEntry], steps: &Steps) -> Vec<String> {
         let name = steps.name(&entry.job_id, &entry.name);
         summary.push(format!("job {name} ({}) failed in try {}: {why}", entry.job_id, entry.try_no));
         // Do not show the error twice if standard error ends with it.
-        let stderr = entry.stderr.trim_end().strip_suffix(&format!("\n{why}"));
-        let stderr = if entry.stderr.trim_end() == why { "" } else { stderr.unwrap_or(&entry.stderr) };
+        let trimmed = entry.stderr.trim_end();
+        let before_error = trimmed.strip_suffix(&format!("\n{why}"));
+        let stderr = if trimmed == why { "" } else { before_error.unwrap_or(&entry.stderr) };
         let lines: Vec<&str> = stderr.lines().filter(|line| is_in_summary(line)).collect();
         let tail = &lines[lines.len().saturating_sub(OUTPUT_LINES_MAX)..];
         summary.extend(tail.iter().map(|line| format!("  {line}")));

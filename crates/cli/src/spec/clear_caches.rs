@@ -10,6 +10,7 @@ use crate::{
     text::escape,
 };
 
+/// Clears the caches of a request type, by writing the variable whose revision is part of their names.
 pub(super) async fn run(
     request_type: String,
     options: &CallOptions,

@@ -89,15 +89,16 @@ pub(super) fn show_changes(
         return Ok(console.json(&json!({ "files": files }))?);
     }
     for path in changes.into_keys() {
-        let text = |files: &Files| files.get(path).cloned().unwrap_or_default();
-        let name = |files: &Files, side: &str| {
+        let text_in = |files: &Files| files.get(path).cloned().unwrap_or_default();
+        let header_name = |files: &Files, side: &str| {
             if files.contains_key(path) { format!("{side}/{path}") } else { "/dev/null".to_owned() }
         };
-        let old = text(from);
-        let new = text(to);
+        let old = text_in(from);
+        let new = text_in(to);
         let diff = TextDiff::from_lines(&old, &new);
         let mut unified = diff.unified_diff();
-        let unified = unified.context_radius(CONTEXT_LINES).header(&name(from, "a"), &name(to, "b"));
+        let unified =
+            unified.context_radius(CONTEXT_LINES).header(&header_name(from, "a"), &header_name(to, "b"));
         for line in unified.to_string().lines() {
             let shade = match line.as_bytes().first() {
                 Some(b'+') => Shade::Good,

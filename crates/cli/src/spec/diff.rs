@@ -31,6 +31,7 @@ pub struct Diff {
     scope: InProject,
 }
 
+/// Prints the differences between a version of the cluster's specs, and another version or a directory.
 pub(super) async fn run(
     diff: &Diff,
     options: &CallOptions,
@@ -38,6 +39,7 @@ pub(super) async fn run(
     console: &mut Console,
 ) -> Result<(), Failure> {
     let client = diff.scope.client(options).await?;
+    // Before the first push, the current version counts as empty.
     let from = if diff.from == cluster::CURRENT {
         cluster::current(&client).await?.map(|content| content.files).unwrap_or_default()
     } else {
@@ -47,7 +49,7 @@ pub(super) async fn run(
         (Some(to), _) => cluster::files(cluster::version(&client, to).await?.files),
         (None, Some(directory)) => {
             let read = tools.read(directory)?.files;
-            let text = |(path, text): SpecFile| match text {
+            let require_readable = |(path, text): SpecFile| match text {
                 Ok(text) => Ok((path, text)),
                 Err(reason) => Err(Failure::new(
                     Exit::Refused,
@@ -55,7 +57,7 @@ pub(super) async fn run(
                     format!("capstan spec lint {}", quoted_path(directory)),
                 )),
             };
-            read.into_iter().map(text).collect::<Result<_, _>>()?
+            read.into_iter().map(require_readable).collect::<Result<_, _>>()?
         }
         (None, None) => unreachable!("the command line has one of them"),
     };

@@ -51,6 +51,7 @@ struct JobView<'a> {
     after: Vec<JobId>,
 }
 
+/// Builds a request from the specs of a directory, without a cluster, and prints its jobs.
 pub(super) async fn run(
     graph: Graph,
     output: Output,
@@ -108,6 +109,7 @@ fn ids() -> impl FnMut() -> JobId {
     }
 }
 
+/// Drives the builder to its end, and creates the jobs that it asks for on the way.
 async fn build<D: FnMut() -> JobId>(
     mut builder: Builder<D>,
     jobs: &dyn JobFactory,
@@ -122,14 +124,16 @@ async fn build<D: FnMut() -> JobId>(
     }
 }
 
-/// The jobs by step, then by id.
+/// Returns the jobs by step, then by id. The step of a job is the length of the longest path to it from the first job.
 fn in_order(chain: &ValidChain) -> Vec<JobView<'_>> {
-    let mut after: BTreeMap<JobPlace, Vec<JobId>> = BTreeMap::new();
+    let mut predecessors: BTreeMap<JobPlace, Vec<JobId>> = BTreeMap::new();
     for job in chain.jobs() {
         for successor in &job.successors {
-            after.entry(*successor).or_default().push(job.id);
+            predecessors.entry(*successor).or_default().push(job.id);
         }
     }
+
+    // Visit the jobs in topological order, so that the step of a job is final before its successors need it.
     let mut steps: BTreeMap<JobPlace, usize> = BTreeMap::new();
     let mut unvisited_parents: BTreeMap<JobPlace, u32> =
         chain.places().map(|place| (place, chain.parents(place))).collect();
@@ -139,16 +143,22 @@ fn in_order(chain: &ValidChain) -> Vec<JobView<'_>> {
         for successor in &chain.job(place).successors {
             let successor_step = steps.entry(*successor).or_insert(0);
             *successor_step = (*successor_step).max(step + 1);
-            let left = unvisited_parents.get_mut(successor).expect("every place has a count");
-            *left -= 1;
-            if *left == 0 {
+            let parents_left = unvisited_parents.get_mut(successor).expect("every place has a count");
+            *parents_left -= 1;
+            if *parents_left == 0 {
                 ready.push(*successor);
             }
         }
     }
+
     let mut shown: Vec<_> = steps
         .into_iter()
-        .map(|(place, step)| JobView { chain, place, step, after: after.remove(&place).unwrap_or_default() })
+        .map(|(place, step)| JobView {
+            chain,
+            place,
+            step,
+            after: predecessors.remove(&place).unwrap_or_default(),
+        })
         .collect();
     shown.sort_by_key(|job| (job.step, job.place));
     shown

@@ -39,6 +39,7 @@ pub struct Lint {
     jobs: Option<PathBuf>,
 }
 
+/// Lints a directory or one file, and prints the findings and a summary. Fails if the specs are not valid.
 pub(super) async fn run(
     options: &Lint,
     output: Output,
@@ -48,10 +49,10 @@ pub(super) async fn run(
     let SpecFiles { files, passed_over } = tools.read(&options.directory)?;
     let jobs = job_types(options.jobs.as_deref(), tools).await?;
     let texts = || files.iter().map(|(path, text)| (path, text.as_ref().map_err(Clone::clone)));
-    let only_file = if options.directory.is_file() { options.directory.file_name() } else { None };
-    let mut linted = if only_file.is_some() { lint_alone(texts(), &jobs) } else { lint(texts(), &jobs) };
+    let single_file = if options.directory.is_file() { options.directory.file_name() } else { None };
+    let mut linted = if single_file.is_some() { lint_alone(texts(), &jobs) } else { lint(texts(), &jobs) };
     // A file without specs is probably meant to have steps.
-    if let Some(name) = only_file
+    if let Some(name) = single_file
         && linted.sequences.is_empty()
         && linted.is_ok()
     {
@@ -60,8 +61,9 @@ pub(super) async fn run(
     if linted.sequences.is_empty() && linted.is_ok() {
         linted.findings.push(no_specs_finding(&options.directory));
     }
-    let only = options.shown(&linted)?;
-    let verdict = Verdict::of(&linted.findings, options, &only);
+
+    let selected_sequences = options.shown(&linted)?;
+    let verdict = Verdict::of(&linted.findings, options, &selected_sequences);
     match output {
         Output::Json => {
             let findings: Vec<_> = verdict.shown.iter().map(|finding| as_json(finding)).collect();
@@ -78,11 +80,15 @@ pub(super) async fn run(
 
 /// Shows the next times of the first schedules, so that authors can check them.
 fn note_schedules(linted: &LintReport, console: &mut Console) -> Result<(), Failure> {
+    const SCHEDULES_MAX: usize = 20;
+    const TIMES_PER_SCHEDULE: usize = 5;
     let now = Timestamp(u64::try_from((console.now)().unix_nanos()).unwrap_or_default());
     let triggers = linted.built().flat_map(|sequence| &sequence.options.triggers);
     let schedules = triggers.filter_map(|trigger| Some((&trigger.name, trigger.when.schedule()?)));
-    for (name, schedule) in schedules.take(20) {
-        let times = std::iter::successors(schedule.after(now), |at| schedule.after(*at)).take(5);
+
+    for (name, schedule) in schedules.take(SCHEDULES_MAX) {
+        let times =
+            std::iter::successors(schedule.after(now), |at| schedule.after(*at)).take(TIMES_PER_SCHEDULE);
         let times: Vec<String> = times.map(|at| schedule.show(at)).collect();
         console.note(&escape::line(&format!("{name} starts at: {}", times.join(", "))))?;
     }
@@ -130,42 +136,42 @@ struct Verdict<'a> {
 }
 
 impl<'a> Verdict<'a> {
-    fn of(findings: &'a [Finding], options: &Lint, only: &Option<Vec<Arc<str>>>) -> Self {
-        let invalidates = |finding: &&Finding| options.strict || finding.is_error();
+    /// Judges the specs by all findings, but shows only those of `selected_sequences`; `None` selects all.
+    fn of(findings: &'a [Finding], options: &Lint, selected_sequences: &Option<Vec<Arc<str>>>) -> Self {
+        let fails_the_check = |finding: &&Finding| options.strict || finding.is_error();
         // A finding without a sequence may be the reason why a wanted sequence is missing.
-        let is_shown = |finding: &&Finding| match (only, &finding.sequence) {
-            (Some(only), Some(sequence)) => only.contains(sequence),
+        let is_shown = |finding: &&Finding| match (selected_sequences, &finding.sequence) {
+            (Some(selected_sequences), Some(sequence)) => selected_sequences.contains(sequence),
             _ => true,
         };
         let shown: Vec<_> = findings.iter().filter(is_shown).collect();
         let errors = shown.iter().filter(|finding| finding.is_error()).count();
-        Self {
-            is_ok: !findings.iter().any(|finding| invalidates(&finding)),
-            errors,
-            warnings: shown.len() - errors,
-            hidden: findings.iter().filter(|finding| !is_shown(finding)).filter(invalidates).count(),
-            shown,
-        }
+        let warnings = shown.len() - errors;
+        let is_ok = !findings.iter().any(|finding| fails_the_check(&finding));
+        let hidden = findings.iter().filter(|finding| !is_shown(finding)).filter(fails_the_check).count();
+        Self { is_ok, shown, errors, warnings, hidden }
     }
 
+    /// Returns the last line of the output: the counts of errors and warnings, and whether the specs are valid.
     fn summary(&self, linted: &LintReport, options: &Lint) -> String {
-        let counted =
+        let counts =
             format!("{}, {}", count(self.errors as u64, "error"), count(self.warnings as u64, "warning"));
         let in_steps_format = linted.built().filter(|built| built.frame.is_some()).count();
+        // In the steps format, each sequence is a request type.
         let noun = if in_steps_format == linted.sequences.len() { "request type" } else { "sequence" };
         let sequences = count(linted.sequences.len() as u64, noun);
         if self.hidden > 0 {
             let elsewhere = count(self.hidden as u64, "finding");
             return format!(
-                "{counted}; not valid: {elsewhere} in other sequences\nnext: capstan spec lint {}",
+                "{counts}; not valid: {elsewhere} in other sequences\nnext: capstan spec lint {}",
                 quoted_path(&options.directory)
             );
         }
         match (self.is_ok, self.warnings) {
-            (true, 0) => format!("{counted}; all specs are valid ({sequences})"),
-            (true, _) => format!("{counted}; {sequences}"),
-            (false, _) if self.errors == 0 => format!("{counted}; not valid: --strict counts warnings"),
-            (false, _) => counted,
+            (true, 0) => format!("{counts}; all specs are valid ({sequences})"),
+            (true, _) => format!("{counts}; {sequences}"),
+            (false, _) if self.errors == 0 => format!("{counts}; not valid: --strict counts warnings"),
+            (false, _) => counts,
         }
     }
 }
@@ -197,11 +203,12 @@ pub(super) fn show(findings: &[&Finding], console: &mut Console) -> Result<(), F
         for (level, title, shade) in
             [(Level::Error, "Errors", Shade::Bad), (Level::Warning, "Warnings", Shade::Busy)]
         {
-            let of_level: Vec<_> = findings.iter().filter(|finding| finding.level == level).collect();
-            if !of_level.is_empty() {
+            let findings_of_level: Vec<_> =
+                findings.iter().filter(|finding| finding.level == level).collect();
+            if !findings_of_level.is_empty() {
                 console.line(format!("  {}", console.painted(shade, title)))?;
             }
-            for (number, finding) in of_level.into_iter().enumerate() {
+            for (number, finding) in findings_of_level.into_iter().enumerate() {
                 let place = finding.at.map(|at| format!("{}:{} ", at.line, at.column)).unwrap_or_default();
                 let node = finding
                     .node

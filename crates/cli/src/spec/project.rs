@@ -26,7 +26,7 @@ impl InProject {
         client: &Client,
         console: &mut Console,
     ) -> Result<(), Failure> {
-        let steps = sequences.flat_map(|it| &it.frame).flat_map(|frame| frame.all_steps());
+        let steps = sequences.flat_map(|sequence| &sequence.frame).flat_map(|frame| frame.all_steps());
         let targets = Vec::from_iter(
             steps
                 .filter(|step| step.deploys_stack())
@@ -35,10 +35,11 @@ impl InProject {
         if self.project.is_some() || targets.is_empty() {
             return Ok(());
         }
+
         let projects = ownership::projects(client).await?;
-        for (step, target) in targets {
+        for (step, stack_template) in targets {
             // The name is unknown here if it depends on args.
-            let rendered = target.render(&Default::default()).ok();
+            let rendered = stack_template.render(&Default::default()).ok();
             let stack = rendered.and_then(|json| serde_json::from_str::<String>(json.as_str()).ok());
             let project = match stack {
                 Some(name) => projects

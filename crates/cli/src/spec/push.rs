@@ -40,20 +40,23 @@ pub struct Push {
     consent: Consent,
 }
 
+/// Lints a directory, shows how it differs from the cluster's specs, and replaces these after a confirmation. The push
+/// fails if the cluster's specs have changed in the meantime.
 pub(super) async fn run(
     push: &Push,
     options: &CallOptions,
     tools: &dyn SpecTools,
     console: &mut Console,
 ) -> Result<(), Failure> {
-    let SpecFiles { files: read, passed_over } = tools.read(&push.directory)?;
+    let SpecFiles { files: local_files, passed_over } = tools.read(&push.directory)?;
     note_ignored_files(&passed_over, console)?;
     let linted = lint(
-        read.iter().map(|(path, text)| (path, text.as_ref().map_err(Clone::clone))),
+        local_files.iter().map(|(path, text)| (path, text.as_ref().map_err(Clone::clone))),
         &job_types(push.jobs.as_deref(), tools).await?,
     )
     .in_project(push.scope.project.as_deref());
-    let removes_all = read.is_empty() && passed_over.is_empty();
+
+    let removes_all = local_files.is_empty() && passed_over.is_empty();
     // An empty directory may be a failed checkout in a CI job. A project needs no flag: scripts of 0.4.0 rely on that.
     if removes_all && !push.allow_empty && push.scope.project.is_none() {
         return Err(Failure::new(
@@ -76,21 +79,23 @@ pub(super) async fn run(
             format!("capstan spec lint {}", quoted_path(&push.directory)),
         ));
     }
-    let files: Files = read.into_iter().filter_map(|(path, text)| Some((path, text.ok()?))).collect();
+
+    let files: Files = local_files.into_iter().filter_map(|(path, text)| Some((path, text.ok()?))).collect();
     let client = push.scope.client(options).await?;
     push.scope.warn_of_cluster_wide_rights(linted.built(), &client, console).await?;
     let current = cluster::current(&client).await?;
     let expected_version = current.as_ref().map(|current| current.version.version.clone());
-    let before = current.map(|current| cluster::files(current.files)).unwrap_or_default();
-    if before == files
+    let current_files = current.map(|current| cluster::files(current.files)).unwrap_or_default();
+    if current_files == files
         && let Some(version) = expected_version.clone()
     {
         return cluster::show_pushed(&SpecsPushed { version, changed: false }, options.output, console);
     }
+
     if options.output == Output::Table {
-        cluster::show_changes(&before, &files, options.output, console)?;
+        cluster::show_changes(&current_files, &files, options.output, console)?;
     }
-    let files_changed = count(cluster::changes(&before, &files).len() as u64, "file");
+    let files_changed = count(cluster::changes(&current_files, &files).len() as u64, "file");
     confirm::ask(&format!("Push this? {files_changed} changed."), push.consent, console)?;
     let files = files.into_iter().map(|(path, text)| SpecText { path, text }).collect();
     let pushed = if removes_all {
@@ -99,6 +104,7 @@ pub(super) async fn run(
         client.push_specs(&SpecsPush { files }, expected_version.as_deref()).await
     };
     cluster::show_pushed(&pushed.map_err(cluster::change_failure)?, options.output, console)?;
+
     let project_requests =
         linted.built().filter(|sequence| sequence.is_request && sequence.project.is_some());
     let names: Vec<&str> = project_requests.map(|sequence| &*sequence.name).collect();

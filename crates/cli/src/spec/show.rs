@@ -47,15 +47,16 @@ pub(super) async fn run(show: &Show, options: &CallOptions, console: &mut Consol
 
 /// Finds the file with this path, or else the one that defines the sequence with this name.
 fn find<'a>(content: &'a SpecsContent, name: &str, project: Option<&str>) -> Result<&'a SpecText, Failure> {
-    let file = |path: &str| content.files.iter().find(|file| file.path == path);
-    if let Some(file) = file(name) {
+    let file_at = |path: &str| content.files.iter().find(|file| file.path == path);
+    if let Some(file) = file_at(name) {
         return Ok(file);
     }
+
     let texts = content.files.iter().map(|file| (&file.path, Ok(&file.text)));
     let sequences = lint_accepted(texts).sequences;
     let qualify = |name: &str| project.map_or_else(|| name.into(), |project| qualified(project, name));
     let sequence = sequences.iter().find(|sequence| qualify(&sequence.name) == qualify(name));
-    sequence.and_then(|sequence| file(&sequence.file)).ok_or_else(|| {
+    sequence.and_then(|sequence| file_at(&sequence.file)).ok_or_else(|| {
         let paths = content.files.iter().map(|file| file.path.as_str());
         let near = did_you_mean(name, sequences.iter().map(|sequence| &*sequence.name).chain(paths));
         let version = short(&content.version.version);

@@ -20,7 +20,7 @@ pub(super) fn finding(finding: &Finding) -> Item {
         matches!(code, Problem::UnreachableWorkers | Problem::WorkerAlarm | Problem::WorkerBinary);
     let problem =
         if outage_of.is_some() || is_of_workers { format!("{problem}: {evidence}") } else { problem.clone() };
-    let consequences = finding.consequences.iter().map(|it| it.problem.clone()).collect();
+    let consequences = finding.consequences.iter().map(|consequence| consequence.problem.clone()).collect();
     Item { part: Part::Cluster, problem, next: next.clone(), consequences }
 }
 
@@ -41,7 +41,7 @@ pub(super) fn approval(approval: &PendingApproval, now: UtcTime) -> Item {
 /// The stack that has an LRP, and the name of the service there.
 fn service_of<'a>(guid: &str, stacks: &'a [ComposeProject]) -> Option<(&'a ComposeProject, &'a str)> {
     stacks.iter().find_map(|stack| {
-        let (service, _) = stack.running.iter().find(|(_, it)| it.process_guid == guid)?;
+        let (service, _) = stack.running.iter().find(|(_, running)| running.process_guid == guid)?;
         Some((stack, service.as_str()))
     })
 }
@@ -104,6 +104,8 @@ fn has_item(attention: &Attention, guid: &str) -> bool {
         || attention.findings.iter().any(|finding| finding.outage_of.as_deref() == Some(guid))
 }
 
+/// Describes an update that has failed or is unfinished. The failed update of a stack's service is described in terms
+/// of the stack and its release; any other in terms of the LRP and its versions.
 pub(super) fn update(open: &OpenUpdate, stacks: &[ComposeProject], now: UtcTime) -> Item {
     let OpenUpdate { process_guid: guid, update } = open;
     if let Some((stack, service)) = service_of(guid, stacks)
@@ -112,7 +114,7 @@ pub(super) fn update(open: &OpenUpdate, stacks: &[ComposeProject], now: UtcTime)
         let release = stack
             .record
             .release_at(failed.at)
-            .map_or("an earlier release".to_owned(), |it| format!("release {}", it.number));
+            .map_or("an earlier release".to_owned(), |release| format!("release {}", release.number));
         let outcome = match update.stage {
             UpdateStage::Halted => "its update has stopped",
             UpdateStage::Complete => "it runs as before",
@@ -129,6 +131,7 @@ pub(super) fn update(open: &OpenUpdate, stacks: &[ComposeProject], now: UtcTime)
             consequences: Vec::new(),
         };
     }
+
     let (what, command) = match &update.failed {
         _ if update.stage == UpdateStage::Waiting => (update.to_string(), "promote"),
         Some(failed) => {

@@ -90,18 +90,19 @@ pub(super) struct UncheckedPart {
 }
 
 impl Report {
-    /// Fails if every API call has failed.
+    /// Builds the report from the responses, and lists each part whose call has failed as unchecked. Fails if every
+    /// call has failed.
     pub(super) fn of(responses: Responses, now: UtcTime) -> Result<Self, CallError> {
         let Responses { cluster, processes, updates, requests, approvals, failures, triggers, stacks } =
             responses;
-        let has_response = cluster.is_ok()
+        let has_other_response = cluster.is_ok()
             || processes.is_ok()
             || updates.is_ok()
             || approvals.is_ok()
             || failures.is_ok()
             || triggers.is_ok();
         let requests = match requests {
-            Err(error) if !has_response => return Err(error),
+            Err(error) if !has_other_response => return Err(error),
             requests => requests,
         };
 
@@ -122,13 +123,14 @@ impl Report {
             .unwrap_or_default();
         let requests = report.ok_or_mark_unchecked(Part::Requests, requests);
 
-        let more = [
+        let has_more_by_part = [
             (Part::Approvals, approvals.next.is_some()),
             (Part::Updates, updates.has_more),
             (Part::FailedRequests, failures.as_ref().is_some_and(|failures| failures.has_more)),
             (Part::Requests, requests.as_ref().is_some_and(|requests| requests.has_more)),
         ];
-        report.truncated = more.into_iter().filter_map(|(part, has_more)| has_more.then_some(part)).collect();
+        report.truncated =
+            has_more_by_part.into_iter().filter_map(|(part, has_more)| has_more.then_some(part)).collect();
         report.cluster = cluster.as_ref().map(Machines::of);
         report.processes = processes.as_deref().map(Processes::of);
         report.requests = requests.as_ref().map(Requests::of);

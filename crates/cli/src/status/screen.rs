@@ -52,12 +52,13 @@ impl List<'_> {
     }
 }
 
+/// Draws the counts, as many items of each part as fit on the screen, the waits, and the parts that were not checked.
 pub(super) fn render(report: &Report, console: &Console) -> String {
     let mut lines = vec![counts(report, console), String::new()];
     let unchecked = unchecked(&report.unchecked, console);
     let waits = waits(report, console);
     let lists = fit_lists(report, LINES_MAX - HEAD_LINES - unchecked.len() - waits.len());
-    for ((part, one, many, command), list) in LISTS.into_iter().zip(&lists) {
+    for ((part, singular, plural, command), list) in LISTS.into_iter().zip(&lists) {
         let mark = match part {
             Part::Approvals => console.painted(Shade::Busy, "?"),
             _ => console.painted(Shade::Bad, "!"),
@@ -71,10 +72,14 @@ pub(super) fn render(report: &Report, console: &Console) -> String {
             lines.push(next);
         }
         if list.has_hidden_items() {
-            let rest = match (list.items.len() - list.shown, list.is_truncated) {
-                (0, _) => format!("further {many} were not checked"),
-                (left, true) => format!("and at least {left} more {}", if left == 1 { one } else { many }),
-                (left, false) => format!("and {left} more {}", if left == 1 { one } else { many }),
+            let hidden_count = list.items.len() - list.shown;
+            let noun = if hidden_count == 1 { singular } else { plural };
+            let rest = if hidden_count == 0 {
+                format!("further {plural} were not checked")
+            } else if list.is_truncated {
+                format!("and at least {hidden_count} more {noun}")
+            } else {
+                format!("and {hidden_count} more {noun}")
             };
             lines.push(format!("  {rest}: {command}"));
         }
@@ -104,7 +109,7 @@ fn fit_lists(report: &Report, lines_max: usize) -> [List<'_>; 6] {
     lists
 }
 
-/// The first operations that wait.
+/// Returns a line for each of the first [`WAITS_MAX`] operations that wait, and one that counts the rest.
 fn waits(report: &Report, console: &Console) -> Vec<String> {
     let mark = console.painted(Shade::Busy, "…");
     let shown = report.waits.iter().take(WAITS_MAX);
@@ -117,6 +122,7 @@ fn waits(report: &Report, console: &Console) -> Vec<String> {
     lines
 }
 
+/// Formats the three lines at the top of the screen, which count the servers, the processes and the requests.
 fn counts(report: &Report, console: &Console) -> String {
     let cluster = report.cluster.as_ref().map(|machines| {
         let workers = match machines.workers {
@@ -157,12 +163,8 @@ fn unchecked(parts: &[UncheckedPart], console: &Console) -> Vec<String> {
         if is_new_reason {
             let alike = parts.iter().filter(|other| other.reason == *reason);
             let names: Vec<&str> = alike.map(|other| name(other.part)).collect();
-            lines.extend(entry(
-                &mark,
-                &format!("not checked: {}: {reason}", names.join(", ")),
-                next,
-                console,
-            ));
+            let problem = format!("not checked: {}: {reason}", names.join(", "));
+            lines.extend(entry(&mark, &problem, next, console));
         }
     }
     lines

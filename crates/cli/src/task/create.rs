@@ -37,6 +37,7 @@ pub struct Create {
 const REPOLL_MIN: Duration = Duration::from_millis(50);
 const REPOLL_MAX: Duration = Duration::from_secs(1);
 
+/// Creates a task from a manifest. With `--wait`, waits for its end and prints its result.
 pub(super) async fn run(
     create: &Create,
     options: &CallOptions,
@@ -51,6 +52,7 @@ pub(super) async fn run(
         let message = format!("{}: the task has no name", manifest.place());
         return Err(Failure::new(Exit::Usage, message, "add name, or give one with --set name=NAME"));
     }
+
     // Validate the extra fields here, because Diego's API would ignore some of them in a task without an image.
     let mut checked = draft.base.clone();
     assume_known(&mut checked.cell);
@@ -63,6 +65,7 @@ pub(super) async fn run(
             "correct the manifest",
         ));
     }
+
     let client = options.client()?;
     let guid = &draft.task_guid;
     client
@@ -81,7 +84,7 @@ pub(super) async fn run(
     options.output.suggest(&format!("capstan task show {guid}"), console)
 }
 
-/// Looks at the task until it ends. Errors of an unavailable cluster do not end the wait.
+/// Polls the task until it ends. Errors of an unavailable cluster do not end the wait.
 pub(crate) async fn until_ended(client: &Client, guid: &str) -> Result<Task, Failure> {
     let mut pause = REPOLL_MIN;
     loop {
@@ -96,6 +99,7 @@ pub(crate) async fn until_ended(client: &Client, guid: &str) -> Result<Task, Fai
     }
 }
 
+/// Prints the state and the result of an ended task. Fails if the task has failed.
 fn conclude(task: &Task, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     match options.output {
         Output::Json => console.json(task)?,

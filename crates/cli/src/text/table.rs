@@ -57,6 +57,7 @@ impl Table {
             self.0.enforce_styling();
         }
         for column in self.0.column_iter_mut() {
+            // No space on the left, and two on the right.
             column.set_padding((0, 2));
         }
         self.0.trim_fmt()

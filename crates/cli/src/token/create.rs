@@ -31,6 +31,7 @@ pub struct Create {
     force: bool,
 }
 
+/// Creates a token, warns of doubtful roles, and prints the token with its secret.
 pub(super) async fn run(create: Create, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     let Create { name, roles, expires, force } = create;
     if expires.is_some_and(|time| time.as_secs() == 0 || time.subsec_nanos() != 0) {
@@ -39,16 +40,21 @@ pub(super) async fn run(create: Create, options: &CallOptions, console: &mut Con
     }
     let expires_in_seconds = expires.map(|time| time.as_secs());
     let client = options.client()?;
+
+    // Only roles of the form ROLE@PROJECT need the list of projects.
     let mut policy = AuthPolicy::default();
     if roles.iter().any(|role| role.contains('@')) {
         policy.projects = capstan_compose::ownership::projects(&client).await?;
     }
-    let warnings = role_warnings(&policy, &roles.iter().map(|role| role.as_str().into()).collect::<Vec<_>>());
+    let role_names: Vec<_> = roles.iter().map(|role| role.as_str().into()).collect();
+    let warnings = role_warnings(&policy, &role_names);
+
     let create = TokenCreate { name, roles, expires_in_seconds };
     let created = if force { client.force_token(&create).await } else { client.create_token(&create).await }?;
     for warning in warnings {
         console.note(&escape::line(&format!("warning: {warning}")))?;
     }
+
     match options.output {
         Output::Json => console.json(&created)?,
         Output::Table => {

@@ -14,6 +14,7 @@ pub struct Revoke {
     id: String,
 }
 
+/// Revokes a token, and lists the pending requests of its owner, which will still start.
 pub(super) async fn run(
     revoke: &Revoke,
     options: &CallOptions,
@@ -32,9 +33,10 @@ pub(super) async fn run(
         };
         Failure::from(error).suggesting(next)
     })?;
-    let ids =
+
+    let pending_ids =
         pending.as_ref().ok().map(|requests| requests.iter().map(|request| &request.id).collect::<Vec<_>>());
-    let json = json!({ "id": revoke.id, "revoked": true, "pending_requests": ids });
+    let json = json!({ "id": revoke.id, "revoked": true, "pending_requests": pending_ids });
     options.output.print(&json, format!("revoked {}", revoke.id), console)?;
     match pending {
         Ok(pending) if pending.is_empty() => {}

@@ -22,6 +22,7 @@ pub(crate) enum BrowserError {
     Failed,
 }
 
+/// Opens `address` in the user's browser. An opener that still runs after [`OPENED_WITHIN`] counts as a success.
 pub(crate) async fn open(address: &str) -> Result<(), BrowserError> {
     if !cfg!(target_os = "macos") && DISPLAYS.iter().all(|name| env::var_os(name).is_none()) {
         return Err(BrowserError::NoDisplay);

@@ -38,6 +38,8 @@ enum BrowserRoute {
     Forwarded(TcpListener),
 }
 
+/// Prints an address that signs a browser in, and opens it. If the browser cannot use a node directly, forwards its
+/// connections until ctrl-C.
 pub(crate) async fn run(ui: &Ui, options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     let page = page(ui.page.as_deref().unwrap_or_default())?;
     let client = options.client()?;
@@ -86,6 +88,7 @@ impl BrowserRoute {
             if is_plain && is_on_this_machine(&address) && node.health().await.is_ok() {
                 return Ok(Self::Local(address));
             }
+            // A node that presents a configured certificate, and responds to this client, is trusted by browsers too.
             let status = if is_plain { None } else { node.cluster_status().await.ok() };
             let configured_certificate = status.and_then(|status| status.diagnosis?.certificate);
             if configured_certificate.is_some() {

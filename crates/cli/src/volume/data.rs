@@ -74,6 +74,7 @@ pub struct Move {
     empty: bool,
 }
 
+/// Writes the archive of a volume to a file, or to standard output.
 pub(super) async fn export(export: Export, client: &Client, console: &mut Console) -> Result<(), Failure> {
     let Export { name, file: path, live } = export;
     // Only a regular file is written as a draft, which replaces it at the end.
@@ -83,15 +84,17 @@ pub(super) async fn export(export: Export, client: &Client, console: &mut Consol
     } else if path.symlink_metadata().is_ok_and(|metadata| !metadata.is_file()) {
         File::create(&path).map_err(file_failure(&path))?
     } else {
-        let new = DraftFile::create(path.with_added_extension("partial"), 0o600, b"")
+        let new_draft = DraftFile::create(path.with_added_extension("partial"), 0o600, b"")
             .map_err(file_failure(&path))?;
-        draft.insert(new).file.try_clone()?
+        draft.insert(new_draft).file.try_clone()?
     };
     let kind = if live { VolumeTransferKind::LiveExport } else { VolumeTransferKind::Export };
     transfer::run(client, &name, &start(kind, None), LocalEnd::Output(file), console).await?;
     draft.map_or(Ok(()), |draft| draft.commit(&path)).map_err(file_failure(&path))
 }
 
+/// Fills a volume from an archive. Creates a missing volume on `--node`, and asks before it replaces the data of a
+/// volume that has been used.
 pub(super) async fn import(
     import: Import,
     client: &Client,
@@ -103,6 +106,7 @@ pub(super) async fn import(
         true => Box::new(io::stdin()),
         false => Box::new(File::open(&path).map_err(file_failure(&path))?),
     };
+
     let (kind, cell) = match (find(client, &name).await?, cell) {
         (None, None) => {
             let text = format!("there is no volume {name}");
@@ -125,12 +129,14 @@ pub(super) async fn import(
             (VolumeTransferKind::Import, None)
         }
     };
+
     let mut start = start(kind, cell);
     start.for_host = for_host;
     let volume = transfer::run(client, &name, &start, LocalEnd::Input(input), console).await?;
     show(&volume, " with the imported data", output, console)
 }
 
+/// Moves volumes to another node: with their data (`--copy`), as empty volumes (`--empty`), or else without copying.
 pub(super) async fn relocate(
     options: Move,
     client: &Client,
@@ -143,38 +149,24 @@ pub(super) async fn relocate(
     }
     let start = |kind| start(kind, Some(cell.clone()));
     for name in &names {
-        let volume = client.volume(name).await;
         if !copy && !empty {
-            // A failed read is ignored, because the move itself needs no permission to read the volume.
-            let was_lost = volume.is_ok_and(|volume| volume.state == VolumeState::Lost);
-            let moved = client.move_volume(name, &cell).await.map_err(volume_failure(name))?;
-            show(&moved, "", output, console)?;
-            warn_of_other_cells(&moved, client, console).await?;
-            if moved.state == VolumeState::Used {
-                console.note(
-                    "no data was copied; nothing starts with the volume unless that node has its directory",
-                )?;
-                if !was_lost {
-                    console
-                        .note("to take the data along, move the volume back, and then again with --copy")?;
-                }
-            }
+            move_without_data(name, &cell, client, output, console).await?;
             continue;
         }
-        let volume = volume.map_err(volume_failure(name))?;
-        let (kind, local, result) = match copy {
-            true if is_on_cell(&volume, &cell) => {
-                show(&volume, " already", output, console)?;
-                continue;
-            }
-            true => (VolumeTransferKind::Move, LocalEnd::None, " with its data"),
-            false => {
-                let archive = Box::new(io::Cursor::new(volume_archive::empty()));
-                (VolumeTransferKind::Import, LocalEnd::Input(archive), ", and empty")
-            }
+        let volume = client.volume(name).await.map_err(volume_failure(name))?;
+        if copy && is_on_cell(&volume, &cell) {
+            show(&volume, " already", output, console)?;
+            continue;
+        }
+
+        let (kind, local_end, remark) = if copy {
+            (VolumeTransferKind::Move, LocalEnd::None, " with its data")
+        } else {
+            let archive = Box::new(io::Cursor::new(volume_archive::empty()));
+            (VolumeTransferKind::Import, LocalEnd::Input(archive), ", and empty")
         };
-        let moved = transfer::run(client, name, &start(kind), local, console).await?;
-        show(&moved, result, output, console)?;
+        let moved = transfer::run(client, name, &start(kind), local_end, console).await?;
+        show(&moved, remark, output, console)?;
         if empty {
             console.note(&escape::line(&format!(
                 "if that node already had a directory of this volume, it is now .{name}.before-NUMBER beside the new one"
@@ -185,19 +177,41 @@ pub(super) async fn relocate(
     Ok(())
 }
 
+/// Assigns a volume to `cell` without copying anything, and warns if the volume has data.
+async fn move_without_data(
+    name: &str,
+    cell: &str,
+    client: &Client,
+    output: Output,
+    console: &mut Console,
+) -> Result<(), Failure> {
+    // A failed read is ignored, because the move itself needs no permission to read the volume.
+    let was_lost = client.volume(name).await.is_ok_and(|volume| volume.state == VolumeState::Lost);
+    let moved = client.move_volume(name, cell).await.map_err(volume_failure(name))?;
+    show(&moved, "", output, console)?;
+    warn_of_other_cells(&moved, client, console).await?;
+    if moved.state == VolumeState::Used {
+        console
+            .note("no data was copied; nothing starts with the volume unless that node has its directory")?;
+        if !was_lost {
+            console.note("to take the data along, move the volume back, and then again with --copy")?;
+        }
+    }
+    Ok(())
+}
+
 /// Lists the per-instance volumes of the LRPs that mount these volumes. Those instances have to follow the move,
 /// and would otherwise leave their data behind.
 async fn per_instance_volumes(client: &Client, names: &[String]) -> Result<Vec<String>, Failure> {
     let volumes = client.volumes().await?;
-    let named = volumes.iter().filter(|it| names.contains(&it.name) && instance::owner(&it.name).is_none());
+    let shared_volumes = volumes
+        .iter()
+        .filter(|volume| names.contains(&volume.name) && instance::owner(&volume.name).is_none());
     let mut companions = BTreeSet::new();
-    for guid in named.flat_map(|volume| &volume.lrps) {
+    for guid in shared_volumes.flat_map(|volume| &volume.lrps) {
         let lrp = client.desired_lrp(guid).await?;
-        companions.extend(
-            used_instance_volumes(&lrp.manifest, &lrp.extras, &volumes)
-                .into_iter()
-                .map(|volume| volume.name.clone()),
-        );
+        let instance_volumes = used_instance_volumes(&lrp.manifest, &lrp.extras, &volumes);
+        companions.extend(instance_volumes.into_iter().map(|volume| volume.name.clone()));
     }
     Ok(companions.into_iter().filter(|name| !names.contains(name)).collect())
 }

@@ -62,12 +62,10 @@ pub(crate) async fn run(
     let client = options.client()?;
     let output = options.output;
     match command {
-        VolumeCommand::Create(Location { name, cell }) => show(
-            &client.create_volume(&name, &cell).await.map_err(volume_failure(&name))?,
-            "",
-            output,
-            console,
-        ),
+        VolumeCommand::Create(Location { name, cell }) => {
+            let volume = client.create_volume(&name, &cell).await.map_err(volume_failure(&name))?;
+            show(&volume, "", output, console)
+        }
         VolumeCommand::Ls => output.print_list(&client.volumes().await?, table, "no volumes", console),
         VolumeCommand::Rm(rm) => remove(&rm, &client, output, console).await,
         VolumeCommand::Move(options) => data::relocate(options, &client, output, console).await,
@@ -96,6 +94,7 @@ fn table(volumes: &[VolumeEntry]) -> Table {
     table
 }
 
+/// Deletes a volume after a confirmation, unless something uses it.
 async fn remove(rm: &Rm, client: &Client, output: Output, console: &mut Console) -> Result<(), Failure> {
     let volume = client.volume(&rm.name).await.map_err(volume_failure(&rm.name))?;
     let name = escape::line(&volume.name);

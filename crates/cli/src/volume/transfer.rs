@@ -70,6 +70,7 @@ pub(super) async fn run(
         started = client.start_volume_transfer(name, start) => started.map_err(volume_failure(name))?,
         failure = interrupted() => return Err(failure),
     };
+
     let transfer = Transfer { client, name, started };
     let mut may_be_stored = false;
     let copied = tokio::select! {
@@ -78,31 +79,34 @@ pub(super) async fn run(
         failure = interrupted() => Err(failure),
     };
     if console.terminal.err {
+        // Erase the progress line.
         write!(console.err, "\r\x1b[K")?;
     }
     transfer.send_to_all(&ExecInput { close: true, ..ExecInput::default() }).await;
-    // Waits for the end of the transfer, so that the next command does not find the volume held. `after` is
-    // `None` if this wait fails, and `Some(None)` if the volume is gone.
+
+    // Waits for the end of the transfer, so that the next command does not find the volume held. `final_volume`
+    // is `None` if this wait fails, and `Some(None)` if the volume is gone.
     let wait = if may_be_stored || copied.is_ok() { CELL_WAIT } else { CLOSE_WAIT };
-    let after = tokio::select! {
+    let final_volume = tokio::select! {
         volume = transfer.poll_until(|volume| !transfer.is_active(volume)) => volume.ok(),
         _ = timeout(wait, interrupted()) => None,
     };
-    match (copied, after) {
+
+    match (copied, final_volume) {
         (_, Some(Some(volume))) if transfer.is_stored(&volume) => Ok(volume),
         (Ok(volume), None) => {
             console.note("a node has yet to finish; capstan volume ls shows when it has")?;
             Ok(volume)
         }
-        (Ok(volume), Some(after)) => Ok(after.unwrap_or(volume)),
+        (Ok(volume), Some(final_volume)) => Ok(final_volume.unwrap_or(volume)),
         (Err(_), None) if may_be_stored => {
             let text = format!(
                 "lost the cluster at the end: volume {name} has either all its old data, or all the new"
             );
             Err(Failure::new(Exit::Unknown, text, "run the command again"))
         }
-        (Err(Failure::Message(mut message)), after) => {
-            let result = if matches!(after, Some(None)) { "was not created" } else { "is unchanged" };
+        (Err(Failure::Message(mut message)), final_volume) => {
+            let result = if matches!(final_volume, Some(None)) { "was not created" } else { "is unchanged" };
             message.text = format!("cannot copy volume {name}, which {result}: {}", message.text);
             Err(Failure::Message(message))
         }
@@ -111,6 +115,8 @@ pub(super) async fn run(
 }
 
 impl Transfer<'_> {
+    /// Carries the archive from the sending session or the local input, to the receiving session or the local output.
+    /// Then waits until the receiver has stored it, and returns the volume. [`Self::deliver`] sets `may_be_stored`.
     async fn copy(
         &self,
         local: LocalEnd,
@@ -130,11 +136,14 @@ impl Transfer<'_> {
         let download = async move { self.read_session(self.started.sender.as_deref(), Some(&sender)).await };
         let deliver = self.deliver(pieces, output, may_be_stored, console);
         tokio::try_join!(download, deliver, self.read_session(self.started.receiver.as_deref(), None))?;
+
         let is_export = self.started.receiver.is_none();
         let decided =
             self.poll_until(|volume| is_export || self.is_stored(volume) || !self.is_active(volume));
         let volume = within_cell_wait(decided).await?;
-        volume.filter(|it| self.is_stored(it) || self.is_active(it)).ok_or_else(|| failed(SESSION_ENDED))
+        volume
+            .filter(|volume| self.is_stored(volume) || self.is_active(volume))
+            .ok_or_else(|| failed(SESSION_ENDED))
     }
 
     /// Waits until the sessions accept input. A cell opens its session only when it learns of the transfer.
@@ -152,11 +161,12 @@ impl Transfer<'_> {
         Ok(())
     }
 
-    /// Passes the output of a session on, until its command has succeeded.
+    /// Reads a session until its command ends, and sends its standard output to `stdout_sink`. Fails with the reason if
+    /// the command does. Does nothing without a session.
     async fn read_session(
         &self,
         session: Option<&str>,
-        to: Option<&mpsc::Sender<io::Result<Vec<u8>>>>,
+        stdout_sink: Option<&mpsc::Sender<io::Result<Vec<u8>>>>,
     ) -> Result<(), Failure> {
         let Some(session) = session else { return Ok(()) };
         let mut offset = 0;
@@ -165,9 +175,9 @@ impl Transfer<'_> {
             let output = self.client.read_exec(session, offset).await.map_err(session_failure)?;
             offset = output.offset;
             errors.extend(output.stderr.0);
-            if let Some(to) = to {
+            if let Some(stdout_sink) = stdout_sink {
                 // If the other end has failed, it has the reason.
-                let _ = to.send(Ok(output.stdout.0)).await;
+                let _ = stdout_sink.send(Ok(output.stdout.0)).await;
             }
             match output.end {
                 None => {}
@@ -192,8 +202,9 @@ impl Transfer<'_> {
     ) -> Result<(), Failure> {
         let mut offset = 0;
         let mut shown_at = Instant::now();
-        let (progress_interval, line_end) =
-            if console.terminal.err { (POLL_EVERY, "\x1b[K\r") } else { (Duration::from_secs(10), "\n") };
+        // On a terminal, each progress line overwrites the previous one.
+        let progress_interval = if console.terminal.err { POLL_EVERY } else { Duration::from_secs(10) };
+        let line_end = if console.terminal.err { "\x1b[K\r" } else { "\n" };
         while let Some(piece) = pieces.recv().await {
             let piece = piece.map_err(|error| failed(&format!("cannot read the archive: {error}")))?;
             let bytes = piece.len() as u64;
@@ -214,6 +225,8 @@ impl Transfer<'_> {
         self.upload(ExecInput { offset, eof: true, ..ExecInput::default() }).await
     }
 
+    /// Sends `input` to the receiving session, if there is one. Repeats it until all its data is accepted, or, for the
+    /// end of the archive, until the session has closed its input.
     async fn upload(&self, input: ExecInput) -> Result<(), Failure> {
         let Some(session) = &self.started.receiver else { return Ok(()) };
         loop {
@@ -288,7 +301,7 @@ fn session_failure(error: CallError) -> Failure {
 
 /// Sends the input in pieces from a thread. A pipe may block for ever, so the thread does not belong to the
 /// runtime.
-fn read_in_background(mut input: Box<dyn Read + Send>, to: mpsc::Sender<io::Result<Vec<u8>>>) {
+fn read_in_background(mut input: Box<dyn Read + Send>, pieces: mpsc::Sender<io::Result<Vec<u8>>>) {
     thread::spawn(move || {
         loop {
             let mut piece = Vec::new();
@@ -296,7 +309,7 @@ fn read_in_background(mut input: Box<dyn Read + Send>, to: mpsc::Sender<io::Resu
             if matches!(read, Ok(0)) {
                 return;
             }
-            let sent = to.blocking_send(read.map(|_| piece));
+            let sent = pieces.blocking_send(read.map(|_| piece));
             if sent.is_err() {
                 return;
             }

@@ -14,6 +14,7 @@ use crate::{
     text::escape,
 };
 
+/// Prints the merged output of all instances. Without `--follow`, fails at the end if the lines of some are missing.
 pub(super) async fn run(
     client: &Client,
     guid: &str,
@@ -27,17 +28,17 @@ pub(super) async fn run(
         Some("no_such_lrp") => lrp_failure(error),
         _ => error.into(),
     })?;
-    let mut width = 0;
+    let mut label_width = 0;
     let mut show = |line: InstanceLine, console: &mut Console| {
         if output == Output::Json {
             // One object on each line, because the output may not end.
             return Ok(console.line(serde_json::json!(line))?);
         }
         let label = format!("{guid}/{}", line.index);
-        width = width.max(label.len());
-        show_labelled(&label, width, &line.line.text, console)
+        label_width = label_width.max(label.len());
+        show_labelled(&label, label_width, &line.line.text, console)
     };
-    let mut missing = None;
+    let mut missing_lines_failure = None;
     while let Some(record) = records.next().await? {
         match record {
             LrpOutputRecord::Line(line) => {
@@ -45,7 +46,7 @@ pub(super) async fn run(
                     show(line, console)?;
                 }
             }
-            notice => missing = show_notice(&notice, guid, console)?.or(missing),
+            notice => missing_lines_failure = show_notice(&notice, guid, console)?.or(missing_lines_failure),
         }
         if follow {
             console.flush()?;
@@ -57,7 +58,7 @@ pub(super) async fn run(
     if follow {
         return Ok(console.note(&format!("{} was removed", escape::line(guid)))?);
     }
-    match missing {
+    match missing_lines_failure {
         Some(failure) => Err(failure),
         None => Ok(()),
     }

@@ -20,7 +20,8 @@ impl<T> LineWindow<T> {
         Self { until, tail, kept: BTreeMap::new(), lines: 0 }
     }
 
-    /// Returns the line if it is to be shown at once.
+    /// Drops a line of the instance `index` that was not written before `until`. Returns any other line to be shown at
+    /// once, unless there is a `tail`: then it keeps the last lines of each instance for [`Self::finish`].
     pub(crate) fn push_line(&mut self, index: u32, at: Option<UtcTime>, line: T) -> Option<T> {
         if let (Some(until), Some(at)) = (self.until, at)
             && at >= until
