@@ -107,6 +107,8 @@ fn is_loopback(url: &Url) -> bool {
     host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.to_canonical().is_loopback())
 }
 
+/// Parses `host:port` or a URL without a path. An address without a scheme gets HTTPS if `encrypted` is set and it is
+/// not on loopback, and otherwise HTTP.
 fn parse(address: &str, encrypted: bool) -> Result<Url, AddressError> {
     let malformed =
         |reason: &str| AddressError::Malformed { address: address.to_owned(), reason: reason.to_owned() };
@@ -121,7 +123,9 @@ fn parse(address: &str, encrypted: bool) -> Result<Url, AddressError> {
     if !matches!(url.scheme(), "http" | "https") {
         return Err(malformed(&format!("unknown scheme \"{}\"", url.scheme())));
     }
-    if url.path() != "/" || url.query().is_some() || url.fragment().is_some() || !url.username().is_empty() {
+    let has_extra_parts =
+        url.path() != "/" || url.query().is_some() || url.fragment().is_some() || !url.username().is_empty();
+    if has_extra_parts {
         return Err(malformed("only host and port are allowed"));
     }
     Ok(url)

@@ -177,11 +177,11 @@ impl Client {
         let mut pause = PAUSE_MIN;
         loop {
             for node in self.nodes.in_order() {
-                let left = deadline.saturating_duration_since(Instant::now());
-                if left.is_zero() {
+                let time_left = deadline.saturating_duration_since(Instant::now());
+                if time_left.is_zero() {
                     return None;
                 }
-                if let Some(result) = self.attempt(call, node, left, attempts).await {
+                if let Some(result) = self.attempt(call, node, time_left, attempts).await {
                     return Some(result);
                 }
                 if attempts.may_have_taken_effect && call.repeat == Repeat::Harmful {
@@ -206,11 +206,11 @@ impl Client {
         &self,
         call: &HttpRequest,
         node: Node<'_>,
-        left: Duration,
+        time_left: Duration,
         attempts: &mut Attempts,
     ) -> Option<Result<HttpResponse, CallError>> {
         let address = display_url(node.url);
-        let response = match self.send_in_time(call, node, left).await {
+        let response = match self.send_in_time(call, node, time_left).await {
             Ok(response) => response,
             Err(no_response) => {
                 attempts.note_no_response(address, no_response);
@@ -227,16 +227,17 @@ impl Client {
         Some(if is_accepted { Ok(response) } else { Err(response.refusal()) })
     }
 
-    /// Sends the call, and waits for as long as one attempt may take. `left` is the rest of the time of the call.
+    /// Sends the call, and waits for as long as one attempt may take. A client that waits for slow calls waits for all
+    /// of `time_left`, the rest of the time of the call, as long as the node stays ready.
     async fn send_in_time(
         &self,
         call: &HttpRequest,
         node: Node<'_>,
-        left: Duration,
+        time_left: Duration,
     ) -> Result<HttpResponse, NoResponse> {
         let attempt_timeout = self.options.attempt_timeout;
-        let may_wait_longer = self.waits_for_slow_calls && left > attempt_timeout;
-        let time_max = if may_wait_longer { left } else { left.min(attempt_timeout) };
+        let may_wait_longer = self.waits_for_slow_calls && time_left > attempt_timeout;
+        let time_max = if may_wait_longer { time_left } else { time_left.min(attempt_timeout) };
         // Both futures are large, and would otherwise be part of the future of every call.
         let sending = Box::pin(self.send(call, node, time_max + call.extra_time));
         if !may_wait_longer {
@@ -287,6 +288,7 @@ impl Client {
         let mut url = node.url.clone();
         url.set_path(&call.path);
         let mut headers = call.headers.clone();
+        // Only Diego's API takes a user name and a password, and there they win over the token.
         let credentials = if call.path.starts_with("/v1/") { self.credentials.as_ref() } else { None };
         if let Some(credentials) = credentials.or(self.token.as_ref()) {
             headers.insert(header::AUTHORIZATION, credentials.clone());
@@ -351,6 +353,8 @@ impl Attempts {
         self.refusal.is_none() && !self.may_have_taken_effect
     }
 
+    /// Returns the error of a call for which no attempt got a final response. A write that may have taken effect has
+    /// an unknown outcome. Otherwise the last refusal counts, if there was one.
     pub(super) fn into_error(self, call: &HttpRequest, waited: Duration) -> CallError {
         let Self { tried, refusal, location, may_have_taken_effect } = self;
         if may_have_taken_effect && call.method != Method::GET {
@@ -396,11 +400,11 @@ impl HttpResponse {
             code: Option<String>,
         }
         if let Ok(error) = serde_json::from_slice::<AnyError>(&self.body) {
-            return (
-                error.message,
-                error.code.or_else(|| self.header(&HeaderName::from_static("x-capstan-code"))),
-            );
+            let code = error.code.or_else(|| self.header(&HeaderName::from_static("x-capstan-code")));
+            return (error.message, code);
         }
+
+        // Of any other body, the start of the first line serves as the message.
         let text = String::from_utf8_lossy(&self.body);
         let line = text.lines().next().unwrap_or_default().trim();
         let reason =
@@ -417,6 +421,7 @@ pub(super) fn verdict(status: StatusCode) -> Verdict {
     }
 }
 
+/// Describes a failed attempt, and decides whether the HTTP request may have been sent.
 pub(super) fn no_response(error: &reqwest::Error) -> NoResponse {
     let failure =
         if error.is_timeout() && !error.is_connect() { TOO_LATE.to_owned() } else { root_cause(error) };
