@@ -112,6 +112,7 @@ impl JsonText {
         serde_json::from_str(json).map(|DiscardedValue| Self::compact(json))
     }
 
+    /// Rewrites valid JSON without whitespace and with sorted keys. Numbers keep their digits.
     fn compact(json: &str) -> Self {
         let text = match ShallowJson::of(json) {
             ShallowJson::List(list) => {
@@ -140,10 +141,10 @@ pub(crate) enum ShallowJson<'a> {
 }
 
 impl<'a> ShallowJson<'a> {
-    /// The text must be a [`JsonText`], or a part of one.
+    /// Parses the top level of `json`, which must be a [`JsonText`] or a value inside one.
     pub(crate) fn of(json: &'a str) -> Self {
         let json = json.trim();
-        let read = match json.bytes().next() {
+        let parsed = match json.bytes().next() {
             Some(b'[') => serde_json::from_str(json)
                 .map(|list: Vec<&RawValue>| Self::List(list.into_iter().map(RawValue::get).collect())),
             Some(b'{') => serde_json::Deserializer::from_str(json)
@@ -152,11 +153,11 @@ impl<'a> ShallowJson<'a> {
             Some(b'"') => serde_json::from_str(json).map(Self::String),
             _ => Ok(Self::Literal(json)),
         };
-        read.expect("the text was checked")
+        parsed.expect("the text was checked")
     }
 }
 
-/// These fields of an object; none for other values. The other fields take no memory.
+/// Returns the named fields of a JSON object, without allocating the others. Any other value has no fields.
 pub(crate) fn pick<'a>(json: &'a str, names: &[&str]) -> BTreeMap<String, &'a str> {
     serde_json::Deserializer::from_str(json)
         .deserialize_map(FieldsVisitor { only: Some(names) })

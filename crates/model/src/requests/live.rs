@@ -140,6 +140,7 @@ impl LiveRequests {
         self.evolve_into(event, None);
     }
 
+    /// Applies one event to the live requests and their indexes. With a `sink`, also writes its archive rows.
     fn evolve_into(&mut self, event: &WorkflowEvent, sink: Option<&mut RowSink>) {
         match event {
             WorkflowEvent::RequestCreated { request, policy, data, at } => {
@@ -150,6 +151,7 @@ impl LiveRequests {
             }
             WorkflowEvent::RequestOwned { request, owner, at } => {
                 self.change_request(*request, |LiveRequest { policy, progress, control, .. }| {
+                    // Time without an owner does not count towards the timeout.
                     if let Some(since) = progress.suspended_at
                         && policy.timeout.is_some()
                     {
@@ -285,7 +287,7 @@ impl LiveRequests {
         assert!(known.is_none(), "a request is created once");
     }
 
-    /// Changes the parts of a request beside its jobs.
+    /// Changes the fields of a request other than its jobs, checks the state transition, and updates the indexes.
     pub(super) fn change_request(&mut self, request: RequestId, change: impl FnOnce(&mut LiveRequest)) {
         let live = Arc::make_mut(self.by_id.get_mut(&request).expect("events are about live requests"));
         let before = live.clone();
@@ -298,7 +300,8 @@ impl LiveRequests {
         self.indexes.reindex_jobs(&before, live);
     }
 
-    /// Changes one job; the closure also gets its type.
+    /// Applies `change` to one job, and updates the counts, host row and indexes that depend on it. The closure also
+    /// gets the job type.
     pub(super) fn change_job(
         &mut self,
         request: RequestId,
@@ -309,15 +312,18 @@ impl LiveRequests {
         let spec = live.created.chain.job(place);
         let mut key = JobKey::new(live, place, spec);
         let bytes_before = live.grown_bytes();
+
         let job = live.jobs.get_mut(place.0 as usize).expect("a chain has a job at each of its places");
         let before = job.clone();
         change(job, &spec.job_type);
+
         live.tally.remove(&before, key.is_placed());
         live.tally.add(job, key.is_placed());
         let has_ended = before.phase.runs() && !job.phase.runs();
         if has_ended {
             sequence::note_end(&live.created.chain, &mut live.failing, place);
         }
+
         self.indexes.remove_job(&key, &before);
         let needs_host = job.phase.runs() || job.phase == JobPhase::Ready;
         if key.is_placed() && (has_ended || !needs_host) {
@@ -328,11 +334,16 @@ impl LiveRequests {
         self.indexes.resize_family(live.root(), bytes_before, live.grown_bytes());
     }
 
+    /// Moves a job to the phase that follows its ended try, and writes the rows of the try. A complete job passes its
+    /// data on to its successors.
     fn end_try(&mut self, ended: &EndedTry, sink: Option<&mut RowSink>) {
         let EndedTry { request, job: place, try_no, report, then, .. } = ended;
         let output_bytes = report.stdout.stored_bytes() + report.stderr.stored_bytes();
         let live = self.get(request).expect("events are about live requests");
-        let began = (live.job_at(*place).phase.since(), live.runs_on(*place));
+        // Read these first, because the change of the job clears them.
+        let started_at = live.job_at(*place).phase.since();
+        let runner = live.runs_on(*place);
+
         self.change_job(*request, *place, |job, kind| {
             let next = match then {
                 AfterTry::Complete => JobPhase::Complete,
@@ -351,8 +362,8 @@ impl LiveRequests {
                     Some(Mark::Failed)
                 }
             };
-            job.tries_failed +=
-                u32::from(matches!(then, AfterTry::Failed | AfterTry::RetryAt(_) | AfterTry::RetryNow));
+            let has_failed = matches!(then, AfterTry::Failed | AfterTry::RetryAt(_) | AfterTry::RetryNow);
+            job.tries_failed += u32::from(has_failed);
             job.tries_lost += u32::from(*then == AfterTry::RunAgain);
             if *then == AfterTry::RunAgain && mutant!("retries-renewed-by-loss") {
                 job.tries_failed = 0;
@@ -362,11 +373,13 @@ impl LiveRequests {
                 job.data.merge(&Arc::new(report.job_data.clone()).into());
             }
         });
+
         let live = self.get(request).expect("events are about live requests");
         if let Some(sink) = sink {
             archive_rows::write_try(live, ended, sink);
-            tries::write(live, ended, began, sink);
+            tries::write(live, ended, (started_at, runner), sink);
         }
+
         if matches!(then, AfterTry::Complete) {
             // Clone only the immutable part. While a clone of the request exists, each change below would copy jobs.
             let created = live.created.clone();
@@ -380,6 +393,7 @@ impl LiveRequests {
         }
     }
 
+    /// Removes an ended request from the live requests and their indexes, and writes its archive rows.
     fn archive(
         &mut self,
         request: RequestId,

@@ -45,28 +45,28 @@ impl LiveRequests {
     /// Reads one row of the tables Request, Chain, Job, Sequence, Parallel, Terms, Control, Host; they come in key
     /// order.
     pub(crate) fn load_row(&mut self, key: &[u8], value: &[u8]) -> Result<(), LoadError> {
-        let mut parts = KeyReader::new(key);
-        let request = RequestId(parts.fixed()?);
+        let mut key_reader = KeyReader::new(key);
+        let request = RequestId(key_reader.fixed()?);
         match Table::of(key) {
             Some(Table::Request) => {
-                parts.end()?;
+                key_reader.end()?;
                 self.loading.insert(request, rows::decode(key, value)?);
             }
             Some(Table::Chain) => {
-                parts.end()?;
+                key_reader.end()?;
                 let created: CreateRequest = rows::decode(key, value)?;
                 let progress =
                     self.loading.remove(&request).ok_or_else(|| contradiction(request, "no progress"))?;
                 self.by_id.insert(request, Arc::new(LiveRequest::new(Arc::new(created), progress)));
             }
             Some(Table::Job) => {
-                let job = JobId(parts.fixed()?);
-                parts.end()?;
+                let job = JobId(key_reader.fixed()?);
+                key_reader.end()?;
                 self.load_job(request, job, rows::decode(key, value)?)?;
             }
             Some(Table::Sequence) => {
-                let place = SequencePlace(parts.u32()?);
-                parts.end()?;
+                let place = SequencePlace(key_reader.u32()?);
+                key_reader.end()?;
                 let live = self.loaded(request)?;
                 if !live.chain().sequences().any(|sequence| sequence == place) {
                     return Err(contradiction(request, "a sequence that is not in its chain"));
@@ -74,8 +74,8 @@ impl LiveRequests {
                 live.sequences.insert(place, rows::decode(key, value)?);
             }
             Some(Table::Parallel) => {
-                let place = ParallelPlace(parts.u32()?);
-                parts.end()?;
+                let place = ParallelPlace(key_reader.u32()?);
+                key_reader.end()?;
                 let live = self.loaded(request)?;
                 if !live.chain().parallels().holds(place) {
                     return Err(contradiction(request, "expansions that are not in its chain"));
@@ -83,21 +83,22 @@ impl LiveRequests {
                 live.parallels.insert(place, rows::decode(key, value)?);
             }
             Some(Table::Terms) => {
-                parts.end()?;
+                key_reader.end()?;
                 let policy: RequestPolicy = rows::decode(key, value)?;
                 let live = self.loaded(request)?;
                 policy.check(live.chain()).map_err(|invalid| contradiction(request, &invalid.to_string()))?;
                 live.set_policy(Arc::new(policy));
             }
             Some(Table::Control) => {
-                parts.end()?;
+                key_reader.end()?;
                 self.loaded(request)?.control = rows::decode(key, value)?;
             }
             Some(Table::Host) => {
-                let numbers = (parts.u32()?, parts.u32()?);
-                parts.end()?;
+                let kind = key_reader.u32()?;
+                let place = key_reader.u32()?;
+                key_reader.end()?;
                 let live = self.loaded(request)?;
-                let of = HostOf::from_numbers(numbers, live);
+                let of = HostOf::from_numbers((kind, place), live);
                 let of = of.ok_or_else(|| contradiction(request, "a host for no part of it"))?;
                 live.hosts.insert(of, rows::decode(key, value)?);
             }
@@ -136,6 +137,7 @@ impl LiveRequests {
     }
 }
 
+/// Writes the rows that differ between two versions of a request.
 fn write_changed(before: &LiveRequest, live: &LiveRequest, sink: &mut RowSink) {
     let request = live.id();
     if before.progress != live.progress {
@@ -150,7 +152,8 @@ fn write_changed(before: &LiveRequest, live: &LiveRequest, sink: &mut RowSink) {
     }
     replace_each(&before.sequences, &live.sequences, |place| sequence_key(request, place), sink);
     replace_each(&before.parallels, &live.parallels, |place| parallel_key(request, place), sink);
-    if !live.policy.parts.is_empty() || live.has_workspace() {
+    let may_have_hosts = !live.policy.parts.is_empty() || live.has_workspace();
+    if may_have_hosts {
         replace_each(&before.hosts, &live.hosts, |of| host_key(request, of), sink);
     }
 }

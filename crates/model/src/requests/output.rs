@@ -69,13 +69,15 @@ impl Output {
     pub fn new(tail: Tail<'_>, bytes_max: usize) -> Self {
         let excess = tail.bytes.len().saturating_sub(bytes_max);
         let is_cut = excess > 0 || tail.dropped > 0;
-        let cut = if is_cut { excess + cut_character_bytes(&tail.bytes[excess..]) } else { 0 };
-        let dropped = tail.dropped + cut as u64;
-        let kept = String::from_utf8_lossy(&tail.bytes[cut..]);
+        let cut_bytes = if is_cut { excess + cut_character_bytes(&tail.bytes[excess..]) } else { 0 };
+        let dropped = tail.dropped + cut_bytes as u64;
+
+        let kept = String::from_utf8_lossy(&tail.bytes[cut_bytes..]);
         let text = match dropped {
             0 => kept.into_owned(),
             _ => format!("{}\n{kept}", cut_mark(dropped)),
         };
+
         if text.len() <= PLAIN_BYTES_MAX {
             return Self::Plain(text.into());
         }
@@ -97,10 +99,10 @@ impl Output {
         }
     }
 
-    /// The text without the mark, and the number of bytes that the mark stands for.
+    /// Splits the output into its text and the number of dropped bytes, which the cut mark in its first line states.
     pub fn kept(&self) -> OutputTail {
         let text = self.text();
-        let cut = text.split_once('\n').and_then(|(mark, rest)| {
+        let marked_tail = text.split_once('\n').and_then(|(mark, rest)| {
             let dropped = mark.strip_prefix('[')?.split(' ').next()?.parse::<i64>().ok()?;
             // It was parsed as `i64`, because readers add to it. A line with a larger number is no mark, only text.
             let dropped = u64::try_from(dropped).ok()?;
@@ -109,7 +111,7 @@ impl Output {
             let is_cut = mark == cut_mark(dropped) && rest.len() + 3 >= STREAM_BYTES_LEFT;
             is_cut.then(|| OutputTail { dropped, text: rest.to_owned() })
         });
-        cut.unwrap_or(OutputTail { dropped: 0, text })
+        marked_tail.unwrap_or(OutputTail { dropped: 0, text })
     }
 
     /// Whether a host may have cut it to [`STREAM_BYTES_LEFT`] already. Each byte becomes at most one character.
@@ -117,15 +119,15 @@ impl Output {
         self.kept().text.chars().count() <= STREAM_BYTES_LEFT
     }
 
-    /// Cuts it again if apply would refuse it under this limit for each stream.
+    /// Drops the beginning of the output, if its stored size exceeds what apply accepts for `bytes_max`.
     pub(crate) fn cut_to(&mut self, bytes_max: usize) {
         if self.stored_bytes() > stored_bytes_max(bytes_max) {
             let OutputTail { dropped, text } = self.kept();
-            let at = text.len().saturating_sub(bytes_max);
-            let (cut, rest) = text.split_at(at + cut_character_bytes(&text.as_bytes()[at..]));
+            let excess = text.len().saturating_sub(bytes_max);
+            let (cut, rest) = text.split_at(excess + cut_character_bytes(&text.as_bytes()[excess..]));
             // The count is an offset in the stream, where a replaced byte took one byte instead of three.
-            let replaced_bytes = cut.matches(char::REPLACEMENT_CHARACTER).count();
-            let dropped = dropped + (cut.len() - 2 * replaced_bytes) as u64;
+            let replacements = cut.matches(char::REPLACEMENT_CHARACTER).count();
+            let dropped = dropped + (cut.len() - 2 * replacements) as u64;
             *self = Self::new(Tail { bytes: rest.as_bytes(), dropped }, bytes_max);
         }
     }

@@ -197,7 +197,8 @@ impl RequestPolicy {
         self.retry_of.as_ref().is_some_and(|retry_of| retry_of.kept.contains(&job))
     }
 
-    /// Checks that the policy fits a chain.
+    /// Checks that the policy fits a chain: its jobs and sequences exist, only jobs that take a slot are placed, the
+    /// steps match the jobs, and the kept jobs of a retry are consistent.
     pub fn check(&self, chain: &ValidChain) -> Result<(), InvalidTerms> {
         let is_job = |place: &JobPlace| place.at() < chain.len();
         let kept = self.retry_of.iter().flat_map(|retry_of| &retry_of.kept);
@@ -207,15 +208,17 @@ impl RequestPolicy {
         if !has_valid_places {
             return Err(InvalidTerms::Place);
         }
+
         let fits_part = |job: JobPlace| self.part(job).is_some() && takes_slot(&chain.job(job).job_type);
         if !self.jobs.iter().all(|(job, policy)| policy.part.is_none() || fits_part(*job)) {
             return Err(InvalidTerms::Place);
         }
+
         if let Some(frame) = &self.frame {
             let step_count = chain.places().filter(|job| frame.step(*job).is_some()).count();
-            let is_last_free = chain.places().last().is_some_and(|last| frame.step(last).is_none());
+            let last_is_no_step = chain.places().last().is_some_and(|last| frame.step(last).is_none());
             // The chain has a `noop` before the steps, and one behind them.
-            if step_count + 2 != chain.len() || !is_last_free {
+            if step_count + 2 != chain.len() || !last_is_no_step {
                 return Err(InvalidTerms::Place);
             }
         }
@@ -228,20 +231,24 @@ impl RetryOf {
         Self { request, kept, ends: BTreeMap::new() }
     }
 
+    /// Checks that a retry can start with the kept jobs complete: some job is left to run, all parents of a kept job
+    /// are kept, and no loop exceeds its parallel limit.
     fn check(&self, chain: &ValidChain) -> Result<(), InvalidTerms> {
         if self.kept.len() == chain.len() {
             return Err(InvalidTerms::NothingLeft);
         }
+
         let mut kept_parents = vec![0; chain.len()];
         for place in &self.kept {
             for next in &chain.job(*place).successors {
                 kept_parents[next.at()] += 1;
             }
         }
-        let reached = |place: &&JobPlace| kept_parents[place.at()] == chain.parents(**place);
-        if let Some(place) = self.kept.iter().find(|place| !reached(place)) {
+        let has_only_kept_parents = |place: &&JobPlace| kept_parents[place.at()] == chain.parents(**place);
+        if let Some(place) = self.kept.iter().find(|place| !has_only_kept_parents(place)) {
             return Err(InvalidTerms::NotReached { job: chain.job(*place).name.clone() });
         }
+
         for (place, begun, complete) in self.expansions(chain) {
             let spec = chain.parallel(place);
             if begun > complete.saturating_add(spec.running_max) {
@@ -251,8 +258,8 @@ impl RetryOf {
         Ok(())
     }
 
-    /// Limited expansions with the number that has begun, counted from the first, and the number that is
-    /// complete.
+    /// For each loop with a parallel limit that the kept jobs reach, returns its place, the number of expansions up
+    /// to the last one that has begun, and the number of complete ones.
     pub(super) fn expansions<'a>(
         &'a self,
         chain: &'a ValidChain,
@@ -318,31 +325,34 @@ impl JobData {
         Self::within(usize::MAX, jobs).expect("no data has so many bytes")
     }
 
-    /// The data of jobs, if it is within the bound. The error is the size up to the job that exceeds it.
+    /// Collects the data of jobs, and stores each distinct map once. Fails as soon as the maps exceed `bytes_max`,
+    /// with their size so far.
     pub(super) fn within(
         bytes_max: usize,
         jobs: impl IntoIterator<Item = (JobPlace, Arc<JsonMap>)>,
     ) -> Result<Self, usize> {
         let jobs: BTreeMap<JobPlace, Arc<JsonMap>> =
             jobs.into_iter().filter(|(_, data)| !data.is_empty()).collect();
-        let mut numbers = BTreeMap::<&JsonMap, u32>::new();
+        let mut number_by_content = BTreeMap::<&JsonMap, u32>::new();
         // Most jobs share the map of an earlier one, and maps are large, so a known map is not compared
         // again. Nodes may share different maps, but get the same result.
-        let mut seen = BTreeMap::<*const JsonMap, u32>::new();
+        let mut number_by_address = BTreeMap::<*const JsonMap, u32>::new();
         let mut data = Self::default();
         let mut bytes = 0;
         for (place, map) in &jobs {
-            let known = seen.get(&Arc::as_ptr(map)).or_else(|| numbers.get(&**map)).copied();
-            let number = known.unwrap_or_else(|| u32::try_from(data.maps.len()).expect("a chain is bounded"));
-            if known.is_none() {
+            let known_number =
+                number_by_address.get(&Arc::as_ptr(map)).or_else(|| number_by_content.get(&**map)).copied();
+            let number =
+                known_number.unwrap_or_else(|| u32::try_from(data.maps.len()).expect("a chain is bounded"));
+            if known_number.is_none() {
                 bytes += json::size(map);
                 if bytes > bytes_max {
                     return Err(bytes);
                 }
                 data.maps.push(map.clone());
-                numbers.insert(map, number);
+                number_by_content.insert(map, number);
             }
-            seen.insert(Arc::as_ptr(map), number);
+            number_by_address.insert(Arc::as_ptr(map), number);
             data.jobs.push((*place, number));
         }
         Ok(data)

@@ -19,15 +19,15 @@ impl TraceParent {
     /// record its span: a trace below it would have no root.
     pub fn parse(header: &str) -> Option<Self> {
         let mut fields = header.split('-');
-        let mut hex = |digits: usize| {
+        let mut next_hex_field = |digits: usize| {
             let is_digit = |byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f');
             let field = fields.next().filter(|field| field.len() == digits && field.bytes().all(is_digit))?;
             u128::from_str_radix(field, 16).ok()
         };
-        let version = hex(2)?;
-        let trace = hex(32)?;
-        let span = u64::try_from(hex(16)?).ok()?;
-        let flags = hex(2)?;
+        let version = next_hex_field(2)?;
+        let trace = next_hex_field(32)?;
+        let span = u64::try_from(next_hex_field(16)?).ok()?;
+        let flags = next_hex_field(2)?;
         // Later versions may add fields.
         let has_valid_length = version != 0 || fields.next().is_none();
         let is_valid = version != 0xff && has_valid_length && trace != 0 && span != 0;

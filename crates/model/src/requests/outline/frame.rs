@@ -54,6 +54,7 @@ impl Step {
 }
 
 impl<'a> OutlineFrame<'a> {
+    /// Classifies each job of a chain: an author wrote it, or the builder added it around a sequence or a list.
     pub(super) fn of(chain: &'a ValidChain) -> Self {
         let mut before = vec![None; chain.len()];
         for place in chain.places() {
@@ -61,9 +62,11 @@ impl<'a> OutlineFrame<'a> {
                 before[next.at()] = Some(place);
             }
         }
+
         let parts = vec![Part::Written; chain.len()];
         let lists = vec![None; chain.len()];
         let mut frame = Self { chain, parts, before, lasts: last_jobs(chain), groups: Vec::new(), lists };
+
         for sequence in chain.sequences() {
             frame.find_sequence(sequence);
         }
@@ -94,28 +97,32 @@ impl<'a> OutlineFrame<'a> {
         self.lists[first.at()].or_else(|| self.groups[outer?.at()])
     }
 
-    /// Finds the four jobs around the steps of a sequence.
+    /// Marks the `noop`s that the builder put around a sequence, and records the group of its steps. Parents must be
+    /// visited before their children.
     fn find_sequence(&mut self, sequence: SequencePlace) {
         let spec = self.chain.sequence(sequence);
         let first = spec.begin;
         let last = self.lasts[sequence.at()];
         let mut group = spec.parent.and_then(|parent| self.groups[parent.at()]);
+
         if Label::of(self.chain.job(first)) == Some(Label::Frame) {
             self.parts[first.at()] = Part::Added;
             self.parts[last.at()] = Part::Added;
-        } else if let Some((node, called, inner)) = self.wrapper_noops(first, last) {
-            for place in inner.into_iter().chain([first, last]) {
+        } else if let Some((node_stem, called, inner_noops)) = self.wrapper_noops(first, last) {
+            for place in inner_noops.into_iter().chain([first, last]) {
                 self.parts[place.at()] = Part::Added;
             }
+            // The outermost sequence is the request itself, and forms no group.
             if spec.parent.is_some() {
-                let name = ["sequence_", "conditional_"].iter().find_map(|kind| node.strip_prefix(kind));
-                let name = name.unwrap_or(node).into();
+                let name = ["sequence_", "conditional_"].iter().find_map(|kind| node_stem.strip_prefix(kind));
+                let name = name.unwrap_or(node_stem).into();
                 let called = called.into();
                 self.parts[first.at()] =
                     Part::Begin(Step::new(StepKind::Sequence, name, called, first, last));
                 group = Some(first);
             }
         }
+
         self.groups.push(group);
     }
 
@@ -144,23 +151,28 @@ impl<'a> OutlineFrame<'a> {
     /// second of such jobs.
     fn list_wrappers(&self, second: JobPlace) -> Option<([JobPlace; 4], Step)> {
         let spec = self.chain.job(second);
+
+        // A list has at least two elements.
         let [element, _, ..] = spec.successors[..] else { return None };
         let is_written = |place: &JobPlace| matches!(self.parts[place.at()], Part::Written);
         let first = self.before[second.at()].filter(|first| self.chain.job(*first).name == spec.name)?;
         let third = *self.chain.job(self.last_of(element)).successors.first()?;
         let last = *self.chain.job(third).successors.first()?;
         let places = [first, second, third, last];
+
         let name = self.name_stem(second, third)?.strip_prefix("repeat_")?;
         if !places.iter().all(is_written) || self.name_stem(first, last).is_none() {
             return None;
         }
-        let parallel = self.chain.parallels().behind(second);
-        let parallel = parallel.map(|place| self.chain.parallel(place).running_max);
+
+        let parallel_place = self.chain.parallels().behind(second);
+        let parallel = parallel_place.map(|place| self.chain.parallel(place).running_max);
         let group = Step::new(StepKind::Repeat, name.into(), Arc::default(), first, last);
         Some((places, Step { parallel, ..group }))
     }
 
-    /// Finds the two jobs in place of a node with empty lists, if this is the first of them.
+    /// Marks the two `noop`s that replace a node with empty lists as one empty group, if `first` is the first of
+    /// them.
     fn find_empty_list(&mut self, first: JobPlace) {
         let Part::Written = self.parts[first.at()] else { return };
         let spec = self.chain.job(first);
@@ -200,8 +212,8 @@ fn last_jobs(chain: &ValidChain) -> Vec<JobPlace> {
             let innermost = chain.job(*next).sequence;
             let sequence = chain.sequence(innermost);
             // Only the first job of a sequence is reached from the one around it.
-            let from = if sequence.begin == *next { sequence.parent } else { Some(innermost) };
-            from == Some(spec.sequence)
+            let entered_from = if sequence.begin == *next { sequence.parent } else { Some(innermost) };
+            entered_from == Some(spec.sequence)
         });
         if !stays_in_sequence {
             lasts[spec.sequence.at()] = place;

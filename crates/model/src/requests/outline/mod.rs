@@ -60,53 +60,60 @@ pub enum StepKind {
 }
 
 impl Outline {
+    /// Builds the outline of a chain: its steps in spec order, each with its group and its dependencies.
     pub fn of(chain: &ValidChain) -> Self {
         let frame = OutlineFrame::of(chain);
         let mut steps = Vec::new();
-        // By place: the step that begins with the job.
-        let mut begun: Vec<Option<usize>> = vec![None; chain.len()];
+        let mut step_by_first_job: Vec<Option<usize>> = vec![None; chain.len()];
         for first in in_spec_order(chain) {
             let Some(step) = frame.step(first) else { continue };
-            let group = frame.enclosing_group(first).and_then(|around| begun[around.at()]);
-            begun[first.at()] = Some(steps.len());
+            let group = frame
+                .enclosing_group(first)
+                .and_then(|group_first_job| step_by_first_job[group_first_job.at()]);
+            step_by_first_job[first.at()] = Some(steps.len());
             steps.push(Step { group, ..step });
         }
+
         let mut outline = Self { steps };
-        outline.link(chain, &begun);
+        outline.link(chain, &step_by_first_job);
         outline.name_elements(chain);
         outline
     }
 
-    /// Fills in `after` for each step. `begun` has, by place, the step that begins with a job.
-    fn link(&mut self, chain: &ValidChain, begun: &[Option<usize>]) {
-        for at in 0..self.steps.len() {
-            let group = self.steps[at].group;
-            let last = self.steps[at].last;
-            for next in chain.job(last).successors.iter().filter_map(|next| begun[next.at()]) {
+    /// Fills in `after` for each step: the steps of the same group on which it directly depends.
+    fn link(&mut self, chain: &ValidChain, step_by_first_job: &[Option<usize>]) {
+        for index in 0..self.steps.len() {
+            let group = self.steps[index].group;
+            let last = self.steps[index].last;
+            for next in chain.job(last).successors.iter().filter_map(|next| step_by_first_job[next.at()]) {
                 if self.steps[next].group == group {
-                    self.steps[next].after.push(at);
+                    self.steps[next].after.push(index);
                 }
             }
         }
     }
 
-    /// Names elements by the args in which they differ, and lists by the work of their elements.
+    /// Sets `element` of each list element to the args that tell it from the others, and `called` of each list to
+    /// that of its first element.
     fn name_elements(&mut self, chain: &ValidChain) {
-        let mut lists = vec![Vec::new(); self.steps.len()];
-        for (at, step) in self.steps.iter().enumerate() {
+        let mut elements_by_list = vec![Vec::new(); self.steps.len()];
+        for (index, step) in self.steps.iter().enumerate() {
             if let Some(list) = step.group.filter(|group| self.steps[*group].kind == StepKind::Repeat) {
-                lists[list].push(at);
+                elements_by_list[list].push(index);
             }
         }
-        for (list, elements) in lists.into_iter().enumerate() {
+
+        for (list, elements) in elements_by_list.into_iter().enumerate() {
             let Some(first) = elements.first() else { continue };
             self.steps[list].called = self.steps[*first].called.clone();
             let args: Vec<Cow<'_, JsonMap>> =
-                elements.iter().map(|at| element_args(chain.job(self.steps[*at].first))).collect();
-            let names = differing(&args);
-            for (at, args) in elements.iter().zip(&args) {
-                let named = args.iter().filter(|(name, value)| names.contains(*name) && is_name(value));
-                self.steps[*at].element = named.map(|(name, value)| (name.clone(), value.clone())).collect();
+                elements.iter().map(|index| element_args(chain.job(self.steps[*index].first))).collect();
+            let differing_names = differing(&args);
+            for (index, args) in elements.iter().zip(&args) {
+                let naming_args =
+                    args.iter().filter(|(name, value)| differing_names.contains(*name) && is_name(value));
+                self.steps[*index].element =
+                    naming_args.map(|(name, value)| (name.clone(), value.clone())).collect();
             }
         }
     }

@@ -79,7 +79,7 @@ fn is_blocked(live: &LiveRequest, job: JobPlace) -> bool {
     job.phase == JobPhase::Pending && !job.is_reached()
 }
 
-/// The reason of a job that only waits for a start.
+/// Returns why a job whose dependencies are complete does not run. `None` if it runs or has ended.
 fn why_job_waits(live: &LiveRequest, place: JobPlace) -> Option<Waits> {
     let phase = live.job_at(place).phase;
     match phase {

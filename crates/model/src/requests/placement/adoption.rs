@@ -122,10 +122,10 @@ impl State {
         let try_hosts = indexes.placed.keys().map(|(host, ..)| *host);
         let workspace_hosts = indexes.workspaces.iter().map(|(host, _)| *host);
         let hosts = try_hosts.chain(workspace_hosts);
-        let ended: BTreeSet<_> = hosts.filter(|host| !ownership::is_current(self, *host)).collect();
-        let of_host =
+        let ended_hosts: BTreeSet<_> = hosts.filter(|host| !ownership::is_current(self, *host)).collect();
+        let detached_work_of =
             |host| self.detached_graces(host).into_values().map(move |grace| DetachedWork { host, grace });
-        ended.into_iter().flat_map(of_host).collect()
+        ended_hosts.into_iter().flat_map(detached_work_of).collect()
     }
 
     /// Why a job waits for the return of its machine; `None` if it does not.
@@ -157,6 +157,7 @@ impl State {
         let workspaces = self.workspaces_of(host).filter(survives);
         let mut graces: BTreeMap<_, _> =
             workspaces.map(|id| ((id, HostOf::Workspace), GRACE_DEFAULT)).collect();
+
         for running in self.placed_under(host) {
             let grace = running.live.grace(running.place);
             if let Some(workspace) = running.live.shared_host(running.place)
@@ -174,8 +175,9 @@ pub(crate) fn handle(state: &State, at: Timestamp, command: AdoptionCommand) -> 
     match command {
         AdoptionCommand::Adopt { incarnation, guardian } => adopt(state, at, incarnation, guardian),
         AdoptionCommand::Restart { incarnation } => {
-            let record =
-                state.record(incarnation.node).filter(|it| it.incarnation == incarnation && !it.leaving);
+            let record = state
+                .record(incarnation.node)
+                .filter(|record| record.incarnation == incarnation && !record.leaving);
             match record.and_then(|record| record.guardian) {
                 Some(guardian) if !guardian.restarts => {
                     let now = Some(NodeGuardian { restarts: true, ..guardian });
@@ -194,27 +196,30 @@ fn adopt(state: &State, at: Timestamp, incarnation: Incarnation, guardian: Optio
     if matches!(state.adoption(incarnation), None | Some(Adoption::Done)) {
         return vec![];
     }
+
     let mut draft = RequestDraft::new(state, at);
     let node = incarnation.node;
-    let known = state.record(node).and_then(|record| record.guardian);
-    if let Some(known) = known {
-        let mut is_same_guardian = guardian == Some(known.id);
+    let previous = state.record(node).and_then(|record| record.guardian);
+    if let Some(previous) = previous {
+        let mut is_same_guardian = guardian == Some(previous.id);
         mutant!("any-guardian-adopts", is_same_guardian = guardian.is_some());
-        for part in state.detached_graces(known.served).into_keys() {
-            sometimes!("a workspace is adopted", is_same_guardian && part.1 == HostOf::Workspace);
+        for (request, of) in state.detached_graces(previous.served).into_keys() {
+            sometimes!("a workspace is adopted", is_same_guardian && of == HostOf::Workspace);
             sometimes!("detached work is lost with its guardian", !is_same_guardian);
             let is_missed =
-                mutant!("idle-workspace-not-adopted") && state.placed_under(known.served).next().is_none();
+                mutant!("idle-workspace-not-adopted") && state.placed_under(previous.served).next().is_none();
             let successor = if is_same_guardian && !is_missed { Some(incarnation) } else { None };
-            draft.reattach(part, successor);
+            draft.reattach((request, of), successor);
         }
     }
-    let restarts = known.is_some_and(|known| known.restarts);
+
+    let restarts = previous.is_some_and(|previous| previous.restarts);
     let now = guardian.map(|id| NodeGuardian { id, served: incarnation, restarts });
-    let changed = (now != known).then_some(Event::GuardianChanged { node, now });
+    let changed = (now != previous).then_some(Event::GuardianChanged { node, now });
     draft.into_events().into_iter().map(Event::Workflow).chain(changed).collect()
 }
 
+/// Ends the detached tries and workspaces of an ended host whose grace period is at most `grace`.
 fn expire(state: &State, at: Timestamp, DetachedWork { host, mut grace }: DetachedWork) -> Vec<Event> {
     mutant!("shortest-grace-expires-all", grace = Duration::MAX);
     if ownership::is_current(state, host) {

@@ -37,7 +37,7 @@ pub struct Demand {
 }
 
 impl Demand {
-    /// Why a machine cannot meet it, whatever runs there now.
+    /// Returns why a node cannot meet this demand, even if nothing else runs there. `None` if it can.
     pub(super) fn obstacle(&self, state: &State, node: NodeId) -> Option<Obstacle<'_>> {
         let is_elsewhere = |name: &&VolumeName| {
             state.volumes.get(name.as_str()).is_none_or(|volume| volume.node != node || volume.is_removing)
@@ -50,6 +50,8 @@ impl Demand {
         if let Some(name) = self.volumes.iter().find(|name| state.volumes.is_held(name)) {
             return Some(Obstacle::HeldVolume(name));
         }
+
+        // The service is not required if no server has one, as on a laptop.
         let mut needs_service = self.has_grace;
         mutant!("grace-without-service", needs_service = false);
         if needs_service
@@ -58,13 +60,15 @@ impl Demand {
         {
             return Some(Obstacle::NoGuardianService);
         }
+
         let Some(cell) = state.lrps.cell_on(node) else { return self.needs_cell.then_some(Obstacle::NoCell) };
         let is_needed = |limit: &Limit| match limit {
             Limit::Memory => self.peak_mb > 0,
             Limit::Cpu => self.limits_cpu,
         };
-        if let Some(limit) = cell.isolation.unlimited.iter().map(|unlimited| unlimited.limit).find(is_needed)
-        {
+        let unenforced_limit =
+            cell.isolation.unlimited.iter().map(|unlimited| unlimited.limit).find(is_needed);
+        if let Some(limit) = unenforced_limit {
             return Some(Obstacle::Unlimited(limit));
         }
         let memory_mb = cell.capacity.memory_mb;
@@ -92,7 +96,7 @@ impl HostNeeds {
 }
 
 impl LiveRequests {
-    /// The roots of the requests with a try or a workspace on a machine that mounts a volume.
+    /// Returns the roots of the requests that mount the volume `name` on `node`, in a running try or in a workspace.
     pub(crate) fn mounting(&self, node: NodeId, name: &VolumeName) -> BTreeSet<RequestId> {
         let try_demands = self.placed_on(node).filter_map(|(_, request, job)| {
             let live = self.get(&request)?;
@@ -100,13 +104,15 @@ impl LiveRequests {
             Some((live, part.needs.demand.as_ref()?))
         });
         mutant!("step-is-no-user", return Default::default());
-        let workspaces =
-            self.indexes.workspaces.range((Incarnation { node, boot: 0, nonce: 0 }, FIRST_REQUEST)..);
+
+        let first_incarnation = Incarnation { node, boot: 0, nonce: 0 };
+        let workspaces = self.indexes.workspaces.range((first_incarnation, FIRST_REQUEST)..);
         let workspace_demands =
             workspaces.take_while(|(host, _)| host.node == node).filter_map(|(_, request)| {
                 let live = self.get(request)?;
                 Some((live, live.policy.frame.as_ref()?.workspace_demand.as_ref()?))
             });
+
         let demands = try_demands.chain(workspace_demands);
         demands.filter(|(_, demand)| demand.volumes.contains(name)).map(|(live, _)| live.root()).collect()
     }

@@ -143,6 +143,7 @@ impl LiveRequests {
             .take_while(move |(host, ..)| host.node == node)
     }
 
+    /// Sets or removes a host row of a request, and reindexes the job or the workspace that it belongs to.
     pub(crate) fn change_host(&mut self, request: RequestId, of: HostOf, host: Option<Host>) {
         let live = self.by_id.get_mut(&request).expect("events are about live requests");
         let live = std::sync::Arc::make_mut(live);
@@ -153,10 +154,12 @@ impl LiveRequests {
             HostOf::Workspace => self.indexes.remove_request(live),
             HostOf::Part(_) => {}
         }
+
         match host {
             Some(host) => live.hosts.insert(of, host),
             None => live.hosts.remove(&of),
         };
+
         match of {
             HostOf::Job(job) => {
                 self.indexes.add_job(&JobKey::new(live, job, live.chain().job(job)), live.job_at(job));
@@ -180,12 +183,13 @@ impl State {
 }
 
 impl RequestDraft<'_> {
-    /// Finds out whether a job must run on the host of the earlier jobs of its part.
+    /// Returns whether a job is tied to the host on which the earlier jobs of its part ran.
     pub(super) fn binding(&self, request: RequestId, job: JobPlace) -> Binding {
         let live = self.request(request);
         let Some((part, host)) = live.policy.part(job).zip(self.shared_host(request, job)) else {
             return Binding::Free;
         };
+
         let fits = |record| part.needs.fit(self.machines, record);
         if ownership::may_run(self.machines, live, host.incarnation)
             && self.machines.record(host.incarnation.node).is_some_and(fits)
@@ -195,10 +199,11 @@ impl RequestDraft<'_> {
         if host.survives && self.machines.awaits_successor(host.incarnation) {
             return Binding::Awaited(host);
         }
+
         mutant!("workspace-continued-elsewhere", return Binding::Free);
-        let is_optional =
+        let can_do_without_workspace =
             live.policy.frame.as_ref().is_none_or(|frame| matches!(frame.workspace, Workspace::IfAlive(_)));
-        if is_optional { Binding::Free } else { Binding::Lost }
+        if can_do_without_workspace { Binding::Free } else { Binding::Lost }
     }
 
     /// The last host of the part of a job, if its jobs share one.
@@ -217,7 +222,8 @@ impl RequestDraft<'_> {
     /// After a change of a node: ends the placed tries of its ended incarnations unless they have a grace period,
     /// and finds other hosts for the jobs that may no longer wait there.
     pub(crate) fn evict_placed_jobs(&mut self, node: NodeId) {
-        let mut changed = BTreeSet::from_iter(self.withdraw_offers(node));
+        let mut changed_requests = BTreeSet::from_iter(self.withdraw_offers(node));
+
         for (assigned_host, request, job) in self.live.assigned_to(node).collect::<Vec<_>>() {
             let job = self.place_of(request, job);
             let keeps_host = match self.binding(request, job) {
@@ -228,12 +234,13 @@ impl RequestDraft<'_> {
                 sometimes!("a waiting job loses its host");
                 self.assign(request, job, None);
                 self.make_runnable(request, job);
-                changed.insert(request);
+                changed_requests.insert(request);
             }
         }
-        let lost =
+
+        let tries_of_ended_hosts =
             self.live.placed_on(node).filter(|(host, ..)| !ownership::is_current(self.machines, *host));
-        for (_, request, job) in lost.collect::<Vec<_>>() {
+        for (_, request, job) in tries_of_ended_hosts.collect::<Vec<_>>() {
             let job = self.place_of(request, job);
             let mut has_grace = !self.request(request).grace(job).is_zero();
             mutant!("detached-try-lost-at-once", has_grace = false);
@@ -242,9 +249,10 @@ impl RequestDraft<'_> {
             }
             sometimes!("a placed try is lost with its host");
             self.lose_try(request, job, node);
-            changed.insert(request);
+            changed_requests.insert(request);
         }
-        for request in changed {
+
+        for request in changed_requests {
             self.advance_request(request);
         }
     }

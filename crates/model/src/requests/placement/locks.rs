@@ -90,6 +90,9 @@ pub struct LockNameTooLong {
 }
 
 impl LockRule {
+    /// Builds the lock of one job or request. Its name is that of the rule, followed by the quoted values of the args
+    /// in `by`.
+    ///
     /// # Errors
     /// The values are too long.
     pub fn resolve<'a>(
@@ -101,8 +104,8 @@ impl LockRule {
         if values.iter().map(String::len).sum::<usize>() > BY_BYTES_MAX {
             return Err(LockNameTooLong { by: self.by.clone() });
         }
-        let values: String = values.iter().map(|value| format!(" {}", JsonText::string(value))).collect();
-        Ok(Lock { name: format!("{}{values}", self.name).into(), max: self.max, supersede: None })
+        let suffix: String = values.iter().map(|value| format!(" {}", JsonText::string(value))).collect();
+        Ok(Lock { name: format!("{}{suffix}", self.name).into(), max: self.max, supersede: None })
     }
 }
 
@@ -132,23 +135,27 @@ impl Queues {
     /// Changes the queue of a lock, and updates the sets `contested` and `open`.
     fn change(&mut self, lock: &Lock, change: impl FnOnce(&mut Queue)) {
         let queue = self.by_name.entry(lock.name.clone()).or_default();
-        let count = |queue: &Queue| queue.holders.len() + queue.waiters.len();
-        let before = count(queue);
+        let count_claims = |queue: &Queue| queue.holders.len() + queue.waiters.len();
+        let claims_before = count_claims(queue);
         change(queue);
+
+        // `change` adds or removes claims only for `lock`, so they all share its `supersede`.
         if lock.supersede.is_some() {
-            queue.superseding = queue.superseding + count(queue) - before;
+            queue.superseding = queue.superseding + count_claims(queue) - claims_before;
         }
-        if queue.superseding > 0 && count(queue) > 1 {
+        if queue.superseding > 0 && count_claims(queue) > 1 {
             self.contested.insert(lock.name.clone());
         } else {
             self.contested.remove(&lock.name);
         }
+
         let has_room = queue.waiters.get_min().is_some_and(|(_, max)| queue.holders.len() < *max as usize);
         if has_room {
             self.open.insert(lock.name.clone());
         } else {
             self.open.remove(&lock.name);
         }
+
         if queue.holders.is_empty() && queue.waiters.is_empty() {
             self.by_name.remove(&lock.name);
         }
@@ -260,17 +267,18 @@ impl LiveRequests {
 }
 
 impl RequestDraft<'_> {
-    /// Gives free locks and limits to those that wait. A command of one request may free them for any other.
+    /// Admits the requests whose limits have room, and then starts the jobs whose locks are free. Covers all
+    /// requests, because a command for one may free a lock for any other.
     pub(crate) fn hand_out_locks(&mut self) {
         self.supersede();
         while self.live.indexes.limits.has_next() || self.live.indexes.locks.has_next() {
-            let admitted = self.live.indexes.limits.next().next();
-            let taker = self.live.startable_lock_waiters(self.machines).min();
-            if let Some(Claim { request, .. }) = admitted {
+            let next_limit_waiter = self.live.indexes.limits.next().next();
+            let next_lock_waiter = self.live.startable_lock_waiters(self.machines).min();
+            if let Some(Claim { request, .. }) = next_limit_waiter {
                 self.record(WorkflowEvent::RequestAdmitted { request });
                 self.begin(request);
                 self.supersede();
-            } else if let Some((Claim { request, job: Some(job), .. }, _)) = taker {
+            } else if let Some((Claim { request, job: Some(job), .. }, _)) = next_lock_waiter {
                 self.start(request, self.place_of(request, job));
             } else {
                 return;

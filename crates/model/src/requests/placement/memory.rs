@@ -22,7 +22,8 @@ impl LiveRequest {
 }
 
 impl LiveRequests {
-    /// Whether a job may take this much memory of a host now.
+    /// Whether the job at position `turn` may take `memory_mb` on a host now. The memory must be free, and no earlier
+    /// job may be waiting for running tries to free more of it.
     pub(crate) fn has_memory(
         &self,
         machines: &State,
@@ -33,22 +34,24 @@ impl LiveRequests {
         if memory_mb == 0 {
             return true;
         }
+
         let Some(cell) = machines.lrps.cell_on(host.node) else { return false };
-        let spare =
+        let spare_mb =
             u64::from(cell.capacity.memory_mb).saturating_sub(machines.used(cell.incarnation).memory_mb);
-        let mut taken = self.indexes.memory_taken.get(&host.node);
-        mutant!("step-memory-not-counted", taken = None);
-        let free = spare.saturating_sub(taken.copied().unwrap_or(0));
-        let others = self
+        let mut taken_mb = self.indexes.memory_taken.get(&host.node);
+        mutant!("step-memory-not-counted", taken_mb = None);
+        let free_mb = spare_mb.saturating_sub(taken_mb.copied().unwrap_or(0));
+
+        let first_waiters = self
             .first_by_memory(machines, host)
             .map(|(_, turn)| turn)
             .chain(self.first_waiters(machines, host.node));
-        let earlier = others.filter(|other| *other < turn);
+        let earlier_waiters = first_waiters.filter(|other| *other < turn);
         let mut earlier_needs =
-            earlier.filter_map(|other| self.memory_needed_to_start(machines, host, other));
+            earlier_waiters.filter_map(|other| self.memory_needed_to_start(machines, host, other));
         // An earlier job goes first if it will fit once running tries have freed their memory.
-        let fits_later = |awaited_mb: u32| (free + 1..=spare).contains(&u64::from(awaited_mb));
-        u64::from(memory_mb) <= free && !earlier_needs.any(fits_later)
+        let fits_later = |awaited_mb: u32| (free_mb + 1..=spare_mb).contains(&u64::from(awaited_mb));
+        u64::from(memory_mb) <= free_mb && !earlier_needs.any(fits_later)
     }
 
     /// The free memory with which a waiting job could start on a host; `None` if it cannot run there.

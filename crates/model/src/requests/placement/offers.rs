@@ -61,8 +61,9 @@ pub(crate) fn accept_try(state: &State, at: Timestamp, id: &TryId) -> RequestDec
 }
 
 impl RequestDraft<'_> {
-    /// The offer with which a try begins. A host that has proposed this command was alive a moment ago, so it needs
-    /// one only for `finally`. That saves a commit for each further step of a sequence.
+    /// Returns the offer with which a try begins; `None` if its host may start without accepting it. A host that has
+    /// proposed this command was alive a moment ago, so it needs an offer only for `finally`. That saves a commit for
+    /// each further step of a sequence.
     pub(super) fn new_offer(&self, request: RequestId, host: Incarnation) -> Option<Offer> {
         let knows_offers = self.machines.allows(versions::V5)
             && self.machines.workers.get(host.node).is_none_or(|worker| worker.newest >= versions::V5);
@@ -97,7 +98,8 @@ impl RequestDraft<'_> {
         self.assign(request, job, accepted);
     }
 
-    /// Takes back the open offers of a node that takes no parts any more. Returns their requests.
+    /// Takes back the open offers to an ended or unavailable incarnation of a node, and ends their tries as stopped,
+    /// so that the jobs can move. Returns the affected requests.
     pub(super) fn withdraw_offers(&mut self, node: NodeId) -> Vec<RequestId> {
         mutant!("offer-not-withdrawn", return Vec::new());
         let mut changed = Vec::new();
@@ -107,14 +109,17 @@ impl RequestDraft<'_> {
             if is_usable || !self.request(request).is_offered(job) {
                 continue;
             }
+
             self.close_shared_offer(request, job, None);
             if matches!(self.binding(request, job), Binding::To(bound) if bound.incarnation == host) {
                 continue; // Its part is already bound to this host, which has its files, so the offer cannot move.
             }
+
             sometimes!("an open offer moves");
             let error = format!("{} became unavailable before it started the job", self.machines.name(node));
             let report = TryReport::without_output(TryEnd::Stopped, error.into(), self.at, self.at);
-            let try_no = self.job(request, job).1.try_no;
+            let (_, offered_job) = self.job(request, job);
+            let try_no = offered_job.try_no;
             self.end_try(request, job, try_no, EndOfTry { report, cause: Cause::Drained });
             changed.push(request);
         }

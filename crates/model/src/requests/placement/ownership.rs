@@ -131,18 +131,18 @@ impl LiveRequests {
     /// The requests that need another owner: those of ended incarnations, those of drained owners if none of
     /// their jobs runs, and those without an owner that some node can run.
     pub fn to_take_over<'a>(&'a self, machines: &'a State) -> impl Iterator<Item = RequestId> + 'a {
-        let of_node = move |record: &'a Arc<NodeRecord>| {
+        let requests_leaving_node = move |record: &'a Arc<NodeRecord>| {
             let incarnation = record.incarnation;
             let of_ended_incarnations = self.owned_by_earlier(incarnation);
             let must_move = move |live: &&LiveRequest| {
                 record.lost || (!may_run(machines, live, incarnation) && is_idle(live))
             };
             // A node that can get work keeps its requests, and need not be searched.
-            let limit = if record.is_available() { 0 } else { usize::MAX };
-            of_ended_incarnations.chain(self.owned_by(incarnation).filter(must_move).take(limit))
+            let search_limit = if record.is_available() { 0 } else { usize::MAX };
+            of_ended_incarnations.chain(self.owned_by(incarnation).filter(must_move).take(search_limit))
         };
         let unowned = self.indexes.unowned_with(|job_types| can_run(machines, job_types));
-        machines.nodes.values().flat_map(of_node).map(LiveRequest::id).chain(unowned)
+        machines.nodes.values().flat_map(requests_leaving_node).map(LiveRequest::id).chain(unowned)
     }
 
     /// The requests of an incarnation that would wait if its node were drained, because no other node can run
@@ -201,7 +201,7 @@ impl RequestDraft<'_> {
         }
     }
 
-    /// Takes over as many requests as one command may.
+    /// Finds new owners for up to [`TAKEN_OVER_MAX`] requests whose owner is missing, drained or has ended.
     pub(crate) fn take_over_some(&mut self) {
         let requests: Vec<RequestId> = self.live.to_take_over(self.machines).take(TAKEN_OVER_MAX).collect();
         for request in requests {
@@ -246,21 +246,28 @@ impl RequestDraft<'_> {
         self.hand_over(request);
     }
 
-    /// Ends a try that ran on a lost node.
+    /// Ends a try that ran on a lost node as failed. Since version 5, a try that had yet to start its child request
+    /// has run nothing, and counts as stopped.
     pub(super) fn lose_try(&mut self, request: RequestId, job: JobPlace, lost: NodeId) {
         let current = self.request(request).job_at(job);
         let Some((since, cause)) = lost_try(current.phase) else { return };
         let try_no = current.try_no;
         let (spec, _) = self.job(request, job);
+
         let has_run_nothing = cause == Cause::Lost && is_child(&spec.job_type);
         let (end, cause, when) = if has_run_nothing && self.machines.allows(versions::V5) {
             (TryEnd::Stopped, Cause::Drained, "before it started the job")
         } else {
             (TryEnd::Failed, cause, "while the job ran")
         };
-        let lost = self.machines.names_for_stored_messages().node(lost);
-        let report =
-            TryReport::without_output(end, format!("node {lost} was lost {when}").into(), since, self.at);
+
+        let node_name = self.machines.names_for_stored_messages().node(lost);
+        let report = TryReport::without_output(
+            end,
+            format!("node {node_name} was lost {when}").into(),
+            since,
+            self.at,
+        );
         self.end_try(request, job, try_no, EndOfTry { report, cause });
     }
 

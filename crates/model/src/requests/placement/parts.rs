@@ -258,6 +258,8 @@ impl State {
         if self.hosts_for(needs).next().is_some() {
             return None;
         }
+
+        // Volumes pin a part to one machine, so only the obstacle of that machine matters.
         match needs.pin(self) {
             Ok(None) => {}
             Ok(Some(node)) => {
@@ -267,6 +269,7 @@ impl State {
             }
             Err(rejection) => return Some(rejection.message(&self.names_for_stored_messages())),
         }
+
         let Some(obstacles) = self.obstacles(&needs.selector, Some(needs)) else {
             return Some(self.why_unmatched(&needs.selector));
         };
@@ -288,7 +291,9 @@ impl State {
         let target = |node| TargetNode { name: self.name(node), is_down: !self.takes_parts(node) };
         let mut targets: Vec<TargetNode> = self.matching(selector).map(target).collect();
         targets.sort_by(|a, b| a.name.cmp(&b.name));
-        match self.obstacles(selector, None) {
+
+        let down_machines = self.obstacles(selector, None);
+        match down_machines {
             None if targets.is_empty() => Err(TargetsError::NoneMatches(self.why_unmatched(selector))),
             Some(down) if targets.iter().all(|target| target.is_down) => Err(TargetsError::AllDown(down)),
             Some(down) if !skip_down => Err(TargetsError::SomeDown(down)),
@@ -312,6 +317,8 @@ impl State {
         if named.is_empty() { None } else { Some(named.join(", ")) }
     }
 
+    /// Returns why a machine cannot host a new part with these needs. Without `needs`, checks only whether it takes
+    /// parts at all.
     fn obstacle<'a>(&self, node: NodeId, needs: Option<&'a HostNeeds>) -> Option<Obstacle<'a>> {
         let Some(record) = self.record(node).filter(|record| !record.lost && !self.is_unreachable(node))
         else {

@@ -104,7 +104,8 @@ impl LiveRequests {
         Some(Waiter { turn, needs: live.awaited_host(job), holders_max, try_no, shared })
     }
 
-    /// The waiter of a placement, if nothing but a machine keeps it from starting.
+    /// Returns the waiting job that a placement names, and its place in the chain. `None` unless its lock admits it
+    /// or, if it has no lock, it still waits for a host.
     fn next_waiter(
         &self,
         PartPlacement { request, job, overtakes, .. }: PartPlacement,
@@ -125,14 +126,18 @@ impl LiveRequests {
         family.filter_map(LiveRequest::shape)
     }
 
-    /// The first job of each queue that may be for a machine, and of each lock with room.
+    /// Returns the first job of each queue that may run on `node`, and of each lock with room. Of the queues that
+    /// name no machine, it reads at most [`QUEUES_COMPARED`].
     pub(super) fn first_waiters(&self, machines: &State, node: NodeId) -> impl Iterator<Item = SlotOrder> {
         let queues = &self.indexes.unplaced;
         let name = Some(machines.name(node));
+
+        // Queues sort by the name of their machine, and those without one come first.
         let for_any_machine =
             queues.iter().take_while(|(needs, _)| needs.name.is_none()).take(QUEUES_COMPARED);
         let first_key = Arc::new(HostNeeds { name: name.clone(), ..HostNeeds::default() });
         let for_this_machine = queues.range(first_key..).take_while(move |(needs, _)| needs.name == name);
+
         let firsts =
             for_any_machine.chain(for_this_machine).filter_map(|(_, turns)| turns.get_min().copied());
         firsts.chain(self.indexes.locks.next().filter_map(Claim::turn))
@@ -151,11 +156,13 @@ pub(crate) fn place_parts(state: &State, at: Timestamp, placements: &[PartPlacem
         let Some((waiter, job)) = draft.live.next_waiter(placement) else { continue };
         sometimes!("a lock passes a waiter that cannot run", overtakes);
         let Some(needs) = waiter.needs.cloned() else {
+            // The job already has a host or runs on its owner, so the auction only lets it pass other lock waiters.
             if overtakes && draft.live.free_runner(state, waiter.turn) == Some(host) {
                 draft.start(request, job);
             }
             continue;
         };
+
         if draft.binding(request, job) != Binding::Free {
             // The earlier host of its part can be used again.
             draft.make_runnable(request, job);
@@ -216,6 +223,7 @@ impl RequestDraft<'_> {
         if !may_start {
             return;
         }
+
         match self.binding(request, job) {
             Binding::Lost => {
                 sometimes!("a step finds its workspace lost");
@@ -231,11 +239,8 @@ impl RequestDraft<'_> {
                 if let Some(part) = live.policy.part(job)
                     && let Err(rejection) = part.needs.pin(self.machines)
                 {
-                    return self.fail_without_running(
-                        request,
-                        job,
-                        &rejection.message(&self.machines.names_for_stored_messages()),
-                    );
+                    let reason = rejection.message(&self.machines.names_for_stored_messages());
+                    return self.fail_without_running(request, job, &reason);
                 }
                 self.assign(request, job, None);
                 self.queued.push((request, job));
@@ -247,7 +252,8 @@ impl RequestDraft<'_> {
                 sometimes!("a step of a workspace waits for memory", !has_memory);
                 self.assign(request, job, Some(host));
                 let host = host.incarnation;
-                if phase != JobPhase::Ready && !has_lock && has_memory && self.has_slot(host) {
+                let is_queued = phase == JobPhase::Ready;
+                if !is_queued && !has_lock && has_memory && self.has_slot(host) {
                     return self.start(request, job);
                 }
                 let is_freed = false;
@@ -259,11 +265,13 @@ impl RequestDraft<'_> {
         }
     }
 
-    /// Hands out the slots that this command has freed, and one of its owner to a lone job.
+    /// Hands out the slots that this command has freed. If the command has queued exactly one job for a host, also
+    /// tries the owner of its request as that host.
     pub(crate) fn hand_out_freed_slots(&mut self) {
         for (host, is_freed) in std::mem::take(&mut self.vacancies) {
             self.hand_out_slots(host, is_freed);
         }
+
         let [(request, job)] = std::mem::take(&mut self.queued)[..] else { return };
         let Some(live) = self.live.get(&request).filter(|live| live.awaited_host(job).is_some()) else {
             return;
@@ -302,6 +310,8 @@ impl RequestDraft<'_> {
         if workers.is_empty() || self.machines.is_worker(host.node) || !self.machines.allows(versions::V5) {
             return false;
         }
+
+        // With this many workers, apply does not search for an idle one.
         if workers.len() > WORKERS_COMPARED {
             return true;
         }
@@ -329,20 +339,23 @@ impl RequestDraft<'_> {
             })
     }
 
-    /// Starts a job that has no host. The other jobs of its part follow it.
+    /// Makes an incarnation the host of a job that has none, and starts the job. If its part shares a host, the other
+    /// waiting jobs of the part are assigned there too.
     pub(crate) fn start_on(&mut self, request: RequestId, job: JobPlace, incarnation: Incarnation) {
         let live = self.request(request);
-        let earlier = self.shared_host(request, job);
+        let previous_host = self.shared_host(request, job);
         // A workspace never moves, so a job whose workspace already had a host gets this one only for itself.
-        let may_move_part = earlier.is_none_or(|host| !host.has_workspace);
-        let shared = if may_move_part { live.shared_host(job) } else { None };
-        let shared = shared.filter(|(holder, _)| self.live.get(holder).is_some());
+        let may_move_part = previous_host.is_none_or(|host| !host.has_workspace);
+        let shared_host_row = if may_move_part { live.shared_host(job) } else { None };
+        let shared_host_row = shared_host_row.filter(|(holder, _)| self.live.get(holder).is_some());
+
         let offer = self.new_offer(request, incarnation);
         let is_step = live.policy.frame.is_some();
         let has_guardian_service =
             self.machines.record(incarnation.node).is_some_and(|record| record.guardian.is_some());
         let survives = is_step && has_guardian_service;
-        let Some((holder, of)) = shared else {
+
+        let Some((holder, of)) = shared_host_row else {
             let epoch = Epoch((live.job_at(job).try_no.0 + 1).into());
             self.assign(
                 request,
@@ -351,15 +364,17 @@ impl RequestDraft<'_> {
             );
             return self.start(request, job);
         };
-        sometimes!("a part continues on another host", earlier.is_some());
-        let epoch = Epoch(earlier.map_or(0, |host| host.epoch.0) + 1);
+
+        sometimes!("a part continues on another host", previous_host.is_some());
+        let epoch = Epoch(previous_host.map_or(0, |host| host.epoch.0) + 1);
         let host = Some(Host { incarnation, epoch, has_workspace: of == HostOf::Workspace, offer, survives });
         self.record(WorkflowEvent::HostChanged { request: holder, of, host });
         self.assign(request, job, host);
         self.start(request, job);
-        let others = self.live.indexes.sharers.range(((holder, of), FIRST_REQUEST, FIRST_JOB)..);
-        let others: Vec<_> = others.take_while(|(key, ..)| *key == (holder, of)).copied().collect();
-        for (_, request, job) in others {
+
+        let sharers = self.live.indexes.sharers.range(((holder, of), FIRST_REQUEST, FIRST_JOB)..);
+        let sharers: Vec<_> = sharers.take_while(|(key, ..)| *key == (holder, of)).copied().collect();
+        for (_, request, job) in sharers {
             let job = self.place_of(request, job);
             if let Binding::To(host) = self.binding(request, job) {
                 self.assign(request, job, Some(host));

@@ -48,21 +48,23 @@ impl LiveRequests {
     /// Returns the superseded ones among requests with the same limit, each with the root of the request that
     /// supersedes it.
     fn superseded(&self, rivals: impl Iterator<Item = RequestId>) -> Vec<(RequestId, RequestId)> {
-        let age = |live: &LiveRequest| {
+        let recency = |live: &LiveRequest| {
             let root = self.get(&live.root()).unwrap_or(live);
             (root.policy.scheduled_at(root.progress.created_at), root.progress.created_at, root.id())
         };
         let is_stopped = |live: &LiveRequest| live.progress.stopped_at.is_some() || live.control.is_closing;
         let rivals = Vec::from_iter(rivals.filter_map(|id| self.get(&id)).filter(|live| !is_stopped(live)));
+
         let superseding = rivals.iter().filter_map(|live| {
             let mode = live.policy.limit.as_ref()?.supersede?;
-            Some((age(live), mode))
+            Some((recency(live), mode))
         });
-        let Some((newest, mode)) = superseding.max_by_key(|(age, _)| *age) else { return Vec::new() };
+        let Some((newest, mode)) = superseding.max_by_key(|(recency, _)| *recency) else { return Vec::new() };
         let (_, _, newest_root) = newest;
+
         let is_in_finally =
             |live: &LiveRequest| live.has_finally() && live.job_at(GUARDED_JOB).phase == JobPhase::Complete;
-        let older = rivals.into_iter().filter(|live| age(live) < newest && !is_in_finally(live));
+        let older = rivals.into_iter().filter(|live| recency(live) < newest && !is_in_finally(live));
         older
             .filter(|live| mode == Supersede::Running || self.only_waits(live))
             .map(|live| (live.id(), newest_root))

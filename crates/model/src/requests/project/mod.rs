@@ -14,30 +14,31 @@ use crate::{
     machine::{command::Command, state::State},
 };
 
-/// The footprint of a command about requests, specs or triggers. Each try is checked when it starts.
+/// Returns the object and the project that a command about requests, specs or triggers acts on. It lists no
+/// references, because those of each try are checked when it starts.
 pub(crate) fn footprint<'a>(state: &'a State, command: &'a Command) -> Option<Footprint<'a>> {
-    let within = |subject: Object<'a>, project: Option<&'a str>| Footprint {
+    let in_project = |subject: Object<'a>, project: Option<&'a str>| Footprint {
         subject,
         project,
         references: Vec::new(),
     };
-    let new = |CreateWithTerms { create, policy, .. }: &'a CreateWithTerms| {
-        within(ObjectKind::RequestType.named(&*create.request_type), policy.project.as_deref())
+    let of_new_request = |CreateWithTerms { create, policy, .. }: &'a CreateWithTerms| {
+        in_project(ObjectKind::RequestType.named(&*create.request_type), policy.project.as_deref())
     };
     match command {
-        Command::CreateWithTerms(create) => Some(new(create)),
-        Command::Trigger(TriggerCommand::Fire(fire)) => fire.request.as_ref().ok().map(new),
+        Command::CreateWithTerms(create) => Some(of_new_request(create)),
+        Command::Trigger(TriggerCommand::Fire(fire)) => fire.request.as_ref().ok().map(of_new_request),
         Command::Trigger(TriggerCommand::Pause { trigger, .. } | TriggerCommand::Resume { trigger, .. }) => {
             Some(Footprint::new(state, ObjectKind::Trigger.named(&**trigger), Vec::new()))
         }
         Command::PushSpecs(push) => {
             let project = push.project.as_deref()?;
-            Some(within(ObjectKind::SpecFile.named(format!("{project}/")), Some(project)))
+            Some(in_project(ObjectKind::SpecFile.named(format!("{project}/")), Some(project)))
         }
         _ => {
             let live = state.requests.get(&changed_request(command)?)?;
             let root = state.requests.get(&live.root())?;
-            Some(within(ObjectKind::Request.named(root.id().to_string()), root.policy.project.as_deref()))
+            Some(in_project(ObjectKind::Request.named(root.id().to_string()), root.policy.project.as_deref()))
         }
     }
 }

@@ -24,11 +24,12 @@ pub(crate) fn subject_suffix(project: &str) -> String {
 }
 
 impl Sequence {
-    /// The same sequence as one of a project. `specs` has those that it may call.
+    /// Moves the sequence into a project: adds the prefix to its name and to the locks, triggers, secrets and
+    /// sequences that it names. `specs` has the sequences that it may call.
     #[must_use]
     pub fn in_project(mut self, project: &str, specs: &Specs) -> Self {
         let prefix = Prefix(project);
-        let own_name = self.name.clone();
+        let unqualified_name = self.name.clone();
         prefix.qualify_name(&mut self.name);
         if let Some(limit) = &mut self.options.limit {
             prefix.qualify_name(&mut limit.name);
@@ -42,7 +43,7 @@ impl Sequence {
         if let Some(frame) = self.frame.as_mut().map(Arc::make_mut) {
             prefix.qualify_secrets(&mut frame.environment.secrets);
             for step in &mut frame.steps {
-                step.change_all(&mut |step| prefix.qualify_step(step, &own_name));
+                step.change_all(&mut |step| prefix.qualify_step(step, &unqualified_name));
             }
         }
         Self { project: Some(project.into()), ..self }
@@ -72,29 +73,32 @@ impl Prefix<'_> {
         }
     }
 
+    /// Adds the prefix to the name of a trigger and to its webhook secret. An `after` trigger is narrowed to the
+    /// events of the project.
     fn qualify_trigger(&self, trigger: &mut TriggerSpec) {
-        let full = |name: &str| match name.rsplit_once('/') {
-            Some((request_type, own)) => format!("{}/{own}", qualified(self.0, request_type)),
+        let qualify_trigger_name = |name: &str| match name.rsplit_once('/') {
+            Some((request_type, short_name)) => format!("{}/{short_name}", qualified(self.0, request_type)),
             None => name.to_owned(),
         };
-        trigger.name = full(&trigger.name).into();
+        trigger.name = qualify_trigger_name(&trigger.name).into();
         match &mut trigger.when {
             TriggerSource::Cron { .. } => {}
             TriggerSource::Webhook { secret } => self.qualify_secret(secret),
             TriggerSource::After { subject, .. } => {
-                let named = match subject.split_once('/') {
-                    Some(("request", name)) if let Some((name, source)) = name.split_once('@') => {
-                        format!("request/{}@{source}", qualified(source, name))
+                let qualified_subject = match subject.split_once('/') {
+                    Some(("request", name)) if let Some((name, source_project)) = name.split_once('@') => {
+                        format!("request/{}@{source_project}", qualified(source_project, name))
                     }
                     Some(("request", name)) if name != "*" => format!("request/{}", qualified(self.0, name)),
-                    Some(("trigger", name)) => format!("trigger/{}", full(name)),
+                    Some(("trigger", name)) => format!("trigger/{}", qualify_trigger_name(name)),
                     _ => subject.to_string(),
                 };
-                *subject = format!("{named}{}", subject_suffix(self.0)).into();
+                *subject = format!("{qualified_subject}{}", subject_suffix(self.0)).into();
             }
         }
     }
 
+    /// Adds the prefix to the lock and the secrets of a node, and to the sequences that it calls.
     fn qualify_node(&self, node: &mut Node, specs: &Specs) {
         if let Some(lock) = &mut node.lock {
             self.qualify_name(&mut lock.name);
@@ -106,14 +110,17 @@ impl Prefix<'_> {
             NodeWork::Job(_) => {}
             NodeWork::Sequence(name) => self.qualify_name(name),
             NodeWork::Conditional(condition) => {
-                let defined = condition.branches.values_mut().filter(|name| specs.sequence(name).is_some());
-                for name in defined {
+                let sequence_branches =
+                    condition.branches.values_mut().filter(|name| specs.sequence(name).is_some());
+                for name in sequence_branches {
                     self.qualify_name(name);
                 }
             }
         }
     }
 
+    /// Adds the prefix to the secrets and the lock of a step, and to the request type, manifest secrets or default
+    /// image name in its action. `request_type` has no prefix yet.
     fn qualify_step(&self, step: &mut Step, request_type: &str) {
         self.qualify_secrets(&mut step.environment.secrets);
         // All pipelines that deploy a compose stack share its lock.
@@ -126,10 +133,11 @@ impl Prefix<'_> {
             Action::Request { request_type, .. } => self.qualify_name(request_type),
             Action::Job { job_type, args } if &**job_type == "lrp/apply" => self.qualify_manifest(args),
             Action::Job { job_type, args } if **job_type == *BUILD => {
-                let default = ImageBuild::default_name(request_type, &step.name);
+                let default_image = ImageBuild::default_name(request_type, &step.name);
                 let literal = |name: &str| Data::Text(Template::literal(name));
-                for name in values(args, |key| key == "name").filter(|name| **name == literal(&default)) {
-                    *name = literal(&qualified(self.0, &default));
+                for name in values(args, |key| key == "name").filter(|name| **name == literal(&default_image))
+                {
+                    *name = literal(&qualified(self.0, &default_image));
                 }
             }
             _ => {}

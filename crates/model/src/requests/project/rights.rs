@@ -30,6 +30,9 @@ struct Rights<'a> {
 }
 
 impl Sequence {
+    /// Checks that the sequence of a project names only objects that the project may use, and that any other sequence
+    /// has no trigger on `request/TYPE@PROJECT`.
+    ///
     /// # Errors
     /// It belongs to a project, and names something that the project may not use.
     pub fn check_rights(&self, state: &State) -> Result<(), BuildError> {
@@ -51,6 +54,8 @@ impl Sequence {
     }
 }
 
+/// Checks that a try uses only objects of `project`, with its expressions evaluated. A skipped step needs no rights,
+/// and the tries of a child request are checked when they start.
 pub(crate) fn check_try(state: &State, project: &str, job: &JobSpec, input: &JobInput) -> RightsCheck {
     let mut rights = Rights { state, project, scope: None };
     match input {
@@ -68,12 +73,16 @@ pub(crate) fn check_try(state: &State, project: &str, job: &JobSpec, input: &Job
 }
 
 impl Rights<'_> {
+    /// Checks that the project may use everything that a sequence names: its request type, secrets, the events that
+    /// it follows, locks, jobs and steps.
     fn check_sequence(&self, sequence: &Sequence) -> RightsCheck {
         self.check_object(ObjectKind::RequestType, &sequence.name)?;
         self.check_secrets(sequence.secrets().into_iter())?;
+
         for trigger in &sequence.options.triggers {
             let TriggerSource::After { subject, .. } = &trigger.when else { continue };
-            match subject.trim_end_matches(&subject_suffix(self.project)).split_once('/') {
+            let subject = subject.trim_end_matches(&subject_suffix(self.project));
+            match subject.split_once('/') {
                 Some(("request" | "lrp" | "trigger" | "problem", "*")) => {}
                 Some(("request", name)) if let Some((_, source)) = name.split_once('@') => {
                     if !self.state.auth.policy().projects.has_source(self.project, source) {
@@ -92,6 +101,7 @@ impl Rights<'_> {
                 _ => return Err(StepError::EventOfCluster),
             }
         }
+
         for Node { lock, work, .. } in &sequence.nodes {
             if let Some(lock) = lock {
                 self.check_object(ObjectKind::Lock, &lock.name)?;
@@ -100,6 +110,7 @@ impl Rights<'_> {
                 self.check_job(job_type, &Data::Mapping(Vec::new()))?;
             }
         }
+
         let Some(frame) = &sequence.frame else { return Ok(()) };
         self.check_steps(&frame.steps, &frame.environment)
     }
@@ -108,6 +119,8 @@ impl Rights<'_> {
         steps.iter().try_for_each(|step| self.check_step(step, defaults).map_err(StepError::in_step(step)))
     }
 
+    /// Checks that the project may use the secrets, lock, volumes and images of a step, and whatever its action
+    /// names. The patterns list all fields, so that a new one cannot be overlooked.
     fn check_step(&self, step: &Step, defaults: &Environment) -> RightsCheck {
         // Artifacts and caches have no names outside of their request type.
         let Step {
@@ -142,7 +155,10 @@ impl Rights<'_> {
             umask: _,
             egress: _,
         } = &environment;
+
         self.check_secrets(secrets.names())?;
+
+        // All pipelines that deploy a compose stack share its lock, so it belongs to no project.
         if let Some(lock) = lock.as_ref().filter(|lock| &*lock.name != "compose") {
             self.check_object(ObjectKind::Lock, &lock.name)?;
         }
@@ -152,6 +168,7 @@ impl Rights<'_> {
             }
         }
         services.iter().try_for_each(|service| self.check_image(Some(&Data::Text(service.image.clone()))))?;
+
         match action {
             Action::Script(_) | Action::Program(_) if image.is_none() => {
                 self.check_object(ObjectKind::HostAccess, "a host process (a step without an image)")
@@ -203,7 +220,7 @@ impl Rights<'_> {
         let JobImage { image, .. } = JobImage::new(&reference, None)?;
         Object::of_image(self.state, Some(self.project), &image)
             .iter()
-            .try_for_each(|it| self.state.auth.policy().projects.check_read(self.project, it))
+            .try_for_each(|object| self.state.auth.policy().projects.check_read(self.project, object))
             .map_err(|why| StepError::OutOfScope(Arc::new(why)))
     }
 

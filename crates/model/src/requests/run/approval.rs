@@ -97,6 +97,7 @@ pub(crate) fn decide(state: &State, at: Timestamp, decide: &DecideApproval) -> R
     let DecideApproval { request, job, try_no, approved, by, comment } = decide;
     rejection::check_size("a comment", comment, COMMENT_BYTES_MAX)?;
     handle::check_caller(by)?;
+
     let live = handle::find(state, *request)?;
     let request = *request;
     let job = *job;
@@ -108,10 +109,12 @@ pub(crate) fn decide(state: &State, at: Timestamp, decide: &DecideApproval) -> R
     if current.try_no != *try_no {
         return Err(Rejection::StaleTry { job, current: current.try_no, named: *try_no });
     }
+
     let decision =
         Arc::new(ApprovalRecord { approved: *approved, by: by.clone(), comment: comment.clone(), at });
     let report = decided_report(&decision, since);
     let cause = if *approved { Cause::Reported } else { Cause::Rejected };
+
     let mut draft = RequestDraft::new(state, at);
     sometimes!("an approval is rejected", !approved);
     sometimes!("an approval is decided in a paused request", live.control.paused.is_some());
@@ -186,6 +189,7 @@ impl LiveRequests {
     }
 }
 
+/// Builds the report of a decided approval. The decision is its stdout if approved, and its error if rejected.
 fn decided_report(decision: &ApprovalRecord, since: Timestamp) -> TryReport {
     let text = decision.text();
     let end = if decision.approved { TryEnd::Complete } else { TryEnd::Failed };

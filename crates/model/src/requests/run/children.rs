@@ -78,7 +78,8 @@ impl LiveRequest {
         }
     }
 
-    /// The report for the try of its parent, once it has ended.
+    /// Builds the report with which this ended child ends the try of its parent. A complete child still fails that
+    /// try if its outputs are too large, or one of its items has failed.
     fn report(&self, state: RequestState, at: Timestamp, is_v5: bool) -> TryReport {
         let outputs = self.outputs(is_v5);
         let too_large = outputs.is_none();
@@ -95,18 +96,22 @@ impl LiveRequest {
         TryReport { job_data, ..TryReport::without_output(end, error, self.progress.created_at, at) }
     }
 
-    /// The outputs for the steps behind its parent job; `None` if they are too large. Those of an `each` are
-    /// lists in the order of its items.
+    /// Collects the outputs that this child passes to the steps after its parent job; `None` if they are too large.
+    /// Those of an `each` are lists in the order of its items.
     fn outputs(&self, is_v5: bool) -> Option<JsonMap> {
+        // Only a child that runs a step of its parent's file has a `base`.
         let Some(frame) = self.policy.frame.as_ref().filter(|frame| frame.base.is_some()) else {
             return Some(JsonMap::new());
         };
-        let keys =
+        let output_keys =
             |step: &Step| step.outputs.iter().map(|output| step.output_key(output)).collect::<Vec<_>>();
+
         let mut outputs = BTreeMap::new();
         let mut bytes = 0;
+
+        // Job 0 is the `noop` before the steps.
         for (place, step) in (1..).map(JobPlace).zip(&frame.steps) {
-            for key in step.with_inner().flat_map(keys).filter(|key| !frame.private.contains(key)) {
+            for key in step.with_inner().flat_map(output_keys).filter(|key| !frame.private.contains(key)) {
                 let value = match &frame.shape {
                     FrameShape::Each { .. } if key == step.output_key(STATE) => None,
                     FrameShape::Each { items, .. } => Some(self.list_of(&key, items.len())?),
@@ -133,6 +138,7 @@ impl LiveRequest {
 
     /// Returns one output of all items as a JSON list, with null for a missing one; `None` if the list is too large.
     fn list_of(&self, key: &str, items: usize) -> Option<JsonText> {
+        // Job 0 is the `noop` before the items.
         let values: Vec<&str> = self
             .jobs
             .iter()
@@ -177,7 +183,8 @@ impl LiveRequests {
     }
 }
 
-/// Creates the child of a running try.
+/// Creates the child request of a running try, and delegates the try to it. The child inherits the user, priority and
+/// project of its parent, and also a stop or a pause.
 pub(crate) fn start_child(state: &State, at: Timestamp, start: &StartChild) -> RequestDecision {
     let StartChild { id, child: CreateWithTerms { create, policy, data } } = start;
     let (live, job) = handle::find_try(state, id)?;
@@ -191,6 +198,7 @@ pub(crate) fn start_child(state: &State, at: Timestamp, start: &StartChild) -> R
     }
     handle::check_policy(create, policy, data)?;
     handle::check_unused(state, create.id)?;
+
     let root = handle::find(state, live.root())?;
     let first_job_number = root.total_jobs() + root.control.jobs_below;
     let jobs = u32::try_from(create.chain.len()).expect("a chain is bounded");
@@ -204,6 +212,7 @@ pub(crate) fn start_child(state: &State, at: Timestamp, start: &StartChild) -> R
     if first_job_number + jobs > FAMILY_JOBS_MAX {
         return too_many("jobs in a request and its children", FAMILY_JOBS_MAX);
     }
+
     let parent =
         Parent { request: id.request, job, job_id: id.job, try_no: id.try_no, root: root.id(), depth };
     let request = Arc::new(CreateRequest {
@@ -221,12 +230,14 @@ pub(crate) fn start_child(state: &State, at: Timestamp, start: &StartChild) -> R
         project: live.policy.project.clone().or_else(|| policy.project.clone()),
         ..(**policy).clone()
     });
+
     let mut draft = RequestDraft::of_report(state, at, id.incarnation);
     if is_running {
         draft.record(WorkflowEvent::TryDelegated { request: id.request, job });
     }
     draft.record(WorkflowEvent::FamilyGrew { request: parent.root, jobs });
     draft.create(request, policy, data.clone());
+
     if live.progress.stopped_at.is_some() || live.is_stopped_before_finally(job) {
         sometimes!("a child starts after a stop of its parent");
         let force = false;
@@ -244,6 +255,7 @@ pub(crate) fn start_child(state: &State, at: Timestamp, start: &StartChild) -> R
 impl RequestDraft<'_> {
     /// Ends a request that has no job left to run, and the try of its parent.
     pub(super) fn end_as(&mut self, request: RequestId, state: RequestState) {
+        // Read these first, because `RequestEnded` removes the live request.
         let live = self.request(request);
         let is_v5 = self.machines.allows(versions::V5);
         let outcome_for_parent = live
@@ -261,21 +273,25 @@ impl RequestDraft<'_> {
         };
         let deadline = if is_v5 { live.control.timed_out_at.or(live.deadline()) } else { None };
         self.record(WorkflowEvent::RequestEnded { request, state, at: self.at, is_child, error });
-        let Some((Parent { request, job, try_no, .. }, report, is_rejected)) = outcome_for_parent else {
+
+        let Some((Parent { request: parent, job, try_no, .. }, report, is_rejected)) = outcome_for_parent
+        else {
             return;
         };
+        // A pause may hold back `finally` only until the timeout.
         if let Some(until) = deadline
-            && self.request(request).holds_back_finally(job)
+            && self.request(parent).holds_back_finally(job)
         {
-            self.record(WorkflowEvent::PauseLimited { request, until });
+            self.record(WorkflowEvent::PauseLimited { request: parent, until });
         }
         let is_rejected = is_rejected && report.end == TryEnd::Failed;
         if is_rejected {
-            self.record(WorkflowEvent::ChildRejected { request, job });
+            self.record(WorkflowEvent::ChildRejected { request: parent, job });
         }
-        let cause = Cause::Child { is_rejected, repeats_error: step_error.as_ref() == Some(&report.error) };
-        self.end_try(request, job, try_no, EndOfTry { report, cause });
-        self.advance_request(request);
+        let repeats_error = step_error.as_ref() == Some(&report.error);
+        let cause = Cause::Child { is_rejected, repeats_error };
+        self.end_try(parent, job, try_no, EndOfTry { report, cause });
+        self.advance_request(parent);
     }
 
     /// The ids of a request's live children.

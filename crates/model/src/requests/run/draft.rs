@@ -127,11 +127,13 @@ impl<'a> RequestDraft<'a> {
             if self.machines.allows(versions::V6) { cause.to_try_cause(&report) } else { None };
         let then = retry::after_try(live, job, &mut report, cause, self.at);
         let then = live.apply_step_rules(job, &mut report, then);
+
         let held_slot = takes_slot(&live.chain().job(job).job_type);
         if held_slot && let Some(runner) = live.runs_on(job) {
             let is_freed = true;
             self.vacancies.push((runner, is_freed));
         }
+
         let error = match report.end {
             TryEnd::Complete => None,
             _ if self.machines.allows(versions::V5) => Some(report.reason()),
@@ -145,6 +147,7 @@ impl<'a> RequestDraft<'a> {
             then,
             cause: stored_cause,
         })));
+
         match then {
             AfterTry::Complete => {
                 self.queue_successors(request, job);
@@ -155,6 +158,7 @@ impl<'a> RequestDraft<'a> {
             AfterTry::RetryNow | AfterTry::Resumed | AfterTry::RunAgain => self.make_runnable(request, job),
             AfterTry::Stopped | AfterTry::RetryAt(_) => {}
         }
+
         if let Some(error) = error {
             self.note_failure(request, job, &error);
         }
@@ -180,8 +184,9 @@ impl<'a> RequestDraft<'a> {
     /// Starts runnable jobs and hands out free slots. Then ends the request if no job is left to run, or
     /// hands it over if its owner may no longer run it.
     pub(crate) fn advance_request(&mut self, request: RequestId) {
-        while let Some((request, job)) = self.runnable.pop_front() {
-            self.launch(request, job);
+        // The queue may also hold jobs of other requests.
+        while let Some((queued_request, job)) = self.runnable.pop_front() {
+            self.launch(queued_request, job);
         }
         self.hand_out_freed_slots();
         // The end of a child may have ended it.
@@ -190,6 +195,7 @@ impl<'a> RequestDraft<'a> {
             let takes_unplaced_job = false;
             self.hand_out_slots(owner, takes_unplaced_job);
         }
+
         let live = self.request(request);
         let is_stopped = live.progress.stopped_at.is_some();
         let owner = live.progress.owner;
@@ -205,12 +211,13 @@ impl<'a> RequestDraft<'a> {
         }
     }
 
-    /// Withdraws the jobs of a request that wait to start.
+    /// Ends the open approvals of a request, and withdraws its jobs that wait to start.
     pub(super) fn withdraw_all(&mut self, request: RequestId) {
         let live = self.request(request);
         let places: Vec<JobPlace> = live.chain().places().collect();
         let why = live.stop_reason();
         self.end_approvals(request, &places, &why);
+
         let live = self.request(request);
         let withdrawn: Vec<JobPlace> = live.chain().places().filter(|job| is_withdrawn(live, *job)).collect();
         for job in withdrawn {
@@ -250,13 +257,14 @@ impl<'a> RequestDraft<'a> {
         if !may_start || !live.may_launch(job) {
             return;
         }
+
         let (spec, current) = self.job(request, job);
         let needs_slot = takes_slot(&spec.job_type);
         let needs_lock = live.policy.lock(job).is_some();
         match current.phase {
             JobPhase::Pending | JobPhase::RetryWait { .. } if is_noop(&spec.job_type) => {
                 let try_no = TryNo(current.try_no.0 + 1);
-                // It takes no time.
+                // A `noop` starts and ends at the same time.
                 let mut report =
                     TryReport::without_output(TryEnd::Complete, Arc::default(), self.at, self.at);
                 report.skipped = live.policy.jobs.get(&job).is_some_and(|policy| policy.is_skipped);
@@ -267,7 +275,7 @@ impl<'a> RequestDraft<'a> {
             {
                 self.record(WorkflowEvent::JobReady { request, job });
             }
-            JobPhase::Ready if needs_slot || needs_lock => {} // It waits for them already.
+            JobPhase::Ready if needs_slot || needs_lock => {} // It already waits for its slot or lock.
             JobPhase::Pending | JobPhase::Ready | JobPhase::RetryWait { .. } => self.start(request, job),
             JobPhase::Running { .. }
             | JobPhase::Overdue { .. }
@@ -294,8 +302,9 @@ impl<'a> RequestDraft<'a> {
         self.record(WorkflowEvent::TryStarted { request, job, try_no, at: self.at });
     }
 
-    /// Gives the free slots of an incarnation to the jobs that wait there, in order. With `takes_unplaced_job`,
-    /// one of them may go to a job without a host. The auction places the others, or they would not spread.
+    /// Gives the free slots of an incarnation to the jobs that wait there, in order. With `takes_unplaced_job`, one
+    /// slot may go to a job without a host. The auction places all other such jobs, so that they spread over the
+    /// machines.
     pub(crate) fn hand_out_slots(&mut self, runner: Incarnation, mut takes_unplaced_job: bool) {
         mutant!("slot-not-handed-out", return);
         while ownership::slots_left(self.machines, &self.live, runner) > 0 {
@@ -317,15 +326,15 @@ impl<'a> RequestDraft<'a> {
     fn next_ready(&self, runner: Incarnation) -> Option<SlotOrder> {
         let may_run =
             |(_, request, _): &SlotOrder| ownership::may_run(self.machines, self.request(*request), runner);
-        let without_memory = self.live.ready(runner).find(may_run);
-        let with_memory = self.live.next_with_memory(self.machines, runner);
-        let first = [without_memory, with_memory].into_iter().flatten().min();
+        let first_needing_no_memory = self.live.ready(runner).find(may_run);
+        let first_needing_memory = self.live.next_with_memory(self.machines, runner);
+        let first_without_lock = [first_needing_no_memory, first_needing_memory].into_iter().flatten().min();
         if !self.live.indexes.locks.has_next() {
-            return first;
+            return first_without_lock;
         }
-        let takers =
+        let lock_waiters =
             self.live.startable_lock_waiters(self.machines).filter(|(_, incarnation)| *incarnation == runner);
-        takers.filter_map(|(claim, _)| claim.turn()).chain(first).min()
+        lock_waiters.filter_map(|(claim, _)| claim.turn()).chain(first_without_lock).min()
     }
 }
 

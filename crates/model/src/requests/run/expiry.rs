@@ -21,17 +21,18 @@ pub(crate) fn expire(state: &State, at: Timestamp, expire: &Expire) -> RequestDe
     let request = expire.request;
     let live = handle::find(state, request)?;
     let mut draft = RequestDraft::new(state, at);
+    // Without `try_of`, the deadline is one of the request itself.
     match expire.try_of {
-        None if is_over(live.starts_at(), at) => {
+        None if has_passed(live.starts_at(), at) => {
             draft.record(WorkflowEvent::RequestDue { request });
             draft.begin(request);
         }
-        None if is_over(live.control.pause_ends_at, at) => {
+        None if has_passed(live.control.pause_ends_at, at) => {
             let no_caller = "".into();
             draft.resume(request, &no_caller);
         }
         None => {
-            if !is_over(live.deadline(), at) {
+            if !has_passed(live.deadline(), at) {
                 return Err(Rejection::NotOverdue { request });
             }
             sometimes!("a request times out");
@@ -43,7 +44,7 @@ pub(crate) fn expire(state: &State, at: Timestamp, expire: &Expire) -> RequestDe
             if current.try_no != try_no {
                 return Err(Rejection::StaleTry { job, current: current.try_no, named: try_no });
             }
-            if !is_over(live.try_deadline(place), at) {
+            if !has_passed(live.try_deadline(place), at) {
                 return Err(Rejection::NotOverdue { request });
             }
             draft.expire_try(request, place, try_no);
@@ -52,7 +53,7 @@ pub(crate) fn expire(state: &State, at: Timestamp, expire: &Expire) -> RequestDe
     Ok((CommandOutput::Done, draft.into_events()))
 }
 
-fn is_over(deadline: Option<Timestamp>, at: Timestamp) -> bool {
+fn has_passed(deadline: Option<Timestamp>, at: Timestamp) -> bool {
     deadline.is_some_and(|deadline| deadline <= at)
 }
 

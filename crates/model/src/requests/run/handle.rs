@@ -36,7 +36,8 @@ pub(crate) fn create_request(state: &State, at: Timestamp, create: &Arc<CreateRe
     create_with(state, at, create, &Arc::default(), &Arc::default())
 }
 
-/// Stores a request with parts that Spin Cycle does not have.
+/// Stores a request with a policy and job data. Rejects a child request, and a retry while the request that it
+/// retries or overlaps is still live.
 pub(crate) fn create_with_terms(state: &State, at: Timestamp, create: &CreateWithTerms) -> RequestDecision {
     let CreateWithTerms { create, policy, data } = create;
     check_policy(create, policy, data)?;
@@ -67,6 +68,8 @@ pub(super) fn check_unused(state: &State, request: RequestId) -> Result<(), Reje
     if state.requests.get(&request).is_some() { Err(Rejection::RequestExists { request }) } else { Ok(()) }
 }
 
+/// Stores a new request, unless its id is in use or its specs are stale. Starts it if its start time and its limit
+/// allow that, and a node can own it.
 fn create_with(
     state: &State,
     at: Timestamp,
@@ -76,10 +79,13 @@ fn create_with(
 ) -> RequestDecision {
     check_unused(state, create.id)?;
     spec_store::require_current(state, create.specs)?;
+
     let mut draft = RequestDraft::new(state, at);
     draft.create(create.clone(), policy.clone(), data.clone());
     draft.begin(create.id);
     draft.hand_out_locks();
+
+    // A request that is not live any more has run to its end within this command.
     let running = draft.live.get(&create.id).is_none_or(|live| live.progress.owner.is_some());
     Ok((CommandOutput::RequestCreated { id: create.id, created_at: at, running }, draft.into_events()))
 }
@@ -94,8 +100,9 @@ pub(crate) fn finish_try(state: &State, at: Timestamp, finish: &FinishTry) -> Re
         return Err(Rejection::TryOver { job: id.job, try_no: id.try_no });
     }
     check_size(live, report)?;
+
     let mut draft = RequestDraft::of_report(state, at, id.incarnation);
-    let stopped = live.progress.stopped_at.is_some();
+    let is_request_stopped = live.progress.stopped_at.is_some();
     let mut report = report.clone();
     let names = state.names_for_stored_messages();
     let node = id.incarnation.node;
@@ -103,12 +110,14 @@ pub(crate) fn finish_try(state: &State, at: Timestamp, finish: &FinishTry) -> Re
     if report.end == TryEnd::CutOff && names.get(node).is_some() {
         report.error = TryReport::cut_off_error(names.node(node)).into();
     }
-    let is_cut_short = matches!(report.end, TryEnd::Stopped | TryEnd::KilledStopping) && !stopped;
+
+    let is_cut_short = matches!(report.end, TryEnd::Stopped | TryEnd::KilledStopping) && !is_request_stopped;
     // A try that was stopped before its start has not run, so it can move.
     let has_not_run = is_cut_short && report.started_at == report.finished_at;
     let cause = match report.end {
         _ if was_overdue(phase) => Cause::Overdue,
         TryEnd::CutOff => Cause::Lost,
+        // A step that is not idempotent must not run again without using a retry, so a shutdown fails it.
         _ if live.is_unrepeatable(place) && !has_not_run => {
             if is_cut_short {
                 sometimes!("a node shuts down under a step");
@@ -127,6 +136,7 @@ pub(crate) fn finish_try(state: &State, at: Timestamp, finish: &FinishTry) -> Re
         _ if is_cut_short => Cause::Drained,
         _ => Cause::Reported,
     };
+
     draft.end_try(id.request, place, id.try_no, EndOfTry { report, cause });
     draft.advance_request(id.request);
     Ok((CommandOutput::Done, draft.into_events()))
@@ -141,8 +151,8 @@ fn was_overdue(phase: JobPhase) -> bool {
 pub(crate) fn start_retry(state: &State, at: Timestamp, start: &StartRetry) -> RequestDecision {
     let (live, place) = find_try(state, &start.id)?;
     // An owner that is drained starts nothing; the next owner will.
-    let may_start = ownership::may_run(state, live, start.id.incarnation);
-    let may_start = may_start && live.control.paused.is_none();
+    let owner_may_run = ownership::may_run(state, live, start.id.incarnation);
+    let may_start = owner_may_run && live.control.paused.is_none();
     match live.job_at(place).phase {
         JobPhase::RetryWait { until } if until <= at && may_start => {
             let mut draft = RequestDraft::of_report(state, at, start.id.incarnation);
@@ -174,7 +184,8 @@ pub(crate) fn follow_node(state: &State, at: Timestamp, node: NodeId) -> Vec<Wor
     draft.into_events()
 }
 
-/// As [`follow_node`], for all nodes of a new cluster. The old one may have accepted the open offers since.
+/// Like [`follow_node`], but for all nodes of a new cluster. Open offers count as accepted, because their hosts may
+/// have accepted them in the old cluster.
 pub(crate) fn follow_all_nodes(state: &State, at: Timestamp) -> Vec<WorkflowEvent> {
     let mut draft = RequestDraft::new(state, at);
     for node in state.requests.hosts() {
@@ -234,6 +245,8 @@ pub(crate) fn find_try<'a>(state: &'a State, id: &TryId) -> Result<(&'a LiveRequ
     Ok((live, place))
 }
 
+/// Rejects a report unless it comes from the current runner of the job, with the current epoch. For a job that does
+/// not run, that is the owner of the request.
 fn check_owner(state: &State, live: &LiveRequest, id: &TryId) -> Result<(), Rejection> {
     let (runner, epoch) = match live.chain().place(id.job) {
         Some(job) if live.job_at(job).phase.runs() => live.runner(job),
@@ -263,13 +276,13 @@ fn check_try(current: TryNo, id: &TryId) -> Result<(), Rejection> {
 /// Refuses a report with more output than its owner may send. The owner cuts it, and sends it again.
 fn check_size(live: &LiveRequest, report: &TryReport) -> Result<(), Rejection> {
     let stream_max = output::stored_bytes_max(output::stream_bytes_max(live.tally().output_bytes));
-    let stream = |what, output: &Output| (what, output.stored_bytes(), stream_max);
-    let parts = [
-        stream("stdout", &report.stdout),
-        stream("stderr", &report.stderr),
+    let stream_size = |what, output: &Output| (what, output.stored_bytes(), stream_max);
+    let sizes = [
+        stream_size("stdout", &report.stdout),
+        stream_size("stderr", &report.stderr),
         ("the error of a try", report.error.len(), ERROR_BYTES_MAX),
     ];
-    match parts.into_iter().find(|(_, bytes, bytes_max)| bytes > bytes_max) {
+    match sizes.into_iter().find(|(_, bytes, bytes_max)| bytes > bytes_max) {
         None => Ok(()),
         Some((what, bytes, bytes_max)) => Err(Rejection::TooLarge {
             what: what.to_owned(),

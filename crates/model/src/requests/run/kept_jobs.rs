@@ -12,12 +12,14 @@ use crate::{
 };
 
 impl LiveRequest {
-    /// Marks the jobs that a new request takes over from the one it retries.
+    /// Sets up a retry: completes the jobs that it keeps from the earlier request, passes their data on to their
+    /// successors, and restores the progress of loops. Does nothing for other requests.
     pub(crate) fn keep_jobs(&mut self, data: &JobData) {
         let policy = self.policy.clone();
         let Some(retry_of) = &policy.retry_of else { return };
         let created = self.created.clone();
         let chain = &created.chain;
+
         self.take_data(data);
         for place in &retry_of.kept {
             self.complete_kept(*place);
@@ -27,6 +29,7 @@ impl LiveRequest {
                 self.pass_on(*next, &passed_on, data);
             }
         }
+
         mutant!("kept-expansions-forgotten", return);
         for (place, admitted, complete) in retry_of.expansions(chain) {
             let progress = ParallelProgress { admitted, complete, closed: false };

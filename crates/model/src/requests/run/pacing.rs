@@ -23,39 +23,43 @@ impl LiveRequest {
 }
 
 impl RequestDraft<'_> {
-    /// Admits expansions up to the limit, after the job before them or the last job of one is complete.
+    /// After `job` has completed, admits further expansions up to the parallel limit, both in the loop that begins
+    /// after it and in the loop of which it ends an expansion.
     pub(super) fn admit_expansions(&mut self, request: RequestId, job: JobPlace) {
         let parallels = self.request(request).chain().parallels();
-        let behind = parallels.behind(job);
-        let ended = parallels.ended_by(job);
-        for parallel in behind.into_iter().chain(ended) {
+        let following_loop = parallels.behind(job);
+        let enclosing_loop = parallels.ended_by(job);
+        for parallel in following_loop.into_iter().chain(enclosing_loop) {
             let live = self.request(request);
             let progress = live.parallel_progress(parallel);
             let spec = live.chain().parallel(parallel);
             let admitted = progress.admissible(spec);
             if admitted > progress.admitted {
-                let new = &spec.expansions[progress.admitted as usize..admitted as usize];
-                let firsts: Vec<JobPlace> = new.iter().map(|expansion| expansion.first).collect();
+                let newly_admitted = &spec.expansions[progress.admitted as usize..admitted as usize];
+                let first_jobs: Vec<JobPlace> =
+                    newly_admitted.iter().map(|expansion| expansion.first).collect();
                 self.record(WorkflowEvent::ExpansionsAdmitted { request, parallel, admitted });
-                for first in firsts {
+                for first in first_jobs {
                     self.make_runnable(request, first);
                 }
             }
         }
     }
 
-    /// Admits no further expansions beside one with a job that failed for good.
+    /// Closes each loop around a job that has failed for good, so that it admits no further expansions.
     pub(super) fn close_parallels(&mut self, request: RequestId, job: JobPlace) {
         let live = self.request(request);
         let chain = live.chain();
-        let begins = chain.enclosing(job).map(|sequence| chain.sequence(sequence).begin);
-        let around: Vec<ParallelPlace> = std::iter::once(job)
-            .chain(begins.filter(|begin| *begin != job))
+
+        // An expansion begins with the job itself, or with the first job of a sequence around it.
+        let sequence_begins = chain.enclosing(job).map(|sequence| chain.sequence(sequence).begin);
+        let open_loops: Vec<ParallelPlace> = std::iter::once(job)
+            .chain(sequence_begins.filter(|begin| *begin != job))
             .filter_map(|first| chain.parallels().started_by(first))
             .map(|(parallel, _)| parallel)
             .filter(|parallel| !live.parallel_progress(*parallel).closed)
             .collect();
-        for parallel in around {
+        for parallel in open_loops {
             self.record(WorkflowEvent::ParallelClosed { request, parallel });
         }
     }

@@ -64,16 +64,17 @@ impl Parallels {
     ) -> Result<Self, InvalidChain> {
         let mut parallels = Self::default();
         let mut lasts = BTreeSet::new();
-        for (at, spec) in (0..).map(ParallelPlace).zip(&specs) {
+        for (place, spec) in (0..).map(ParallelPlace).zip(&specs) {
             let Some(begin) = jobs.get(spec.begin.at()) else { return Err(InvalidChain::Sequences) };
+            // A job may begin at most one loop, and be the first or the last job of at most one expansion.
             let mut is_valid = spec.running_max > 0 && !spec.expansions.is_empty();
-            is_valid &= parallels.by_begin.insert(spec.begin, at).is_none();
+            is_valid &= parallels.by_begin.insert(spec.begin, place).is_none();
             for (number, expansion) in (0..).zip(&spec.expansions) {
                 is_valid &= comes_after(spec.begin, begin, *expansion, jobs, sequences)
                     && parents[expansion.first.at()] == 1
-                    && parallels.by_first.insert(expansion.first, (at, number)).is_none()
+                    && parallels.by_first.insert(expansion.first, (place, number)).is_none()
                     && lasts.insert(expansion.last);
-                parallels.by_last.insert(expansion.last, at);
+                parallels.by_last.insert(expansion.last, place);
             }
             if !is_valid {
                 return Err(InvalidChain::Parallel { begin: begin.id });
@@ -115,9 +116,10 @@ impl Parallels {
     }
 }
 
-/// Whether an expansion comes directly after a job, and is a single job or a whole sequence.
+/// Whether an expansion is a single job or a whole sequence, and directly follows the job `begin`, which is at
+/// `begin_place`.
 fn comes_after(
-    place: JobPlace,
+    begin_place: JobPlace,
     begin: &JobSpec,
     Expansion { first, last }: Expansion,
     jobs: &[JobSpec],
@@ -125,7 +127,7 @@ fn comes_after(
 ) -> bool {
     let (Some(first_job), Some(last_job)) = (jobs.get(first.at()), jobs.get(last.at())) else { return false };
     let sequence = &sequences[first_job.sequence.at()];
-    let is_job = first == last && first_job.sequence == begin.sequence && first != place;
+    let is_job = first == last && first_job.sequence == begin.sequence && first != begin_place;
     let is_sequence = sequence.begin == first
         && sequence.parent == Some(begin.sequence)
         && last_job.sequence == first_job.sequence;

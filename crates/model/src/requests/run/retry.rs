@@ -59,7 +59,8 @@ impl Cause {
     }
 }
 
-/// Decides on the job, and corrects the report where a stop, a drain or a timeout decides instead.
+/// Decides what follows an ended try: the job is complete, failed or stopped, or runs again. Rewrites the end and the
+/// error in `report` if a stop, a drain or a timeout caused them.
 pub(super) fn after_try(
     live: &LiveRequest,
     job: JobPlace,
@@ -68,20 +69,21 @@ pub(super) fn after_try(
     at: Timestamp,
 ) -> AfterTry {
     mutant!("rejected-is-asked-again", cause = if cause.is_rejection() { Cause::Reported } else { cause });
-    let stopped = live.progress.stopped_at.is_some();
+    let is_request_stopped = live.progress.stopped_at.is_some();
     // A stop does not hide the failure of a child.
     let has_child_failed = matches!(cause, Cause::Child { .. }) && report.end == TryEnd::Failed;
-    if cause.is_rejection() || (stopped && has_child_failed) {
+    if cause.is_rejection() || (is_request_stopped && has_child_failed) {
         return AfterTry::Failed;
     }
+
     if cause == Cause::Overdue {
         fail_overdue(live, job, report);
     }
-    let drained = cause == Cause::Drained && !stopped;
+    let is_drained = cause == Cause::Drained && !is_request_stopped;
     let counts_as_stopped = match report.end {
         // A job that has to be killed for a user's stop has failed. For a drain it has not.
-        TryEnd::KilledStopping => drained,
-        TryEnd::Failed | TryEnd::Unknown | TryEnd::CutOff => drained || stopped,
+        TryEnd::KilledStopping => is_drained,
+        TryEnd::Failed | TryEnd::Unknown | TryEnd::CutOff => is_drained || is_request_stopped,
         _ => false,
     };
     if counts_as_stopped {
@@ -96,6 +98,7 @@ pub(super) fn after_try(
         TryEnd::StoppedItself => TryEnd::Stopped,
         end => end,
     };
+
     let spec = live.chain().job(job);
     let current = live.job_at(job);
     let runs_again = cause == Cause::Lost && runs_again(spec, current);
@@ -109,7 +112,7 @@ pub(super) fn after_try(
             AfterTry::Failed
         }
         TryEnd::Stopped | TryEnd::StoppedItself if live.is_failing(job) => AfterTry::Stopped,
-        TryEnd::Stopped if drained => AfterTry::Resumed,
+        TryEnd::Stopped if is_drained => AfterTry::Resumed,
         TryEnd::Stopped | TryEnd::StoppedItself => AfterTry::Stopped,
         TryEnd::KilledStopping => AfterTry::Failed,
         TryEnd::Failed | TryEnd::Unknown | TryEnd::CutOff if runs_again => AfterTry::RunAgain,
@@ -160,12 +163,13 @@ impl LiveRequest {
     }
 }
 
+/// Decides whether a failed job is retried, and when. A `noop` is never retried.
 fn after_failure(spec: &JobSpec, current: &Job, backoff: Option<&Backoff>, at: Timestamp) -> AfterTry {
     let mut retries = spec.retry;
-    let mut waits = current.tries_failed;
+    let mut earlier_waits = current.tries_failed;
     mutant!("retry-off-by-one", retries += 1);
-    mutant!("wait-does-not-grow", waits = 0);
-    let mut wait = wait_after(spec.retry_wait.as_ref(), backoff, waits);
+    mutant!("wait-does-not-grow", earlier_waits = 0);
+    let mut wait = wait_after(spec.retry_wait.as_ref(), backoff, earlier_waits);
     mutant!("retry-wait-zero", wait = Duration::ZERO);
     if current.tries_failed >= retries || is_noop(&spec.job_type) {
         AfterTry::Failed
@@ -182,19 +186,24 @@ pub(super) fn wait_after(wait: Option<&Wait>, backoff: Option<&Backoff>, waits: 
     backoff.map_or(wait, |backoff| backoff.wait_after(wait, waits))
 }
 
-/// Fails a try that would give its job, or a job after it, more data than the bound, or State more than it can hold.
+/// Fails a try whose job data would exceed the state budget, or would give its job or a successor more than
+/// [`JOB_DATA_BYTES_MAX`]. In the first two cases, it also drops the data from the report.
 pub(super) fn enforce_data_limits(state: &State, live: &LiveRequest, job: JobPlace, report: &mut TryReport) {
     let stored = &*live.job_at(job).data;
     if stored.is_empty() && report.job_data.is_empty() {
         return;
     }
+
     let merged: JsonMap =
         stored.iter().chain(&report.job_data).map(|(name, value)| (name.clone(), value.clone())).collect();
-    let bytes = json::size(&merged);
+    let merged_bytes = json::size(&merged);
     let passes_on = report.end == TryEnd::Complete && !live.policy.data_stays;
     let successors = if passes_on { &live.chain().job(job).successors[..] } else { &[] };
-    let added = json::size(&report.job_data) + bytes * successors.len();
-    if let Err(budget) = state.admit_job_data(live.root(), added as u64) {
+
+    // Each successor gets a copy of the merged data.
+    let added_bytes = json::size(&report.job_data) + merged_bytes * successors.len();
+
+    if let Err(budget) = state.admit_job_data(live.root(), added_bytes as u64) {
         report.job_data.clear();
         fail(
             report,
@@ -203,14 +212,14 @@ pub(super) fn enforce_data_limits(state: &State, live: &LiveRequest, job: JobPla
                 state.name(budget.node)
             ),
         );
-    } else if bytes > JOB_DATA_BYTES_MAX {
+    } else if merged_bytes > JOB_DATA_BYTES_MAX {
         report.job_data.clear();
         fail(report, &format!("the job would have more than {JOB_DATA_BYTES_MAX} bytes of job data"));
     } else {
-        let is_over =
-            |next: &&JobPlace| bytes + size_of_kept_data(live, **next, &merged) > JOB_DATA_BYTES_MAX;
-        if let Some(over) = successors.iter().find(is_over) {
-            let name = &live.chain().job(*over).name;
+        let would_overflow =
+            |next: &&JobPlace| merged_bytes + size_of_kept_data(live, **next, &merged) > JOB_DATA_BYTES_MAX;
+        if let Some(overflowing_job) = successors.iter().find(would_overflow) {
+            let name = &live.chain().job(*overflowing_job).name;
             fail(report, &format!("job {name} would get more than {JOB_DATA_BYTES_MAX} bytes of job data"));
         }
     }

@@ -38,7 +38,8 @@ impl LiveRequest {
     /// The retries that a job and each sequence around it have used. Two tries have the same counts only if the
     /// second continues the first, after the loss or the drain of a node.
     pub fn retries_used(&self, job: JobPlace) -> impl Iterator<Item = u32> {
-        let of_sequences = self.chain().enclosing(job).map(|it| self.sequence_progress(it).tries_failed);
+        let of_sequences =
+            self.chain().enclosing(job).map(|sequence| self.sequence_progress(sequence).tries_failed);
         of_sequences.chain([self.job_at(job).tries_failed])
     }
 
@@ -136,7 +137,8 @@ impl LiveRequests {
         self.set_sequence(request, sequence, Some(SequenceProgress { failing: true, ..progress }));
     }
 
-    /// Resets a sequence and all it encloses to their beginning; its first job may have to wait.
+    /// Resets the jobs, loops and inner sequences of a sequence, and counts one failed try. With `retry_at`, its
+    /// first job waits until then.
     pub(crate) fn reset_sequence(
         &mut self,
         request: RequestId,
@@ -144,17 +146,20 @@ impl LiveRequests {
         retry_at: Option<Timestamp>,
     ) {
         let live = self.live_mut(request);
-        let chain = live.created.clone();
-        let chain = &chain.chain;
+        let created = live.created.clone();
+        let chain = &created.chain;
         let begin = chain.sequence(sequence).begin;
         let tries_failed = live.sequence_progress(sequence).tries_failed + 1;
+
         let is_inner = |inner: &SequencePlace| *inner != sequence && chain.encloses(sequence, *inner);
-        let mut inner: Vec<SequencePlace> = live.sequences.keys().copied().filter(is_inner).collect();
-        mutant!("inner-sequence-not-reset", inner.clear());
+        let mut inner_sequences: Vec<SequencePlace> =
+            live.sequences.keys().copied().filter(is_inner).collect();
+        mutant!("inner-sequence-not-reset", inner_sequences.clear());
         let is_inside = |parallel: &ParallelPlace| {
             chain.encloses(sequence, chain.job(chain.parallel(*parallel).begin).sequence)
         };
-        let parallels: Vec<ParallelPlace> = live.parallels.keys().copied().filter(is_inside).collect();
+        let inner_loops: Vec<ParallelPlace> = live.parallels.keys().copied().filter(is_inside).collect();
+
         for place in chain.members(sequence) {
             self.change_job(request, *place, |job, _| {
                 let is_first = *place == begin;
@@ -166,10 +171,11 @@ impl LiveRequests {
                 }
             });
         }
-        for parallel in parallels {
+
+        for parallel in inner_loops {
             self.live_mut(request).parallels.remove(&parallel);
         }
-        for inner in inner {
+        for inner in inner_sequences {
             self.set_sequence(request, inner, None);
         }
         self.set_sequence(request, sequence, Some(SequenceProgress { tries_failed, failing: false }));

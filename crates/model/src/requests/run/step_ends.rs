@@ -33,9 +33,12 @@ impl LiveRequest {
         self.policy.frame.is_some() && !self.chain().job(job).idempotent
     }
 
-    /// Lets the request continue behind a step that may fail, and leaves only final outputs in the report.
+    /// Applies the rules of steps to an ended try, and returns the corrected `then`. Puts the outputs, artifact and
+    /// state that later steps may read into `report`. A failed step counts as complete if `continue_on_error` or
+    /// `finally` needs the request to continue.
     pub(super) fn apply_step_rules(&self, job: JobPlace, report: &mut TryReport, then: AfterTry) -> AfterTry {
         let Some(step) = self.step(job) else { return then };
+
         let is_final = matches!(then, AfterTry::Complete | AfterTry::Failed | AfterTry::Stopped);
         // The outputs of a group are those of its complete steps, however it has ended.
         let has_outputs =
@@ -50,11 +53,14 @@ impl LiveRequest {
         if passes_artifact {
             step.pass_on_artifact(report);
         }
+
+        // The steps inside a skipped group count as skipped too.
         if report.skipped {
             for inner in step.with_inner().skip(1).filter(|inner| inner.outputs.contains(STATE)) {
                 report.job_data.insert(inner.output_key(STATE), JsonText::string("SKIPPED"));
             }
         }
+
         let mut precedes_finally = self.has_finally() && job == GUARDED_JOB;
         if is_final && step.outputs.contains(STATE) {
             let state = match then {
@@ -68,6 +74,7 @@ impl LiveRequest {
                 report.job_data.insert(step.output_key("error"), JsonText::string(&report.error));
             }
         }
+
         mutant!("finally-lost-at-takeover", precedes_finally &= self.progress.epoch.0 <= 1);
         match then {
             AfterTry::Failed | AfterTry::Stopped if precedes_finally => AfterTry::Complete,
@@ -84,8 +91,10 @@ impl LiveRequest {
         if !matches!(self.shape(), Some(FrameShape::Guarded | FrameShape::Finally)) {
             return RequestState::Complete;
         }
-        let counts = |job: &JobPlace| self.step(*job).is_some_and(|step| !step.continue_on_error);
-        match self.chain().places().filter(counts).filter_map(|job| self.job_at(job).mark).max() {
+        let affects_outcome = |job: &JobPlace| self.step(*job).is_some_and(|step| !step.continue_on_error);
+        let worst_mark =
+            self.chain().places().filter(affects_outcome).filter_map(|job| self.job_at(job).mark).max();
+        match worst_mark {
             Some(Mark::Failed) => RequestState::Failed,
             Some(Mark::Stopped) => RequestState::Stopped,
             Some(Mark::Skipped) | None => RequestState::Complete,
@@ -105,7 +114,8 @@ impl LiveRequest {
         !is_item && self.step(job).is_some_and(|step| step.continue_on_error)
     }
 
-    /// The error of a job's last try as that of its request; `None` if the job does not make the request fail.
+    /// Turns the error of a job into the error of its request, by prefixing the name of the job or item where that
+    /// helps. `None` if the job does not make the request fail.
     pub(crate) fn failure(&self, job: JobPlace, error: &str) -> Option<Arc<str>> {
         let has_failed =
             self.job_at(job).phase == JobPhase::Failed || self.job_at(job).mark == Some(Mark::Failed);

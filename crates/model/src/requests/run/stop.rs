@@ -59,6 +59,7 @@ impl RequestDraft<'_> {
     pub(crate) fn stop(&mut self, request: RequestId, force: bool) {
         let Some(live) = self.live.get(&request) else { return };
         if live.progress.stopped_at.is_some() {
+            // A repeated stop matters only with `force`, which also ends the `finally` of descendants.
             if force {
                 self.stop_children(request, force);
             }

@@ -72,6 +72,7 @@ impl From<Wait> for Arc<str> {
     }
 }
 
+/// Parses a duration in Go's syntax, such as `1h30m`. A negative one becomes zero.
 fn parse(text: &str) -> Option<Duration> {
     let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
     if unsigned == "0" {
@@ -80,13 +81,13 @@ fn parse(text: &str) -> Option<Duration> {
     let mut nanos = 0_u64;
     let mut rest = unsigned;
     loop {
-        let (part, after) = parse_part(rest)?;
+        let (part_nanos, after_part) = parse_part(rest)?;
         // Go's durations are signed 64-bit nanoseconds.
-        nanos = nanos.checked_add(part).filter(|sum| i64::try_from(*sum).is_ok())?;
-        if after.is_empty() {
+        nanos = nanos.checked_add(part_nanos).filter(|sum| i64::try_from(*sum).is_ok())?;
+        if after_part.is_empty() {
             break;
         }
-        rest = after;
+        rest = after_part;
     }
     Some(if text.starts_with('-') { Duration::ZERO } else { Duration::from_nanos(nanos) })
 }
@@ -102,6 +103,7 @@ fn parse_part(text: &str) -> Option<(u64, &str)> {
     if whole.is_empty() && fraction.is_empty() {
         return None;
     }
+
     let (unit, nanos_per_unit) = UNITS.into_iter().find(|(unit, _)| rest.starts_with(unit))?;
     let whole_nanos =
         if whole.is_empty() { 0 } else { whole.parse::<u64>().ok()?.checked_mul(nanos_per_unit)? };

@@ -85,15 +85,17 @@ impl Sequence {
     /// The secrets in the manifests of its `apply` steps, unless expressions name them.
     pub fn deployed_secrets(&self) -> BTreeSet<SecretName> {
         let steps = self.frame.iter().flat_map(|frame| frame.all_steps());
-        let args = steps.filter_map(|step| match &step.action {
+        let lrp_job_args = steps.filter_map(|step| match &step.action {
             Action::Job { job_type, args } if job_type.starts_with("lrp/") => Some(args.fields()),
             _ => None,
         });
-        let fields =
-            args.flatten().filter(|(key, _)| **key == *"lrp").flat_map(|(_, manifest)| manifest.fields());
-        let secrets = fields
+        let manifest_fields = lrp_job_args
+            .flatten()
+            .filter(|(key, _)| **key == *"lrp")
+            .flat_map(|(_, manifest)| manifest.fields());
+        let secrets = manifest_fields
             .filter(|(key, _)| matches!(&**key, "secrets" | "secret_files"))
-            .flat_map(|(_, it)| it.fields());
+            .flat_map(|(_, mapping)| mapping.fields());
         // Skip the names that cannot be rendered without args or outputs.
         let literals = secrets.filter_map(|(_, name)| name.render(&Scope::default()).ok());
         literals.filter_map(|name| name.to_text()?.parse().ok()).collect()

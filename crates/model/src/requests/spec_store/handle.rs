@@ -20,11 +20,14 @@ use crate::{
 
 type Decision = Result<(CommandOutput, Vec<Event>), Rejection>;
 
-/// Stores a version, unless the current one has the same content.
+/// Replaces the files of one project, or those outside all projects, and stores the result as a new version unless it
+/// equals the current one. Rejects a push that is based on stale specs.
 pub(crate) fn push(state: &State, at: Timestamp, push: &PushSpecs) -> Decision {
     check_files(&push.files)?;
     let store = &state.specs;
     let project = push.project.as_deref();
+
+    // A push for another project is no conflict, but the files must have been checked against the newest version.
     let is_unaffected = push.checked.is_some() && has_only_foreign_changes(store, push.expected, project);
     if !is_unaffected {
         require_version(store, push.expected)?;
@@ -36,6 +39,7 @@ pub(crate) fn push(state: &State, at: Timestamp, push: &PushSpecs) -> Decision {
     if needs_new_check {
         return Err(Rejection::BuiltFromOtherSpecs { current: store.current_id() });
     }
+
     let files = with_other_files(store, &push.files, project);
     check_count(&files).and_then(|()| check_bytes(&files))?;
     let id = SpecsId::of(files.iter().map(|file| (&*file.path, &*file.text)));
@@ -53,7 +57,8 @@ fn has_only_foreign_changes(store: &SpecStore, expected: Option<SpecsId>, projec
     !is_dropped && store.current().is_some_and(|now| now.has_same_project_files(seen, project))
 }
 
-/// All files after a push, sorted by path.
+/// Returns all files after a push, sorted by path: the pushed ones, in the directory of `project`, and the current
+/// ones that do not belong to it.
 fn with_other_files(store: &SpecStore, pushed: &[SpecFile], project: Option<&str>) -> Vec<SpecFile> {
     let directory = project.map(|project| format!("//{project}/")).unwrap_or_default();
     let pushed = pushed.iter().map(|file| (Arc::from(format!("{directory}{}", file.path)), &file.text));
@@ -66,7 +71,8 @@ fn with_other_files(store: &SpecStore, pushed: &[SpecFile], project: Option<&str
     files
 }
 
-/// Stores the content of an older version as the newest. With projects, a node pushes a part of it instead.
+/// Stores the content of an older version as the newest. Rejects this if either version has projects: then a node
+/// pushes the files of one project instead.
 pub(crate) fn revert(state: &State, at: Timestamp, revert: &RevertSpecs) -> Decision {
     let store = &state.specs;
     let version = store.version(revert.to).ok_or(Rejection::NoSuchSpecs { version: revert.to })?;
@@ -74,10 +80,10 @@ pub(crate) fn revert(state: &State, at: Timestamp, revert: &RevertSpecs) -> Deci
     if store.has_projects() || version.has_projects() {
         return Err(Rejection::BuiltFromOtherSpecs { current: store.current_id() });
     }
-    let mut files_of = version;
-    mutant!("revert-keeps-files", files_of = store.current().unwrap_or(version));
-    let texts = store.files(files_of).map(|(_, text)| text.clone());
-    let files = files_of.files.iter().cloned().zip(texts).collect();
+    let mut source_version = version;
+    mutant!("revert-keeps-files", source_version = store.current().unwrap_or(version));
+    let texts = store.files(source_version).map(|(_, text)| text.clone());
+    let files = source_version.files.iter().cloned().zip(texts).collect();
     append(state, at, version.id, files, revert.by.clone())
 }
 
@@ -109,20 +115,25 @@ fn append(
     if parent == Some(id) {
         return Ok((output(false), vec![]));
     }
+
     sometimes!("a version of the specs has the content of an older one", store.version(id).is_some());
     let number = VersionNumber(store.newest().0 + 1);
     let texts = store.new_texts(&files);
     let files = files.into_iter().map(|(file, _)| file).collect();
     let version = Arc::new(VersionRecord { number, id, parent, pushed_at: at, pushed_by: by, files });
-    let mut after = store.clone();
-    after.evolve_pushed(&version, &texts, &mut RowSink::new(state.index()));
+
+    // Apply the push to a copy, to find the versions that exceed the bounds afterwards.
+    let mut store_after_push = store.clone();
+    store_after_push.evolve_pushed(&version, &texts, &mut RowSink::new(state.index()));
     let mut events = vec![Event::SpecsPushed { version, texts }];
-    events.extend(versions_to_drop(state, after)?.into_iter().map(|number| Event::SpecsDropped { number }));
+    events.extend(
+        versions_to_drop(state, store_after_push)?.into_iter().map(|number| Event::SpecsDropped { number }),
+    );
     Ok((output(true), events))
 }
 
-/// The versions to remove to keep the bounds: the oldest first, but neither the current one nor the specs of
-/// live requests.
+/// Returns the versions to remove from `store` to keep it within its bounds, the oldest first. Keeps the current
+/// specs and those of live requests, and fails if these alone exceed the hard limits.
 fn versions_to_drop(state: &State, mut store: SpecStore) -> Result<Vec<VersionNumber>, Rejection> {
     let is_full = |store: &SpecStore, count: usize, bytes: u64| {
         store.versions.len() > count || store.text_bytes() > bytes
@@ -133,13 +144,15 @@ fn versions_to_drop(state: &State, mut store: SpecStore) -> Result<Vec<VersionNu
     if !is_full(&store, VERSIONS_KEPT, bytes_kept) {
         return Ok(dropped);
     }
+
     let mut needed: BTreeSet<SpecsId> = state.requests.iter().filter_map(|live| live.created.specs).collect();
     needed.extend(store.current_id());
     let mut oldest_first: Vec<_> = store.versions().cloned().collect();
     let spared = rollback_targets(&store);
     // The sort is stable, so it only moves the spared versions to the end.
     oldest_first.sort_by_key(|version| spared.contains(&version.number));
-    let mut scratch = RowSink::new(state.index());
+
+    let mut discarded_rows = RowSink::new(state.index());
     for version in oldest_first {
         if !is_full(&store, VERSIONS_KEPT, bytes_kept) {
             break;
@@ -148,10 +161,11 @@ fn versions_to_drop(state: &State, mut store: SpecStore) -> Result<Vec<VersionNu
         let has_newer_copy = newest != Some(version.number);
         if !needed.contains(&version.id) || has_newer_copy {
             sometimes!("an old version of the specs is dropped");
-            store.evolve_dropped(version.number, &mut scratch);
+            store.evolve_dropped(version.number, &mut discarded_rows);
             dropped.push(version.number);
         }
     }
+
     if store.versions.len() > VERSIONS_MAX {
         let what = "versions of specs that live requests were built from".to_owned();
         return Err(Rejection::TooMany { what, count_max: VERSIONS_MAX as u64 });
@@ -163,7 +177,9 @@ fn versions_to_drop(state: &State, mut store: SpecStore) -> Result<Vec<VersionNu
     Ok(dropped)
 }
 
-/// The versions that undo the last push of each project, and of the other files. Busy projects must not displace them.
+/// Returns, for each project and for the files outside all projects, the newest version in which those files differ
+/// from the current ones. A rollback needs these, so pushes of busy projects must not displace them. They take at
+/// most half of [`VERSIONS_KEPT`].
 fn rollback_targets(store: &SpecStore) -> Vec<VersionNumber> {
     let Some(current) = store.current().filter(|current| current.has_projects()) else { return Vec::new() };
     let projects: BTreeSet<Option<&str>> =
@@ -185,7 +201,7 @@ fn check_count(files: &[SpecFile]) -> Result<(), Rejection> {
 /// Refuses files that no push may have. They must be sorted by path.
 pub fn check_files(files: &[SpecFile]) -> Result<(), Rejection> {
     check_count(files)?;
-    let mut before: Option<&str> = None;
+    let mut previous_path: Option<&str> = None;
     for SpecFile { path, text } in files {
         check_size("the path of a spec file", path, PATH_BYTES_MAX)?;
         let refused = |reason: &str| {
@@ -197,10 +213,12 @@ pub fn check_files(files: &[SpecFile]) -> Result<(), Rejection> {
         if path.chars().any(char::is_control) {
             return refused("it has a control character");
         }
-        match before {
-            Some(before) if before == &**path => return refused("it is there twice"),
-            Some(before) if before > &**path => return refused("it is not in the order of the paths"),
-            _ => before = Some(path),
+        match previous_path {
+            Some(previous_path) if previous_path == &**path => return refused("it is there twice"),
+            Some(previous_path) if previous_path > &**path => {
+                return refused("it is not in the order of the paths");
+            }
+            _ => previous_path = Some(path),
         }
         check_size(&format!("spec file {path}"), text, FILE_BYTES_MAX)?;
     }

@@ -154,6 +154,7 @@ impl SpecStore {
         self.insert_version(Arc::clone(version)).expect("a version's texts are kept before it is");
     }
 
+    /// Removes a version and the texts that no other version uses, together with their rows.
     pub(crate) fn evolve_dropped(&mut self, number: VersionNumber, sink: &mut RowSink) {
         let version = self.versions.remove(&number).expect("only a version that is kept is dropped");
         sink.replace(&version_key(number), Some(&version), None);

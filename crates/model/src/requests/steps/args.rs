@@ -97,9 +97,9 @@ pub enum InvalidArg {
     NoMatch(String, Arc<str>),
 }
 
-/// Returns the value in the type of its arg.
+/// Converts a value to the type of its arg, checks it against the choices and the pattern, and returns it.
 pub fn check_arg(rules: &ArgRules, value: &JsonText) -> Result<JsonText, InvalidArg> {
-    let shown = |value: &JsonText| value.as_str()[..value.as_str().floor_char_boundary(100)].to_owned();
+    let excerpt = |value: &JsonText| value.as_str()[..value.as_str().floor_char_boundary(100)].to_owned();
     let value = rules.value_type.convert(value).ok_or_else(|| {
         let expected = match rules.value_type {
             ArgType::String => "a string",
@@ -107,49 +107,58 @@ pub fn check_arg(rules: &ArgRules, value: &JsonText) -> Result<JsonText, Invalid
             ArgType::Boolean => "true or false",
             ArgType::List => r#"a list such as ["a","b"]"#,
         };
-        InvalidArg::Type(shown(value), expected)
+        InvalidArg::Type(excerpt(value), expected)
     })?;
+
     if json::depth(value.as_str()) > json::DEPTH_MAX {
         return Err(InvalidArg::TooDeep);
     }
     if rules.value_type == ArgType::String && value.to_plain().contains('\0') {
         return Err(InvalidArg::Nul);
     }
+
     if rules.choices.is_empty() && rules.pattern.is_none() {
         return Ok(value);
     }
     let matcher = rules.pattern.as_deref().map(ArgRules::matcher).transpose()?;
-    for element in value.elements().unwrap_or_else(|_| vec![value.clone()]) {
+    // The rules apply to each element of a list, and to any other value as a whole.
+    let elements = value.elements().unwrap_or_else(|_| vec![value.clone()]);
+    for element in elements {
         let text = element.to_plain();
         if !rules.choices.is_empty() && rules.choices.iter().all(|choice| **choice != text) {
-            return Err(InvalidArg::NotAChoice(shown(&element), rules.choices.clone()));
+            return Err(InvalidArg::NotAChoice(excerpt(&element), rules.choices.clone()));
         }
         if let Some((pattern, matcher)) = rules.pattern.as_ref().zip(matcher.as_ref())
             && (text.len() > MATCHED_BYTES_MAX || !matcher.is_match(&text))
         {
-            return Err(InvalidArg::NoMatch(shown(&element), pattern.clone()));
+            return Err(InvalidArg::NoMatch(excerpt(&element), pattern.clone()));
         }
     }
     Ok(value)
 }
 
-/// The args of a request, as they are recorded. The error lists all wrong ones.
+/// Checks the given args against their declarations, fills in defaults, and returns the args to store. The error
+/// lists the wrong and missing args, and up to ten unknown ones.
 pub(super) fn record(sequence: &Sequence, given: &JsonMap) -> Result<Vec<RequestArg>, BuildError> {
     let names = || sequence.args.iter().map(|arg| &*arg.name);
     let unknown = given.keys().filter(|name| names().all(|known| known != &***name)).take(10);
     let mut problems: Vec<String> =
         unknown.map(|name| format!("there is no arg '{name}'{}", did_you_mean(name, names()))).collect();
+
     let mut recorded: Vec<RequestArg> = Vec::new();
     for arg in &sequence.args {
         let value = given.get(&arg.name).filter(|value| value.as_str() != "null");
-        let Some(taken) = value.cloned().or_else(|| arg.default.as_deref().map(JsonText::string)) else {
+        let Some(value_or_default) = value.cloned().or_else(|| arg.default.as_deref().map(JsonText::string))
+        else {
             problems.push(BuildError::RequiredArgMissing(arg.name.clone()).to_string());
             continue;
         };
-        match check_arg(arg.rules.as_ref().unwrap_or(&ArgRules::default()), &taken) {
+        // Positions are counted separately for each kind of arg.
+        let pos = recorded.last().filter(|last| last.kind == arg.kind).map_or(0, |last| last.pos + 1);
+        match check_arg(arg.rules.as_ref().unwrap_or(&ArgRules::default()), &value_or_default) {
             Err(problem) => problems.push(format!("arg '{}' {problem}", arg.name)),
             Ok(checked) => recorded.push(RequestArg {
-                pos: recorded.last().filter(|last| last.kind == arg.kind).map_or(0, |last| last.pos + 1),
+                pos,
                 name: arg.name.clone(),
                 desc: arg.desc.clone(),
                 kind: arg.kind,

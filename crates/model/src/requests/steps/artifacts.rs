@@ -34,16 +34,17 @@ pub struct ArtifactPath {
 }
 
 impl ArtifactPath {
-    /// Checks the text around its expressions.
+    /// Checks the pattern, with a placeholder for each expression.
     ///
     /// # Errors
     /// It is not a pattern, or has syntax that only a shell would expand.
     pub fn check(&self) -> Result<(), StepError> {
         let text = self.pattern.render_with(|_, _| Ok("…".to_owned()))?;
-        let has_bare = |sign: char| text.replace(&format!("[{sign}]"), "").contains(sign);
-        let checked = if has_bare('$') {
+        // A pattern escapes a character by putting it in brackets, as in `[$]`.
+        let has_unescaped = |sign: char| text.replace(&format!("[{sign}]"), "").contains(sign);
+        let checked = if has_unescaped('$') {
             Err(PatternError::Variable)
-        } else if has_bare('{') {
+        } else if has_unescaped('{') {
             Err(PatternError::Braces)
         } else {
             PathPattern::try_from((text.clone(), self.excludes)).map(drop)

@@ -10,15 +10,18 @@ use crate::requests::json::{JsonMap, JsonText};
 pub const FORM_TYPE: &str = "application/x-www-form-urlencoded";
 
 impl Data {
-    /// The args of a job of this type.
+    /// Evaluates the args of a job. A string `body` of an `http-request` is rendered last, because its escaping
+    /// depends on the headers.
     pub(super) fn render_args(&self, job_type: &str, scope: &Scope) -> Result<JsonMap, StepError> {
         if job_type != "http-request" {
             return self.render_fields(scope);
         }
-        let mut others = self.fields().to_vec();
-        let is_text = |data: &Self| matches!(data, Self::Text(text) if text.only_expression().is_none());
-        let body = others.extract_if(.., |(name, data)| &**name == "body" && is_text(data)).next();
-        let mut args = Self::Mapping(others).render_fields(scope)?;
+        let mut other_args = self.fields().to_vec();
+        let is_interpolated_text =
+            |data: &Self| matches!(data, Self::Text(text) if text.only_expression().is_none());
+        let body =
+            other_args.extract_if(.., |(name, data)| &**name == "body" && is_interpolated_text(data)).next();
+        let mut args = Self::Mapping(other_args).render_fields(scope)?;
         if let Some((name, Self::Text(body))) = body {
             args.insert(name, JsonText::string(&body.render_body(scope, &args)?));
         }
@@ -32,32 +35,38 @@ impl Template {
     /// # Errors
     /// An expression fails, or a value does not fit its place in JSON.
     pub fn render_body(&self, scope: &Scope, args: &JsonMap) -> Result<String, StepError> {
-        let outline = self.render_with(|_, _| Ok("0".to_owned()))?;
-        if outline.trim_start().starts_with(['{', '[']) && is_json(&outline) {
+        // `0` is valid JSON both inside and outside of a string.
+        let with_placeholders = self.render_with(|_, _| Ok("0".to_owned()))?;
+        if with_placeholders.trim_start().starts_with(['{', '[']) && is_json(&with_placeholders) {
             let mut quotes = Quotes::default();
-            return self.render_with(|before, part| in_json(part, scope, quotes.are_open_after(before)));
+            return self.render_with(|text_before, expression| {
+                in_json(expression, scope, quotes.are_open_after(text_before))
+            });
         }
+
         let is_form =
             args.get("headers").is_some_and(|headers| headers.as_str().to_lowercase().contains(FORM_TYPE));
-        self.render_with(|before, part| {
-            let is_value = is_form && before.rmatches(['&', '=']).next() == Some("=");
-            let value = part.text(scope)?;
-            Ok(if is_value { utf8_percent_encode(&value, IN_URL).to_string() } else { value })
+        self.render_with(|text_before, expression| {
+            let is_form_value = is_form && text_before.rmatches(['&', '=']).next() == Some("=");
+            let value = expression.text(scope)?;
+            Ok(if is_form_value { utf8_percent_encode(&value, IN_URL).to_string() } else { value })
         })
     }
 }
 
 /// Evaluates an expression for its place in a JSON body: escaped inside a string, and as JSON outside of one.
-fn in_json(part: &Expression, scope: &Scope, is_in_string: bool) -> Result<String, StepError> {
+fn in_json(expression: &Expression, scope: &Scope, is_in_string: bool) -> Result<String, StepError> {
     if !is_in_string {
-        let value = part.evaluate(scope)?.to_plain();
+        let value = expression.evaluate(scope)?.to_plain();
         // Check the JSON inside brackets, because the value may be several elements of a list, as in `1, 2`.
         return serde_json::from_str(&format!("[{value}]"))
             .map(|IgnoredAny| value)
-            .map_err(|_| StepError::BodyNotJson(part.source().into()));
+            .map_err(|_| StepError::BodyNotJson(expression.source().into()));
     }
-    let value = part.text(scope)?;
-    let is_escaped_by_author = ["tojson", r"\\"].iter().any(|sign| part.source().contains(sign))
+
+    // A value that the expression has already escaped must not be escaped twice.
+    let value = expression.text(scope)?;
+    let is_escaped_by_author = ["tojson", r"\\"].iter().any(|sign| expression.source().contains(sign))
         && serde_json::from_str::<String>(&format!("\"{value}\"")).is_ok();
     let quoted = JsonText::string(&value).to_string();
     Ok(if is_escaped_by_author { value } else { quoted[1..quoted.len() - 1].to_owned() })

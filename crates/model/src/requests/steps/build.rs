@@ -52,6 +52,8 @@ impl StepsBuilder {
         Ok(builder)
     }
 
+    /// Takes the responses of the job types to earlier calls. Returns the calls that are still needed, or the built
+    /// request once all have a response.
     pub(crate) fn advance(&mut self, created: Vec<CreateResponse>) -> Result<BuildProgress, BuildError> {
         for CreateResponse { job, result } in created {
             let Some((job_type, name)) = self.creating.remove(&job) else { continue };
@@ -68,6 +70,8 @@ impl StepsBuilder {
         if !self.creating.is_empty() {
             return Ok(BuildProgress::Need(std::mem::take(&mut self.calls)));
         }
+
+        // A step is idempotent if its job type says so.
         let mut frame = self.frame.clone();
         for step in &mut frame.steps {
             step.change_all(&mut |step| {
@@ -76,6 +80,7 @@ impl StepsBuilder {
                 }
             });
         }
+
         let title = frame.title.take().map_or(Ok(None), |text| title::render(&text, &self.scope))?;
         let (chain, mut policy) = frame.into_chain(&self.request_type, self.scope.clone())?;
         policy.title = title;
@@ -99,22 +104,26 @@ impl StepsBuilder {
     fn check(&mut self, step: &Step) -> Result<bool, StepError> {
         let scope = &self.scope;
         let is_known = |expression: &Expression| self.frame.can_evaluate_now(expression, scope);
+
+        // An `if` or an `each` may keep the step from running.
         if let Some(condition) = &step.condition
             && !(is_known(condition) && condition.holds(scope)?)
         {
             return Ok(false);
         }
         if let Some(each) = &step.each {
-            let is_listed = each.items.expressions().into_iter().all(is_known);
-            if is_listed && each.is_everywhere {
+            let has_known_items = each.items.expressions().into_iter().all(is_known);
+            if has_known_items && each.is_everywhere {
                 each.items.render_selector(scope).map_err(StepError::in_field("everywhere"))?;
-            } else if !is_listed || items(&each.items, scope)?.is_empty() {
+            } else if !has_known_items || items(&each.items, scope)?.is_empty() {
                 return Ok(false);
             }
             if each.condition.is_some() {
                 return Ok(false);
             }
         }
+
+        // Only the errors of these evaluations matter.
         for expression in step.expressions().into_iter().filter(|expression| is_known(expression)) {
             expression.evaluate(scope)?;
         }
@@ -133,6 +142,7 @@ impl StepsBuilder {
         for path in step.artifacts().iter().filter(|path| path.pattern.expressions().all(is_known)) {
             path.render(scope)?;
         }
+
         match &step.action {
             Action::Sleep(duration) if duration.expressions().all(is_known) => {
                 drop(sleep_args(duration, scope)?);
@@ -141,6 +151,7 @@ impl StepsBuilder {
                 if step.action.is_build() {
                     return ImageBuild::new(&args.render_fields(scope)?).map(|_| true);
                 }
+                // Queue a call, so that the job type checks the args.
                 let job = JobId::numbered(u32::try_from(self.calls.len()).expect("steps are bounded"));
                 let name = step.name.clone();
                 let args = args.render_args(job_type, scope)?;

@@ -38,13 +38,14 @@ pub fn cache_variable(request_type: &str) -> Option<VariableName> {
 }
 
 impl StepTry<'_> {
-    /// Its caches, under names that no other request type, project or item has. A file that was not pushed may have any
-    /// type, so it shares them only with the files of the same user.
+    /// Returns the path of each cache of the step by its full name, which no other request type, project or item has.
+    /// A file that was not pushed may claim any type, so its names also contain the user.
     pub(super) fn caches(&self) -> BTreeMap<Arc<str>, Arc<str>> {
         let created = &self.base.created;
         let user = self.frame.is_ad_hoc.then_some(&created.user);
         let project = self.live.policy.project.as_deref().unwrap_or_default();
         let full_name = |name, items: &str| {
+            // Writing this variable changes the names, and so clears the caches.
             let variable =
                 cache_variable(&created.request_type).and_then(|name| self.state.variables.get(&name));
             let revision = variable.map(|variable| variable.revision.to_string()).unwrap_or_default();
@@ -56,9 +57,9 @@ impl StepTry<'_> {
         self.step.caches.iter().map(|(name, path)| (full_name(name, &self.items()), path.clone())).collect()
     }
 
-    /// The items of all lists around the step.
+    /// Returns the current item of each list around the step, innermost first, as in `["a"][2]`.
     fn items(&self) -> String {
-        let around = iter::successors(Some((self.live, self.job)), |(live, _)| {
+        let enclosing_jobs = iter::successors(Some((self.live, self.job)), |(live, _)| {
             let is_inner_frame = live.policy.frame.as_ref()?.base.is_some();
             if !is_inner_frame {
                 return None;
@@ -66,11 +67,13 @@ impl StepTry<'_> {
             let parent = live.policy.parent?;
             Some((self.state.requests.get(&parent.request)?, parent.job))
         });
-        let lists = around.filter(|(live, _)| matches!(live.shape(), Some(FrameShape::Each { .. })));
+        let lists = enclosing_jobs.filter(|(live, _)| matches!(live.shape(), Some(FrameShape::Each { .. })));
         let items = lists.filter_map(|(live, job)| live.policy.frame.as_ref()?.item(job));
         items.map(|item| format!("[{item}]")).collect()
     }
 
+    /// Returns the ids and the start time that decide which copies of a cache this try may take. A retry counts from
+    /// its scheduled time. `None` if the root request has ended.
     pub(super) fn cache_user(&self) -> Option<CacheUser> {
         let root = self.state.requests.get(&self.live.root())?;
         let retry_of = root.policy.retry_of.as_ref().map(|retry_of| retry_of.request);

@@ -47,12 +47,14 @@ impl Frame {
             self.workspace_types = self.find_workspace_types();
             self.workspace_demand = self.find_workspace_demand(&scope).map(Arc::new);
         }
-        let count = match &self.shape {
+
+        let job_count = match &self.shape {
             FrameShape::Each { items, .. } => items.len(),
             _ => self.steps.len(),
         };
-        let last = JobPlace(u32::try_from(count + 1).expect("steps and items are bounded"));
-        let places = || (1..last.0).map(JobPlace);
+        let end_noop = JobPlace(u32::try_from(job_count + 1).expect("steps and items are bounded"));
+        let places = || (1..end_noop.0).map(JobPlace);
+
         let mut jobs = vec![new_job(JobPlace(0), format!("{name}_begin").into(), "noop".into())];
         jobs[0].bytes = Label::Frame.to_bytes();
         let mut job_policies = BTreeMap::new();
@@ -69,18 +71,24 @@ impl Frame {
                 job_policies.insert(place, job_policy);
             }
             // Job 0 is the first `noop`, so the job of a step is at its position plus one.
-            let parents =
-                if step.needs.is_empty() { vec![0] } else { step.needs.iter().map(|at| at + 1).collect() };
+            let parents = if step.needs.is_empty() {
+                vec![0]
+            } else {
+                step.needs.iter().map(|position| position + 1).collect()
+            };
             for parent in parents {
                 jobs[parent as usize].successors.push(place);
             }
         }
+
+        // The last `noop` follows every job that has no other successor.
         for job in jobs.iter_mut().filter(|job| job.successors.is_empty()) {
-            job.successors.push(last);
+            job.successors.push(end_noop);
         }
-        jobs.push(new_job(last, format!("{name}_end").into(), "noop".into()));
+        jobs.push(new_job(end_noop, format!("{name}_end").into(), "noop".into()));
+
         let parallels = match self.shape {
-            FrameShape::Each { parallel: Some(running_max), .. } if (running_max as usize) < count => {
+            FrameShape::Each { parallel: Some(running_max), .. } if (running_max as usize) < job_count => {
                 let expansions = places().map(|place| Expansion { first: place, last: place }).collect();
                 vec![ParallelSpec { begin: JobPlace(0), running_max, expansions }]
             }
@@ -97,6 +105,8 @@ impl Frame {
         Ok((chain.expect("steps need only earlier ones"), policy))
     }
 
+    /// Builds the job and the job policy of one step or item. If the job takes a slot, adds the needs of its host to
+    /// `parts`.
     fn job(
         &self,
         step: &Step,
@@ -113,6 +123,7 @@ impl Frame {
             let (needs, sharing) = self.part(step, &job.job_type, scope)?;
             policy.part = Some(parts.add(needs, sharing));
         }
+
         // A group or a request is retried as a whole. Any other child request retries its items or its only step.
         let is_retried_whole =
             matches!(step.action, Action::Group { .. } | Action::Request { .. }) && step.each.is_none();
@@ -121,14 +132,16 @@ impl Frame {
             job.retry_wait = step.retry.wait.clone();
             policy.backoff = step.retry.backoff.clone();
         }
+
         // A child request has the timeout of its job.
         if !starts_child {
             policy.timeout = step.timeout.clone();
             let project = step.locked_project(scope)?;
-            let value =
+            let value_of_arg =
                 |name: &str| project.as_ref().or(scope.args.get(name)).or_else(|| scope.others.get(name));
-            policy.lock = step.lock.as_ref().map(|lock| lock.resolve(value)).transpose()?;
+            policy.lock = step.lock.as_ref().map(|lock| lock.resolve(value_of_arg)).transpose()?;
         }
+
         if let Action::Approve(message) = &step.action
             && is_approval(&job.job_type)
         {
@@ -155,7 +168,8 @@ impl Frame {
             Some(condition) if is_known(condition) => condition.holds(scope).ok(),
             Some(_) => None,
         };
-        let is_usable = |expression: &Expression| {
+
+        let evaluates_now = |expression: &Expression| {
             is_known(expression) && (self.shape == FrameShape::Single || expression.evaluate(scope).is_ok())
         };
         let has_unknown_image = || {
@@ -165,17 +179,20 @@ impl Frame {
         let is_image_undecided =
             self.workspace == Workspace::None && self.shape != FrameShape::Single && has_unknown_image();
         let is_machine_undecided = is_image_undecided
-            || self
-                .selector(step)
-                .is_some_and(|selector| runs.is_none() || !selector.expressions().into_iter().all(is_usable));
+            || self.selector(step).is_some_and(|selector| {
+                runs.is_none() || !selector.expressions().into_iter().all(evaluates_now)
+            });
         let waits_for_lock_or_resources = step.lock.is_some() || step.resources.is_some();
+
         let job_type = match &step.action {
             _ if step.each.is_some() => EACH,
             Action::Request { .. } => REQUEST,
             Action::Group { .. } => GROUP,
             _ if runs == Some(false) => GROUP,
             _ if runs.is_none() && waits_for_lock_or_resources => GROUP,
-            Action::Approve(message) if runs.is_some() && message.expressions().all(is_usable) => "approval",
+            Action::Approve(message) if runs.is_some() && message.expressions().all(evaluates_now) => {
+                "approval"
+            }
             Action::Approve(_) => GROUP,
             Action::Script(_) | Action::Program(_) if is_machine_undecided => GROUP,
             Action::Job { job_type, .. } if is_machine_undecided && takes_slot(job_type) => GROUP,

@@ -23,7 +23,8 @@ pub fn is_project_char(c: char) -> bool {
 }
 
 impl Step {
-    /// Makes the group of a step with the job type [`COMPOSE_FILES`]. Other steps stay as they are.
+    /// Turns a step of type [`COMPOSE_FILES`] into a group: one job packs the files, and a second one deploys them.
+    /// With a key of `COMMANDS`, the group has a single job. Other steps stay as they are.
     #[must_use]
     pub fn expand_compose(self) -> Self {
         let mut args = match &self.action {
@@ -34,28 +35,34 @@ impl Step {
         if let Some(timeout) = &self.timeout {
             args.push(("wait_secs".into(), Data::Literal(seconds(timeout))));
         }
-        let job = |suffix: &str, job_type: &str| {
+
+        let inner_step = |suffix: &str, job_type: &str| {
             let action = Action::Job { job_type: job_type.into(), args: Data::Mapping(args.clone()) };
             let name = format!("{}{suffix}", self.name).into();
             Self { idempotent: true, timeout: self.timeout.clone(), ..Self::new(name, action) }
         };
+
         let has_arg = |name: &str| args.iter().any(|(key, _)| **key == *name);
         if let Some(command) = COMMANDS.into_iter().find(|command| has_arg(command)) {
             let steps =
-                vec![Self { idempotent: command != "run", ..job(&format!("-{command}"), COMPOSE_UP) }];
+                vec![Self { idempotent: command != "run", ..inner_step(&format!("-{command}"), COMPOSE_UP) }];
             return Self { action: Action::Group { steps, has_workspace: false }, timeout: None, ..self };
         }
+
         let outputs = [ARTIFACT.into()].into();
         let transfers = self.transfers.clone();
-        let files = Self { outputs, transfers, ..job("-files", COMPOSE_FILES) };
-        let up = Self {
+        let pack_files = Self { outputs, transfers, ..inner_step("-files", COMPOSE_FILES) };
+        let deploy = Self {
             needs: vec![0],
             lock: Some(LockRule { name: "compose".into(), by: vec![PROJECT.into()], max: 1 }),
             outputs: ["url".into(), "urls".into()].into(),
-            transfers: Some(Box::new(Transfers { inputs: vec![files.name.clone()], artifacts: Vec::new() })),
-            ..job(UP_SUFFIX, COMPOSE_UP)
+            transfers: Some(Box::new(Transfers {
+                inputs: vec![pack_files.name.clone()],
+                artifacts: Vec::new(),
+            })),
+            ..inner_step(UP_SUFFIX, COMPOSE_UP)
         };
-        let action = Action::Group { steps: vec![files, up], has_workspace: false };
+        let action = Action::Group { steps: vec![pack_files, deploy], has_workspace: false };
         Self { action, timeout: None, transfers: None, ..self }
     }
 

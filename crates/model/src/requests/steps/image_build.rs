@@ -40,7 +40,10 @@ impl ImageBuild {
         let args = args.get("args").and_then(JsonText::fields).unwrap_or_default();
         let args: BTreeMap<_, _> =
             args.iter().filter_map(|(name, value)| Some((name.to_string(), plain(value)?))).collect();
-        if args.values().chain(&context).chain(&dockerfile).chain(&target).any(|text| text.contains('\0')) {
+
+        let has_nul =
+            args.values().chain(&context).chain(&dockerfile).chain(&target).any(|text| text.contains('\0'));
+        if has_nul {
             return Err(StepError::Nul);
         }
         let name = name.unwrap_or_default();

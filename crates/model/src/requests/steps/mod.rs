@@ -291,9 +291,9 @@ impl Frame {
         job.0 > 0 && skipped.contains(&(job.0 - 1))
     }
 
-    /// Whether both have the same steps, as their authors wrote them.
+    /// Whether two frames have the same steps as their authors wrote them, and both or neither have a workspace.
     pub fn has_steps_of(&self, other: &Self) -> bool {
-        let written = |frame: &Self| {
+        let as_written = |frame: &Self| {
             let mut steps = frame.steps.clone();
             // The builder adds what job types say of themselves.
             for step in &mut steps {
@@ -307,7 +307,7 @@ impl Frame {
             }
             (steps, frame.workspace == Workspace::None)
         };
-        written(self) == written(other)
+        as_written(self) == as_written(other)
     }
 
     /// Whether any step builds an image, or has one or services.
@@ -432,14 +432,17 @@ impl Step {
 }
 
 impl Environment {
-    /// These defaults, with the values of a step or a group in their place.
+    /// Returns these defaults, overridden by the values that a step or a group sets in `own`.
     pub(super) fn overridden_by(&self, own: &Self) -> Self {
         let mut merged = self.clone();
+
+        // A variable overrides a default secret of the same name, and vice versa.
         merged.env.retain(|name, _| !own.secrets.env.contains_key(name));
         merged.secrets.env.retain(|name, _| !own.env.contains_key(name));
         merged.env.extend(own.env.clone());
         merged.secrets.env.extend(own.secrets.env.clone());
         merged.secrets.files.extend(own.secrets.files.clone());
+
         merged.shell = own.shell.clone().or(merged.shell);
         merged.dir = own.dir.clone().or(merged.dir);
         merged.image = own.image.clone().or(merged.image);

@@ -15,10 +15,10 @@ pub(super) fn may_own(state: &State, live: &LiveRequest, job: JobPlace, is_old_h
     let Some(frame) = live.policy.frame.as_ref().filter(|frame| frame.may_own(job, is_old_host)) else {
         return false;
     };
-    let around =
+    let parent_job =
         live.policy.parent.and_then(|parent| Some((state.requests.get(&parent.request)?, parent.job)));
     frame.workspace == Workspace::Own
-        || around.is_some_and(|(live, job)| may_own(state, live, job, is_old_host))
+        || parent_job.is_some_and(|(parent, job)| may_own(state, parent, job, is_old_host))
 }
 
 /// Who uses the workspace during a step.
@@ -29,6 +29,8 @@ enum WorkspaceUser {
 }
 
 impl Frame {
+    /// Whether no step of this frame that runs as the work user can overlap a job, directly or through a chain of
+    /// overlapping containers.
     fn may_own(&self, job: JobPlace, is_old_host: bool) -> bool {
         let users = Vec::from_iter(
             self.steps.iter().map(|step| step.workspace_user(self.environment.image.is_some(), is_old_host)),
@@ -36,16 +38,20 @@ impl Frame {
         if let FrameShape::Each { items, parallel, .. } = &self.shape {
             return items.len() == 1 || *parallel == Some(1) || users == [Some(WorkspaceUser::Container)];
         }
-        // Searches the steps that may overlap it, directly or through others. If there is one, that includes itself.
-        let mut unseen = Vec::from_iter((0..users.len()).filter(|at| users[*at].is_some()));
+
+        // Search all steps that may overlap the job, directly or through others. The search reaches the step of the job
+        // itself as soon as any other step overlaps it.
+        let mut unseen = Vec::from_iter((0..users.len()).filter(|position| users[*position].is_some()));
+
+        // Job 0 is the `noop` before the steps.
         let mut pending = vec![job.0 as usize - 1];
         while let Some(next) = pending.pop() {
             let is_ordered = self.ordered_with(next);
-            for at in unseen.extract_if(.., |at| !is_ordered[*at]) {
-                if users[at] == Some(WorkspaceUser::WorkUser) {
+            for position in unseen.extract_if(.., |position| !is_ordered[*position]) {
+                if users[position] == Some(WorkspaceUser::WorkUser) {
                     return false;
                 }
-                pending.push(at);
+                pending.push(position);
             }
         }
         true
@@ -54,9 +60,13 @@ impl Frame {
     /// Returns a flag for each step: whether it is the step at position `own`, waits for it, or is awaited by it.
     fn ordered_with(&self, own: usize) -> Vec<bool> {
         let mut is_ordered = vec![false; self.steps.len()];
+
+        // Steps need only earlier ones, so one pass forward finds all that wait for `own`.
         for (at, step) in self.steps.iter().enumerate().skip(own) {
             is_ordered[at] = at == own || step.needs.iter().any(|needed| is_ordered[*needed as usize]);
         }
+
+        // One pass backward finds all that it waits for.
         for (at, step) in self.steps.iter().enumerate().take(own + 1).rev() {
             if is_ordered[at] {
                 for needed in &step.needs {

@@ -63,25 +63,26 @@ impl From<PathPattern> for (String, bool) {
 }
 
 impl PathPattern {
-    /// Whether it matches a path or a directory above it; `None` if it cannot match below the path either.
+    /// Matches the pattern against a path. Returns `Some(true)` if it matches the path or a directory above it,
+    /// `Some(false)` if it can only match something below the path, and `None` otherwise.
     fn covers(&self, path: &str) -> Option<bool> {
         let names: Vec<&str> = path.split('/').collect();
         // The numbers of names that the parts so far can match, in ascending order.
-        let mut counts = vec![0];
+        let mut matched_counts = vec![0];
         let mut may_match_below = false;
         for part in &self.parts {
-            let Some(&fewest) = counts.first() else { break };
-            may_match_below |= counts.last() == Some(&names.len());
+            let Some(&fewest) = matched_counts.first() else { break };
+            may_match_below |= matched_counts.last() == Some(&names.len());
             if part.as_str() == "**" {
-                counts = (fewest..=names.len()).collect();
+                matched_counts = (fewest..=names.len()).collect();
             } else {
-                counts.retain(|count| names.get(*count).is_some_and(|name| part.matches(name)));
-                for count in &mut counts {
+                matched_counts.retain(|count| names.get(*count).is_some_and(|name| part.matches(name)));
+                for count in &mut matched_counts {
                     *count += 1;
                 }
             }
         }
-        let is_match = !counts.is_empty();
+        let is_match = !matched_counts.is_empty();
         if is_match || may_match_below { Some(is_match) } else { None }
     }
 }
@@ -97,7 +98,8 @@ impl<'a> Selection<'a> {
         Self { patterns, unmatched: patterns.iter().filter(|pattern| !pattern.excludes).collect() }
     }
 
-    /// Whether a relative path is selected; `None` if nothing below it is either.
+    /// Returns `Some(true)` if a relative path is selected, `Some(false)` if only something below it may be, and
+    /// `None` otherwise. The patterns that match a selected path are removed from `unmatched`.
     pub fn select(&mut self, path: &str) -> Option<bool> {
         let mut selected = None;
         for pattern in self.patterns {

@@ -42,7 +42,8 @@ impl Data {
     }
 }
 
-/// The items of a step with `everywhere`, which are names of machines, and the `where` of each item.
+/// Expands `everywhere` into an `each` over the names of the matching machines. Returns that frame shape, and the
+/// `where` that pins each item to its machine.
 pub(super) fn everywhere(
     state: &State,
     selector: &Selector,
@@ -76,7 +77,7 @@ impl Frame {
         step.environment.selector.as_ref().or(self.environment.selector.as_ref())
     }
 
-    /// The part of a step whose job takes a slot.
+    /// Returns what a step needs of its host, and whether it shares that host with the other steps of its workspace.
     pub(super) fn part(
         &self,
         step: &Step,
@@ -87,17 +88,13 @@ impl Frame {
         let selector = selector.map_err(StepError::in_field("where"))?.unwrap_or_default();
         let (job_types, sharing) = match self.workspace {
             Workspace::None => (vec![job_type.clone()], HostSharing::Alone),
-            // After a loss it needs no more than its own type.
+            // If the workspace is lost, the step runs on any host that offers its own job type.
             Workspace::IfAlive(_) => (vec![job_type.clone()], HostSharing::Workspace),
             Workspace::Own | Workspace::Of(_) => (self.workspace_types.clone(), HostSharing::Workspace),
         };
-        Ok((
-            HostNeeds {
-                demand: self.demand(step, scope).map(Arc::new),
-                ..HostNeeds::new(selector, job_types)
-            },
-            sharing,
-        ))
+        let demand = self.demand(step, scope).map(Arc::new);
+        let needs = HostNeeds { demand, ..HostNeeds::new(selector, job_types) };
+        Ok((needs, sharing))
     }
 
     /// What a step needs of its host beside a slot. `None` unless the step or its workspace has a key of version 5 or
@@ -124,26 +121,26 @@ impl Frame {
         Some(demand)
     }
 
-    /// What all steps in the workspace of this frame need of its host.
+    /// Combines what all steps in the workspace of this frame need of its host. `None` unless one has a key of
+    /// version 5 or later, or a stored image.
     pub(super) fn find_workspace_demand(&self, scope: &Scope) -> Option<Demand> {
         let image = self.environment.image.as_ref();
         let needs_v6 = self.v6_key().is_some();
         let needs_filter = self.has_egress();
-        if !needs_v6
-            && !needs_filter
-            && self.v5_key().is_none()
-            && !self.steps.iter().any(|step| step.has_stored_image(image, scope))
-        {
+        let needs_v5 =
+            || self.v5_key().is_some() || self.steps.iter().any(|step| step.has_stored_image(image, scope));
+        if !needs_v6 && !needs_filter && !needs_v5() {
             return None;
         }
+
         let mut demand = Demand { needs_v6, needs_filter, ..Demand::default() };
-        let mut left = Vec::from_iter(&self.steps);
-        while let Some(step) = left.pop() {
+        let mut pending_steps = Vec::from_iter(&self.steps);
+        while let Some(step) = pending_steps.pop() {
             demand.has_grace |= step.has_grace();
             if let Some(resources) = &step.resources {
                 resources.add_to(&mut demand);
             } else if let Action::Group { steps, has_workspace: false } = &step.action {
-                left.extend(steps);
+                pending_steps.extend(steps);
             }
         }
         Some(demand)
@@ -151,20 +148,20 @@ impl Frame {
 
     /// The types of all jobs that may run in the workspace of this frame, sorted.
     pub(super) fn find_workspace_types(&self) -> Vec<Arc<str>> {
-        let mut left: Vec<_> =
+        let mut pending_steps: Vec<_> =
             self.steps.iter().map(|step| (step, self.environment.image.is_some())).collect();
         let mut types = BTreeSet::new();
-        while let Some((step, has_default)) = left.pop() {
-            let has_image = has_default || step.environment.image.is_some();
+        while let Some((step, inherits_image)) = pending_steps.pop() {
+            let has_image = inherits_image || step.environment.image.is_some();
             match &step.action {
                 Action::Script(_) | Action::Program(_) => {
-                    types.insert(if step.needs_images(has_default) { CONTAINER } else { RUN });
+                    types.insert(if step.needs_images(inherits_image) { CONTAINER } else { RUN });
                 }
                 Action::Job { job_type, .. } if takes_slot(job_type) => {
                     types.insert(&**job_type);
                 }
                 Action::Group { steps, has_workspace: false } => {
-                    left.extend(steps.iter().map(|inner| (inner, has_image)));
+                    pending_steps.extend(steps.iter().map(|inner| (inner, has_image)));
                 }
                 _ => {}
             }

@@ -160,15 +160,15 @@ impl StepRun {
             Action::Sleep(duration) => Ok(StepWork::Job(sleep_args(duration, scope)?, Process::default())),
             action @ Action::Job { job_type, args } => {
                 let args = args.render_args(job_type, scope)?;
-                Ok(StepWork::Job(
-                    args,
-                    if action.has_process() { self.process(scope)? } else { Process::default() },
-                ))
+                let process = if action.has_process() { self.process(scope)? } else { Process::default() };
+                Ok(StepWork::Job(args, process))
             }
             Action::Approve(_) | Action::Request { .. } | Action::Group { .. } => Err(StepError::NotOwner),
         }
     }
 
+    /// Returns the command line that runs a script in the shell of the step. `bash` and `sh` get strict error flags,
+    /// unless the author has given flags.
     fn shell_command(&self, script: &str) -> Vec<String> {
         // Many images have no bash.
         let default_shell = if self.step.environment.image.is_some() { "sh" } else { "bash" };
@@ -195,6 +195,8 @@ impl StepRun {
         Ok(Process { image, services, ..self.process(scope)? })
     }
 
+    /// Evaluates the variables, the directory and the artifact patterns of the step. Args and the item become
+    /// variables too, unless they are null or too large. The image and the services stay empty.
     fn process(&self, scope: &Scope) -> Result<Process, StepError> {
         let item = self.scope.others.get_key_value("item");
         let exported = self.scope.args.iter().chain(item);
@@ -208,20 +210,19 @@ impl StepRun {
             }
             env.insert(name.to_string(), value);
         }
+
+        let dir = self.step.environment.dir.as_ref().map(|dir| dir.render(scope)).transpose()?;
+        let artifacts =
+            self.step.artifacts().iter().map(|path| path.render(scope)).collect::<Result<_, _>>()?;
         Ok(Process {
             env,
-            dir: self.step.environment.dir.as_ref().map(|dir| dir.render(scope)).transpose()?,
+            dir,
             workspace: self.workspace,
             owns_workspace: self.owns_workspace,
             services: Vec::new(),
             files: self.files.clone(),
             image: None,
-            artifacts: self
-                .step
-                .artifacts()
-                .iter()
-                .map(|path| path.render(scope))
-                .collect::<Result<_, _>>()?,
+            artifacts,
         })
     }
 }
@@ -239,15 +240,20 @@ impl Action {
 }
 
 impl Scope {
-    /// Only the values that the expressions of a step name. With `exports`, also those that become variables.
+    /// Reduces the scope to the values that the expressions of a step read. With `exports`, also keeps the args and
+    /// the item that become environment variables.
     pub(super) fn read_by(mut self, step: &Step, exports: bool) -> Self {
         let paths: Vec<_> = step.expressions().into_iter().flat_map(Expression::references).collect();
+
+        // A bare `args` reads all of them.
         let is_named = |name: &str| {
             paths.iter().any(|path| path[0] == "args" && path.get(1).is_none_or(|named| *named == name))
         };
         self.args.retain(|name, value| (exports && is_exported(value)) || is_named(name));
+
         let outputs: Vec<String> = outputs_read(std::iter::once(step)).collect();
         self.outputs.retain(|name, _| outputs.iter().any(|read| **name == **read));
+
         self.others.retain(|name, value| {
             let is_variable = exports && &**name == "item" && is_exported(value);
             is_variable || paths.iter().any(|path| *path[0] == **name)

@@ -51,6 +51,7 @@ impl Service {
         self.env.values().chain(&self.command).chain([&self.image]).flat_map(Template::expressions)
     }
 
+    /// Evaluates the expressions of the service. Rejects values with NUL, and names the service in the error.
     pub(super) fn render(&self, scope: &Scope) -> Result<ServiceRun, StepError> {
         let text = |template: &Template| match template.render(scope)? {
             text if text.contains('\0') => Err(StepError::Nul),

@@ -45,6 +45,7 @@ impl Template {
         Self(vec![Part::Text(text.into())])
     }
 
+    /// Splits a string into text and `${{ … }}` expressions, and parses the expressions.
     pub fn parse(mut text: &str) -> Result<Self, SyntaxError> {
         let mut parts = Vec::new();
         while let Some((before, rest)) = text.split_once("${{") {
@@ -82,10 +83,11 @@ impl Template {
         self.render_with(|_, part| Ok(part.text(scope)?))
     }
 
-    /// As [`Self::render`], for a URL. A value can be the whole URL, its beginning or its host.
+    /// Renders a URL. Values in the path, the query or the fragment are percent-encoded. Earlier ones are inserted as
+    /// they are, so that a value can be the whole URL, its beginning or its host.
     pub fn render_url(&self, scope: &Scope) -> Result<String, StepError> {
-        self.render_with(|before, part| {
-            let value = part.text(scope)?;
+        self.render_with(|before, expression| {
+            let value = expression.text(scope)?;
             let behind_scheme = before.split_once("://").map_or(before, |(_, rest)| rest);
             if !behind_scheme.contains(['/', '?', '#']) {
                 return Ok(value);
@@ -174,6 +176,8 @@ impl Data {
         Ok(self.render(scope)?.fields().unwrap_or_default())
     }
 
+    /// Evaluates the value, and appends it to `json`. A string that is a single expression keeps the type of its
+    /// value.
     fn write(&self, scope: &Scope, json: &mut String) -> Result<(), StepError> {
         match self {
             Self::Literal(value) => json.push_str(value.as_str()),

@@ -15,6 +15,8 @@ use crate::{
 };
 
 impl Sequence {
+    /// Checks that the version of the cluster supports all keys of the sequence.
+    ///
     /// # Errors
     /// It has a key that this cluster does not know yet.
     pub fn check_version(&self, state: &State) -> Result<(), BuildError> {
@@ -54,6 +56,7 @@ impl Sequence {
         keys.iter().copied().find(|key| steps().any(|step| step.compose_arg(key).is_some()))
     }
 
+    /// Returns the first key of the sequence that needs cluster version 6, for an error message.
     fn v6_key(&self) -> Option<&'static str> {
         let of_trigger = |trigger: &TriggerSpec| match &trigger.when {
             TriggerSource::After { subject, .. } => {

@@ -59,17 +59,20 @@ pub enum StepWork {
 }
 
 impl<'a> StepTry<'a> {
-    /// `None` if the job is not a step.
+    /// Prepares the try of a step, with the args, earlier outputs, item and `request` fields that its expressions can
+    /// read. `None` if the job is not a step, or an ancestor of its request has ended.
     pub fn of(state: &'a State, live: &'a LiveRequest, job: JobPlace) -> Option<Self> {
         let frame = live.policy.frame.as_deref()?;
         let step = frame.step(job)?;
         let base = frame.base.map_or(Some(live), |base| state.requests.get(&base))?;
+
         let args = RequestArg::by_name(&base.created.args);
         let outputs = outputs_before(state, live, job);
         let mut scope = Scope { args, outputs, ..Scope::default() };
         if let Some(item) = frame.item(job) {
             scope.others.insert("item".into(), item.clone());
         }
+
         let root = state.requests.get(&live.root())?;
         let mut request = json!({
             "id": live.root().to_string(),
@@ -82,6 +85,7 @@ impl<'a> StepTry<'a> {
             request["project"] = json!(project);
         }
         scope.others.insert("request".into(), (&request).into());
+
         let environment = frame.environment.overridden_by(&step.environment);
         Some(Self { state, live, base, frame, job, step, environment, scope })
     }
@@ -112,19 +116,21 @@ impl<'a> StepTry<'a> {
         if !self.is_child() {
             return self.into_run().work(secrets);
         }
+
         let step = self.step;
         let scope = &self.scope;
         if let Some(each) = &step.each {
+            // The child request runs the step once for each item, without its `each` and its `needs`.
             let condition = each.condition.clone();
             let continue_on_error = step.continue_on_error || each.runs_all;
-            let mut item =
+            let mut item_step =
                 Step { each: None, condition, continue_on_error, needs: Vec::new(), ..step.clone() };
             let shape = if each.is_everywhere {
                 let selector =
                     each.items.render_selector(scope).map_err(StepError::in_field("everywhere"))?;
-                let (shape, of_item) =
+                let (shape, item_selector) =
                     placement::everywhere(self.state, &selector, each.skip_down, each.parallel)?;
-                item.environment.selector = Some(of_item);
+                item_step.environment.selector = Some(item_selector);
                 shape
             } else {
                 FrameShape::Each {
@@ -133,13 +139,14 @@ impl<'a> StepTry<'a> {
                     skipped: Default::default(),
                 }
             };
-            return self.build_child(shape, vec![item]);
+            return self.build_child(shape, vec![item_step]);
         }
+
         match &step.action {
-            Action::Group { steps, .. } => self.build_child(
-                if &*step.name == FINALLY { FrameShape::Finally } else { FrameShape::Steps },
-                steps.clone(),
-            ),
+            Action::Group { steps, .. } => {
+                let shape = if &*step.name == FINALLY { FrameShape::Finally } else { FrameShape::Steps };
+                self.build_child(shape, steps.clone())
+            }
             Action::Request { request_type, args } => {
                 Ok(StepWork::Request { request_type: request_type.clone(), args: args.render_fields(scope)? })
             }
@@ -149,10 +156,12 @@ impl<'a> StepTry<'a> {
 
     /// Copies all that a step needs out of its request, so that it can run without State. The step must start no child.
     pub fn into_run(self) -> StepRun {
+        // The `if` is either decided here, or stays in the step for its machine to evaluate.
         let (mut skipped, condition) = match self.decide_skip_for_worker() {
             Some(skipped) => (skipped.map_err(|error| error.to_string()), None),
             None => (Ok(false), self.step.condition.clone()),
         };
+
         let has_process = self.step.action.has_process() && skipped == Ok(false);
         let has_files = has_process && !self.step.has_job_type(COMPOSE_UP);
         let workspace = if has_files { self.workspace() } else { None };
@@ -164,6 +173,8 @@ impl<'a> StepTry<'a> {
         let caches = self.caches();
         let needs_cache_user = !caches.is_empty() && self.host_supports(versions::V6);
         let cache_user = if needs_cache_user { self.cache_user() } else { None };
+
+        // Copy only the options that the machine needs. Apply follows the others.
         let Step { name, action, outputs, services, transfers, resources, grace, cache_names, .. } =
             self.step.clone();
         let mut step = Step {
@@ -181,6 +192,7 @@ impl<'a> StepTry<'a> {
         if has_process && let Some(parent) = self.live.policy.parent {
             step.environment.env.insert(REQUEST_ID.into(), Template::literal(&parent.root.to_string()));
         }
+
         let mut scope = self.scope.read_by(&step, has_process);
         if json::size(&scope.outputs) > READ_BYTES_MAX {
             scope = Default::default();
@@ -230,27 +242,33 @@ impl<'a> StepTry<'a> {
         )
     }
 
+    /// Builds the child request that runs `steps` in the given shape for this try. It inherits the args, the item and
+    /// the default environment, and the workspace unless a group has its own.
     fn build_child(&self, shape: FrameShape, steps: Vec<Step>) -> Result<StepWork, StepError> {
         let is_group = matches!(shape, FrameShape::Steps | FrameShape::Finally);
         // Refuse a list with too many jobs now. Apply would do so only after thousands of items have built their child.
         let root = self.state.requests.get(&self.live.root());
-        let earlier = root.map_or(0, |root| root.total_jobs() + root.control.jobs_below);
-        let items = if let FrameShape::Each { items, .. } = &shape { items.len() } else { 0 };
-        if items > 0
-            && earlier as usize + items * min_job_count(&steps[0], &self.scope) > FAMILY_JOBS_MAX as usize
+        let jobs_so_far = root.map_or(0, |root| root.total_jobs() + root.control.jobs_below);
+        let item_count = if let FrameShape::Each { items, .. } = &shape { items.len() } else { 0 };
+        if item_count > 0
+            && jobs_so_far as usize + item_count * min_job_count(&steps[0], &self.scope)
+                > FAMILY_JOBS_MAX as usize
         {
             return Err(StepError::TooManyJobs);
         }
+
         let workspace = match (self.frame.workspace, &self.step.action) {
             (_, Action::Group { has_workspace: true, .. }) if is_group => Workspace::Own,
             (Workspace::Own, _) if shape == FrameShape::Finally => Workspace::IfAlive(self.live.id()),
             (Workspace::Own, _) => Workspace::Of(self.live.id()),
             (inherited, _) => inherited,
         };
+        let environment =
+            if is_group { self.rendered_environment()? } else { self.frame.environment.clone() };
         let mut frame = Frame {
             shape,
             steps,
-            environment: if is_group { self.rendered_environment()? } else { self.frame.environment.clone() },
+            environment,
             workspace,
             base: Some(self.base.id()),
             item: self.frame.item(self.job).cloned(),
@@ -259,11 +277,14 @@ impl<'a> StepTry<'a> {
             workspace_demand: self.frame.workspace_demand.clone(),
             ..Frame::default()
         };
+
+        // Since version 5, steps find earlier outputs in the ancestors. Before it, the frame needs a copy.
         if self.state.allows(versions::V5) {
             frame.private = self.private_outputs();
         } else {
             frame.outputs = self.outputs_read_by(&frame);
         }
+
         let (chain, mut policy) = frame.into_chain(&self.step.name, self.scope.clone())?;
         policy.timeout = if is_group { self.step.timeout.clone() } else { None };
         let request_type = self.base.created.request_type.clone();
@@ -287,6 +308,7 @@ impl<'a> StepTry<'a> {
     fn private_outputs(&self) -> BTreeSet<Arc<str>> {
         let inner = self.step.with_inner().skip(1);
         let keys = inner.flat_map(|step| step.outputs.iter().map(|output| step.output_key(output)));
+        // Inside a group, an output can only be private if it is private to that group too.
         let mut private: BTreeSet<_> =
             keys.filter(|key| self.frame.base.is_none() || self.frame.private.contains(key)).collect();
         if !private.is_empty() {
@@ -298,7 +320,8 @@ impl<'a> StepTry<'a> {
         private
     }
 
-    /// The defaults for the steps of a group. They keep their values, whatever `item` means further inside.
+    /// Evaluates the default environment for the steps of a group, so that its values stay the same even if an inner
+    /// `each` changes `item`.
     fn rendered_environment(&self) -> Result<Environment, StepError> {
         let mut environment = self.environment.clone();
         let Environment { env, dir, image, network, selector, .. } = &mut environment;
@@ -340,10 +363,11 @@ fn outputs_before(state: &State, live: &LiveRequest, job: JobPlace) -> JsonMap {
     let mut outputs = JsonMap::new();
     if is_inner_frame
         && let Some(parent) = live.policy.parent
-        && let Some(around) = state.requests.get(&parent.request)
+        && let Some(parent_request) = state.requests.get(&parent.request)
     {
-        outputs = outputs_before(state, around, parent.job);
+        outputs = outputs_before(state, parent_request, parent.job);
     }
+
     let mut add =
         |job: &Job| outputs.extend(job.data.iter().map(|(name, value)| (name.clone(), value.clone())));
     let is_item = matches!(live.shape(), Some(FrameShape::Each { .. }));
@@ -358,25 +382,27 @@ fn outputs_before(state: &State, live: &LiveRequest, job: JobPlace) -> JsonMap {
     outputs
 }
 
-/// The jobs that a step is sure to need, as far as the lists inside it are known already.
+/// Returns a lower bound of the jobs that a step needs, with its inner steps. An inner step counts as one job if it
+/// may be skipped, or if the length of its list is not known yet.
 fn min_job_count(step: &Step, scope: &Scope) -> usize {
-    let count = |inner: &Step| match &inner.each {
+    let jobs_of_inner = |inner: &Step| match &inner.each {
         _ if inner.condition.is_some() => 1,
         Some(each) if each.is_everywhere || each.condition.is_some() => 1,
         Some(each) => {
             let mut scope = scope.clone();
+            // A list that depends on `item`, or that falls back to a default, may differ when the step runs.
             scope.others.remove("item");
             let has_default = each.items.expressions().into_iter().any(Expression::has_default);
-            let count = match items(&each.items, &scope) {
+            let item_count = match items(&each.items, &scope) {
                 Ok(items) if !has_default => items.len(),
                 _ => 1,
             };
-            count.saturating_mul(min_job_count(inner, &scope)).max(1)
+            item_count.saturating_mul(min_job_count(inner, &scope)).max(1)
         }
         None => min_job_count(inner, scope),
     };
     let inner_steps = if step.condition.is_none() { step.inner() } else { &[] };
-    inner_steps.iter().map(count).fold(1, usize::saturating_add).min(FAMILY_JOBS_MAX as usize)
+    inner_steps.iter().map(jobs_of_inner).fold(1, usize::saturating_add).min(FAMILY_JOBS_MAX as usize)
 }
 
 /// The items of an `each`.

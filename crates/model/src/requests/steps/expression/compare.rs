@@ -49,6 +49,8 @@ pub(super) fn truth(value: &Value) -> Result<bool, Fault> {
     Ok(boolean(value).unwrap_or_else(|| normalize_number(value).is_true()))
 }
 
+/// Evaluates `a == b`. A string equals the boolean or the number that it spells, and lists and mappings are compared
+/// element by element. Fails for a missing value, a secret, or an ambiguous comparison.
 pub(super) fn equal(a: &Value, b: &Value) -> Result<bool, Fault> {
     if a.is_undefined() || b.is_undefined() {
         return Err(Fault::Missing);
@@ -57,6 +59,7 @@ pub(super) fn equal(a: &Value, b: &Value) -> Result<bool, Fault> {
     if let (Some(a), Some(b)) = (boolean(a), boolean(b)) {
         return Ok(a == b);
     }
+
     let pairs: Vec<(Value, Value)> = match (a.kind(), b.kind()) {
         (ValueKind::String, ValueKind::String) => return Ok(a == b),
         (ValueKind::String, _) => return string_equals(a, b),
@@ -77,23 +80,26 @@ pub(super) fn equal(a: &Value, b: &Value) -> Result<bool, Fault> {
     Ok(true)
 }
 
-/// Whether a string equals a value of another type.
+/// Whether a string equals a value of another type. Fails with a remedy if the author could mean either result, as
+/// with `'1.10' == 1.1`.
 fn string_equals(string: &Value, other: &Value) -> Result<bool, Fault> {
     let text = string.as_str().unwrap_or_default().trim();
-    let plain = normalize_number(other);
-    let is_json = || {
+    let normalized = normalize_number(other);
+    let is_json_of_other = || {
         let parsed = serde_json::from_str::<serde_json::Value>(text);
         parsed.is_ok_and(|parsed| to_json(other).is_ok_and(|json| json.to_value() == parsed))
     };
-    let remedy = match plain.kind() {
-        ValueKind::Number if parse_number(text).is_none_or(|number| number != plain) => return Ok(false),
-        ValueKind::Number if plain.is_integer() || other.to_string() == text => return Ok(true),
+    let remedy = match normalized.kind() {
+        ValueKind::Number if parse_number(text).is_none_or(|number| number != normalized) => {
+            return Ok(false);
+        }
+        ValueKind::Number if normalized.is_integer() || other.to_string() == text => return Ok(true),
         ValueKind::Number => "write | float for a number, or compare a version with one in quotes",
         ValueKind::Bool if is_one_of(string, &MAY_BE_FALSE) || is_one_of(string, &MAY_BE_TRUE) => {
             "compare it with a string in quotes"
         }
         _ if is_among(string, other) => "write x in LIST, or LIST | first",
-        _ if is_json() => "read the string with | fromjson",
+        _ if is_json_of_other() => "read the string with | fromjson",
         _ => return Ok(false),
     };
     Err(ambiguous(string, other, remedy))
@@ -105,6 +111,8 @@ fn is_among(string: &Value, list: &Value) -> bool {
     is_list(list) && elements.any(|element| element == *string || is_among(string, &element))
 }
 
+/// Orders two values as numbers or versions if both spell one, and otherwise as strings, as lists or by their common
+/// kind. Fails for a missing value or a secret, and if two of these readings disagree.
 pub(super) fn order(a: &Value, b: &Value) -> Result<Ordering, Fault> {
     if is_absent(a) || is_absent(b) {
         return Err(Fault::Missing);
@@ -112,7 +120,8 @@ pub(super) fn order(a: &Value, b: &Value) -> Result<Ordering, Fault> {
     check_no_secret(a).and(check_no_secret(b))?;
     let as_numbers = number(a).zip(number(b)).map(|(a, b)| a.cmp(&b));
     let as_versions = version(a).zip(version(b)).map(|(a, b)| a.cmp(&b));
-    match (as_numbers, as_versions, a.as_str().zip(b.as_str())) {
+    let as_strings = a.as_str().zip(b.as_str());
+    match (as_numbers, as_versions, as_strings) {
         (Some(numbers), Some(versions), _) if numbers != versions => {
             Err(ambiguous(a, b, "write | float for numbers, or | split('.') for versions"))
         }

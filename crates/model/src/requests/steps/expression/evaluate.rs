@@ -37,7 +37,8 @@ pub(super) enum Role {
 }
 
 impl Evaluation<'_> {
-    /// Evaluates a tree. A missing value is undefined. Fields and filters pass that on, so that a `default` can follow.
+    /// Evaluates a syntax tree, and charges the size of the result to the budget. A missing value is undefined, and
+    /// its name is noted for the error message. Fields and filters pass undefined on, so that a `default` can follow.
     pub(super) fn value(&mut self, tree: &Expr<'_>, role: Role) -> Result<Value, Fault> {
         let value = match path_of(tree) {
             Some(path) => {
@@ -64,30 +65,31 @@ impl Evaluation<'_> {
         Ok(value)
     }
 
+    /// Evaluates a node of the syntax tree that is not a plain name, and its children through [`Self::value`].
     fn compute(&mut self, tree: &Expr<'_>, role: Role) -> Result<Value, Fault> {
         let budget = &self.scope.budget;
-        let inner = if role == Role::Condition { Role::Operand } else { role };
+        let child_role = if role == Role::Condition { Role::Operand } else { role };
         Ok(match tree {
             Expr::Var(_) => unreachable!("a name is a path"),
             Expr::Const(constant) => constant.value.clone(),
-            Expr::List(list) => self.all_defined(&list.items, inner)?.into(),
+            Expr::List(list) => self.all_defined(&list.items, child_role)?.into(),
             Expr::Map(map) => {
-                let keys = self.all_defined(&map.keys, inner)?.into_iter();
-                BTreeMap::from_iter(keys.zip(self.all_defined(&map.values, inner)?)).into()
+                let keys = self.all_defined(&map.keys, child_role)?.into_iter();
+                BTreeMap::from_iter(keys.zip(self.all_defined(&map.values, child_role)?)).into()
             }
-            Expr::GetAttr(get) => self.value(&get.expr, inner)?.get_attr(get.name).unwrap_or_default(),
+            Expr::GetAttr(get) => self.value(&get.expr, child_role)?.get_attr(get.name).unwrap_or_default(),
             Expr::GetItem(get) => {
-                let whole = self.value(&get.expr, inner)?;
-                whole.get_item(&self.value(&get.subscript_expr, inner)?).unwrap_or_default()
+                let whole = self.value(&get.expr, child_role)?;
+                whole.get_item(&self.value(&get.subscript_expr, child_role)?).unwrap_or_default()
             }
             Expr::Slice(slice) => {
-                let a = self.value(&slice.expr, inner)?;
-                let [b, c] = [&slice.start, &slice.stop]
+                let whole = self.value(&slice.expr, child_role)?;
+                let [start, stop] = [&slice.start, &slice.stop]
                     .map(|bound| bound.as_ref().map(|bound| self.number(bound)).transpose());
-                if is_absent(&a) {
+                if is_absent(&whole) {
                     Value::UNDEFINED
                 } else {
-                    calculate("a[b:c]", context! { a, b => b?, c => c? })?
+                    calculate("a[b:c]", context! { a => whole, b => start?, c => stop? })?
                 }
             }
             Expr::UnaryOp(unary) => match unary.op {
@@ -103,7 +105,7 @@ impl Evaluation<'_> {
                 (false, None) => Value::UNDEFINED,
             },
             Expr::Filter(filter) => {
-                let value = self.value(filter.expr.as_ref().ok_or(Fault::Missing)?, inner)?;
+                let value = self.value(filter.expr.as_ref().ok_or(Fault::Missing)?, child_role)?;
                 let result = filters::apply(filter.name, &value, &self.arguments(&filter.args)?, budget)?;
                 let has_filled_in = is_absent(&value) && !is_absent(&result);
                 if has_filled_in {
@@ -123,10 +125,12 @@ impl Evaluation<'_> {
         })
     }
 
+    /// Evaluates a binary operator. Comparisons, logic, `~` and `+` have rules of their own, and minijinja computes
+    /// the remaining arithmetic.
     fn binary(&mut self, binary: &BinOp<'_>, role: Role) -> Result<Value, Fault> {
         let BinOp { op, left, right } = binary;
         let mut compare = |operator| self.compare(left, &[(&operator, right)]);
-        let source = match op {
+        let formula = match op {
             BinOpKind::Eq => return compare(CompareOpKind::Eq),
             BinOpKind::Ne => return compare(CompareOpKind::Ne),
             BinOpKind::Lt => return compare(CompareOpKind::Lt),
@@ -145,12 +149,15 @@ impl Evaluation<'_> {
                 return Err(Fault::Invalid("expressions cannot multiply".to_owned()));
             }
         };
-        calculate(source, context! { a => self.number(left)?, b => self.number(right)? })
+        calculate(formula, context! { a => self.number(left)?, b => self.number(right)? })
     }
 
-    /// Evaluates `and` and `or`. The left side decides alone if its truth equals `is_or`.
+    /// Evaluates `and` and `or`, and skips the right side if the left one decides. In a condition the result is a
+    /// boolean; elsewhere it is the value of the deciding side.
     fn logic(&mut self, BinOp { op, left, right }: &BinOp<'_>, role: Role) -> Result<Value, Fault> {
         let is_or = matches!(op, BinOpKind::ScOr);
+
+        // In `x or 'text'`, the right side is a fallback value and not a condition.
         let has_fallback = is_or && matches!(right, Expr::Const(other) if boolean(&other.value).is_none());
         if role == Role::Condition {
             return match self.holds(left) {
@@ -164,6 +171,7 @@ impl Evaluation<'_> {
                 Err(fault) => Err(fault),
             };
         }
+
         let value = self.value(left, role)?;
         // In `args.count or '5'`, the string `0` is a value like any other.
         let holds = if has_fallback && value.as_str().is_some() { value.is_true() } else { truth(&value)? };
@@ -262,7 +270,8 @@ fn path_of<'a>(tree: &'a Expr<'_>) -> Option<Vec<&'a str>> {
     Some(path)
 }
 
-/// `+` adds numbers, and joins strings and lists.
+/// Evaluates `+`, which adds numbers and joins strings and lists. Two strings that both spell numbers are joined in a
+/// result, and rejected as ambiguous in a comparison or a condition.
 fn add(a: Value, b: Value, role: Role) -> Result<Value, Fault> {
     let are_strings = a.as_str().is_some() && b.as_str().is_some();
     let (a, b) = match number(&a).zip(number(&b)) {

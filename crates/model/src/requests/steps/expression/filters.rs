@@ -37,6 +37,8 @@ pub(super) static ENGINE: LazyLock<Environment<'static>> = LazyLock::new(|| {
     engine
 });
 
+/// Applies the filter `name` to a value, and charges its work to the budget. `built_in` hands a value to the filter
+/// of that name in minijinja.
 pub(super) fn apply(name: &str, value: &Value, args: &[Value], budget: &Budget) -> Result<Value, Fault> {
     let built_in = |value: Value| Ok(ENGINE.empty_state().apply_filter(name, &[&[value], args].concat())?);
     match (name, args) {
@@ -78,7 +80,9 @@ pub(super) fn apply(name: &str, value: &Value, args: &[Value], budget: &Budget) 
             let wins = if name == "max" { is_greater } else { !is_greater };
             Ok(if wins { next } else { best })
         }),
+        // minijinja sorts the lists that hold neither numbers nor versions.
         ("sort", _) => sort(value, args, budget)?.map_or_else(|| built_in(value.clone()), Ok),
+        // Reading the keys charges the budget and rejects secrets.
         ("unique", _) => keys(value, args, budget).and_then(|_| built_in(value.clone())),
         // `trim` compares each character of the value with each of `characters`, so it costs their product.
         ("trim", [characters]) => {
@@ -97,6 +101,7 @@ pub(super) fn apply(name: &str, value: &Value, args: &[Value], budget: &Budget) 
     }
 }
 
+/// Evaluates `value is NAME(args)`. Only `defined` and `undefined` accept a missing value.
 pub(super) fn test(name: &str, value: &Value, args: &[Value], budget: &Budget) -> Result<bool, Fault> {
     match (name, args) {
         ("defined" | "undefined", []) => Ok(value.is_undefined() == (name == "undefined")),
@@ -114,6 +119,7 @@ pub(super) fn test(name: &str, value: &Value, args: &[Value], budget: &Budget) -
     }
 }
 
+/// Evaluates `part in whole`: a substring search if `whole` is a string, and otherwise a search for an equal element.
 pub(super) fn contains(whole: &Value, part: &Value, budget: &Budget) -> Result<bool, Fault> {
     match whole.as_str() {
         _ if is_absent(whole) || part.is_undefined() => Err(Fault::Missing),
@@ -149,9 +155,14 @@ fn field(value: &Value, path: &str, budget: &Budget) -> Result<Value, Fault> {
     check_no_secret(&found).map(|()| found)
 }
 
-/// Keeps the elements for whose field at `path` a test has the `wanted` result.
+/// Implements `select`, `reject` and their `attr` forms: keeps the elements for whose field at `path` a test has the
+/// `wanted` result. `args` has the name of the test and its arguments; without any, the field is tested for truth.
 fn select(list: &Value, path: &str, args: &[Value], wanted: bool, budget: &Budget) -> Result<Value, Fault> {
-    let (name, args) = args.split_first().map_or((None, args), |(name, args)| (Some(name.to_string()), args));
+    let (name, args) = match args.split_first() {
+        Some((test_name, test_args)) => (Some(test_name.to_string()), test_args),
+        None => (None, args),
+    };
+
     // With an index, the difference of two lists does not take quadratic time.
     let index: BTreeSet<Value> = match (name.as_deref(), args) {
         (Some("in"), [whole]) if is_list(whole) => {
@@ -166,6 +177,7 @@ fn select(list: &Value, path: &str, args: &[Value], wanted: bool, budget: &Budge
         let has_same_kind = index.first().map(Value::kind) == kind && index.last().map(Value::kind) == kind;
         has_same_kind && boolean(value).is_none()
     };
+
     let mut kept = Vec::new();
     // Whether any element has the field; `None` for an empty list.
     let mut has_field = None;
@@ -198,21 +210,24 @@ fn keys(list: &Value, args: &[Value], budget: &Budget) -> Result<Vec<Value>, Fau
     elements(list)?.map(|element| field(&element, path, budget)).collect()
 }
 
-/// Sorts numbers and versions, also in strings. `None` for other lists.
+/// Sorts a list whose keys are all numbers or all versions, which strings may spell. Returns `None` for other lists.
 fn sort(list: &Value, args: &[Value], budget: &Budget) -> Result<Option<Value>, Fault> {
     let keys = keys(list, args, budget)?;
     for key in &keys {
         // Each key takes part in about this many comparisons.
         budget.spend(key.len().unwrap_or(8) * keys.len().ilog2() as usize)?;
     }
+
     let ranks: Option<Vec<Value>> = keys.iter().map(number).collect();
     let ranks = ranks.or_else(|| keys.iter().map(|key| version(key).map(Value::from)).collect());
     let Some(ranks) = ranks else { return Ok(None) };
+
     let (options,): (Kwargs,) = from_args(args)?;
     let is_reversed = options.get::<Option<bool>>("reverse")? == Some(true);
     // Reading an option marks it as used.
     options.get::<Option<Value>>("attribute").and(options.get::<Option<Value>>("case_sensitive"))?;
     options.assert_all_used()?;
+
     let mut sorted: Vec<_> = ranks.into_iter().zip(keys).zip(list.try_iter()?).collect();
     sorted.sort_by(|((a, _), _), ((b, _), _)| if is_reversed { b.cmp(a) } else { a.cmp(b) });
     for [((rank, key), _), ((_, next_key), _)] in sorted.array_windows() {
@@ -224,6 +239,7 @@ fn sort(list: &Value, args: &[Value], budget: &Budget) -> Result<Option<Value>, 
     Ok(Some(sorted.into_iter().map(|(_, element)| element).collect()))
 }
 
+/// Joins the elements of a list into a string. Fails for a null element, and as soon as the result is too large.
 fn join(list: &Value, separator: &str) -> Result<Value, Fault> {
     let mut joined = String::new();
     for (number, element) in elements(list)?.enumerate() {

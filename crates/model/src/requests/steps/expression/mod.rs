@@ -60,14 +60,17 @@ pub enum ExpressionError {
 }
 
 impl Expression {
-    /// Checks the syntax. The error says what to write instead.
+    /// Parses an expression, and rejects the operators, names, filters, tests and method calls that the evaluator
+    /// does not support. The error says what to write instead.
     pub fn parse(source: &str) -> Result<Self, SyntaxError> {
         let expression = Self(source.trim().into());
         if source.len() > SOURCE_BYTES_MAX || expression.references().len() > REFERENCES_MAX {
             return Err(SyntaxError::TooLong);
         }
+
+        // Remove `!=`, so that the search for `!` does not find it.
         let code = without_strings(source).replace("!=", "");
-        let habits = [
+        let unsupported_operators = [
             ("&&", "write 'and' instead of '&&'"),
             ("||", "write 'or' instead of '||', or use | default(…)"),
             ("!", "write 'not' instead of '!'"),
@@ -75,23 +78,27 @@ impl Expression {
             // A string or a list times a number has any size.
             ("*", "expressions cannot multiply; compute the value in a step"),
         ];
-        if let Some((_, remedy)) = habits.iter().find(|(habit, _)| code.contains(habit)) {
+        if let Some((_, remedy)) = unsupported_operators.iter().find(|(operator, _)| code.contains(operator))
+        {
             return Err(SyntaxError::Operator { remedy });
         }
         if has_slice_step(&code) {
             return Err(SyntaxError::SliceStep);
         }
+
         let compiled =
             ENGINE.compile_expression(source).map_err(|error| SyntaxError::Parser(reason(&error)))?;
         let is_unknown = |name: &String| name != "range" && !ROOTS.contains(&name.as_str());
         if let Some(name) = compiled.undeclared_variables(false).into_iter().filter(is_unknown).min() {
             return Err(SyntaxError::UnknownName(name));
         }
+
         for filter in code.split('|').skip(1).map(|rest| word(rest.trim_start())) {
             if !filter.is_empty() && FILTERS.split(' ').all(|known| known != filter) {
                 return Err(SyntaxError::UnknownFilter(filter.into()));
             }
         }
+
         let words: Vec<&str> =
             code.split(|c| !is_in_word(c) && c != '.').filter(|word| !matches!(*word, "" | "not")).collect();
         for test in words.windows(2).filter(|pair| pair[0] == "is").map(|pair| pair[1]) {
@@ -99,6 +106,7 @@ impl Expression {
                 return Err(SyntaxError::UnknownTest(test.into()));
             }
         }
+
         let mut behind_dots = code.split('.').skip(1);
         if let Some(call) = behind_dots.find(|rest| rest[word(rest).len()..].starts_with('(')) {
             return Err(SyntaxError::Method(word(call).into()));
@@ -110,43 +118,47 @@ impl Expression {
         &self.0
     }
 
-    /// The values that it names. minijinja's own list misses those before a slice.
+    /// Returns the variables that the expression reads, such as `args.name`, split at the dots. Scans the source,
+    /// because minijinja's `undeclared_variables` misses a variable in front of a slice.
     pub fn references(&self) -> Vec<Reference<'_>> {
         let code = without_strings(&self.0);
-        let mut found = Vec::new();
-        let mut at = 0;
-        while let Some(offset) = code[at..].find(is_in_word) {
-            let start = at + offset;
+        let mut references = Vec::new();
+        let mut position = 0;
+        while let Some(offset) = code[position..].find(is_in_word) {
+            let start = position + offset;
             let length = code[start..].find(|c| !is_in_word(c) && c != '.').unwrap_or(code.len() - start);
-            at = start + length;
-            let path: Reference<'_> = self.0[start..at].split('.').collect();
+            position = start + length;
+            let path: Reference<'_> = self.0[start..position].split('.').collect();
             if ROOTS.contains(&path[0]) && !code[..start].ends_with('.') {
-                found.push(path);
+                references.push(path);
             }
         }
-        found
+        references
     }
 
-    /// The source of the two operands of each comparison, in both orders. Parentheses and commas cut an operand
-    /// short.
+    /// Returns the source of the two operands of each comparison, once in each order. Parentheses and commas cut an
+    /// operand short.
     pub fn comparisons(&self) -> Vec<(&str, &str)> {
         const OPERATOR: [char; 4] = ['=', '!', '<', '>'];
         let mut code = without_strings(&self.0).replace('\n', " ");
+
+        // Commas of the same length replace the separators, so that offsets still match the source.
         for separator in [" and ", " or ", " if ", " else ", "not ", "(", ")"] {
             code = code.replace(separator, &",".repeat(separator.len()));
         }
-        let mut found = Vec::new();
+
+        let mut operand_pairs = Vec::new();
         let mut start = 0;
         for clause in code.split(',') {
             if let Some(operator) = clause.find(OPERATOR) {
                 let (left, right) = self.0[start..start + clause.len()].split_at(operator);
                 let left = left.trim();
                 let right = right.trim_start_matches(OPERATOR).trim();
-                found.extend([(left, right), (right, left)]);
+                operand_pairs.extend([(left, right), (right, left)]);
             }
             start += clause.len() + 1;
         }
-        found
+        operand_pairs
     }
 
     /// Whether it handles values that are missing.
@@ -197,6 +209,8 @@ impl Expression {
         })
     }
 
+    /// Evaluates the expression in `role`, and converts its value with `finish`. Turns a fault of either step into an
+    /// error for the author.
     fn run<T>(
         &self,
         scope: &Scope,
@@ -209,22 +223,25 @@ impl Expression {
         result.and_then(|result| finish(&result)).map_err(|fault| self.explain(fault, evaluation.missing))
     }
 
+    /// Turns a fault into an error that quotes the expression. `missing` is the last name that had no value.
     fn explain(&self, fault: Fault, missing: Option<String>) -> ExpressionError {
-        let failed = |reason: &str| format!("${{{{ {} }}}}: {reason}", self.0);
+        let with_source = |reason: &str| format!("${{{{ {} }}}}: {reason}", self.0);
         match fault {
             Fault::Missing => {
                 let name = missing.as_deref().unwrap_or("a part");
-                let check =
+                let step_hint =
                     if name.starts_with("steps.") { "check that the step writes this name, or " } else { "" };
-                ExpressionError::Missing(failed(&format!(
-                    "{name} has no value; {check}add | default(…) if it may be missing"
+                ExpressionError::Missing(with_source(&format!(
+                    "{name} has no value; {step_hint}add | default(…) if it may be missing"
                 )))
             }
             // The reason may quote a part of a secret, which no mask would find.
             Fault::Invalid(_) if self.references().iter().any(|path| path[0] == "secrets") => {
-                ExpressionError::Invalid(failed("it fails with this secret; check the form of its value"))
+                ExpressionError::Invalid(with_source(
+                    "it fails with this secret; check the form of its value",
+                ))
             }
-            Fault::Invalid(reason) => ExpressionError::Invalid(failed(&reason)),
+            Fault::Invalid(reason) => ExpressionError::Invalid(with_source(&reason)),
         }
     }
 }

@@ -25,9 +25,11 @@ impl Scope {
     /// Returns the value at a path, or undefined. Converts only the named part, so a large body costs little.
     pub(super) fn look_up(&self, path: &[&str]) -> Result<Value, Fault> {
         let output = |step, name| self.outputs.get(&*format!("{step}.{name}")).map(JsonText::as_str);
-        let (mut found, fields) = match (path, request_outputs(path)) {
+        // Find the stored JSON that the path begins with, and the fields that remain to be followed.
+        let (mut selected_json, fields) = match (path, request_outputs(path)) {
             (["args"], _) => return from_json(&json::object(&self.args), &self.budget),
             (["args", name, fields @ ..], _) => (self.args.get(*name).map(JsonText::as_str), fields),
+            // A step that has not ended has no state among the outputs.
             (["steps", step, STATE], _) => (output(*step, STATE).or(Some("\"PENDING\"")), &[][..]),
             (["steps", step, name, fields @ ..], _) => (output(step, name), fields),
             (_, Some((step, name))) => (output(step, name), &path[2..]),
@@ -35,10 +37,10 @@ impl Scope {
         };
         for name in fields {
             // Skipping JSON is much quicker than converting it.
-            self.budget.spend(found.map_or(0, str::len) / 4)?;
-            found = found.and_then(|json| json::pick(json, &[name]).into_values().next());
+            self.budget.spend(selected_json.map_or(0, str::len) / 4)?;
+            selected_json = selected_json.and_then(|json| json::pick(json, &[name]).into_values().next());
         }
-        found.map_or(Ok(Value::UNDEFINED), |json| from_json(json, &self.budget))
+        selected_json.map_or(Ok(Value::UNDEFINED), |json| from_json(json, &self.budget))
     }
 }
 

@@ -95,6 +95,7 @@ pub(super) fn from_json(json: &str, budget: &Budget) -> Result<Value, Fault> {
         ShallowJson::String(text) => text.into(),
         ShallowJson::Literal("null") => ().into(),
         ShallowJson::Literal(word @ ("true" | "false")) => (word == "true").into(),
+        // Keep the digits of a number that would print differently, such as `1.10`.
         ShallowJson::Literal(digits) => parse_number(digits)
             .filter(|number| serde_json::to_string(number).is_ok_and(|printed| printed == digits))
             .unwrap_or_else(|| Value::from_object(Digits(digits.to_owned()))),
@@ -116,6 +117,8 @@ pub(super) fn to_json(value: &Value) -> Result<JsonText, Fault> {
     JsonText::try_from(Arc::from(json)).map_err(|invalid| Fault::Invalid(invalid.to_string()))
 }
 
+/// Appends a value to `json`. Fails if any part of it is undefined, a secret or not a finite number, or if `json`
+/// grows too large.
 fn write(value: &Value, json: &mut String) -> Result<(), Fault> {
     check_no_secret(value)?;
     match value.kind() {
@@ -143,6 +146,7 @@ fn write(value: &Value, json: &mut String) -> Result<(), Fault> {
             json.push('}');
         }
         _ if value.downcast_object_ref::<Digits>().is_some() => json.push_str(&value.to_string()),
+        // serde_json writes NaN and infinity as `null`.
         _ => match serde_json::to_string(value) {
             Ok(scalar) if scalar != "null" || value.is_none() => json.push_str(&scalar),
             _ => return Err(Fault::Invalid(format!("the result {value} is not a finite number"))),
