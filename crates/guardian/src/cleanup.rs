@@ -106,27 +106,29 @@ pub fn kill_marked(data: &Path) -> io::Result<usize> {
         return Ok(0);
     }
     let mark = environment::directory_mark(data)?;
-    let group = cgroup::name_of(&mark);
+    let cgroup_name = cgroup::name_of(&mark);
     let mut killed = BTreeSet::new();
     let mut leftovers = Vec::new();
     let began = Instant::now();
-    let gone = poll_until(DEATH_WAIT, || {
-        let all = processes::all()?;
-        leftovers = marked(&mark, &all);
-        leftovers.extend(cgroup::leftover_processes(&group));
+
+    let all_are_gone = poll_until(DEATH_WAIT, || {
+        let all_processes = processes::all()?;
+        leftovers = marked(&mark, &all_processes);
+        leftovers.extend(cgroup::leftover_processes(&cgroup_name));
         let mut to_kill = leftovers.clone();
         if began.elapsed() < KEEPERS_WAIT {
             // Keepers are spared at first, so that they can kill everything below them.
             to_kill.retain(|pid| processes::variable(*pid, environment::KEEPER).is_none());
         } else {
-            to_kill.extend(processes::descendants(leftovers.iter().copied(), &all));
+            to_kill.extend(processes::descendants(leftovers.iter().copied(), &all_processes));
         }
         processes::kill_all(&to_kill);
         killed.extend(to_kill);
         Ok(leftovers.is_empty())
     })?;
-    if gone {
-        cgroup::remove_leftover_groups(&group);
+
+    if all_are_gone {
+        cgroup::remove_leftover_groups(&cgroup_name);
         return Ok(killed.len());
     }
     let names: Vec<String> =

@@ -52,17 +52,18 @@ const USAGE: u8 = 64;
 pub fn main(args: impl Iterator<Item = OsString>) -> ExitCode {
     let args: Vec<OsString> = args.collect();
     let words: Vec<&OsStr> = args.iter().map(OsString::as_os_str).collect();
-    exit_code(match words[..] {
+    let result = match words[..] {
         [word] if word == CAN_READ => upgrade::check_state(),
         [word] if word == DROPS_CAPABILITIES => Ok(()),
         [word] if word == RESUME => resume(),
         [data] => run_as_child_of_node(Path::new(data)),
-        [word, data, wait] if word == "--serve" => match wait.to_str().and_then(|wait| wait.parse().ok()) {
-            Some(wait) => serve_with(Path::new(data), Duration::from_millis(wait)),
-            None => return usage(),
-        },
+        [word, data, wait] if word == "--serve" => {
+            let Some(wait_ms) = wait.to_str().and_then(|wait| wait.parse().ok()) else { return usage() };
+            serve_with(Path::new(data), Duration::from_millis(wait_ms))
+        }
         _ => return usage(),
-    })
+    };
+    exit_code(result)
 }
 
 /// Runs a guardian that outlives its nodes: it serves one after the other. The data directory must exist.
@@ -97,7 +98,7 @@ fn run_as_child_of_node(data: &Path) -> io::Result<()> {
     run(EventLoop::of_node(defaults, Lock::open(data)?, Link::new(socket)?)?)
 }
 
-/// `node_wait`: how long instances wait for the next node.
+/// Claims the data directory, and runs the guardian as a service. Instances wait `node_wait` for the next node.
 fn serve_with(data: &Path, node_wait: Duration) -> io::Result<()> {
     close_inherited()?;
     let lock = claim(data)?;
@@ -117,7 +118,9 @@ fn serve_with(data: &Path, node_wait: Duration) -> io::Result<()> {
 /// on it yet.
 fn claim(data: &Path) -> io::Result<Lock> {
     loop {
-        match cleanup::claim(data).and_then(|lock| socket::listen(data).map(|_| lock)) {
+        // The listener is dropped at once. It only shows that the disk has room for the socket.
+        let claimed = cleanup::claim(data).and_then(|lock| socket::listen(data).map(|_| lock));
+        match claimed {
             Err(error)
                 if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) =>
             {
@@ -146,6 +149,8 @@ fn run(event_loop: EventLoop) -> io::Result<()> {
     }
 }
 
+/// Blocks the signals of the guardian and its keepers, names the process, and makes it the parent of all orphans
+/// below it.
 fn prepare_process() -> io::Result<()> {
     signals::blocked().thread_block()?;
     signals::of_keeper().thread_block()?;

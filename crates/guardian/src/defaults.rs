@@ -44,10 +44,11 @@ impl ProcessDefaults {
     /// The data directory is missing.
     pub(crate) fn of(data: &Path) -> io::Result<Self> {
         let own_home = User::from_uid(geteuid()).ok().flatten().map(|user| user.dir);
+        let has_own_home = own_home == std::env::var_os(HOME).map(PathBuf::from);
         Ok(Self {
             work: None,
             withheld: DroppedRights::of_guardian(),
-            has_own_home: own_home == std::env::var_os(HOME).map(PathBuf::from),
+            has_own_home,
             data: data.canonicalize()?,
             directory_mark: environment::directory_mark(data)?,
             environment: environment::passed_on_to_processes(data),
@@ -99,11 +100,14 @@ impl ProcessDefaults {
         if let Some(user) = user {
             variables.push(("USER".into(), user.into()));
         }
-        // A step in a child request brings the id of its root.
+
+        // This comes before `spec.env`, in which a step of a child request overrides it with the id of its root.
         if let ProcessKey::Try(key) = &spec.key {
             variables.push((capstan_base::REQUEST_ID.into(), key.request.to_string().into()));
         }
         variables.extend(spec.env.iter().map(|(name, value)| (name.into(), value.into())));
+
+        // These come last, so that the spec cannot override them.
         let mut set = |name: &str, value: OsString| variables.push((name.into(), value));
         set(KEY, spec.key.to_string().into());
         set(DIRECTORY, self.directory_mark.clone());

@@ -24,14 +24,15 @@ const SEARCH_MAX: Duration = Duration::from_millis(300);
 /// Leaves out the holders without any.
 pub(crate) fn of(holders: Vec<(Holder, Vec<Pid>)>, disk_bytes: u64) -> Vec<DeletedFiles> {
     let deadline = BootTime::now().after(SEARCH_MAX);
-    let all = processes::all().unwrap_or_default();
-    let count = |(holder, keepers)| {
-        let descriptors = processes::descendants(keepers, &all).into_iter().flat_map(descriptors);
-        let in_time = descriptors.take_while(|_| BootTime::now() < deadline);
-        let by_inode = BTreeMap::from_iter(in_time.filter_map(|path| deleted_file(&path, disk_bytes)));
-        DeletedFiles { holder, bytes: by_inode.values().sum(), files: by_inode.len() as u64 }
+    let all_processes = processes::all().unwrap_or_default();
+    let count_for_holder = |(holder, keepers)| {
+        let descriptors = processes::descendants(keepers, &all_processes).into_iter().flat_map(descriptors);
+        let until_deadline = descriptors.take_while(|_| BootTime::now() < deadline);
+        let bytes_by_inode =
+            BTreeMap::from_iter(until_deadline.filter_map(|path| deleted_file(&path, disk_bytes)));
+        DeletedFiles { holder, bytes: bytes_by_inode.values().sum(), files: bytes_by_inode.len() as u64 }
     };
-    holders.into_iter().map(count).filter(|found| found.files > 0).collect()
+    holders.into_iter().map(count_for_holder).filter(|deleted| deleted.files > 0).collect()
 }
 
 fn descriptors(pid: Pid) -> impl Iterator<Item = PathBuf> {
@@ -51,6 +52,7 @@ fn deleted_file(descriptor: &Path, disk_bytes: u64) -> Option<(u64, u64)> {
     if disk.total != disk_bytes {
         return None;
     }
+    // `stat` counts blocks of 512 bytes on every file system.
     Some((file.ino(), file.blocks() * 512))
 }
 

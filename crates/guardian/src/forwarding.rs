@@ -66,14 +66,14 @@ impl ForwardingDirectory {
     /// The directory cannot be written.
     pub fn turn_on(&self, now: Timestamp) -> io::Result<Timestamp> {
         fs::create_dir_all(self.active())?;
-        let file = self.0.join("since");
-        if let Some(since) = fs::read_to_string(&file).ok().and_then(|text| text.parse().ok()) {
+        let since_path = self.0.join("since");
+        if let Some(since) = fs::read_to_string(&since_path).ok().and_then(|text| text.parse().ok()) {
             return Ok(Timestamp(since));
         }
-        let mut written = File::create(file)?;
-        written.write_all(now.0.to_string().as_bytes())?;
+        let mut file = File::create(since_path)?;
+        file.write_all(now.0.to_string().as_bytes())?;
         // If a power cut lost the file, the next call would store a later time, and the node would skip lines.
-        written.sync_all()?;
+        file.sync_all()?;
         Ok(now)
     }
 
@@ -120,7 +120,7 @@ impl ForwardingDirectory {
         }
     }
 
-    /// The lines that were dropped since the last call.
+    /// Returns the number of dropped lines that the previous call set aside, and sets aside those counted since.
     ///
     /// # Errors
     /// The file cannot be read.
@@ -174,7 +174,8 @@ impl SentPosition {
         Some(Self { period: Timestamp(next()?), place: [next()?, next()?] })
     }
 
-    /// Overwrites the file in place, so that it also works on a full disk.
+    /// Stores the position in the directory `output`. Overwrites the file in place with numbers of a fixed width, so
+    /// that it also works on a full disk.
     ///
     /// # Errors
     /// The file cannot be written. An output that was removed needs none.

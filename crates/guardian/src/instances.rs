@@ -79,6 +79,8 @@ impl Instances {
         Ok(SavedInstances { all: all.collect(), groups: self.cgroups.known_parents().cloned() })
     }
 
+    /// Rebuilds all instances after a live upgrade, with a new thread that records their output.
+    ///
     /// # Errors
     /// A file was not handed over, or the operating system refuses a thread.
     pub(crate) fn restore(
@@ -122,14 +124,20 @@ impl Instances {
                 if runs { StartResponse::Registered(ProcessStage::Running) } else { StartResponse::Settled };
             return (response, Vec::new());
         }
+
         let replayed = spec.step.and_then(|step| instance.replay(step, process.number));
-        let events = replayed.unwrap_or_else(|| match self.try_start(keepers, defaults, incarnation, spec) {
-            Ok(()) => Vec::new(),
-            Err((step, error)) => vec![Event::Ended(self.record_start_failure(spec, step, &error))],
-        });
+        let events = match replayed {
+            Some(events) => events,
+            None => match self.try_start(keepers, defaults, incarnation, spec) {
+                Ok(()) => Vec::new(),
+                Err((step, error)) => vec![Event::Ended(self.record_start_failure(spec, step, &error))],
+            },
+        };
         (StartResponse::Started, events.into_iter().map(|event| to_node(process, event)).collect())
     }
 
+    /// Sets up the cgroup and the network of the instance if needed, and spawns the process. An error names the step
+    /// that failed.
     fn try_start(
         &mut self,
         keepers: &mut KeeperPool,
@@ -142,14 +150,15 @@ impl Instances {
         instance
             .create_cgroup_once(id, &self.cgroups, &spec.resources)
             .map_err(|error| (StartStep::Limits, error))?;
+        // A pause may name an instance whose cgroup did not exist when it began.
         if let Some(pause) = &mut self.pause
             && !instance.has_started()
         {
             pause.add(id, instance.cgroup());
         }
         let network = instance.open_network(&spec.place).map_err(|error| (StartStep::Network, error))?;
-        let made = instance.spawn(keepers, defaults, incarnation, spec, network, &mut self.recorder);
-        made.map_err(|error| (StartStep::Spawn, error))
+        let spawned = instance.spawn(keepers, defaults, incarnation, spec, network, &mut self.recorder);
+        spawned.map_err(|error| (StartStep::Spawn, error))
     }
 
     /// Notes and returns the end of a process that could not be made.
@@ -230,7 +239,8 @@ impl Instances {
         }
     }
 
-    /// The same, but its processes get SIGTERM first, and SIGKILL at `kill_at`.
+    /// Begins to stop an instance: SIGTERM first, and SIGKILL at `kill_at`. If there is no such instance, returns the
+    /// response at once.
     pub(crate) fn stop(&mut self, id: InstanceId, question: QuestionId, kill_at: BootTime) -> Option<ToNode> {
         match self.all.get_mut(&id) {
             Some(instance) => {
@@ -253,7 +263,8 @@ impl Instances {
         }
     }
 
-    /// Begins a pause, which ends an earlier one. Returns the response if that is known at once.
+    /// Begins to freeze these instances until `ends_at`, and ends an earlier pause. Returns a response only for a
+    /// failure, for example if a started instance has no cgroup. Otherwise [`Instances::poll_pause`] returns it later.
     pub(crate) fn freeze(
         &mut self,
         question: QuestionId,
@@ -262,11 +273,11 @@ impl Instances {
     ) -> Option<ToNode> {
         self.pause = None;
         let started = ids.iter().filter_map(|id| self.all.get(id)).filter(|instance| instance.has_started());
-        let groups: Option<Vec<_>> = started.map(|instance| instance.cgroup().cloned()).collect();
-        let begun = groups
+        let cgroups: Option<Vec<_>> = started.map(|instance| instance.cgroup().cloned()).collect();
+        let new_pause = cgroups
             .ok_or(FreezeFailure::Unsupported)
-            .and_then(|groups| Pause::begin(question, ids, groups, ends_at));
-        match begun {
+            .and_then(|cgroups| Pause::begin(question, ids, cgroups, ends_at));
+        match new_pause {
             Ok(pause) => {
                 self.pause = Some(pause);
                 None

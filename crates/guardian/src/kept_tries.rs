@@ -73,7 +73,8 @@ impl<R: Clone> KeptTries<R> {
         self.tries.contains_key(key)
     }
 
-    /// When any process of a job has to be killed; `None` is never.
+    /// Returns the time at which a job's process has to be killed; `None` is never. That is the end of the lease, plus
+    /// the grace period for a kept try. A try that the present node has not adopted has a fixed deadline.
     pub fn deadline(&self, key: &ProcessKey, lease: &Lease) -> Option<BootTime> {
         match self.tries.get(key) {
             None => lease.ends_at(),
@@ -109,6 +110,7 @@ impl<R: Clone> KeptTries<R> {
                 kept.custody = Custody::Attached;
             } else {
                 kept.custody = Custody::Rejected;
+                // A deadline in the past has the try killed at once.
                 kept.until = BootTime(0);
             }
             if let Some(end) = &kept.end {

@@ -84,17 +84,17 @@ pub(crate) fn descendants(ancestors: impl IntoIterator<Item = Pid>, processes: &
     for process in processes {
         children.entry(process.parent).or_default().push(process);
     }
-    let mut found = Vec::new();
+    let mut living = Vec::new();
     let mut ancestors: Vec<Pid> = ancestors.into_iter().collect();
     while let Some(parent) = ancestors.pop() {
         for child in children.remove(&parent).unwrap_or_default() {
             ancestors.push(child.pid);
             if !child.zombie {
-                found.push(child.pid);
+                living.push(child.pid);
             }
         }
     }
-    found
+    living
 }
 
 /// Whether a process is below another one.
@@ -118,7 +118,8 @@ pub(crate) fn kill_all(pids: &[Pid]) {
     }
 }
 
-/// Sends one SIGTERM to each descendant of this process. `program` is the child that leads the group of most.
+/// Sends exactly one SIGTERM to each descendant of this process: to the process group of the child `program` as a
+/// whole, and to each process outside that group by itself.
 pub fn terminate_all(program: Pid) {
     let mut others = descendants([Pid::this()], &all().unwrap_or_default());
     others.retain(|pid| *pid != program && getpgid(Some(*pid)) != Ok(program));
@@ -186,12 +187,18 @@ fn parse_stat(line: &[u8]) -> Option<Process> {
     let mut fields = std::str::from_utf8(&line[name_end + 1..]).ok()?.split_ascii_whitespace();
     let state = fields.next()?;
     let parent = fields.next()?;
+    // Skip the process group.
     let session = fields.nth(1)?;
     let as_pid = |field: &str| field.parse().ok().map(Pid::from_raw);
+
+    // Skip the 7 fields from `tty_nr` to `cmajflt`.
     // Each sum is the time in user mode and in the kernel: first of the process, then of its reaped children.
     let mut ticks = fields.by_ref().skip(7).map_while(|field| field.parse::<u64>().ok());
     let own_ticks = ticks.next()? + ticks.next()?;
     let reaped_ticks = ticks.next()? + ticks.next()?;
+    // Skip the 6 fields from `priority` to `vsize`.
+    let resident_pages = fields.nth(6)?.parse().ok()?;
+
     Some(Process {
         pid: as_pid(pid)?,
         parent: as_pid(parent)?,
@@ -199,7 +206,7 @@ fn parse_stat(line: &[u8]) -> Option<Process> {
         zombie: matches!(state, "Z" | "X"),
         own_ticks,
         reaped_ticks,
-        resident_pages: fields.nth(6)?.parse().ok()?,
+        resident_pages,
     })
 }
 

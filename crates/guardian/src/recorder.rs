@@ -240,10 +240,11 @@ impl Queue {
         true
     }
 
-    /// Waits for the next item; `None` after the last one.
+    /// Waits for the next item, and frees its bytes in the queue. Once the queue is closed and empty, signals that the
+    /// thread has finished, and returns `None`.
     fn take(&self) -> Option<Item> {
-        let empty = |waiting: &mut RecorderQueue| waiting.items.is_empty() && !waiting.closed;
-        let mut waiting = self.changed.wait_while(self.waiting(), empty).expect("no holder panics");
+        let must_wait = |waiting: &mut RecorderQueue| waiting.items.is_empty() && !waiting.closed;
+        let mut waiting = self.changed.wait_while(self.waiting(), must_wait).expect("no holder panics");
         let item = waiting.items.pop_front();
         waiting.bytes -= match &item {
             Some(Item::Bytes { bytes, .. }) => bytes.len(),
@@ -276,6 +277,7 @@ struct RecordingStream {
 }
 
 impl Files {
+    /// Runs the recorder thread: handles the items of the queue in order, until it is closed.
     fn write_all(&mut self, queue: &Queue) {
         while let Some(item) = queue.take() {
             match item {
@@ -304,18 +306,20 @@ impl Files {
                 Item::Close(directory) => {
                     self.writers.remove(&directory);
                 }
-                Item::Flush(done) => {
-                    let written = |open: &RecordingStream| {
+                Item::Flush(reply) => {
+                    let to_recorded = |open: &RecordingStream| {
                         RecordedStream::new(open.to.clone(), open.kind, open.splitter.partial().to_vec())
                     };
-                    // The guardian no longer waits after `FLUSH_WAIT`.
-                    let _ = done
-                        .send(self.streams.iter().map(|(stream, open)| (*stream, written(open))).collect());
+                    let streams =
+                        self.streams.iter().map(|(stream, open)| (*stream, to_recorded(open))).collect();
+                    // The receiver is gone if the guardian has given up after `FLUSH_WAIT`.
+                    let _ = reply.send(streams);
                 }
             }
         }
     }
 
+    /// Runs `split` on the line splitter of a stream, and writes the lines that it emits to the files of that stream.
     fn take_lines(&mut self, stream: u64, split: impl FnOnce(&mut output::Lines, &mut dyn FnMut(&str))) {
         let Some(open) = self.streams.get_mut(&stream) else { return };
         let mut records = Vec::new();
@@ -326,6 +330,7 @@ impl Files {
         self.write(&directory, &records);
     }
 
+    /// If `bytes` of a stream were dropped, ends its unfinished line and adds a line that says so.
     fn note_loss(&mut self, stream: u64, bytes: u64) {
         if bytes == 0 {
             return;
@@ -336,6 +341,8 @@ impl Files {
         });
     }
 
+    /// Appends records to the output in `directory`. Drops those that cannot be written, and logs an error only if it
+    /// differs from the last one.
     fn write(&mut self, directory: &Path, records: &[OutputRecord]) {
         for record in records {
             match self.try_write(directory, record) {
@@ -343,7 +350,7 @@ impl Files {
                     self.failing.remove(directory);
                 }
                 Err(error) => {
-                    // The next line opens it again.
+                    // The next record reopens the writer.
                     self.writers.remove(directory);
                     let error = error.to_string();
                     if self.failing.get(directory) != Some(&error) {

@@ -88,7 +88,8 @@ impl<P> Register<P> {
         }
     }
 
-    /// Turns an ended process into a tombstone.
+    /// Replaces the entry of an ended process with a tombstone, which keeps its key from starting again. Drops the
+    /// oldest tombstone if there are too many.
     pub fn forget(&mut self, key: &ProcessKey) {
         if !matches!(self.entries.get(key), Some(Entry::Ended)) {
             return;

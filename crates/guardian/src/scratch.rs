@@ -35,12 +35,14 @@ pub fn caches(data: &Path) -> PathBuf {
 pub(crate) fn remove_all(data: &Path) -> io::Result<()> {
     let jobs = root(data);
     match remove_tree(&jobs) {
-        // A killed container leaves files of other users. They must not keep the node from starting.
+        // A killed container leaves files of other users. They must not keep the node from starting,
+        // so their directories are only renamed.
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
-            let left = fs::read_dir(&jobs)?.collect::<io::Result<Vec<_>>>()?;
-            left.iter().enumerate().try_for_each(|(number, entry)| {
-                fs::rename(entry.path(), jobs.join(format!("ended-{}-{number}", BootTime::now().0)))
-            })
+            let leftovers = fs::read_dir(&jobs)?.collect::<io::Result<Vec<_>>>()?;
+            for (number, entry) in leftovers.iter().enumerate() {
+                fs::rename(entry.path(), jobs.join(format!("ended-{}-{number}", BootTime::now().0)))?;
+            }
+            Ok(())
         }
         removed => removed,
     }
@@ -59,41 +61,49 @@ pub fn remove_tree(path: &Path) -> io::Result<()> {
     struct Level {
         name: OsString,
         id: (u64, u64),
-        left: Vec<OsString>,
+        remaining: Vec<OsString>,
     }
     let id_of = |directory: &File| directory.metadata().map(|metadata| (metadata.dev(), metadata.ino()));
     let flags = OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW;
-    let (above, name) = path.parent().zip(path.file_name()).ok_or(io::ErrorKind::InvalidInput)?;
-    let mut here = match File::open(above) {
+    let (parent_path, name) = path.parent().zip(path.file_name()).ok_or(io::ErrorKind::InvalidInput)?;
+    let mut current_directory = match File::open(parent_path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         opened => opened?,
     };
-    let mut level = Level { name: OsString::new(), id: id_of(&here)?, left: vec![name.to_owned()] };
+
+    let mut level =
+        Level { name: OsString::new(), id: id_of(&current_directory)?, remaining: vec![name.to_owned()] };
     let mut levels_above = Vec::new();
     loop {
-        if let Some(name) = level.left.pop() {
-            let entry = path_of(&here).join(&name);
+        if let Some(name) = level.remaining.pop() {
+            // Unlink the next entry, or descend into it if it is a directory.
+            let entry = path_of(&current_directory).join(&name);
             match fs::remove_file(&entry) {
                 Err(error) if error.kind() == io::ErrorKind::IsADirectory => {}
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
                 _ => continue,
             }
-            here = File::options().read(true).custom_flags(flags.bits()).open(entry)?;
+            current_directory = File::options().read(true).custom_flags(flags.bits()).open(entry)?;
             // If this fails and was needed, the next removal reports it.
-            let _ = here.set_permissions(Permissions::from_mode(0o700));
-            let left = fs::read_dir(path_of(&here))?.map(|entry| Ok(entry?.file_name()));
-            let below = Level { name, id: id_of(&here)?, left: left.collect::<io::Result<_>>()? };
-            levels_above.push(std::mem::replace(&mut level, below));
+            let _ = current_directory.set_permissions(Permissions::from_mode(0o700));
+            let remaining = fs::read_dir(path_of(&current_directory))?.map(|entry| Ok(entry?.file_name()));
+            let child_level = Level {
+                name,
+                id: id_of(&current_directory)?,
+                remaining: remaining.collect::<io::Result<_>>()?,
+            };
+            levels_above.push(std::mem::replace(&mut level, child_level));
         } else {
-            let Some(above) = levels_above.pop() else { return Ok(()) };
-            let parent = File::open(path_of(&here).join(".."))?;
+            // The directory is empty: go up, and remove it.
+            let Some(parent_level) = levels_above.pop() else { return Ok(()) };
+            let parent = File::open(path_of(&current_directory).join(".."))?;
             // Keep the emptied directory open during its removal, for the reason given at `hold`.
-            let _emptied = std::mem::replace(&mut here, parent);
-            if id_of(&here)? != above.id {
+            let _emptied = std::mem::replace(&mut current_directory, parent);
+            if id_of(&current_directory)? != parent_level.id {
                 return Err(io::Error::other("a directory was moved during its removal"));
             }
-            fs::remove_dir(path_of(&here).join(&level.name))?;
-            level = above;
+            fs::remove_dir(path_of(&current_directory).join(&level.name))?;
+            level = parent_level;
         }
     }
 }

@@ -41,6 +41,7 @@ impl Sink for TimedTail {
 }
 
 impl TimedTail {
+    /// Appends bytes that were read at `at`. Starts the log before the tail overflows, so that the log misses nothing.
     fn push_at(&mut self, at: Timestamp, read: &[u8]) {
         if self.end() + read.len() as u64 > STREAM_BYTES_MAX as u64 {
             self.begin_log();
@@ -60,14 +61,16 @@ impl TimedTail {
     /// The output after the first `after` bytes of the stream, a piece for each read. At most the last
     /// [`STREAM_BYTES_MAX`] bytes.
     pub(crate) fn after(&self, after: u64, stream: Stream) -> Vec<OutputPiece> {
-        let kept = self.tail.bytes();
+        let tail_bytes = self.tail.bytes();
         let end = self.tail.end();
-        let mut start = after.max(end - kept.len().min(STREAM_BYTES_MAX) as u64);
-        let index_in_tail =
-            |at: u64| kept.len() - usize::try_from(end - at).expect("less is kept than fits memory");
-        let first = self.reads.partition_point(|read| read.end <= start);
-        let pieces = self.reads.range(first..).map(|read| {
-            let bytes = kept[index_in_tail(start)..index_in_tail(read.end)].to_vec();
+        let oldest_offset = end - tail_bytes.len().min(STREAM_BYTES_MAX) as u64;
+        let mut start = after.max(oldest_offset);
+        let index_in_tail = |offset: u64| {
+            tail_bytes.len() - usize::try_from(end - offset).expect("less is kept than fits memory")
+        };
+        let first_read = self.reads.partition_point(|read| read.end <= start);
+        let pieces = self.reads.range(first_read..).map(|read| {
+            let bytes = tail_bytes[index_in_tail(start)..index_in_tail(read.end)].to_vec();
             let piece = OutputPiece { at: read.at, stream, start, bytes };
             start = read.end;
             piece

@@ -49,21 +49,23 @@ impl ProcessTable {
         Self { at: None, by_parent }
     }
 
-    /// The usage of everything below some children of `parent`, without these children. They are keepers, and
-    /// do not belong to the instance. `None` if none of them had started at the last poll.
+    /// Sums the memory and CPU time of all descendants of `keepers`, which are children of `parent`. Of a keeper
+    /// itself, only the CPU time of the children that it has reaped counts.
+    /// `None` if none of them had started at the last poll.
     pub(crate) fn below(&self, parent: Pid, keepers: &BTreeSet<Pid>) -> Option<Usage> {
-        let seen: Vec<&Process> =
+        let polled_keepers: Vec<&Process> =
             self.children(parent).filter(|process| keepers.contains(&process.pid)).collect();
-        if seen.is_empty() {
+        if polled_keepers.is_empty() {
             return None;
         }
-        let mut ticks: u64 = seen.iter().map(|keeper| keeper.reaped_ticks).sum();
+
+        let mut ticks: u64 = polled_keepers.iter().map(|keeper| keeper.reaped_ticks).sum();
         let mut pages = 0;
-        let mut parents: Vec<Pid> = seen.iter().map(|keeper| keeper.pid).collect();
+        let mut parents: Vec<Pid> = polled_keepers.iter().map(|keeper| keeper.pid).collect();
         // The kernel can reuse a process id during a poll, so the parents may form a circle.
-        let mut known: BTreeSet<Pid> = parents.iter().copied().collect();
+        let mut visited: BTreeSet<Pid> = parents.iter().copied().collect();
         while let Some(parent) = parents.pop() {
-            for child in self.children(parent).filter(|child| known.insert(child.pid)) {
+            for child in self.children(parent).filter(|child| visited.insert(child.pid)) {
                 ticks += child.own_ticks + child.reaped_ticks;
                 pages += child.resident_pages;
                 parents.push(child.pid);

@@ -40,7 +40,8 @@ pub(crate) struct WorkIdentity {
 }
 
 impl WorkIdentity {
-    /// Creates the work directory, and closes the canonical directory `data` to all other users.
+    /// Checks that work can run as `user`, who must be neither root nor the user of the node. Creates the work
+    /// directory, and makes the canonical directory `data` inaccessible to all other users.
     pub(crate) fn prepare(data: &Path, user: &str, directory: Option<&Path>) -> Result<Self, NotIsolated> {
         if !capabilities::can_switch_user() {
             return Err(NotIsolated::NoCapabilities);
@@ -59,7 +60,8 @@ impl WorkIdentity {
         Ok(Self { user: user.name, directory })
     }
 
-    /// Removes the directory of a try or an instance in the background.
+    /// Removes the directory of a try or an instance in the background. Refuses any path that is not exactly two levels
+    /// below the work directory.
     pub(crate) fn remove(work: Option<&Self>, directory: PathBuf) {
         // A path that ends with `..` has no file name.
         let has_name = directory.file_name().is_some();
@@ -81,39 +83,41 @@ impl WorkIdentity {
 
 /// Makes `DATA-work`, or else a directory in [`FALLBACK_ROOT`].
 fn make_default(data: &Path, user: &User) -> Result<PathBuf, String> {
-    let mut beside = data.as_os_str().to_owned();
-    beside.push("-work");
-    make(Path::new(&beside), data, user).or_else(|first| {
+    let mut sibling_path = data.as_os_str().to_owned();
+    sibling_path.push("-work");
+    make(Path::new(&sibling_path), data, user).or_else(|first_error| {
         let name = format!("node-{:016x}", xxh3_64(data.as_os_str().as_bytes()));
-        let above =
+        let root_created =
             create_traversable(Path::new(FALLBACK_ROOT)).map_err(|error| format!("{FALLBACK_ROOT}: {error}"));
-        above
+        root_created
             .and_then(|()| make(&Path::new(FALLBACK_ROOT).join(name), data, user))
-            .map_err(|second| format!("{first}; {second}"))
+            .map_err(|second_error| format!("{first_error}; {second_error}"))
     })
 }
 
-/// Makes a work directory, and returns its canonical path.
+/// Creates a work directory with its subdirectories, and returns its canonical path. Refuses one that overlaps `data`,
+/// or that `user` could not reach or could replace.
 fn make(directory: &Path, data: &Path, user: &User) -> Result<PathBuf, String> {
-    let made = || {
+    let try_make = || {
         let directory = path::absolute(directory)?;
-        let (above, name) =
+        let (parent, name) =
             directory.parent().zip(directory.file_name()).ok_or(io::ErrorKind::InvalidInput)?;
-        let above = above.canonicalize()?;
-        let directory = above.join(name);
+        let parent = parent.canonicalize()?;
+        let directory = parent.join(name);
         if directory.starts_with(data) || data.starts_with(&directory) {
             return Err(io::Error::other("it overlaps the data directory"));
         }
-        above.ancestors().try_for_each(|directory| check_ancestor(directory, user))?;
+        parent.ancestors().try_for_each(|directory| check_ancestor(directory, user))?;
+
         create_traversable(&directory)?;
         create_traversable(&scratch::root(&directory))?;
-        for of_work in [directory.join("files"), scratch::caches(&directory)] {
-            create(&of_work)?;
-            lchown(&of_work, Some(user.uid.as_raw()), Some(user.gid.as_raw()))?;
+        for owned_by_user in [directory.join("files"), scratch::caches(&directory)] {
+            create(&owned_by_user)?;
+            lchown(&owned_by_user, Some(user.uid.as_raw()), Some(user.gid.as_raw()))?;
         }
         Ok(directory)
     };
-    made().map_err(|error: io::Error| format!("{}: {error}", directory.display()))
+    try_make().map_err(|error: io::Error| format!("{}: {error}", directory.display()))
 }
 
 /// Checks that the user can pass through a directory, and cannot rename its entries.
@@ -121,6 +125,7 @@ fn check_ancestor(directory: &Path, user: &User) -> io::Result<()> {
     let metadata = fs::metadata(directory)?;
     let mode = metadata.mode();
     let is_member = metadata.gid() == user.gid.as_raw();
+    // The lowest three bits are the permissions that apply to the user: those of the group, or those of others.
     let rights = if is_member { mode >> 3 } else { mode };
     let is_sticky = mode & 0o1000 != 0;
     let can_enter = rights & 0o1 != 0;
@@ -138,7 +143,9 @@ fn check_ancestor(directory: &Path, user: &User) -> io::Result<()> {
 fn create_traversable(directory: &Path) -> io::Result<()> {
     create(directory)?;
     let metadata = fs::symlink_metadata(directory)?;
-    if !metadata.is_dir() || metadata.uid() != geteuid().as_raw() || metadata.mode() & 0o022 != 0 {
+    let is_own_directory = metadata.is_dir() && metadata.uid() == geteuid().as_raw();
+    let others_can_write = metadata.mode() & 0o022 != 0;
+    if !is_own_directory || others_can_write {
         return Err(io::Error::other("it must be a directory that only the user of the node can write to"));
     }
     fs::set_permissions(directory, Permissions::from_mode(metadata.mode() & 0o777 | 0o111))

@@ -44,13 +44,17 @@ struct SavedDrain<S> {
 }
 
 impl Child {
+    /// Returns the state of the process for a live upgrade, and adds its descriptors to `files`.
     pub(crate) fn save<'a>(&'a self, files: &mut OutgoingFiles<'a>) -> SavedChild {
+        let keeper =
+            self.keeper.as_ref().map(|keeper| (keeper.pid.as_raw(), files.add(keeper.socket.as_fd())));
+        let stdin = self.stdin.as_ref().map(|input| {
+            let unwritten = input.bytes[input.written..].to_vec();
+            (files.add(input.pipe.as_fd()), unwritten)
+        });
         SavedChild {
-            keeper: self.keeper.as_ref().map(|it| (it.pid.as_raw(), files.add(it.socket.as_fd()))),
-            stdin: self
-                .stdin
-                .as_ref()
-                .map(|it| (files.add(it.pipe.as_fd()), it.bytes[it.written..].to_vec())),
+            keeper,
+            stdin,
             stdout: SavedDrain::of(&self.stdout, files),
             stderr: SavedDrain::of(&self.stderr, files),
             report: SavedDrain::of(&self.report, files),
@@ -64,6 +68,8 @@ impl Child {
         }
     }
 
+    /// Rebuilds the process after a live upgrade, and takes its descriptors out of `files`.
+    ///
     /// # Errors
     /// A file was not handed over.
     pub(crate) fn restore(saved: SavedChild, files: &mut InheritedFiles) -> io::Result<Self> {

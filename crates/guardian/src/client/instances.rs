@@ -88,7 +88,7 @@ impl InstanceClient {
         let id = self.0.next_request_id();
         let response = self.0.send_start_request(id, &ToGuardian::StartInInstance { id, spec })?;
         let (watcher, started) = Watcher::new();
-        // Register the watcher now, because the end of the process may arrive before the response.
+        // Register the watcher first, because the end of the process may arrive before the response.
         self.0.waiting().in_instances.insert(process, watcher);
         let refused = match response.await {
             Ok(StartResponse::Started) => return Ok(started),

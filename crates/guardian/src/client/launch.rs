@@ -35,13 +35,13 @@ impl Guardian {
         Self::launch_program(Path::new("/proc/self/exe"), data)
     }
 
-    /// The same for a caller that is another binary, such as a test.
+    /// Starts `program` as the guardian of a data directory, for a caller that is another binary, such as a test.
     ///
     /// # Errors
     /// As [`Guardian::launch`].
     pub fn launch_program(program: &Path, data: &Path) -> io::Result<Self> {
         let data = data.canonicalize()?;
-        let (socket, far_end) = UnixStream::pair()?;
+        let (socket, guardian_socket) = UnixStream::pair()?;
         let mut command = Command::new(program);
         command
             .arg0("capstan")
@@ -52,12 +52,13 @@ impl Guardian {
             .env(environment::DIRECTORY, environment::directory_mark(&data)?)
             .env(environment::GUARDIAN_OF, std::process::id().to_string())
             .current_dir("/")
-            .stdin(OwnedFd::from(far_end))
+            .stdin(OwnedFd::from(guardian_socket))
             .stdout(Stdio::null());
-        // The guardian inherits this, so a ctrl-C cannot end it before it blocks these signals itself.
-        let before = signals::blocked().thread_swap_mask(SigmaskHow::SIG_BLOCK)?;
+
+        // The guardian inherits the signal mask, so a ctrl-C cannot end it before it blocks these signals itself.
+        let previous_mask = signals::blocked().thread_swap_mask(SigmaskHow::SIG_BLOCK)?;
         let process = command.spawn();
-        before.thread_set_mask()?;
+        previous_mask.thread_set_mask()?;
         Ok(Self { socket, process: Some(process?), data })
     }
 }

@@ -136,7 +136,8 @@ impl Client {
         Ok(())
     }
 
-    /// As [`Client::remove`], but the caller has to remove the files of other users. Returns their new directory.
+    /// Removes a directory. If it has files of another user, renames it instead and returns the new path, which the
+    /// caller has to remove.
     ///
     /// # Errors
     /// A file cannot be removed.
@@ -281,7 +282,7 @@ impl Client {
         self.writer().take();
     }
 
-    /// Starts a process with this order, which has the question `id`.
+    /// Encodes an order to start a process, whose request id is `id`. The returned future sends it when first polled.
     fn send_start_request(
         &self,
         id: QuestionId,
@@ -317,9 +318,11 @@ impl Client {
             waiting.answers.insert(id, sender);
             waiting.answers.len() == 1
         };
+        // A lone request is written at once, which saves a switch of threads. The writer's task batches the others.
         match &*self.writer() {
             Some(writer) if is_only_pending_request => writer.write(&frame),
             Some(writer) => writer.queue(&frame),
+            // The client has hung up. The receiver fails when the reports are closed.
             None => {}
         }
         receiver.await.map_err(|_| GuardianGone)

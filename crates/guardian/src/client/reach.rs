@@ -71,16 +71,17 @@ impl Guardian {
         Self::reach_within(RESTART_WAIT_MAX, program, data)
     }
 
-    /// `restart_wait_max`: the longest wait for a service that has left only its socket.
+    /// Connects to the service of a data directory, and retries while it restarts. Returns `None` if there is no
+    /// socket, or if nothing has listened on it for `restart_wait_max`.
     fn reach_within(
         restart_wait_max: Duration,
         program: &Path,
         data: &Path,
     ) -> Result<Option<Self>, ServiceError> {
         let path = data.join(socket::SOCKET_FILE);
-        let failed = |source| ServiceError::Socket { path: path.clone(), source };
-        let data = data.canonicalize().map_err(failed)?;
-        let program = ProgramId::at(program).map_err(failed)?;
+        let socket_error = |source| ServiceError::Socket { path: path.clone(), source };
+        let data = data.canonicalize().map_err(socket_error)?;
+        let program = ProgramId::at(program).map_err(socket_error)?;
         let began = Instant::now();
         let deadline = began + RESPONSE_MAX;
         // Once a service has accepted a connection, keep retrying even if it does not listen for a moment.
@@ -102,8 +103,9 @@ impl Guardian {
                     | io::ErrorKind::ConnectionReset
                     | io::ErrorKind::BrokenPipe
                     | io::ErrorKind::UnexpectedEof => thread::sleep(POLL_INTERVAL),
+                    // The read has timed out.
                     io::ErrorKind::WouldBlock => break,
-                    _ => return Err(failed(error)),
+                    _ => return Err(socket_error(error)),
                 },
             }
         }

@@ -85,6 +85,7 @@ impl Reports {
     fn handle(&mut self, message: ToNode) -> Option<JobReport> {
         match message {
             ToNode::Begun { id, inheritance } => {
+                // Dropping the watchers of the earlier incarnation fails their receivers. `next` delivers the response.
                 self.client.waiting().in_instances.clear();
                 self.begun = Some(id);
                 return Some(JobReport::Begun(inheritance));

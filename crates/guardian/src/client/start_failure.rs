@@ -15,7 +15,8 @@ use crate::protocol::{StartFailure, StartStep};
 /// Linux reads no more of the first line of a script.
 const HEAD_BYTES: u64 = 256;
 
-/// The reason in the words of Go's `os/exec`, as in the job logs of Spin Cycle, and the cause if it is known.
+/// Says why a program did not start, in the words of Go's `os/exec` as in the job logs of Spin Cycle, and adds the
+/// cause if it is known.
 /// `directory` is the working directory from the description of the process. May read the binary.
 pub fn text(failure: StartFailure, program: &str, directory: &str) -> String {
     let reason = errno_text(failure.errno);
@@ -45,6 +46,7 @@ pub fn text(failure: StartFailure, program: &str, directory: &str) -> String {
     }
 }
 
+/// Describes an errno, with a lower-case first letter as in Go.
 fn errno_text(errno: i32) -> String {
     let text = Errno::from_raw(errno).desc();
     let mut chars = text.chars();
@@ -79,8 +81,8 @@ fn cause(program: &Path, errno: i32) -> Option<String> {
         }
         Errno::ENOEXEC => {
             let head = head(program)?;
-            let marks = [&b"\xef\xbb\xbf"[..], b"\xff\xfe", b"\xfe\xff"];
-            let cause = if marks.iter().any(|mark| head.starts_with(mark)) {
+            let byte_order_marks = [&b"\xef\xbb\xbf"[..], b"\xff\xfe", b"\xfe\xff"];
+            let cause = if byte_order_marks.iter().any(|mark| head.starts_with(mark)) {
                 "it begins with a byte-order mark; save it as UTF-8 without one"
             } else {
                 "it is neither a program for this machine nor a script that begins with #!"
@@ -99,8 +101,8 @@ pub fn not_executable(program: &Path) -> String {
 /// The text for a script with Windows line endings. The system takes the carriage return for a part of the
 /// interpreter's name.
 pub fn crlf_script_error(program: &Path) -> Option<&'static str> {
-    let has_them = interpreter(program)?.ends_with('\r');
-    has_them.then_some("the script has Windows line ends (CR LF); save it with LF")
+    let has_crlf = interpreter(program)?.ends_with('\r');
+    has_crlf.then_some("the script has Windows line ends (CR LF); save it with LF")
 }
 
 /// Whether a file is a script with a `#!` line.

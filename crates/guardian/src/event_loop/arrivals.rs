@@ -45,6 +45,7 @@ impl EventLoop {
         let service = Service::restore(&data, state.service, &mut files)?;
         let instances = Instances::restore(&defaults, state.instances, &mut files)?;
         let mut event_loop = Self::new(defaults, lock, instances, None, Some(service))?;
+
         if let Some(SavedTries { kept, kept_in, running, ended }) = state.tries {
             event_loop.kept = kept;
             event_loop.kept_in = kept_in;
@@ -55,6 +56,7 @@ impl EventLoop {
                 event_loop.register.enter_ended(key);
             }
         }
+
         event_loop.serve(UnixStream::from(files.take(state.node)?));
         log_line(format_args!("continuing with a new binary"));
         Ok(event_loop)
@@ -89,6 +91,8 @@ impl EventLoop {
         }
     }
 
+    /// Tells a node that the guardian is ready, and makes its socket the link. A guardian that listened only for this
+    /// successor stops being a service.
     fn serve(&mut self, node: UnixStream) {
         self.spool.cancel_flushes();
         if mem::take(&mut self.awaits_successor) {
@@ -128,6 +132,7 @@ impl EventLoop {
     ) -> Result<Infallible, UpgradeError> {
         let mut files = OutgoingFiles::default();
         let ended = self.register.list().into_iter().filter(|(_, stage)| *stage == ProcessStage::Ended);
+        let ended_keys = ended.map(|(key, _)| key).collect();
         let state = State {
             data: self.defaults.data.clone().into(),
             open_files: self.defaults.open_files,
@@ -139,7 +144,7 @@ impl EventLoop {
                 kept: self.kept.clone(),
                 kept_in: self.kept_in.clone(),
                 running: self.register.running().map(|(key, child)| (key, child.save(&mut files))).collect(),
-                ended: ended.map(|(key, _)| key).collect(),
+                ended: ended_keys,
             }),
         };
         self.spool.flush();

@@ -44,12 +44,14 @@ impl EventLoop {
             .filter(|(_, child)| child.is_ready_to_report(now, has_orphans))
             .map(|(key, _)| key)
             .collect();
+
         for key in ended_keys {
             let Some(mut child) = self.register.end(&key) else { continue };
             child.write_log(key, &self.spool);
             if child.has_log() {
                 self.spool.close(key);
             }
+            // The keeper goes back to the pool, unless a purge is killing processes.
             if let Some(keeper) = child.take_idle_keeper()
                 && self.purge.is_none()
             {

@@ -119,6 +119,8 @@ impl EventLoop {
         Self::new(defaults, lock, instances, None, Some(service))
     }
 
+    /// Creates an event loop without jobs. Starts the spool that writes logs, and opens the descriptors for signals and
+    /// for the timer.
     fn new(
         defaults: ProcessDefaults,
         lock: Lock,
@@ -170,6 +172,8 @@ impl EventLoop {
         }
     }
 
+    /// Runs one turn: reads from the sources that are ready, acts on deadlines, kills and reaps processes, and sends
+    /// the node what has ended.
     fn handle_events(&mut self, events: Vec<Source>, buffer: &mut [u8]) -> io::Result<()> {
         let mut may_have_process_events = false;
         for source in events {
@@ -178,6 +182,7 @@ impl EventLoop {
                     self.read_signals()?;
                     may_have_process_events = true;
                 }
+                // The timer only wakes the loop. The steps below check all deadlines.
                 Source::Clock => {}
                 Source::Node => self.read_node(buffer),
                 Source::Caller => self.accept_node(),
@@ -192,6 +197,7 @@ impl EventLoop {
                 }
             }
         }
+
         let now = BootTime::now();
         for (_, child) in self.register.all_running_mut() {
             child.tick(now);
@@ -205,6 +211,7 @@ impl EventLoop {
         if let Some(response) = self.instances.poll_pause(now) {
             self.send(&response);
         }
+
         self.keepers.tick(now);
         self.report_ended_jobs(now)?;
         for id in self.spool.poll() {
@@ -215,7 +222,7 @@ impl EventLoop {
         self.finish_purge_if_done()
     }
 
-    /// Waits for events, the timer included.
+    /// Polls the signals, the timer, the sockets and all pipes, and returns the sources that are ready.
     fn wait(&self) -> io::Result<Vec<Source>> {
         let mut sources = vec![Source::Signals, Source::Clock];
         let mut descriptors = vec![
@@ -234,9 +241,8 @@ impl EventLoop {
             descriptors.push(PollFd::new(descriptor, PollFlags::POLLIN));
         }
         for (key, child) in self.register.running() {
-            for (pipe, descriptor, flags) in
-                child.pipes().filter(|(pipe, ..)| !child.is_backpressured(&self.spool, *pipe))
-            {
+            let pipes = child.pipes().filter(|(pipe, ..)| !child.is_backpressured(&self.spool, *pipe));
+            for (pipe, descriptor, flags) in pipes {
                 sources.push(Source::Pipe(key, pipe));
                 descriptors.push(PollFd::new(descriptor, flags));
             }
@@ -245,6 +251,7 @@ impl EventLoop {
             sources.push(Source::InstancePipe(instance, slot));
             descriptors.push(PollFd::new(pipe, PollFlags::POLLIN));
         }
+
         // The node may have hung up during the turn. No descriptor shows that any more.
         let has_unhandled_hangup = self.node_is_gone() && self.purge.is_none();
         let timeout = if has_unhandled_hangup { PollTimeout::ZERO } else { PollTimeout::NONE };
@@ -253,11 +260,13 @@ impl EventLoop {
             Err(Errno::EINTR) => return Ok(Vec::new()),
             Err(errno) => return Err(errno.into()),
         }
-        let ready = |descriptor: &PollFd<'_>| descriptor.any().unwrap_or(true);
+
+        // `any` returns `None` for event flags that nix does not know, which count as an event.
+        let is_ready = |descriptor: &PollFd<'_>| descriptor.any().unwrap_or(true);
         Ok(sources
             .into_iter()
             .zip(&descriptors)
-            .filter(|(_, descriptor)| ready(descriptor))
+            .filter(|(_, descriptor)| is_ready(descriptor))
             .map(|(source, _)| source)
             .collect())
     }
@@ -267,27 +276,30 @@ impl EventLoop {
     fn set_timer(&self) -> io::Result<()> {
         // A lease that has ended needs no timer, because every turn checks it. A timer in the past would wake
         // this thread again and again.
-        let is_due = |at: &BootTime| self.purge.is_none() && self.lock.is_held() && *at > BootTime::now();
-        let lease_end = self.lease.ends_at().filter(is_due);
-        let sweep = self.purge.map(|purge| purge.next_sweep);
-        let due = self
+        let needs_timer =
+            |at: &BootTime| self.purge.is_none() && self.lock.is_held() && *at > BootTime::now();
+        let lease_end = self.lease.ends_at().filter(needs_timer);
+        let next_sweep = self.purge.map(|purge| purge.next_sweep);
+        let earliest = self
             .register
             .running()
             .filter_map(|(_, child)| child.due_at())
             .chain(lease_end)
             .chain(self.next_deadline(BootTime::now()))
-            .chain(sweep)
+            .chain(next_sweep)
             .chain(self.instances.due_at())
             .chain(self.keepers.due_at())
             .chain(self.spool.due_at())
             .chain(self.service.as_ref().and_then(Service::due_at))
             .min();
         // Zero disarms the timer, so a real deadline must be above zero.
-        let at = due.map_or(Duration::ZERO, |at| at.since_boot().max(Duration::from_nanos(1)));
-        self.timer.set(Expiration::OneShot(TimeSpec::from(at)), TimerSetTimeFlags::TFD_TIMER_ABSTIME)?;
+        let expires_at = earliest.map_or(Duration::ZERO, |at| at.since_boot().max(Duration::from_nanos(1)));
+        self.timer
+            .set(Expiration::OneShot(TimeSpec::from(expires_at)), TimerSetTimeFlags::TFD_TIMER_ABSTIME)?;
         Ok(())
     }
 
+    /// Reads all pending signals. Any signal other than SIGCHLD shuts the guardian down.
     fn read_signals(&mut self) -> io::Result<()> {
         while let Some(signal) = self.signals.read_signal()? {
             if signal.ssi_signo.cast_signed() != Signal::SIGCHLD as i32 {

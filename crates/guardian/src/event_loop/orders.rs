@@ -22,6 +22,7 @@ use crate::{
 };
 
 impl EventLoop {
+    /// Sends the queued messages to the node, and carries out the orders that have arrived.
     pub(super) fn read_node(&mut self, buffer: &mut [u8]) {
         let Some(link) = &mut self.link else { return };
         link.flush();
@@ -35,6 +36,7 @@ impl EventLoop {
         }
     }
 
+    /// Carries out one order of the node. The response to an order that takes time, such as a purge, is sent later.
     fn handle(&mut self, message: ToGuardian) {
         match message {
             ToGuardian::Begin { id, incarnation, keeps } => {
@@ -63,6 +65,7 @@ impl EventLoop {
             ToGuardian::Forget { key } => {
                 let was_rejected = self.kept.forget(&key);
                 if was_rejected {
+                    // The key of a rejected try is freed, because a restored cluster may use it again.
                     self.register.remove(&key);
                 } else {
                     self.register.forget(&key);
@@ -139,7 +142,11 @@ impl EventLoop {
             }
             ToGuardian::Isolate { id, user, directory } => {
                 let work = WorkIdentity::prepare(&self.defaults.data, &user, directory.as_deref());
-                let answer = work.map(|work| self.defaults.work.insert(work).directory.clone());
+                let answer = work.map(|work| {
+                    let directory = work.directory.clone();
+                    self.defaults.work = Some(work);
+                    directory
+                });
                 self.send(&ToNode::Isolated { id, answer });
             }
             ToGuardian::AwaitSuccessor => self.await_successor(),
@@ -176,6 +183,7 @@ impl EventLoop {
         if !self.try_take_lock() {
             return StartResponse::EarlierProcessesAlive;
         }
+
         self.kept.enter(&spec);
         match self.spawn(&incarnation, spec) {
             Ok(child) => {
@@ -189,10 +197,16 @@ impl EventLoop {
         StartResponse::Started
     }
 
+    /// Creates the cgroup of a job that has resource limits, and starts its process. Removes the cgroup if that fails.
     fn spawn(&mut self, incarnation: &Incarnation, spec: StartSpec) -> Result<Child, (StartStep, io::Error)> {
-        let limit = |resources| self.instances.cgroups().make_enforcing(&spec.key.to_string(), &resources);
-        let cgroup =
-            spec.limits.resources.map(limit).transpose().map_err(|error| (StartStep::Limits, error))?;
+        let create_cgroup =
+            |resources| self.instances.cgroups().make_enforcing(&spec.key.to_string(), &resources);
+        let cgroup = spec
+            .limits
+            .resources
+            .map(create_cgroup)
+            .transpose()
+            .map_err(|error| (StartStep::Limits, error))?;
         Child::start(&mut self.keepers, &self.defaults, incarnation, spec, cgroup.as_ref()).map_err(|error| {
             if let Some(cgroup) = &cgroup {
                 cgroup.remove();

@@ -54,7 +54,8 @@ pub(super) enum AfterPurge {
 }
 
 impl EventLoop {
-    /// Begins a purge if something has to end now.
+    /// Starts a purge if the node is gone, if orphans have outlived the lease, if a job's deadline has passed, or if no
+    /// node has come in time.
     pub(super) fn start_purge_if_needed(&mut self, now: BootTime) -> io::Result<()> {
         if self.node_is_gone() {
             // Discard the pending entries: they are responses for the node that is gone.
@@ -70,6 +71,7 @@ impl EventLoop {
         } else if self.lock.is_held() && !self.lease.permits(now) && self.has_orphans()? {
             self.start_purge(PurgeExemption::Instances);
         }
+
         if self.next_deadline(now).is_some_and(|at| at <= now) {
             for (key, child) in self.register.all_running_mut() {
                 if self.kept.deadline(&key, &self.lease).is_some_and(|at| at <= now) {
@@ -78,6 +80,7 @@ impl EventLoop {
             }
             self.start_purge(PurgeExemption::Instances);
         }
+
         let is_wait_for_node_over = self.service.as_mut().is_some_and(|service| service.tick(now));
         if is_wait_for_node_over {
             if self.awaits_successor {
@@ -95,14 +98,14 @@ impl EventLoop {
         self.start_purge(PurgeExemption::Nothing);
     }
 
-    /// The first deadline of a job. While all jobs have a valid lease, none comes before its end, and this saves
-    /// the search.
+    /// Returns the earliest time at which a running job has to be killed. Skips the search and returns `None` while a
+    /// valid lease covers all jobs, because no deadline comes before the end of the lease.
     pub(super) fn next_deadline(&self, now: BootTime) -> Option<BootTime> {
         if self.lease.permits(now) && !self.kept.has_unattached() {
             return None;
         }
-        let spared = self.register.running().filter(|(_, child)| !child.is_being_purged);
-        spared.filter_map(|(key, _)| self.kept.deadline(&key, &self.lease)).min()
+        let surviving_jobs = self.register.running().filter(|(_, child)| !child.is_being_purged);
+        surviving_jobs.filter_map(|(key, _)| self.kept.deadline(&key, &self.lease)).min()
     }
 
     /// Kills the jobs that end with their incarnation. [`EventLoop::sweep`] kills the rest, again and again until
@@ -116,24 +119,26 @@ impl EventLoop {
             self.incarnation = None;
             self.keepers = KeeperPool::default();
             self.kept.detach(&self.lease, BootTime::now());
-            let ended = self.register.all_running_mut().filter(|(key, _)| !self.kept.contains(key));
-            for (_, child) in ended {
+            let jobs_to_kill = self.register.all_running_mut().filter(|(key, _)| !self.kept.contains(key));
+            for (_, child) in jobs_to_kill {
                 child.kill_for_purge();
             }
         }
         let is_wider_than_current = self.purge.is_none_or(|purge| purge.spared < spared);
         if is_wider_than_current {
+            // A time in the past makes the first sweep due at once.
             self.purge = Some(Purge { spared, next_sweep: BootTime(0) });
         }
     }
 
-    /// Kills everything that has to end and is left, keepers included.
+    /// If a sweep is due, kills every process below the guardian, except the spared keepers and their descendants.
     pub(super) fn sweep(&mut self, now: BootTime) -> io::Result<()> {
         let Some(purge) = &mut self.purge else { return Ok(()) };
         if purge.next_sweep > now {
             return Ok(());
         }
         purge.next_sweep = now.after(SWEEP_EVERY);
+
         let mut spared = match purge.spared {
             PurgeExemption::Instances => self.instances.keepers(),
             PurgeExemption::Steps => self.instances.resumable_keepers(),
@@ -142,9 +147,10 @@ impl EventLoop {
         let spared_jobs = self.register.running().filter(|(_, child)| !child.is_being_purged);
         spared.extend(spared_jobs.filter_map(|(_, child)| child.pid()));
         spared.extend(self.keepers.pids());
-        let all = processes::all()?;
-        let mut to_kill = processes::descendants([Pid::this()], &all);
-        spared.extend(processes::descendants(spared.clone(), &all));
+
+        let all_processes = processes::all()?;
+        let mut to_kill = processes::descendants([Pid::this()], &all_processes);
+        spared.extend(processes::descendants(spared.clone(), &all_processes));
         to_kill.retain(|pid| !spared.contains(pid));
         processes::kill_all(&to_kill);
         Ok(())
@@ -153,11 +159,8 @@ impl EventLoop {
     /// Releases the lock when no process is left. A service keeps it.
     pub(super) fn release_lock_if_idle(&mut self) -> io::Result<()> {
         let may_release = self.lock.is_held() && self.service.is_none();
-        if may_release
-            && !self.instances.have_keepers()
-            && self.register.running().next().is_none()
-            && self.jobs_are_gone()?
-        {
+        let has_running_jobs = self.register.running().next().is_some();
+        if may_release && !self.instances.have_keepers() && !has_running_jobs && self.jobs_are_gone()? {
             self.lock.release()?;
         }
         Ok(())
@@ -191,6 +194,8 @@ impl EventLoop {
         Ok(self.register.running().all(|(_, child)| !child.is_being_purged) && !self.has_orphans()?)
     }
 
+    /// Ends the purge, and does what has waited for it: responds to the node, begins the next incarnation, or drops the
+    /// link to a node that is gone.
     fn finish_purge(&mut self, spared: PurgeExemption) {
         self.purge = None;
         let has_killed_all_instances = spared >= PurgeExemption::Tries;
@@ -199,8 +204,8 @@ impl EventLoop {
                 self.send(&response);
             }
         }
-        for next in mem::take(&mut self.after_purge) {
-            match next {
+        for action in mem::take(&mut self.after_purge) {
+            match action {
                 AfterPurge::Begin { id, incarnation } => {
                     self.register.keep_only(|key| self.kept.contains(key));
                     self.incarnation = Some(incarnation);

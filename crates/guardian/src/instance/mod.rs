@@ -144,19 +144,21 @@ impl Instance {
         let old_number =
             self.processes.iter().find(|(_, main)| main.step == Some(step)).map(|(number, _)| *number);
         let process = old_number.and_then(|old_number| self.processes.remove(&old_number));
-        let ended = self.steps.end_of(step);
-        let was_executed = match (&process, ended) {
-            (_, Some(ended)) => ended.was_executed,
+        let step_end = self.steps.end_of(step);
+        let was_executed = match (&process, step_end) {
+            (_, Some(step_end)) => step_end.was_executed,
             (Some(main), None) => main.was_executed,
             (None, None) => return None,
         };
+
         let mut events = Vec::new();
         if was_executed {
             events.push(Event::Executed);
         }
-        if let Some(ended) = ended {
-            events.push(Event::Ended(ended.end.clone()));
+        if let Some(step_end) = step_end {
+            events.push(Event::Ended(step_end.end.clone()));
         }
+
         self.last_number = number;
         if let Some(main) = process {
             self.processes.insert(number, main);
@@ -214,38 +216,42 @@ impl Instance {
         recorder: &mut Recorder,
     ) -> io::Result<()> {
         self.last_number = spec.process.number;
-        let (stdout, stdout_end) = pipe()?;
-        let (stderr, stderr_end) = match &spec.output {
+        let (stdout, stdout_writer) = pipe()?;
+        let (stderr, stderr_writer) = match &spec.output {
             Output::Files(_) => {
-                let (stderr, end) = pipe()?;
-                (Some(stderr), end)
+                let (stderr, writer) = pipe()?;
+                (Some(stderr), writer)
             }
             // One pipe for both keeps their order.
-            Output::Held => (None, stdout_end.try_clone()?),
+            Output::Held => (None, stdout_writer.try_clone()?),
         };
         let stdin = match spec.launch.as_deref() {
             Some(launch) => crate::memory_file::with(launch)?,
             None => File::open("/dev/null")?,
         };
+
         let task = Task {
             survivors: Survivors::Keep,
             plan: self.plan(defaults, incarnation, spec),
-            files: Files { streams: [stdin.into(), stdout_end.into(), stderr_end.into()], network },
+            files: Files { streams: [stdin.into(), stdout_writer.into(), stderr_writer.into()], network },
         };
         let (keeper, report) = keepers.start(defaults, &task)?;
+
         let mut slots = Vec::new();
-        let kinds = [(Some(stdout), Stream::Stdout), (stderr, Stream::Stderr)];
-        for (pipe, kind) in kinds {
+        let output_pipes = [(Some(stdout), Stream::Stdout), (stderr, Stream::Stderr)];
+        for (pipe, stream) in output_pipes {
             let Some(pipe) = pipe else { continue };
             let sink = match &spec.output {
                 Output::Held => PipeSink::Tail(Tail::default()),
-                Output::Files(to) => {
-                    self.outputs.insert(to.directory.clone());
-                    PipeSink::Files(recorder.feed(to.clone(), kind))
+                Output::Files(destination) => {
+                    self.outputs.insert(destination.directory.clone());
+                    PipeSink::Files(recorder.feed(destination.clone(), stream))
                 }
             };
             slots.push(self.streams.add(pipe.into(), sink));
         }
+
+        let report_slot = self.streams.add(report.into(), PipeSink::Tail(Tail::default()));
         let main = Main {
             keeper: keeper.pid.as_raw(),
             step: spec.step,
@@ -253,7 +259,7 @@ impl Instance {
             is_inside: matches!(spec.place, ProcessPlacement::Inside { .. }),
             runs: true,
             slots,
-            report: self.streams.add(report.into(), PipeSink::Tail(Tail::default())),
+            report: report_slot,
         };
         self.processes.insert(spec.process.number, main);
         Ok(())
@@ -279,7 +285,8 @@ impl Instance {
         }
     }
 
-    /// The events since the last call, with the number of the process.
+    /// Reaps the keepers that have exited, and forgets their processes. Returns the events that the keepers have
+    /// reported since the last call, each with the number of its process.
     ///
     /// # Errors
     /// An exit status cannot be read.
@@ -294,13 +301,16 @@ impl Instance {
             };
             self.lost_keeper |= keeper_exit.is_some_and(|status| !status.success());
             if main.runs && keeper_exit.is_some() {
+                // The last report of the keeper may still be in the pipe.
                 self.read(main.report, buffer);
             }
+
             let report = self.streams.report(main.report);
             if report.was_executed && !main.was_executed {
                 main.was_executed = true;
                 events.push((number, Event::Executed));
             }
+
             let end = match report.ending {
                 Some(ending) => Some(ending.end),
                 None if keeper_exit.is_some() => Some(keeper::ENDED_WITH_KEEPER),
@@ -316,6 +326,7 @@ impl Instance {
                 }
                 events.push((number, Event::Ended(end)));
             }
+
             if keeper_exit.is_none() {
                 self.processes.insert(number, main);
             }
@@ -342,12 +353,13 @@ impl Instance {
         if let (Some(memory_bytes), Some(cpu_ms)) = (memory_bytes, cpu_ms) {
             return Some(Usage { memory_bytes, cpu_ms });
         }
-        let inside = self.processes.values().filter(|main| main.is_inside).map(Main::keeper);
+
+        let keepers = self.processes.values().filter(|main| main.is_inside).map(Main::keeper);
         process_table.refresh().ok()?;
-        let summed = process_table.below(Pid::this(), &inside.collect())?;
+        let from_table = process_table.below(Pid::this(), &keepers.collect())?;
         Some(Usage {
-            memory_bytes: memory_bytes.unwrap_or(summed.memory_bytes),
-            cpu_ms: cpu_ms.unwrap_or(self.ended_cpu_ms + summed.cpu_ms),
+            memory_bytes: memory_bytes.unwrap_or(from_table.memory_bytes),
+            cpu_ms: cpu_ms.unwrap_or(self.ended_cpu_ms + from_table.cpu_ms),
         })
     }
 
@@ -357,8 +369,8 @@ impl Instance {
         self.kill();
     }
 
-    /// The same, but its own processes get SIGTERM first, and time until `kill_at`. Those that serve it, such
-    /// as its relay, do not: the last callers still need them.
+    /// Sends SIGTERM to the instance's own processes, and schedules the kill for `kill_at`. Helpers such as its relay
+    /// get no SIGTERM, because the last callers still need them. `question` is answered when nothing is left.
     pub(crate) fn stop(&mut self, question: QuestionId, kill_at: BootTime) {
         if self.end_requests.is_none() {
             self.kill_at = Some(kill_at);
@@ -428,6 +440,7 @@ impl Instance {
         self.end_requests.unwrap_or_default()
     }
 
+    /// Reads the last output of a process that has ended, closes its report pipe, and returns its end for the node.
     fn collect_end(&mut self, main: &Main, end: End, buffer: &mut [u8]) -> InstanceEnd {
         // By now the pipes have all its output. A launcher or a daemon may keep them open.
         for slot in &main.slots {
@@ -435,11 +448,13 @@ impl Instance {
             self.streams.end_line(*slot);
         }
         self.streams.take_tail(main.report);
+        // Output that is held in memory has a single pipe. A pipe to files has an empty tail.
         let held = main.slots.first().map(|slot| self.streams.take_tail(*slot).finish()).unwrap_or_default();
         let out_of_memory = self.cgroup.as_ref().is_some_and(Cgroup::ran_out_of_memory);
         InstanceEnd { end, out_of_memory, held }
     }
 
+    /// Describes a process of this instance for its keeper. Only a process inside the instance joins its cgroup.
     fn plan(
         &self,
         defaults: &ProcessDefaults,
@@ -452,7 +467,7 @@ impl Instance {
         };
         ProgramPlan {
             parent: Pid::this().as_raw(),
-            open_files: spec.open_files.map_or(defaults.open_files, |most| (most, most)),
+            open_files: spec.open_files.map_or(defaults.open_files, |limit| (limit, limit)),
             scratch: spec.home.clone().into(),
             removes_scratch: false,
             directory: spec.directory.clone().unwrap_or_default().into(),

@@ -31,7 +31,8 @@ pub(crate) struct SavedInstance {
 }
 
 impl Instance {
-    /// `written` comes from [`Recorder::flush`].
+    /// Returns the state of the instance for a live upgrade, and adds its descriptors to `files`. `written` has the
+    /// state of its output files, from [`Recorder::flush`].
     pub(crate) fn save<'a>(
         &'a self,
         written: &BTreeMap<u64, RecordedStream>,
@@ -52,6 +53,8 @@ impl Instance {
         }
     }
 
+    /// Rebuilds an instance after a live upgrade, and takes its descriptors out of `files`.
+    ///
     /// # Errors
     /// A file was not handed over.
     pub(crate) fn restore(

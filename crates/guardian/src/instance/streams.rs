@@ -114,7 +114,8 @@ impl InstanceStreams {
         }
     }
 
-    /// `written` comes from [`Recorder::flush`].
+    /// Returns the state of the pipes for a live upgrade, and adds their descriptors to `files`. `written` has the
+    /// state of the output files, from [`Recorder::flush`].
     pub(super) fn save<'a>(
         &'a self,
         written: &BTreeMap<u64, RecordedStream>,
@@ -131,6 +132,8 @@ impl InstanceStreams {
         SavedStreams { all: self.all.iter().map(save).collect(), last: self.last }
     }
 
+    /// Rebuilds the pipes after a live upgrade, and lets `recorder` continue their output files.
+    ///
     /// # Errors
     /// A pipe was not handed over.
     pub(super) fn restore(

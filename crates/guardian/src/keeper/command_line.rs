@@ -35,15 +35,16 @@ struct CStrings {
 }
 
 impl CommandLine {
+    /// Converts the arguments and the environment to C strings, and lists the paths at which to look for the program.
     /// `words` are the program and its arguments. Of two variables with the same name, the later one counts.
     pub(super) fn new(words: &[OsString], environment: &[(OsString, OsString)]) -> Result<Self, Errno> {
         let environment: BTreeMap<_, _> =
             environment.iter().map(|(name, value)| (&**name, &**value)).collect();
         let is_searched = !words[0].as_encoded_bytes().contains(&b'/');
         let paths = if is_searched {
-            let directories =
-                env::split_paths(environment.get(OsStr::new("PATH")).copied().unwrap_or_default());
-            let directories = directories
+            let search_path = environment.get(OsStr::new("PATH")).copied().unwrap_or_default();
+            // An empty entry of `PATH` means the working directory.
+            let directories = env::split_paths(search_path)
                 .map(|directory| if directory.as_os_str().is_empty() { ".".into() } else { directory });
             directories.map(|directory| c_string(directory.join(&words[0]))).collect::<Result<_, _>>()?
         } else {
@@ -87,6 +88,7 @@ impl CommandLine {
         self.why_not_executed(reported)
     }
 
+    /// Restores the default action of often ignored signals, and executes the file at `path`. Returns only on failure.
     #[expect(unsafe_code, reason = "the safe wrappers allocate")]
     fn execute_at(&self, path: &CString) -> Errno {
         // SAFETY: both arrays end with a null pointer, and their strings live as long as `self`. The default

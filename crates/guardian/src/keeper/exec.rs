@@ -148,6 +148,8 @@ pub fn start_below_launcher(
         execute(&command_line, launcher, &failures_end)
     };
     let pid = vfork(&become_program, &failures_end)?;
+
+    // The read below ends only when all write ends of the pipe are closed.
     drop(failures_end);
     let mut written = Vec::new();
     failures.read_to_end(&mut written).map_err(failed_io(StartStep::Setup))?;
@@ -191,52 +193,50 @@ pub(crate) fn was_executed(written: &[u8]) -> bool {
 }
 
 impl<'a> PreparedProgram<'a> {
-    /// Also makes the scratch directory.
+    /// Does everything that allocates before the exec: opens the cgroup files, looks up the user, makes the scratch
+    /// directory, and builds the command line.
     fn new(plan: &'a ProgramPlan, files: &'a Files) -> Result<Self, StartFailure> {
         let cgroups = plan.cgroup_procs.iter().map(|file| File::options().write(true).open(file));
         let cgroups = cgroups.collect::<io::Result<_>>().map_err(failed_io(StartStep::Limits))?;
         let user = Credentials::find(&plan.user)?;
         plan.make_scratch(user.as_ref()).map_err(failed_io(StartStep::Scratch))?;
-        Ok(Self {
-            plan,
-            files,
-            cgroups,
-            user,
-            directory: c_string(Path::new(&plan.scratch).join(&plan.directory))
-                .map_err(failed(StartStep::Directory))?,
-            command_line: CommandLine::new(&plan.program, &plan.environment)
-                .map_err(failed(StartStep::Exec))?,
-        })
+        let directory =
+            c_string(Path::new(&plan.scratch).join(&plan.directory)).map_err(failed(StartStep::Directory))?;
+        let command_line =
+            CommandLine::new(&plan.program, &plan.environment).map_err(failed(StartStep::Exec))?;
+        Ok(Self { plan, files, cgroups, user, directory, command_line })
     }
 
     /// Turns this process into the program. Nothing below this function may allocate.
     fn execute(&self, failures: &PipeWriter) -> Result<Infallible, StartFailure> {
         let plan = self.plan;
         let Files { streams, network } = self.files;
-        let setup = failed(StartStep::Setup);
-        set_streams(streams.each_ref().map(AsFd::as_fd)).map_err(&setup)?;
-        setsid().map_err(&setup)?;
+        let setup_failed = failed(StartStep::Setup);
+        set_streams(streams.each_ref().map(AsFd::as_fd)).map_err(&setup_failed)?;
+        setsid().map_err(&setup_failed)?;
         for mut cgroup in &self.cgroups {
+            // In `cgroup.procs`, 0 stands for the process that writes it.
             cgroup.write_all(b"0").map_err(failed_io(StartStep::Limits))?;
         }
         if let Some(network) = network {
             // Before the change of user: the new user may lack the right.
             network::join(network).map_err(failed(StartStep::Network))?;
         }
-        let enter = || chdir(&*self.directory).map_err(failed(StartStep::Directory));
+
+        let enter_directory = || chdir(&*self.directory).map_err(failed(StartStep::Directory));
         // Root enters before the change of user, who may lack access to the data directory above. Isolated work
         // enters with its own rights, or it could start inside the data directory.
         let is_unisolated_root = || plan.isolation == Isolation::None && geteuid().is_root();
         let enters_early = plan.directory.is_empty() || is_unisolated_root();
         if enters_early {
-            enter()?;
+            enter_directory()?;
         }
         if let Some(user) = &self.user {
             rights::chown_pipes(streams, user.uid)?;
         }
         rights::restrict(plan, self.user.as_ref())?;
         if !enters_early {
-            enter()?;
+            enter_directory()?;
         }
         execute(&self.command_line, Pid::from_raw(plan.parent), failures)
     }
@@ -254,7 +254,7 @@ pub(super) fn die_with(parent: Pid) -> Result<(), StartFailure> {
     if Pid::parent() == parent { Ok(()) } else { Err(setup(Errno::ESRCH)) }
 }
 
-/// The last steps of a new process.
+/// Ties this process to the life of its parent, unblocks all signals, and executes the program.
 fn execute(
     command_line: &CommandLine,
     parent: Pid,

@@ -50,9 +50,10 @@ pub(super) struct ForkServer {
 }
 
 impl ForkServer {
+    /// Spawns `capstan __keep`, with a socket as its standard input.
     /// Only the main thread may call this: keepers end their programs when the calling thread ends.
     pub(super) fn start(defaults: &ProcessDefaults) -> io::Result<Self> {
-        let (socket, its_end) = UnixStream::pair()?;
+        let (socket, server_socket) = UnixStream::pair()?;
         socket.set_read_timeout(Some(REPLY_WAIT))?;
         let process = Command::new("/proc/self/exe")
             .arg0("capstan")
@@ -64,24 +65,25 @@ impl ForkServer {
             .env(environment::KEEPER, "1")
             // A terminal sends its signals to the node's process group.
             .process_group(0)
-            .stdin(OwnedFd::from(its_end))
+            .stdin(OwnedFd::from(server_socket))
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn()?;
         Ok(Self { pid: Pid::from_raw(process.id().cast_signed()), socket })
     }
 
-    /// A new child of this process, which waits for its task. After an error this server must not be used.
+    /// Asks the fork server for a new keeper, which is a child of this process and waits for its task. After an error
+    /// this server must not be used.
     pub(super) fn fork(&mut self) -> io::Result<Keeper> {
-        let (socket, its_end) = UnixStream::pair()?;
+        let (socket, keeper_socket) = UnixStream::pair()?;
         // Work of the same user may have sent it SIGSTOP.
         kill(self.pid, Signal::SIGCONT)?;
-        socket_files::send(&self.socket, &[its_end.as_fd()])?;
+        socket_files::send(&self.socket, &[keeper_socket.as_fd()])?;
         let mut reply = [0; 4];
         self.socket.read_exact(&mut reply)?;
         match i32::from_ne_bytes(reply) {
             pid @ 1.. => Ok(Keeper { pid: Pid::from_raw(pid), socket }),
-            errno => Err(io::Error::from_raw_os_error(-errno)),
+            negative_errno => Err(io::Error::from_raw_os_error(-negative_errno)),
         }
     }
 }
@@ -91,9 +93,11 @@ impl ForkServer {
 pub fn main(launch: Launch) -> ExitCode {
     match serve() {
         Ok(None) => ExitCode::SUCCESS,
-        Ok(Some(socket)) => match supervise::run(socket) {
+        // This process is a new keeper.
+        Ok(Some(keeper_socket)) => match supervise::run(keeper_socket) {
             Ok(None) => ExitCode::SUCCESS,
-            Ok(Some(socket)) => launcher::serve(&socket, launch),
+            // This process is a launcher that the keeper has forked.
+            Ok(Some(launcher_socket)) => launcher::serve(&launcher_socket, launch),
             // The guardian kills everything that was below the keeper.
             Err(_) => ExitCode::FAILURE,
         },
@@ -104,7 +108,8 @@ pub fn main(launch: Launch) -> ExitCode {
     }
 }
 
-/// Returns the socket of a keeper in each new process.
+/// Forks a keeper for each socket that the guardian sends, and replies with its process id. Returns that socket in
+/// each new keeper, and `None` in the fork server when the guardian hangs up.
 fn serve() -> io::Result<Option<UnixStream>> {
     // Keepers inherit this, and so ignore every signal that is not an order.
     SigSet::all().thread_block()?;

@@ -104,15 +104,17 @@ impl Launcher {
         if fs::read_dir("/proc/self/task").ok()?.count() != 1 {
             return None;
         }
-        let (socket, its_end) = UnixStream::pair().ok()?;
+        let (socket, launcher_socket) = UnixStream::pair().ok()?;
         let keeper = Pid::this();
         let ForkResult::Parent { child } = exec::fork_keeper().ok()? else {
+            // This process is the new launcher.
             if confine(plan, user.as_ref(), keeper).is_err() {
                 process::exit(1);
             }
-            return Some(ForkSide::InLauncher(its_end));
+            return Some(ForkSide::InLauncher(launcher_socket));
         };
-        drop(its_end);
+
+        drop(launcher_socket);
         let launcher = Self { pid: child, socket, user, scope };
         if launcher.wait_until_idle() {
             return Some(ForkSide::InKeeper(launcher));
@@ -168,7 +170,8 @@ fn confine(plan: &ProgramPlan, user: Option<&Credentials>, keeper: Pid) -> Resul
     exec::die_with(keeper)
 }
 
-/// The life of a launcher. Returns the exit code of its last try.
+/// Runs the tries that the keeper sends, until one fails or leaves a process behind. Returns the exit code of the last
+/// try.
 pub(super) fn serve(socket: &UnixStream, launch: Launch) -> ExitCode {
     loop {
         match enter_next_try(socket).map(launch) {
@@ -181,11 +184,14 @@ pub(super) fn serve(socket: &UnixStream, launch: Launch) -> ExitCode {
             }
         }
         if leave_try().is_err() {
+            // The try has succeeded, but this launcher cannot serve another one.
             return ExitCode::SUCCESS;
         }
     }
 }
 
+/// Tells the keeper that this launcher is idle, and waits for the next try. Switches to the standard streams and the
+/// scratch directory of that try, and returns its environment.
 fn enter_next_try(mut socket: &UnixStream) -> io::Result<Environment> {
     socket.write_all(&[0])?;
     // From here a signal ends the launcher, and does not wait for the next try.
@@ -193,6 +199,7 @@ fn enter_next_try(mut socket: &UnixStream) -> io::Result<Environment> {
     let files = socket_files::receive(socket)?.and_then(|files| <[OwnedFd; 4]>::try_from(files).ok());
     let [message, streams @ ..] = files.ok_or(io::ErrorKind::UnexpectedEof)?;
     exec::set_streams(streams.each_ref().map(AsFd::as_fd))?;
+
     let mut bytes = Vec::new();
     File::from(message).read_to_end(&mut bytes)?;
     let (scratch, environment): (OsString, Environment) =

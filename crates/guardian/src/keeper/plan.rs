@@ -64,7 +64,8 @@ impl ProgramPlan {
         let Isolation::Job { status } = &self.isolation else {
             return chown(&self.scratch, owner, Some(user.gid.as_raw()));
         };
-        // Both keep the group of the node, which reads the status while the job runs.
+
+        // The status file and the directory keep the group of the node, which reads the status while the job runs.
         let status = File::create_new(status)?;
         status.set_permissions(Permissions::from_mode(0o640))?;
         fchown(&status, owner, None)?;
@@ -72,8 +73,8 @@ impl ProgramPlan {
         chown(&self.scratch, owner, None)
     }
 
-    /// Leaves the scratch directory to the node, when nothing of the program is alive. Returns whether it was
-    /// removed instead. Most jobs write no files, and the node would need another thread to find that out.
+    /// Hands the scratch directory to the node, when nothing of the program is alive. Removes it if it is empty and the
+    /// plan allows that, and returns whether it did. Most jobs write no files, so this saves the node a blocking call.
     pub(super) fn release_scratch(&self) -> bool {
         let directory = Path::new(&self.scratch);
         if let Isolation::Job { status } = &self.isolation {
@@ -87,18 +88,20 @@ impl ProgramPlan {
 
 /// Gives the scratch directory and the result of an isolated job to the node, whatever modes the job has set.
 fn chown_to_node(directory: &Path) -> io::Result<()> {
-    let job = fs::metadata(directory)?.uid();
-    let node = Some(geteuid().as_raw());
-    chown(directory, node, None)?;
+    let job_uid = fs::metadata(directory)?.uid();
+    let node_uid = Some(geteuid().as_raw());
+    chown(directory, node_uid, None)?;
     fs::set_permissions(directory, Permissions::from_mode(0o700))?;
+
+    // The job may have left a symlink or a FIFO in place of its result.
     let flags = OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK;
-    let result =
+    let result_file =
         File::options().read(true).custom_flags(flags.bits()).open(directory.join(scratch::RESULT))?;
-    let metadata = result.metadata()?;
+    let metadata = result_file.metadata()?;
     // A hard link may lead to a file that the job wants to keep, or to one of another user.
-    if metadata.is_file() && metadata.uid() == job && metadata.nlink() == 1 {
-        fchown(&result, node, None)?;
-        result.set_permissions(Permissions::from_mode(0o600))?;
+    if metadata.is_file() && metadata.uid() == job_uid && metadata.nlink() == 1 {
+        fchown(&result_file, node_uid, None)?;
+        result_file.set_permissions(Permissions::from_mode(0o600))?;
     }
     Ok(())
 }

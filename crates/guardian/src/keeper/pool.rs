@@ -51,6 +51,7 @@ impl KeeperPool {
                 Err(error)
             }
         };
+
         // The CPU time of an instance includes everything that its keepers have reaped, so they must be new.
         let is_job = task.survivors == Survivors::Kill;
         let idle = if is_job { self.idle.pop_back() } else { None };
@@ -61,6 +62,7 @@ impl KeeperPool {
             let _ = kill(keeper.pid, Signal::SIGCONT);
             return Ok((keeper, report));
         }
+
         let keeper = match self.fork(defaults) {
             // Retry once, because the fork server may just have been killed. A timeout (`WouldBlock`) is not retried,
             // because it would block the guardian again.
@@ -70,6 +72,7 @@ impl KeeperPool {
         Ok((send_task(keeper?)?, report))
     }
 
+    /// Forks a keeper, and starts the fork server first if there is none. Kills and drops a server that fails.
     fn fork(&mut self, defaults: &ProcessDefaults) -> io::Result<Keeper> {
         let mut server = self.server.take().map_or_else(|| ForkServer::start(defaults), Ok)?;
         let keeper = server.fork().inspect_err(|_| processes::kill_all(&[server.pid]))?;

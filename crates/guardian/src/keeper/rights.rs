@@ -77,13 +77,14 @@ pub(crate) fn find_user(name: &OsStr) -> Result<Option<User>, StartFailure> {
     if name.is_empty() {
         return Ok(None);
     }
-    let unknown = failed(StartStep::User);
-    let name = name.to_str().ok_or_else(|| unknown(Errno::ENOENT))?;
-    let found = match name.parse() {
+    let user_failure = failed(StartStep::User);
+    let name = name.to_str().ok_or_else(|| user_failure(Errno::ENOENT))?;
+    let lookup = match name.parse() {
         Ok(number) => User::from_uid(Uid::from_raw(number)),
         Err(_) => User::from_name(name),
     };
-    found.map_err(&unknown)?.map(Some).ok_or_else(|| unknown(Errno::ENOENT))
+    let user = lookup.map_err(&user_failure)?.ok_or_else(|| user_failure(Errno::ENOENT))?;
+    Ok(Some(user))
 }
 
 /// Makes the user the owner of the streams that are pipes. Otherwise a script cannot open them as /dev/stdout or
@@ -96,15 +97,17 @@ pub(super) fn chown_pipes(streams: &[OwnedFd], user: Uid) -> Result<(), StartFai
     streams.iter().try_for_each(give).map_err(failed(StartStep::User))
 }
 
-/// Leaves this process only the rights of the program, for good. It does not allocate.
+/// Sets the limit of open files, switches to `user`, and permanently drops the privileges that the program must not
+/// have. It does not allocate.
 pub(super) fn restrict(plan: &ProgramPlan, user: Option<&Credentials>) -> Result<(), StartFailure> {
     let (soft_limit, hard_limit) = plan.open_files;
     setrlimit(Resource::RLIMIT_NOFILE, soft_limit, hard_limit).map_err(failed(StartStep::Setup))?;
     if let Some(user) = user {
-        let assume = || user.assume();
+        let switch_user = || user.assume();
         let keeps_low_ports = plan.withheld.serves_containers && geteuid().is_root() && !user.uid.is_root();
-        let assumed = if keeps_low_ports { capabilities::keep_low_ports(assume) } else { assume() };
-        assumed.map_err(failed_io(StartStep::User))?;
+        let switched =
+            if keeps_low_ports { capabilities::keep_low_ports(switch_user) } else { switch_user() };
+        switched.map_err(failed_io(StartStep::User))?;
     }
     if !geteuid().is_root() {
         capabilities::drop_user_switching().map_err(failed(StartStep::User))?;

@@ -45,28 +45,35 @@ pub(super) fn run(socket: UnixStream) -> io::Result<Option<UnixStream>> {
     setpgid(Pid::this(), Pid::this())?;
     let signals =
         SignalFd::with_flags(&signals::of_keeper(), SfdFlags::SFD_CLOEXEC | SfdFlags::SFD_NONBLOCK)?;
+
     let mut launcher: Option<Launcher> = None;
     while let Some((Task { survivors, mut plan, files }, pipe)) = Task::receive(&socket)? {
         if let Some(unusable) = launcher.take_if(|launcher| !launcher.can_serve(&plan)) {
             unusable.end();
         }
-        launcher = match launcher.map(ForkSide::InKeeper).or_else(|| Launcher::fork(&plan)) {
-            Some(ForkSide::InLauncher(socket)) => return Ok(Some(socket)),
-            Some(ForkSide::InKeeper(launcher)) => Some(launcher),
-            None => None,
-        };
+        if launcher.is_none() {
+            match Launcher::fork(&plan) {
+                Some(ForkSide::InLauncher(socket)) => return Ok(Some(socket)),
+                Some(ForkSide::InKeeper(forked)) => launcher = Some(forked),
+                None => {}
+            }
+        }
+
         let mut report = ReportPipe { pipe, unsent: Vec::new() };
         let main = Main::start(&mut plan, files, survivors, &mut launcher, &mut report);
         supervise_program(main, survivors, &mut launcher, &mut report, &signals)?;
         // Report the end now, before the release of the scratch directory waits for the disk.
         report.flush();
         if survivors == Survivors::Keep {
+            // The keeper of an instance is not reused.
             break;
         }
+
         // No signal of this job may reach the next one.
         while signals.read_signal()?.is_some() {}
         let _scratch = scratch::hold(plan.scratch.as_ref());
-        report.add(&Message::Idle { is_scratch_removed: plan.release_scratch() });
+        let is_scratch_removed = plan.release_scratch();
+        report.add(&Message::Idle { is_scratch_removed });
         report.flush();
     }
     Ok(None)
@@ -91,6 +98,7 @@ fn supervise_program(
     loop {
         *launcher = tree.wait(signals)?;
         if launcher.is_some() {
+            // A launcher becomes idle only after a try that has exited with 0 and left no process.
             let got_sigterm = tree.main.is_some_and(|main| main.got_sigterm);
             tree.report.add(&Message::Ended(ProgramEnd { end: End::Exited(0), got_sigterm }));
             return Ok(());
@@ -170,13 +178,14 @@ impl Tree<'_> {
         Ok(!processes::has_no_children())
     }
 
+    /// Reaps the ended children other than the program. First kills every child if everything has to end.
     fn reap_others(&self) -> io::Result<()> {
-        let main = self.main.as_ref().map(|main| main.pid);
+        let main_pid = self.main.as_ref().map(|main| main.pid);
         for child in processes::own_children()? {
             if self.is_killing_all {
                 processes::kill_all(&[child]);
             }
-            if Some(child) != main {
+            if Some(child) != main_pid {
                 // nix fails for a real-time signal. The child is reaped all the same.
                 let _ = waitpid(child, Some(WaitPidFlag::WNOHANG));
             }
@@ -216,13 +225,15 @@ impl Tree<'_> {
         let launcher = self.main.as_ref().and_then(|main| main.launcher.as_ref()).map(Launcher::socket);
         let mut sources = vec![PollFd::new(signals.as_fd(), PollFlags::POLLIN)];
         sources.extend(failures.or(launcher).map(|file| PollFd::new(file, PollFlags::POLLIN)));
-        let left = self.main.as_ref().and_then(|main| Some(main.descendants_deadline? - Instant::now()));
-        let timeout = left.and_then(|left| left.try_into().ok()).unwrap_or(PollTimeout::NONE);
+        let time_left = self.main.as_ref().and_then(|main| Some(main.descendants_deadline? - Instant::now()));
+        let timeout = time_left.and_then(|time_left| time_left.try_into().ok()).unwrap_or(PollTimeout::NONE);
         match poll(&mut sources, timeout) {
             Ok(_) => {}
             Err(Errno::EINTR) => return Ok(None),
             Err(errno) => return Err(errno.into()),
         }
+
+        // The second source is the pipe for failures, or the socket of the launcher.
         let is_readable = sources.get(1).is_some_and(|source| source.any().unwrap_or(true));
         if !is_readable {
             return Ok(None);
@@ -260,9 +271,15 @@ impl Tree<'_> {
 
 impl Main {
     fn new(pid: Pid) -> Self {
-        let (failures, written, got_sigterm, stops_descendants, descendants_deadline, launcher) =
-            Default::default();
-        Self { pid, failures, written, got_sigterm, stops_descendants, descendants_deadline, launcher }
+        Self {
+            pid,
+            failures: None,
+            written: Vec::new(),
+            got_sigterm: false,
+            stops_descendants: false,
+            descendants_deadline: None,
+            launcher: None,
+        }
     }
 
     /// Starts the program, or gives it to an idle launcher. Closes the keeper's copies of the streams: a reader must
@@ -284,6 +301,7 @@ impl Main {
             let pid = idle.pid;
             return Ok(Self { launcher: launcher.take(), ..Self::new(pid) });
         }
+
         plan.parent = Pid::this().as_raw();
         let (failures, failures_end) = pipe().map_err(exec::failed_io(StartStep::Setup))?;
         if plan.is_launcher {
@@ -294,6 +312,8 @@ impl Main {
         let was_dumpable = prctl::get_dumpable();
         let pid = start(plan, &files, &failures_end)?;
         drop(failures_end);
+
+        // A helper of Capstan (this binary) forwards a stop to its descendants by itself.
         let stops_descendants =
             is_job && plan.program.first().is_some_and(|program| program != "/proc/self/exe");
         let mut main = Self { failures: Some(failures), stops_descendants, ..Self::new(pid) };

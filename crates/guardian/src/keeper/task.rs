@@ -56,13 +56,17 @@ impl Task {
     /// Waits for the next task and the pipe for its report; `None` if the guardian has closed the socket.
     pub(super) fn receive(socket: &UnixStream) -> io::Result<Option<(Self, File)>> {
         let Some(files) = socket_files::receive(socket)? else { return Ok(None) };
+        // The descriptors come in the order in which `send` lists them. Only the network is optional.
         let mut files = files.into_iter();
-        let mut next = || files.next().ok_or(io::ErrorKind::InvalidData);
-        let report = File::from(next()?);
-        let mut plan = Vec::new();
-        File::from(next()?).read_to_end(&mut plan)?;
-        let (survivors, plan) = postcard::from_bytes(&plan).map_err(io::Error::other)?;
-        let files = Files { streams: [next()?, next()?, next()?], network: next().ok().map(File::from) };
+        let mut next_file = || files.next().ok_or(io::ErrorKind::InvalidData);
+        let report = File::from(next_file()?);
+        let mut encoded = Vec::new();
+        File::from(next_file()?).read_to_end(&mut encoded)?;
+        let (survivors, plan) = postcard::from_bytes(&encoded).map_err(io::Error::other)?;
+        let files = Files {
+            streams: [next_file()?, next_file()?, next_file()?],
+            network: next_file().ok().map(File::from),
+        };
         Ok(Some((Self { survivors, plan, files }, report)))
     }
 }

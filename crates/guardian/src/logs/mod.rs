@@ -72,6 +72,7 @@ impl LogDirectory {
     pub fn prune(&self, deleted: &BTreeSet<RequestId>) -> io::Result<BTreeSet<RequestId>> {
         let mut kept = BTreeSet::new();
         for log in entries(&self.0)? {
+            // The directory of a log has the name `REQUEST-JOB-TRY`.
             let name = log.file_name();
             let Some((request, _)) = name.to_str().and_then(|name| name.split_once('-')) else { continue };
             let Ok(request) = request.parse::<RequestId>() else { continue };

@@ -49,6 +49,7 @@ pub(super) fn encode(pieces: &[OutputPiece]) -> Vec<u8> {
     records
 }
 
+/// Iterates over the records of a segment, each as its time and its output. Stops at an incomplete record.
 fn decode(mut records: &[u8]) -> impl Iterator<Item = (Timestamp, &[u8])> {
     iter::from_fn(move || {
         let (at, rest) = records.split_first_chunk()?;
@@ -61,23 +62,34 @@ fn decode(mut records: &[u8]) -> impl Iterator<Item = (Timestamp, &[u8])> {
     })
 }
 
-/// Reads a stream after an offset, until it has `wanted` stored bytes or the stream ends.
-pub(super) fn read(log: &Path, stream: Stream, after: u64, wanted: usize) -> io::Result<Vec<OutputPiece>> {
-    let starts = list(log, stream)?;
-    let first = starts.partition_point(|start| *start <= after).saturating_sub(1);
+/// Reads the pieces of a stream from the offset `after` on, until their stored size reaches `wanted_bytes` or the
+/// stream ends.
+pub(super) fn read(
+    log: &Path,
+    stream: Stream,
+    after: u64,
+    wanted_bytes: usize,
+) -> io::Result<Vec<OutputPiece>> {
+    let segment_starts = list(log, stream)?;
+    // Begin with the last segment that starts at or before `after`.
+    let first_segment = segment_starts.partition_point(|start| *start <= after).saturating_sub(1);
     let mut pieces = Vec::new();
     let mut page_bytes = 0;
-    for mut offset in starts.into_iter().skip(first) {
+    for mut offset in segment_starts.into_iter().skip(first_segment) {
         let records = ignore_missing(fs::read(path(log, stream, offset)))?;
         for (at, bytes) in decode(&records) {
-            let skipped = usize::try_from(after.saturating_sub(offset)).unwrap_or(usize::MAX);
-            if skipped < bytes.len() {
-                let piece =
-                    OutputPiece { at, stream, start: offset.max(after), bytes: bytes[skipped..].to_vec() };
+            let bytes_to_skip = usize::try_from(after.saturating_sub(offset)).unwrap_or(usize::MAX);
+            if bytes_to_skip < bytes.len() {
+                let piece = OutputPiece {
+                    at,
+                    stream,
+                    start: offset.max(after),
+                    bytes: bytes[bytes_to_skip..].to_vec(),
+                };
                 page_bytes += stored_bytes(&piece);
                 pieces.push(piece);
             }
-            if page_bytes >= wanted {
+            if page_bytes >= wanted_bytes {
                 return Ok(pieces);
             }
             offset = offset.saturating_add(bytes.len() as u64);

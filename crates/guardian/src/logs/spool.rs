@@ -70,8 +70,11 @@ impl Spool {
         let bytes: usize = pieces.iter().map(|piece| piece.bytes.len()).sum();
         let is_first_output = bytes as u64 == total;
         if is_first_output {
+            // This removes an older log of the same name.
             self.push(move |store| store.begin(key));
         }
+
+        // The queue is charged for the pieces themselves too, until the thread has written them.
         let size = bytes + size_of_val(&*pieces);
         let queued = Arc::clone(&self.queued_bytes);
         queued.fetch_add(size, Ordering::Relaxed);

@@ -55,8 +55,9 @@ impl LogStore {
     /// Appends the next pieces of a try.
     pub(super) fn append(&mut self, key: LogKey, pieces: &[OutputPiece]) {
         let log = self.directory.path_of(key);
-        for of_stream in pieces.chunk_by(|one, next| one.stream == next.stream) {
-            let written = self.write(&log, of_stream);
+        for same_stream in pieces.chunk_by(|one, next| one.stream == next.stream) {
+            let written = self.write(&log, same_stream);
+            // Only the first of consecutive failures is logged.
             let was_failing = mem::replace(&mut self.is_failing, written.is_err());
             if !was_failing && let Err(error) = written {
                 log_line(format_args!("cannot write output to {}: {error}", log.display()));
@@ -69,19 +70,23 @@ impl LogStore {
         self.open.remove(&self.directory.path_of(key));
     }
 
+    /// Appends consecutive pieces of one stream to its current segment, or to a new one if that is full. `pieces` must
+    /// not be empty.
     fn write(&mut self, log: &Path, pieces: &[OutputPiece]) -> io::Result<()> {
         let stream = pieces[0].stream;
         let offset = pieces[0].start;
         let records = segment::encode(pieces);
+
         // Only a successful write restores the current segment. After a failure, the next write begins a new one.
         let current = self.current_segment(log, stream).take();
-        let start =
-            current.filter(|start| offset - start < self.stream_bytes_max / SEGMENTS).unwrap_or(offset);
+        let segment_bytes_max = self.stream_bytes_max / SEGMENTS;
+        let start = current.filter(|start| offset - start < segment_bytes_max).unwrap_or(offset);
         let is_new = start == offset;
         if is_new {
             DirBuilder::new().recursive(true).mode(0o700).create(log)?;
             self.cut_middle(log, stream, offset)?;
         }
+
         self.reserve(records.len() as u64)?;
         let path = segment::path(log, stream, start);
         OpenOptions::new().append(true).create_new(is_new).open(path)?.write_all(&records)?;
@@ -94,7 +99,8 @@ impl LogStore {
         &mut self.open.entry(log.to_owned()).or_default()[usize::from(stream == Stream::Stderr)]
     }
 
-    /// Removes the segments between the start and the end of a stream of this length.
+    /// Removes the segments in the middle of a stream of `length` bytes, and returns their size to the budget. Keeps
+    /// half of `stream_bytes_max` at each end.
     fn cut_middle(&mut self, log: &Path, stream: Stream, length: u64) -> io::Result<()> {
         let half = self.stream_bytes_max / 2;
         for pair in segment::list(log, stream)?.windows(2) {
@@ -110,26 +116,28 @@ impl LogStore {
         Ok(())
     }
 
-    /// Takes bytes from the budget and from the disk. Evicts logs if either has too few.
+    /// Charges `bytes` to the budget for logs. If the budget or the disk has too little room, first evicts the oldest
+    /// logs of tries that have ended.
     fn reserve(&mut self, bytes: u64) -> io::Result<()> {
         let disk = Space::at(&self.directory.0)?;
         // Evict logs at twice the disk reserve, well before the node refuses writes.
-        let free = disk.free;
         let free_min = 2 * disk.reserve();
-        if bytes > self.room.min(free.saturating_sub(free_min)) {
+        let available = self.room.min(disk.free.saturating_sub(free_min));
+        if bytes > available {
             let logs = self.measure()?;
-            let mut used: u64 = logs.iter().map(|(_, bytes, _)| bytes).sum();
-            let limit = self.budget.min(free.saturating_add(used).saturating_sub(free_min));
+            let mut used: u64 = logs.iter().map(|(_, log_bytes, _)| log_bytes).sum();
+            let limit = self.budget.min(disk.free.saturating_add(used).saturating_sub(free_min));
             // Free at least a tenth of the limit, because measuring reads every directory and should be rare.
             let target = limit.saturating_sub(bytes.max(limit / 10));
-            for (_, bytes, log) in logs {
+            for (_, log_bytes, log) in logs {
                 if used > target && !self.open.contains_key(&log) {
                     ignore_missing(fs::remove_dir_all(log))?;
-                    used -= bytes;
+                    used -= log_bytes;
                 }
             }
             self.room = limit.saturating_sub(used);
         }
+
         let full = || io::Error::other("the disk is nearly full, or running tries use all of jobs.logs_max");
         self.room = self.room.checked_sub(bytes).ok_or_else(full)?;
         Ok(())

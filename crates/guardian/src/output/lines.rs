@@ -41,6 +41,7 @@ impl Lines {
         }
     }
 
+    /// Appends bytes to the unfinished line. While that exceeds [`LINE_BYTES_MAX`], passes its beginning to `take`.
     fn extend(&mut self, bytes: &[u8], take: &mut impl FnMut(&str)) {
         self.partial.extend_from_slice(bytes);
         let mut start = 0;
@@ -53,11 +54,11 @@ impl Lines {
     }
 }
 
-/// The last place up to `most` at which a cut does not split a character. If there is none, the bytes are not
-/// text, and the place is `most`.
-fn last_char_boundary(bytes: &[u8], most: usize) -> usize {
+/// Returns the last index up to `limit` at which a cut does not split a UTF-8 character, which has at most 4 bytes. If
+/// there is none, the bytes are not text, and the result is `limit`.
+fn last_char_boundary(bytes: &[u8], limit: usize) -> usize {
     let is_continuation = |byte: u8| byte & 0b1100_0000 == 0b1000_0000;
-    (most - 3..=most).rev().find(|at| !is_continuation(bytes[*at])).unwrap_or(most)
+    (limit - 3..=limit).rev().find(|at| !is_continuation(bytes[*at])).unwrap_or(limit)
 }
 
 /// Passes on a line as text. Invalid bytes become U+FFFD, which is longer, so the line may have to be cut

@@ -60,7 +60,8 @@ pub fn find(directory: &Path, query: &Query) -> io::Result<Cursor> {
     find_where(directory, query, |_| Ok(true))
 }
 
-/// As [`find`], but `tail` counts only the lines that `is_wanted` accepts.
+/// Returns the position of the oldest line that `query` selects, or else the end of the output. Scans backwards from
+/// the newest line. `query.tail` counts only the lines that `is_wanted` accepts.
 ///
 /// # Errors
 /// As [`find`], and the first error of `is_wanted`.
@@ -69,28 +70,29 @@ pub fn find_where(
     query: &Query,
     mut is_wanted: impl FnMut(&OutputRecord) -> io::Result<bool>,
 ) -> io::Result<Cursor> {
-    let numbers = segments::list(directory)?;
+    let segment_numbers = segments::list(directory)?;
     let reads_from_start = query.since.is_none() && query.tail.is_none();
-    if reads_from_start && let Some(first) = numbers.first() {
+    if reads_from_start && let Some(first) = segment_numbers.first() {
         return Ok(Cursor { segment: *first, offset: 0 });
     }
-    let mut left = query.tail.unwrap_or(u64::MAX);
+
+    let mut lines_left = query.tail.unwrap_or(u64::MAX);
     let mut oldest_match = None;
-    for number in numbers.iter().rev() {
+    for number in segment_numbers.iter().rev() {
         let Some(lines) = Lines::open(directory, Cursor { segment: *number, offset: 0 })? else { continue };
         let lines: Vec<Line> = lines.collect::<io::Result<_>>()?;
         let end = lines.last().map_or(0, |line| line.end);
         // Without a match, the result is the end of the newest file.
         oldest_match.get_or_insert(Cursor { segment: *number, offset: end });
-        for (at, line) in lines.iter().enumerate().rev() {
-            let start = if at == 0 { 0 } else { lines[at - 1].end };
+        for (index, line) in lines.iter().enumerate().rev() {
+            let start = if index == 0 { 0 } else { lines[index - 1].end };
             let Some(record) = &line.record else { continue };
-            if left == 0 || query.since.is_some_and(|since| record.at < since) {
+            if lines_left == 0 || query.since.is_some_and(|since| record.at < since) {
                 return Ok(oldest_match.unwrap_or_default());
             }
             let is_of_stream = query.stream.is_none_or(|stream| stream == record.stream);
             if is_of_stream && (query.tail.is_none() || is_wanted(record)?) {
-                left -= 1;
+                lines_left -= 1;
                 oldest_match = Some(Cursor { segment: *number, offset: start });
             }
         }
@@ -123,17 +125,17 @@ pub fn read_from(directory: &Path, from: Cursor, bytes_max: u64) -> io::Result<P
     Ok(page)
 }
 
-/// Checks a stored cursor. A power cut may have taken the end of the files, and new lines may have taken its place. Then
-/// the result is the start of a file, so that lines repeat instead of being skipped.
+/// Returns `stored` if it points just after a line ending. Otherwise a power cut may have truncated the files, and the
+/// result is the start of a file, so that lines repeat instead of being skipped.
 ///
 /// # Errors
 /// The directory cannot be read.
 pub fn valid_cursor(directory: &Path, stored: Cursor) -> io::Result<Cursor> {
     let newest = segments::list(directory)?.last().copied().unwrap_or(0);
-    let is_after_line = stored.offset.checked_sub(1).is_some_and(|last| {
+    let is_after_line = stored.offset.checked_sub(1).is_some_and(|previous_offset| {
         let mut byte = [0];
         let file = File::open(segments::path(directory, stored.segment));
-        file.and_then(|file| file.read_exact_at(&mut byte, last)).is_ok() && byte == *b"\n"
+        file.and_then(|file| file.read_exact_at(&mut byte, previous_offset)).is_ok() && byte == *b"\n"
     });
     Ok(if is_after_line { stored } else { Cursor { segment: stored.segment.min(newest), offset: 0 } })
 }

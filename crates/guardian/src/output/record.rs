@@ -32,7 +32,7 @@ pub struct OutputRecord {
 }
 
 impl OutputRecord {
-    /// Appends the line of the file, with its end.
+    /// Appends the record to `out` as `NANOSECONDS STREAM[,VERSION[,EVENT]] SOURCE TEXT` and a line feed.
     pub fn encode(&self, out: &mut Vec<u8>) {
         let stream = match self.stream {
             Stream::Stdout => "out",
@@ -48,7 +48,7 @@ impl OutputRecord {
         out.extend_from_slice(line.as_bytes());
     }
 
-    /// Decodes a line of a file, without its end; `None` if it is damaged.
+    /// Parses `NANOSECONDS STREAM[,VERSION[,EVENT]] SOURCE TEXT`, without a line ending; `None` if it is damaged.
     pub fn decode(line: &str) -> Option<Self> {
         let mut fields = line.splitn(4, ' ');
         let at = Timestamp(fields.next()?.parse().ok()?);
@@ -60,17 +60,13 @@ impl OutputRecord {
         };
         let version = tags.next().map(str::parse).transpose().ok()?;
         let event = tags.next().and_then(unescape);
-        Some(Self {
-            at,
-            stream,
-            version,
-            event,
-            source: unescape(fields.next()?)?,
-            text: fields.next()?.to_owned(),
-        })
+        let source = unescape(fields.next()?)?;
+        let text = fields.next()?.to_owned();
+        Some(Self { at, stream, version, event, source, text })
     }
 }
 
+/// Percent-encodes whitespace, control characters and `%`, so that the string is a single field of a line.
 fn escape(source: &str) -> String {
     let mut escaped = String::new();
     for character in source.chars() {
@@ -85,6 +81,7 @@ fn escape(source: &str) -> String {
     escaped
 }
 
+/// Decodes the `%XX` escapes of a field; `None` if one is malformed, or the result is not UTF-8.
 fn unescape(escaped: &str) -> Option<String> {
     let mut parts = escaped.split('%');
     let mut bytes = parts.next()?.as_bytes().to_vec();

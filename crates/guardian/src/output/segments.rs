@@ -57,7 +57,9 @@ pub(super) fn path(directory: &Path, number: u64) -> PathBuf {
     directory.join(format!("{number:010}.log"))
 }
 
-/// Removes files beyond the bounds, but never the newest. `forwarding` is `None` while it is off.
+/// Removes the oldest files while there are too many or they are too old, but never the newest. With `forwarding`
+/// (`None` while it is off), keeps more of the unsent files if the disk has room, and counts the unsent lines that it
+/// drops.
 pub(super) fn trim(
     directory: &Path,
     bounds: &Bounds,
@@ -65,9 +67,10 @@ pub(super) fn trim(
     forwarding: Option<&ForwardingDirectory>,
 ) -> io::Result<()> {
     let numbers = list(directory)?;
-    let Some((_, closed)) = numbers.split_last() else { return Ok(()) };
+    let Some((_newest, closed)) = numbers.split_last() else { return Ok(()) };
     let sent = forwarding.map(|_| SentPosition::read(directory).unwrap_or_default());
     let unsent_max = if sent.is_some() && has_room(directory) { UNSENT_SEGMENTS_MAX } else { 0 };
+
     for (position, number) in closed.iter().enumerate() {
         let path = path(directory, *number);
         let is_unsent = sent.is_some_and(|SentPosition { place: [sent_file, _], .. }| *number >= sent_file);
@@ -80,6 +83,7 @@ pub(super) fn trim(
         if files_left <= files_max && !is_old()? {
             break;
         }
+
         if let Some((forwarding, sent)) = forwarding.zip(sent) {
             forwarding.note_dropped(unsent_lines(directory, *number, sent)?);
         }
@@ -93,6 +97,7 @@ fn has_room(directory: &Path) -> bool {
     Space::at(directory).is_ok_and(|disk| disk.free > 3 * disk.reserve())
 }
 
+/// Counts the lines of the file `number` that come after the position `sent`.
 fn unsent_lines(directory: &Path, number: u64, sent: SentPosition) -> io::Result<u64> {
     let [sent_file, sent_offset] = sent.place;
     if number < sent_file {
@@ -110,23 +115,25 @@ fn unsent_lines(directory: &Path, number: u64, sent: SentPosition) -> io::Result
 /// A file or directory cannot be read or removed. A missing `root` is not an error.
 pub fn remove_old(root: &Path, age_max: Duration, forwarding: &ForwardingDirectory) -> io::Result<()> {
     let now = SystemTime::now();
-    let unsent = ignore_missing(forwarding.marked())?;
-    for lrp in directories(root)? {
-        for index in directories(&lrp)? {
-            let last_file = list(&index)?.last().map(|number| path(&index, *number));
-            let written = fs::metadata(last_file.as_ref().unwrap_or(&index))?.modified()?;
-            if now.duration_since(written).is_ok_and(|age| age > age_max) {
-                if ActiveOutput::of_lines(&index).is_some_and(|output| unsent.contains(&output)) {
-                    let sent = SentPosition::read(&index).unwrap_or_default();
-                    for number in list(&index)? {
-                        forwarding.note_dropped(unsent_lines(&index, number, sent)?);
+    let unsent_outputs = ignore_missing(forwarding.marked())?;
+    for lrp_directory in directories(root)? {
+        for output_directory in directories(&lrp_directory)? {
+            let last_file = list(&output_directory)?.last().map(|number| path(&output_directory, *number));
+            let last_written = fs::metadata(last_file.as_ref().unwrap_or(&output_directory))?.modified()?;
+            if now.duration_since(last_written).is_ok_and(|age| age > age_max) {
+                let has_unsent_lines = ActiveOutput::of_lines(&output_directory)
+                    .is_some_and(|output| unsent_outputs.contains(&output));
+                if has_unsent_lines {
+                    let sent = SentPosition::read(&output_directory).unwrap_or_default();
+                    for number in list(&output_directory)? {
+                        forwarding.note_dropped(unsent_lines(&output_directory, number, sent)?);
                     }
                 }
-                fs::remove_dir_all(&index)?;
+                fs::remove_dir_all(&output_directory)?;
             }
         }
-        if directories(&lrp)?.is_empty() {
-            fs::remove_dir(&lrp)?;
+        if directories(&lrp_directory)?.is_empty() {
+            fs::remove_dir(&lrp_directory)?;
         }
     }
     Ok(())

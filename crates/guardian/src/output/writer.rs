@@ -92,6 +92,7 @@ impl Writer {
 }
 
 impl Segment {
+    /// Opens or creates the file `number` for appending. Ends its last line if a crash has cut that off.
     fn open(directory: &Path, number: u64) -> io::Result<Self> {
         let path = segments::path(directory, number);
         let mut file = OpenOptions::new().create(true).append(true).open(&path)?;

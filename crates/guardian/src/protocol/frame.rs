@@ -29,11 +29,12 @@ pub enum FrameError {
 /// A message too large for a frame leaves `out` unchanged.
 pub fn encode<M: Serialize>(message: &M, out: &mut Vec<u8>) -> Result<(), FrameError> {
     let payload = postcard::to_stdvec(message).expect("messages are serialisable");
-    let bytes = payload.len() + 1;
-    if bytes > FRAME_BYTES_MAX {
-        return Err(FrameError::TooLong { bytes });
+    // The length includes the version byte.
+    let frame_bytes = payload.len() + 1;
+    if frame_bytes > FRAME_BYTES_MAX {
+        return Err(FrameError::TooLong { bytes: frame_bytes });
     }
-    let length = u32::try_from(bytes).expect("bounded by FRAME_BYTES_MAX");
+    let length = u32::try_from(frame_bytes).expect("bounded by FRAME_BYTES_MAX");
     out.extend_from_slice(&length.to_le_bytes());
     out.push(PROTOCOL_VERSION);
     out.extend_from_slice(&payload);
@@ -69,17 +70,19 @@ impl<M: DeserializeOwned> Inbox<M> {
     pub fn take(&mut self) -> Result<Option<M>, FrameError> {
         let rest = &self.bytes[self.start..];
         let Some((length, rest)) = rest.split_first_chunk::<LENGTH_BYTES>() else { return Ok(None) };
-        let bytes = usize::try_from(u32::from_le_bytes(*length)).expect("pointers have at least 32 bits");
-        if bytes > FRAME_BYTES_MAX {
-            return Err(FrameError::TooLong { bytes });
+        let frame_bytes =
+            usize::try_from(u32::from_le_bytes(*length)).expect("pointers have at least 32 bits");
+        if frame_bytes > FRAME_BYTES_MAX {
+            return Err(FrameError::TooLong { bytes: frame_bytes });
         }
-        let Some(frame) = rest.get(..bytes) else { return Ok(None) };
+        let Some(frame) = rest.get(..frame_bytes) else { return Ok(None) };
+        // An empty frame counts as version 0, and is rejected.
         let (version, payload) = frame.split_first().unwrap_or((&0, &[]));
         if *version != PROTOCOL_VERSION {
             return Err(FrameError::Version { found: *version });
         }
         let message = postcard::from_bytes(payload).map_err(FrameError::Undecodable)?;
-        self.start += LENGTH_BYTES + bytes;
+        self.start += LENGTH_BYTES + frame_bytes;
         Ok(Some(message))
     }
 }

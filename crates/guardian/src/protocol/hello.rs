@@ -67,7 +67,8 @@ impl ProgramId {
 }
 
 impl HelloReply {
-    pub(crate) fn write(&self, mut to: impl Write) -> io::Result<()> {
+    /// Writes the reply: a byte for its kind, the length of the reason in 2 bytes, and the reason, cut to that length.
+    pub(crate) fn write(&self, mut writer: impl Write) -> io::Result<()> {
         let (kind, text) = match self {
             Self::Ready => (READY, ""),
             Self::Refused(reason) => (REFUSED, reason.as_str()),
@@ -76,15 +77,16 @@ impl HelloReply {
         let mut bytes = vec![kind];
         bytes.extend(length.to_le_bytes());
         bytes.extend(text.bytes().take(length.into()));
-        to.write_all(&bytes)
+        writer.write_all(&bytes)
     }
 
-    pub(crate) fn read(mut from: impl Read) -> io::Result<Self> {
+    /// Reads a reply: a byte for its kind, the length of the reason in 2 bytes, and the reason.
+    pub(crate) fn read(mut reader: impl Read) -> io::Result<Self> {
         let mut head = [0; 3];
-        from.read_exact(&mut head)?;
+        reader.read_exact(&mut head)?;
         let [kind, length @ ..] = head;
         let mut text = vec![0; u16::from_le_bytes(length).into()];
-        from.read_exact(&mut text)?;
+        reader.read_exact(&mut text)?;
         Ok(match kind {
             READY => Self::Ready,
             _ => Self::Refused(String::from_utf8_lossy(&text).into_owned()),

@@ -195,15 +195,18 @@ impl Service {
                 return Err("a job or an instance cannot be the node of its own guardian".to_owned());
             }
         }
-        let node = ProgramId::from_hello(hello).ok_or("the caller is not a node")?;
-        if ProgramId::running().is_ok_and(|running| running == node) {
+
+        let node_program_id = ProgramId::from_hello(hello).ok_or("the caller is not a node")?;
+        if ProgramId::running().is_ok_and(|running| running == node_program_id) {
             return Ok(None);
         }
+        // The guardian upgrades only to the file that is at the path from which it was started.
         if let Ok(newer) = File::open(&self.origin.program)
-            && newer.metadata().is_ok_and(|metadata| ProgramId::of(&metadata) == node)
+            && newer.metadata().is_ok_and(|metadata| ProgramId::of(&metadata) == node_program_id)
         {
             return Ok(Some(newer));
         }
+
         let node_binary = fs::read_link(format!("/proc/{pid}/exe")).unwrap_or_else(|_| "another file".into());
         Err(format!(
             "the guardian was started from {}, and the node from {}: run systemctl restart capstan-guardian",

@@ -92,12 +92,13 @@ impl NodeListener {
                 return None;
             }
         };
-        match caller.read() {
-            Ok(true) => return Some(caller),
-            Ok(false) => self.stage = Stage::Greeting { caller, until },
-            // The caller has hung up.
-            Err(_) => {}
+
+        // An error means that the caller has hung up.
+        let is_greeting_complete = caller.read().ok()?;
+        if is_greeting_complete {
+            return Some(caller);
         }
+        self.stage = Stage::Greeting { caller, until };
         None
     }
 

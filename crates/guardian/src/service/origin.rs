@@ -21,14 +21,20 @@ pub(crate) struct GuardianCommand {
 }
 
 impl GuardianCommand {
+    /// Returns the arguments of this process and the path of its binary. Prefers the path in `argv[0]`, if that leads
+    /// to the running binary.
     pub(super) fn of_this_process() -> io::Result<Self> {
         let arguments: Vec<OsString> = env::args_os().collect();
         let running = ProgramId::running()?;
         // The path in the command may be a link, which a package changes. `current_exe` follows links.
-        let named = arguments.first().map(Path::new).filter(|path| path.components().count() > 1);
-        let named = named.and_then(|path| path::absolute(path).ok());
-        let named = named.filter(|path| ProgramId::at(path).is_ok_and(|found| found == running));
-        let program = named.map_or_else(env::current_exe, Ok)?.into();
+        let has_directory = |path: &&Path| path.components().count() > 1;
+        let invoked_path = arguments
+            .first()
+            .map(Path::new)
+            .filter(has_directory)
+            .and_then(|path| path::absolute(path).ok())
+            .filter(|path| ProgramId::at(path).is_ok_and(|id| id == running));
+        let program = invoked_path.map_or_else(env::current_exe, Ok)?.into();
         Ok(Self { program, arguments })
     }
 }

@@ -72,11 +72,13 @@ impl State {
         Self::decode(&bytes)
     }
 
+    /// Decodes the version, the state, and the tries that may follow with a version of their own. Ignores tries of an
+    /// unknown version.
     fn decode(bytes: &[u8]) -> io::Result<Self> {
-        let (version, state) = postcard::take_from_bytes::<u32>(bytes).map_err(io::Error::other)?;
+        let (version, rest) = postcard::take_from_bytes::<u32>(bytes).map_err(io::Error::other)?;
         match version {
             VERSION => {
-                let (state, rest) = postcard::take_from_bytes::<Self>(state).map_err(io::Error::other)?;
+                let (state, rest) = postcard::take_from_bytes::<Self>(rest).map_err(io::Error::other)?;
                 let tries = match postcard::take_from_bytes::<u32>(rest) {
                     Ok((TRIES_VERSION, tries)) => {
                         Some(postcard::from_bytes(tries).map_err(io::Error::other)?)

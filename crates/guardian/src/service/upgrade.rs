@@ -59,17 +59,19 @@ pub(crate) fn replace(
 ) -> Result<Infallible, UpgradeError> {
     let state = memory_file::with(&state.encode())?;
     if capabilities::are_inheritable() && !probe_binary(program, DROPS_CAPABILITIES, &state)? {
-        // After a downgrade, every job would inherit them. This is the only change that a failure leaves.
+        // After a downgrade, every job would inherit the capabilities. A later failure does not restore them.
         capabilities::drop_user_switching().map_err(io::Error::from)?;
     }
     if !probe_binary(program, CAN_READ, &state)? {
         return Err(UpgradeError::Unreadable);
     }
-    let mut last = OutgoingFiles::default();
-    last.add(state.as_fd());
+
+    // The new binary reads all descriptors from a socket at its standard input. The state comes last.
+    let mut state_file = OutgoingFiles::default();
+    state_file.add(state.as_fd());
     let (sender, receiver) = UnixStream::pair()?;
     files.send(&sender)?;
-    last.send(&sender)?;
+    state_file.send(&sender)?;
     drop(sender);
     dup2_stdin(&receiver).map_err(io::Error::from)?;
     let error = execute(program, &[c"capstan".to_owned(), c"__guardian".to_owned(), c_string(RESUME.into())]);
@@ -91,15 +93,17 @@ pub(crate) fn check_state() -> io::Result<()> {
     State::read(File::from(io::stdin().as_fd().try_clone_to_owned()?)).map(drop)
 }
 
-/// Asks another binary a question, with the state as its standard input.
+/// Runs `program` with the flag `question` and the state as its standard input. Returns whether it exits with 0, or
+/// an error if it does not exit in time.
 fn probe_binary(program: &File, question: &str, state: &File) -> io::Result<bool> {
     let mut command = Command::new(path_of(program));
     command.arg0("capstan").args(["__guardian", question]).env_clear();
     let mut child = command.stdin(state.try_clone()?).stdout(Stdio::piped()).spawn()?;
-    // The system closes it when the process ends.
+    // The pipe closes when the process exits, so polling it is a wait with a timeout.
     let stdout = child.stdout.take().expect("stdout is piped");
-    let answered = poll(&mut [PollFd::new(stdout.as_fd(), PollFlags::POLLIN)], PollTimeout::from(ANSWER_MS));
-    if !answered.is_ok_and(|count| count > 0) {
+    let polled = poll(&mut [PollFd::new(stdout.as_fd(), PollFlags::POLLIN)], PollTimeout::from(ANSWER_MS));
+    let has_exited = polled.is_ok_and(|count| count > 0);
+    if !has_exited {
         child.kill()?;
         child.wait()?;
         return Err(io::Error::new(io::ErrorKind::TimedOut, "the new binary does not respond"));
