@@ -133,7 +133,8 @@ impl AuditRange {
 }
 
 impl Auth {
-    /// Records a command, if its caller has a name.
+    /// Appends an audit record for a command, if its caller has a name. The record describes the command with the
+    /// ids of machines, and also with their names if that differs.
     pub(crate) fn record(
         &mut self,
         now: Timestamp,
@@ -156,10 +157,11 @@ impl Auth {
         if is_stack_bookkeeping {
             return;
         }
+
         let describe = |names: &MachineNames| Arc::<str>::from(truncate(subject(command, names)));
         let what = describe(&MachineNames::default());
-        let shown = describe(names);
-        let with_names = (shown != what).then_some(shown);
+        let what_with_names = describe(names);
+        let with_names = (what_with_names != what).then_some(what_with_names);
         let row = RecordRow {
             at: now,
             caller: author.name.clone().into(),
@@ -186,6 +188,7 @@ impl Auth {
         );
     }
 
+    /// Writes a record under the next number, removes the oldest one beyond [`RECORDS_MAX`], and stores the new range.
     fn append(&mut self, row: &RecordRow, sink: &mut RowSink) {
         let before = self.trail;
         sink.archive(&record_key(before.next), row);
@@ -198,21 +201,23 @@ impl Auth {
     }
 }
 
-/// Some of the selected records, the newest first. Reads at most ten thousand, so a page may be short or
-/// empty although others follow.
-pub fn page(rows: &dyn RowReader, wanted: &AuditFilter, limit: usize) -> Result<Page, LoadError> {
-    let from = Key::new(Table::Audit);
-    let to = wanted.after.map_or_else(|| Key::new(Table::Audit).end(), record_key);
-    let scanned = rows.scan_back(&from, &to, SCANNED_MAX);
+/// Returns up to `limit` records that match the filter, the newest first. Scans at most ten thousand, so a page may be
+/// short or empty although others follow.
+pub fn page(rows: &dyn RowReader, filter: &AuditFilter, limit: usize) -> Result<Page, LoadError> {
+    let start_key = Key::new(Table::Audit);
+    let end_key = filter.after.map_or_else(|| Key::new(Table::Audit).end(), record_key);
+    let scanned = rows.scan_back(&start_key, &end_key, SCANNED_MAX);
     let may_have_more = scanned.len() == SCANNED_MAX;
+    // The next page continues after the last scanned row, unless this page fills up before it.
     let mut next = match scanned.last() {
         Some((last_key, _)) if may_have_more => Some(KeyReader::only_u64(last_key)?),
         _ => None,
     };
+
     let mut records = Vec::new();
     for (key, value) in &scanned {
         let record = read(key, value)?;
-        if !wanted.matches(&record) {
+        if !filter.matches(&record) {
             continue;
         }
         if records.len() == limit {
@@ -247,7 +252,7 @@ impl<'a> Callers<'a> {
     /// The caller who made the change that `command` describes, in the log entry at `index`. `None` if the
     /// audit does not have it, or if several callers made it.
     pub(crate) fn find(&mut self, index: u64, command: &Command) -> Result<Option<Arc<str>>, LoadError> {
-        if self.entry.as_ref().is_none_or(|(known, _)| *known != index) {
+        if self.entry.as_ref().is_none_or(|(cached_index, _)| *cached_index != index) {
             self.entry = Some((index, records_of_log_entry(self.trail, self.rows, index)?));
         }
         let what = truncate(subject(command, &MachineNames::default()));
@@ -265,24 +270,26 @@ fn records_of_log_entry(
     rows: &dyn RowReader,
     index: u64,
 ) -> Result<Vec<AuditRow>, LoadError> {
-    let mut from = first_number(trail.first..trail.next, |number| {
+    // Find the first record that was written at `index` or later.
+    let mut next_number = first_number(trail.first..trail.next, |number| {
         let key = record_key(number);
         // A record without a row was removed after the view was taken, and so were all records before it.
         let written_at = rows.get(&key).map(|row| rows::written_at(&key, &row)).transpose()?;
         Ok(written_at.is_some_and(|written_at| written_at >= index))
     })?;
+
     let mut records = Vec::new();
-    while from < trail.next {
-        let found = rows.scan(&record_key(from), &record_key(trail.next), ROWS_AT_ONCE);
-        if found.is_empty() {
+    while next_number < trail.next {
+        let batch = rows.scan(&record_key(next_number), &record_key(trail.next), ROWS_AT_ONCE);
+        if batch.is_empty() {
             break;
         }
-        for (key, row) in found {
+        for (key, row) in batch {
             let record = read(&key, &row)?;
             if record.index != index {
                 return Ok(records);
             }
-            from = record.number + 1;
+            next_number = record.number + 1;
             records.push(record);
         }
     }

@@ -25,7 +25,8 @@ impl Caller {
         self.roles.iter().any(|own| **own == *role)
     }
 
-    /// The same caller with its rights in one project, and no others.
+    /// Restricts the caller to one project: its unscoped roles, and those scoped to `project`, become `ROLE@project`,
+    /// and the others are dropped. A caller whose roles are all scoped to other projects stays unchanged.
     pub(super) fn narrowed(self, policy: &AuthPolicy, project: &str) -> Self {
         let in_project = self.roles.iter().filter_map(|role| match policy.projects.split(role) {
             Some((role, scope)) => (scope == project).then_some(role),

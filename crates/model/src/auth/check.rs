@@ -8,6 +8,7 @@ pub(crate) fn check(auth: &Auth) -> Result<(), Violation> {
     check_all(auth).map_err(|found| violation("tokens and policy keep their bounds", found))
 }
 
+/// Checks the tokens, their sessions, the policy and the range of the audit log. Describes the first violation.
 fn check_all(auth: &Auth) -> Result<(), String> {
     if auth.tokens_len() > TOKENS_MAX {
         return Err(format!("{} tokens", auth.tokens_len()));
@@ -18,11 +19,13 @@ fn check_all(auth: &Auth) -> Result<(), String> {
         {
             return Err(format!("token {} has outlived its issuer", token.id));
         }
-        let sorted = token.roles.is_sorted_by(|a, b| a < b);
-        if !sorted || !(1..=ROLES_MAX).contains(&token.roles.len()) || token.caller.is_empty() {
+        let are_roles_sorted = token.roles.is_sorted_by(|a, b| a < b);
+        let is_role_count_valid = (1..=ROLES_MAX).contains(&token.roles.len());
+        if !are_roles_sorted || !is_role_count_valid || token.caller.is_empty() {
             return Err(format!("token {}: of {:?}, with roles {:?}", token.id, token.caller, token.roles));
         }
     }
+
     for (id, origin) in auth.origins() {
         let child = auth.token(id);
         let parent = auth.token(origin.parent);
@@ -30,11 +33,13 @@ fn check_all(auth: &Auth) -> Result<(), String> {
             return Err(format!("token {id} or its parent {} is missing", origin.parent));
         };
         let expires_before_parent =
-            child.expires_at.is_some_and(|end| parent.expires_at.is_none_or(|last| end < last));
-        if !expires_before_parent || child.roles != parent.roles || auth.origin(parent.id).is_some() {
+            child.expires_at.is_some_and(|end| parent.expires_at.is_none_or(|parent_end| end < parent_end));
+        let has_grandparent = auth.origin(parent.id).is_some();
+        if !expires_before_parent || child.roles != parent.roles || has_grandparent {
             return Err(format!("token {id} does not fit its parent {}", parent.id));
         }
     }
+
     if !auth.is_expiry_index_consistent() {
         return Err("the index of ends is not that of the tokens".to_owned());
     }
@@ -44,9 +49,9 @@ fn check_all(auth: &Auth) -> Result<(), String> {
     if auth.policy().required && !auth.has_permanent_admin_token(auth.policy(), None) {
         return Err("authentication is required, and no lasting token has an admin role".to_owned());
     }
-    let kept = auth.trail().next().checked_sub(auth.trail().first());
-    match kept {
-        Some(kept) if kept <= audit::RECORDS_MAX => Ok(()),
+    let record_count = auth.trail().next().checked_sub(auth.trail().first());
+    match record_count {
+        Some(record_count) if record_count <= audit::RECORDS_MAX => Ok(()),
         _ => Err(format!("records {:?}", auth.trail())),
     }
 }

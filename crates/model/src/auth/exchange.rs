@@ -70,12 +70,14 @@ impl Exchange {
         Self { id, hash, issuer: Arc::clone(&issuer.name), trust: issuer.trust(), caller, claims }
     }
 
-    /// The token that it creates now, or the reason why it is rejected.
+    /// Builds the token for this sign-in, with the roles of all grants that match its claims. Fails if the issuer has
+    /// changed, if the grants give no role or too many, or if an admin has given the caller's name to another token.
     pub fn token(&self, auth: &Auth, now: Timestamp) -> Result<Token, ExchangeError> {
         let Self { id, hash, issuer: name, trust, caller, claims } = self;
         let issuer =
             auth.policy().issuers.iter().find(|issuer| issuer.name == *name && issuer.trust() == *trust);
         let issuer = issuer.ok_or_else(|| ExchangeError::IssuerChanged(Arc::clone(name)))?;
+
         let granted =
             issuer.grants.iter().filter(|grant| grant.matches(claims)).flat_map(|grant| &grant.roles);
         let granted = granted.filter(|role| !names_missing_project(auth, role));
@@ -86,10 +88,12 @@ impl Exchange {
         if roles.len() > ROLES_MAX {
             return Err(ExchangeError::TooManyRoles(Arc::clone(name)));
         }
+
         let is_created_by_admin = |token: &Token| token.issuer.is_none() && auth.origin(token.id).is_none();
         if auth.tokens().any(|token| token.caller == *caller && is_created_by_admin(token)) {
             return Err(ExchangeError::NameTaken(Arc::clone(caller)));
         }
+
         Ok(Token {
             id: *id,
             caller: Arc::clone(caller),
@@ -102,16 +106,19 @@ impl Exchange {
         })
     }
 
+    /// Returns the events that create the token. If the caller or the issuer has reached its limit of tokens, they
+    /// first remove the oldest of those.
     pub(super) fn decide(&self, auth: &Auth, now: Timestamp) -> Decision<AuthEvent> {
         check_role("the caller's name", &self.caller)?;
         let token = self.token(auth, now).map_err(|error| invalid("the sign-in", &error.to_string()))?;
         if auth.token(self.id).is_some() {
             return Err(Rejection::TokenExists { id: self.id });
         }
-        let of_issuer: Vec<&Token> = auth.issued_by(&self.issuer).collect();
-        let of_caller: Vec<&Token> =
-            of_issuer.iter().copied().filter(|token| token.caller == self.caller).collect();
-        let limits = [(of_caller, CALLER_TOKENS_MAX), (of_issuer, ISSUER_TOKENS_MAX)];
+
+        let issuer_tokens: Vec<&Token> = auth.issued_by(&self.issuer).collect();
+        let caller_tokens: Vec<&Token> =
+            issuer_tokens.iter().copied().filter(|token| token.caller == self.caller).collect();
+        let limits = [(caller_tokens, CALLER_TOKENS_MAX), (issuer_tokens, ISSUER_TOKENS_MAX)];
         let reached_limit = limits.iter().find(|(tokens, count_max)| tokens.len() >= *count_max);
         let replaced =
             reached_limit.and_then(|(tokens, _)| tokens.iter().min_by_key(|token| token.created_at));

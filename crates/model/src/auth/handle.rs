@@ -29,6 +29,8 @@ pub(crate) fn admit(state: &State, author: &Author, command: &Command) -> Result
     if let Some(name) = author.project.clone().filter(|name| auth.policy().projects.get(name).is_none()) {
         return Err(Rejection::NoSuchProject { name });
     }
+
+    // A command without an operation is one that only the cluster itself may propose.
     let Some(operation) = Operation::needed(state, command) else {
         let because = DeniedBecause::Internal;
         return Err(Denial { caller: caller.name, operation: Operation::Administer, because }.into());
@@ -55,6 +57,7 @@ fn check_no_admin_lockout(auth: &Auth, change: &PolicyChange, caller: &Caller) -
     }
 }
 
+/// Validates a command about tokens or the policy, and returns its output and events.
 pub(crate) fn handle(state: &State, now: Timestamp, command: &AuthCommand) -> Decision<AuthEvent> {
     let auth = &state.auth;
     match command {
@@ -73,6 +76,7 @@ pub(crate) fn handle(state: &State, now: Timestamp, command: &AuthCommand) -> De
         AuthCommand::Exchange(exchange) => exchange.decide(auth, now),
         AuthCommand::CreateCode(create) => sign_in::create_code(auth, now, create),
         AuthCommand::OpenSession(open) => sign_in::open_session(auth, now, open),
+        // These only add a record to the audit log, which needs no event.
         AuthCommand::RecordExec(_) | AuthCommand::RecordDenial(_) => Ok((CommandOutput::Done, Vec::new())),
     }
 }

@@ -69,14 +69,16 @@ pub struct IdToken<'a> {
 }
 
 impl<'a> IdToken<'a> {
+    /// Decodes a JWT without verifying it. Rejects unsupported algorithms, and tokens that are marked as another type
+    /// than an ID token.
     pub fn parse(text: &'a str) -> Result<Self, IdTokenError> {
-        let object =
+        let decode_object =
             |part: &str| serde_json::from_slice::<Value>(&decode(part)?).ok().filter(Value::is_object);
         let token = text.trim().rsplit_once('.').and_then(|(signed, signature)| {
             let (header, payload) = signed.split_once('.')?;
             Some(Self {
-                header: object(header)?,
-                payload: object(payload)?,
+                header: decode_object(header)?,
+                payload: decode_object(payload)?,
                 signed,
                 signature: decode(signature)?,
             })
@@ -86,6 +88,7 @@ impl<'a> IdToken<'a> {
         if !matches!(token.header["alg"].as_str(), Some("RS256" | "ES256" | "EdDSA")) {
             return Err(IdTokenError::Algorithm(shown(&token.header["alg"])));
         }
+
         let is_other_token_type = |kind: &&Value| {
             let kind = kind.as_str().unwrap_or_default().to_ascii_lowercase();
             OTHER_TYPES.contains(&kind.trim_start_matches("application/"))
@@ -102,7 +105,8 @@ impl<'a> IdToken<'a> {
         Ok(token)
     }
 
-    /// The issuer that has its `iss` and `aud`.
+    /// Finds the configured issuer whose URL is the token's `iss`, and whose audience is in its `aud`. If the token has
+    /// several audiences, the client that it was issued to must be that audience too.
     pub fn issuer<'i>(&self, issuers: &'i [Issuer]) -> Result<&'i Issuer, IdTokenError> {
         let url = &self.payload["iss"];
         let audience = &self.payload["aud"];
@@ -116,6 +120,7 @@ impl<'a> IdToken<'a> {
         if with_audience.peek().is_none() {
             return Err(IdTokenError::Audience(shown(audience)));
         }
+
         // The client is checked only if there are several audiences. With a single one, Google puts the service
         // account that has asked for the token into that claim.
         let mut clients = ["azp", "client_id", "cid"].into_iter().map(|name| &self.payload[name]);
@@ -133,16 +138,18 @@ impl<'a> IdToken<'a> {
         now: Timestamp,
     ) -> Result<Claims, IdTokenError> {
         keys.iter().find_map(|key| self.check_signature(key)).ok_or(IdTokenError::Signature)?;
-        let time = |name: &'static str| {
+
+        let claim_secs = |name: &'static str| {
             self.payload[name].as_f64().map(|secs| secs as u64).ok_or(IdTokenError::Claim(name))
         };
-        if let Some(ago) = now.as_secs().checked_sub(time("exp")?) {
-            return Err(IdTokenError::Expired(ago));
+        if let Some(expired_secs_ago) = now.as_secs().checked_sub(claim_secs("exp")?) {
+            return Err(IdTokenError::Expired(expired_secs_ago));
         }
+        // "Not before" and "issued at" are optional, but must not be in the future.
         for name in ["nbf", "iat"].into_iter().filter(|name| !self.payload[*name].is_null()) {
-            let wait = time(name)?.saturating_sub(now.as_secs());
-            if wait > LEEWAY_SECS {
-                return Err(IdTokenError::Early(wait));
+            let secs_until_valid = claim_secs(name)?.saturating_sub(now.as_secs());
+            if secs_until_valid > LEEWAY_SECS {
+                return Err(IdTokenError::Early(secs_until_valid));
             }
         }
         if nonce.is_some() && self.payload["nonce"].as_str() != nonce {
@@ -192,38 +199,34 @@ impl<'a> IdToken<'a> {
         let subject = self.payload["sub"].as_str().filter(|subject| !subject.is_empty());
         let subject = utf8_percent_encode(subject.ok_or(IdTokenError::Claim("sub"))?, ESCAPED_IN_SUBJECT);
         let nameless = |claim: &str| IdTokenError::Nameless(claim.to_owned());
-        let chosen = match issuer.name_claim.as_deref() {
+        let claimed_name = match issuer.name_claim.as_deref() {
             None => self.verified_email(),
             Some("sub") => None,
             Some("email") => Some(self.verified_email().ok_or_else(|| nameless("email"))?),
-            Some(claim) => Some(
-                self.payload[claim]
-                    .as_str()
-                    .filter(|name| !name.is_empty())
-                    .ok_or_else(|| nameless(claim))?,
-            ),
+            Some(claim) => {
+                let value = self.payload[claim].as_str().filter(|name| !name.is_empty());
+                Some(value.ok_or_else(|| nameless(claim))?)
+            }
         };
-        let user = chosen.map_or(subject, |name| utf8_percent_encode(name, ESCAPED_IN_EMAIL));
+        let user = claimed_name.map_or(subject, |name| utf8_percent_encode(name, ESCAPED_IN_EMAIL));
         let name = format!("{}:{user}", issuer.name);
         if name.len() <= NAME_BYTES_MAX {
             return Ok(name.into());
         }
+
         let hash = BASE64_URL_SAFE_NO_PAD.encode(&sha256::of(name.as_str())[..15]);
         let prefix_bytes = NAME_BYTES_MAX - hash.len() - 1;
         Ok(format!("{}#{hash}", &name[..prefix_bytes]).into())
     }
 
-    /// The claims as they arrived, for an error.
+    /// Lists the first claims as `name=value` for an error message, with long names and values cut.
     pub fn describe(&self) -> String {
         let claims =
             self.payload.as_object().into_iter().flatten().take(SHOWN_CLAIMS).map(|(name, value)| {
                 let note =
                     if name == "email" && self.verified_email().is_none() { " (unverified)" } else { "" };
-                format!(
-                    "{}={}{note}",
-                    name[..name.floor_char_boundary(SHOWN_CHARS)].escape_debug(),
-                    shown(value)
-                )
+                let short_name = &name[..name.floor_char_boundary(SHOWN_CHARS)];
+                format!("{}={}{note}", short_name.escape_debug(), shown(value))
             });
         claims.collect::<Vec<_>>().join(", ")
     }
@@ -236,19 +239,23 @@ impl<'a> IdToken<'a> {
 
     /// Returns `Some` if this JWK verifies the signature.
     fn check_signature(&self, key: &Value) -> Option<()> {
-        let agrees =
+        let agrees_with_header =
             |name: &str| key[name].is_null() || self.header[name].is_null() || key[name] == self.header[name];
-        if !agrees("kid") || !agrees("alg") || key["use"].as_str().is_some_and(|usage| usage != "sig") {
+        let is_for_signatures = key["use"].as_str().is_none_or(|usage| usage == "sig");
+        if !agrees_with_header("kid") || !agrees_with_header("alg") || !is_for_signatures {
             return None;
         }
+
         let bytes = |name: &str| decode(key[name].as_str()?);
         // Some providers write numbers with a sign byte, or without their leading zeros.
         let number =
             |name: &str| Some(bytes(name)?.into_iter().skip_while(|byte| *byte == 0).collect::<Vec<u8>>());
+        // A coordinate of P-256 is padded to 32 bytes.
         let coordinate = |name: &str| {
             let digits = number(name)?;
             Some([vec![0; 32_usize.checked_sub(digits.len())?], digits].concat())
         };
+
         let message = self.signed.as_bytes();
         let signature = self.signature.as_slice();
         let verified = match (self.header["alg"].as_str()?, key["kty"].as_str()?, key["crv"].as_str()) {

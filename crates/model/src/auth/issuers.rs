@@ -67,13 +67,17 @@ impl Grant {
         self.claims.iter().all(|(name, value)| claims.get(name).is_some_and(|values| values.contains(value)))
     }
 
+    /// Rejects a grant with invalid roles, one that would match every user of the issuer, and one with an empty or
+    /// wildcard claim. `what` names the grant in the error.
     fn check(&self, auth: &Auth, what: &str) -> Result<(), Rejection> {
         let roles = checked_roles(&format!("{what}.roles"), &self.roles)?;
         if let Some(role) = roles.iter().find(|role| names_missing_project(auth, role)) {
             let reason = format!("the project of the role {role} does not exist: see capstan project ls");
             return Err(invalid(what, &reason));
         }
-        if self.claims.keys().all(|name| matches!(name.as_str(), "iss" | "aud" | "azp" | "email_verified")) {
+        let matches_every_user =
+            self.claims.keys().all(|name| matches!(name.as_str(), "iss" | "aud" | "azp" | "email_verified"));
+        if matches_every_user {
             let reason =
                 "it needs a claim such as groups or repository_id, or it admits all users of the issuer";
             return Err(invalid(what, reason));
@@ -108,6 +112,7 @@ impl Issuer {
         self.grants.iter().flat_map(|grant| grant.claims.keys()).chain(&self.name_claim)
     }
 
+    /// Validates the fields of the issuer and its grants. The error names the first invalid field.
     fn check(&self, auth: &Auth) -> Result<(), Rejection> {
         let Self {
             name,
@@ -124,6 +129,7 @@ impl Issuer {
         let require = |holds: bool, field: &str, reason: &str| {
             if holds { Ok(()) } else { Err(invalid(&format!("{name}{field}"), reason)) }
         };
+
         let is_name = (1..=ISSUER_NAME_BYTES_MAX).contains(&name.len())
             && name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'));
         require(
@@ -131,6 +137,7 @@ impl Issuer {
             "",
             &format!("the name of an issuer has 1 to {ISSUER_NAME_BYTES_MAX} of a-z 0-9 -"),
         )?;
+
         let is_issuer_url = is_secure_url(url) && !url.contains('?') && !url.contains("/.well-known/");
         require(
             is_issuer_url,
@@ -138,11 +145,14 @@ impl Issuer {
             "it must be the https:// URL that ID tokens have in their claim iss",
         )?;
         require(is_word(audience), ".audience", "it must be the client id, without whitespace")?;
+
         let is_pem = ca.contains("-----BEGIN CERTIFICATE-----") && !ca.contains("PRIVATE KEY");
         require(ca.is_empty() || is_pem, ".ca", "it must have certificates in PEM, and no private key")?;
+
         let secs_max = ISSUED_LIFETIME_MAX.as_secs();
         let range = format!("it must be between a second and {} days", secs_max / (24 * 3_600));
         require((1..=secs_max).contains(lifetime_secs), ".expires", &range)?;
+
         let are_scopes =
             scopes.iter().all(|scope| is_word(scope)) && scopes.iter().any(|scope| scope == "openid");
         require(are_scopes, ".scopes", "it must be a list of words that includes openid")?;
@@ -151,11 +161,12 @@ impl Issuer {
             ".name_claim",
             "it must be a claim such as preferred_username",
         )?;
+
         require(!grants.is_empty(), ".grants", "there must be at least one")?;
-        grants
-            .iter()
-            .enumerate()
-            .try_for_each(|(at, grant)| grant.check(auth, &format!("{name}.grants[{at}]")))
+        for (index, grant) in grants.iter().enumerate() {
+            grant.check(auth, &format!("{name}.grants[{index}]"))?;
+        }
+        Ok(())
     }
 }
 
@@ -180,17 +191,18 @@ pub(super) fn set(auth: &Auth, issuers: &[Issuer]) -> Decision<AuthEvent> {
     if issuers.len() > ISSUERS_MAX {
         return Err(Rejection::too_many("issuers", ISSUERS_MAX));
     }
-    for (at, issuer) in issuers.iter().enumerate() {
+    for (index, issuer) in issuers.iter().enumerate() {
         issuer.check(auth)?;
-        let is_same = |other: &&Issuer| {
+        let is_duplicate = |other: &&Issuer| {
             let accepts_same_tokens = other.url == issuer.url && other.audience == issuer.audience;
             other.name == issuer.name || accepts_same_tokens
         };
-        if let Some(other) = issuers[..at].iter().find(is_same) {
+        if let Some(other) = issuers[..index].iter().find(is_duplicate) {
             let reason = format!("{} has the same issuer and audience: merge their grants", other.name);
             return Err(invalid(&issuer.name, &reason));
         }
     }
+
     let changed = auth.policy().issuers.iter().filter(|old| !issuers.contains(old));
     let revoked = changed.flat_map(|old| auth.issued_by(&old.name)).map(|token| token.id);
     let mut events = auth.removal_events(&revoked.collect());

@@ -107,12 +107,14 @@ impl Auth {
         })
     }
 
+    /// Returns the caller that the author's credential stands for, with all its roles.
     fn authenticate(&self, author: &Author, now: Timestamp) -> Result<Caller, NotAuthenticated> {
         match author.credential {
             Credential::None if self.policy.required => Err(NotAuthenticated::Nothing),
             Credential::None => Ok(Caller::default()),
             Credential::Token(id) => match self.tokens.get(&id) {
                 None => Err(NotAuthenticated::NoSuchToken),
+                // A one-time sign-in code can only be exchanged for a session.
                 Some(_) if self.origin(id).is_some_and(SessionOrigin::is_code) => {
                     Err(NotAuthenticated::NoSuchToken)
                 }
@@ -141,8 +143,8 @@ impl Auth {
     /// Whether a token that never expires has an admin role under this policy. The token `without` does not
     /// count.
     pub(super) fn has_permanent_admin_token(&self, policy: &AuthPolicy, without: Option<TokenId>) -> bool {
-        let mut left = self.tokens().filter(|token| Some(token.id) != without);
-        left.any(|token| token.expires_at.is_none() && policy.any_is_admin(&token.roles))
+        let mut remaining = self.tokens().filter(|token| Some(token.id) != without);
+        remaining.any(|token| token.expires_at.is_none() && policy.any_is_admin(&token.roles))
     }
 
     /// Whether the index by expiry holds exactly the tokens that expire.
@@ -156,6 +158,7 @@ impl Auth {
         self.tokens.insert(token.id, token);
     }
 
+    /// Applies an event to the tokens or the policy, and writes the changed rows to `sink`.
     pub(crate) fn evolve(&mut self, event: &AuthEvent, sink: &mut RowSink) {
         match event {
             AuthEvent::TokenCreated(token) => {

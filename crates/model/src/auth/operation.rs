@@ -160,12 +160,12 @@ impl Operation {
     pub fn to_remove_volume(state: &State, volume: &str) -> Self {
         let projects = &state.auth.policy().projects;
         let owner = projects.owner(&ObjectKind::Volume.named(volume));
-        let is_allowed =
+        let project_allows_removal =
             owner.and_then(|name| projects.get(name)).is_some_and(|project| project.allow_volume_removal);
         // A removal may be repeated, and by then no stack lists the volume as its own any more.
         let is_gone = state.volumes.get(volume).is_none_or(|volume| volume.is_removing);
-        let is_of_project = |stack: &str| projects.owner(&ObjectKind::Domain.named(stack)) == owner;
-        if is_allowed && (is_gone || state.compose.owners_of(volume).any(is_of_project)) {
+        let is_stack_of_project = |stack: &str| projects.owner(&ObjectKind::Domain.named(stack)) == owner;
+        if project_allows_removal && (is_gone || state.compose.owners_of(volume).any(is_stack_of_project)) {
             Self::WriteLrps
         } else {
             Self::Administer
@@ -245,6 +245,7 @@ impl Operation {
     }
 }
 
+/// Returns the permission that an LRP command needs; `None` if only the cluster itself proposes it.
 fn of_lrps(command: &LrpCommand) -> Option<Operation> {
     match command {
         LrpCommand::Desire(_)
@@ -274,6 +275,7 @@ fn of_lrps(command: &LrpCommand) -> Option<Operation> {
     }
 }
 
+/// Returns the permission that a task command needs; `None` if only the cluster itself proposes it.
 fn of_tasks(command: &TaskCommand) -> Option<Operation> {
     match command {
         TaskCommand::Desire(_) | TaskCommand::Cancel { .. } | TaskCommand::Delete { .. } => {
@@ -287,6 +289,7 @@ fn of_tasks(command: &TaskCommand) -> Option<Operation> {
     }
 }
 
+/// Returns the permission that an auth command needs; `None` if only the cluster itself proposes it.
 fn of_auth(command: &AuthCommand) -> Option<Operation> {
     match command {
         AuthCommand::CreateToken(_)
@@ -303,6 +306,7 @@ fn of_auth(command: &AuthCommand) -> Option<Operation> {
     }
 }
 
+/// Returns the permission that a membership command needs; `None` if only the cluster itself proposes it.
 fn of_members(command: &MembersCommand) -> Option<Operation> {
     match command {
         MembersCommand::Invite(_)
@@ -314,6 +318,7 @@ fn of_members(command: &MembersCommand) -> Option<Operation> {
     }
 }
 
+/// Returns the permission that a command about workers needs; `None` if only the cluster itself proposes it.
 /// Labels decide which machine gets the secrets of a piece of work, so they need an administrator too.
 fn of_workers(command: &WorkersCommand) -> Option<Operation> {
     match command {

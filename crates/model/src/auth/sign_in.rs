@@ -63,6 +63,8 @@ impl SessionOrigin {
     }
 }
 
+/// Creates a one-time sign-in code with the rights of the requesting token or session. If the parent token has too
+/// many sessions and codes, removes the one that expires first.
 pub(super) fn create_code(auth: &Auth, now: Timestamp, create: &CreateCode) -> Decision<AuthEvent> {
     let requester = auth.token(create.by).ok_or(NotAuthenticated::NoSuchToken)?;
     check_expiry(requester, now)?;
@@ -72,15 +74,15 @@ pub(super) fn create_code(auth: &Auth, now: Timestamp, create: &CreateCode) -> D
     }
     let parent = origin.map_or(requester.id, |origin| origin.parent);
     // Expired tokens are removed in the order of their ends, so a child must end before its parent.
-    let latest = requester.expires_at.map(|end| end.before(Duration::from_nanos(1)));
-    let ends_at = |wait| {
-        let end = now.after(wait);
-        latest.map_or(end, |latest| latest.min(end))
+    let latest_end = requester.expires_at.map(|end| end.before(Duration::from_nanos(1)));
+    let ends_at = |lifetime| {
+        let end = now.after(lifetime);
+        latest_end.map_or(end, |latest_end| latest_end.min(end))
     };
 
     let is_full = auth.children(parent).count() >= CHILDREN_MAX;
     let replaced = match auth.children(parent).min_by_key(|token| token.expires_at) {
-        Some(first) if is_full => Some(AuthEvent::TokenRemoved { id: first.id }),
+        Some(earliest) if is_full => Some(AuthEvent::TokenRemoved { id: earliest.id }),
         _ => None,
     };
     if replaced.is_none() && auth.tokens_len() >= TOKENS_MAX {
@@ -92,6 +94,7 @@ pub(super) fn create_code(auth: &Auth, now: Timestamp, create: &CreateCode) -> D
     Ok((CommandOutput::TokenCreated { id: create.id }, replaced.into_iter().chain([created]).collect()))
 }
 
+/// Exchanges a one-time code for a session, and removes the code. Any other kind of token counts as unknown.
 pub(super) fn open_session(auth: &Auth, now: Timestamp, open: &OpenSession) -> Decision<AuthEvent> {
     let code = auth.token(open.code).ok_or(NotAuthenticated::NoSuchToken)?;
     check_expiry(code, now)?;

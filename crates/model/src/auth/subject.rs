@@ -37,7 +37,8 @@ pub(crate) fn request_of(command: &Command) -> Option<RequestId> {
     }
 }
 
-/// Empty if only the cluster itself proposes the command. The audit stores the text.
+/// Describes a command for the audit log, such as `set variable greeting`. Returns an empty string if only the cluster
+/// itself proposes it.
 pub(crate) fn subject(command: &Command, names: &MachineNames) -> String {
     match command {
         Command::PutVariable { name, .. } => format!("set variable {name}"),
@@ -144,6 +145,7 @@ pub(crate) fn subject(command: &Command, names: &MachineNames) -> String {
     }
 }
 
+/// Describes an LRP command for the audit log; empty if only the cluster itself proposes it.
 fn of_lrps(command: &LrpCommand) -> String {
     match command {
         LrpCommand::Desire(desire) => format!("desired LRP {}", desire.guid),
@@ -176,6 +178,7 @@ fn of_lrps(command: &LrpCommand) -> String {
     }
 }
 
+/// Describes a task command for the audit log; empty if only the cluster itself proposes it.
 fn of_tasks(command: &TaskCommand) -> String {
     match command {
         TaskCommand::Desire(desire) => format!("desired task {}", desire.guid),
@@ -189,6 +192,7 @@ fn of_tasks(command: &TaskCommand) -> String {
     }
 }
 
+/// Describes an auth command for the audit log; empty if only the cluster itself proposes it.
 fn of_auth(command: &AuthCommand) -> String {
     match command {
         AuthCommand::CreateToken(create) => {
@@ -223,6 +227,7 @@ fn of_auth(command: &AuthCommand) -> String {
     }
 }
 
+/// Describes a membership command for the audit log; empty if only the cluster itself proposes it.
 fn of_members(command: &MembersCommand, names: &MachineNames) -> String {
     match command {
         MembersCommand::Invite(invite) => {
@@ -243,6 +248,7 @@ fn of_members(command: &MembersCommand, names: &MachineNames) -> String {
     }
 }
 
+/// Describes a worker command for the audit log; empty if only the cluster itself proposes it.
 fn of_workers(command: &WorkersCommand, names: &MachineNames) -> String {
     let reserved = |is_reserved| if is_reserved { " reserved" } else { " unreserved" };
     match command {

@@ -86,12 +86,16 @@ pub fn authorise(
 /// The roles that permit an operation, with the admin roles last.
 pub fn sufficient_roles(policy: &AuthPolicy, operation: Operation, acl: Option<&Acl>) -> Vec<String> {
     let entries = acl.into_iter().flat_map(|Acl(entries)| entries);
-    let granted =
-        entries.filter(|entry| operation.as_acl_operation().is_some_and(|wanted| entry.grants(wanted)));
-    let granted = granted.map(|entry| &*entry.role).chain(roles_that_grant(operation).iter().copied());
-    granted.chain(policy.admin_roles.iter().map(|role| &**role)).map(str::to_owned).collect()
+    let acl_roles = entries
+        .filter(|entry| operation.as_acl_operation().is_some_and(|wanted| entry.grants(wanted)))
+        .map(|entry| &*entry.role);
+    let built_in_roles = roles_that_grant(operation).iter().copied();
+    let admin_roles = policy.admin_roles.iter().map(|role| &**role);
+    acl_roles.chain(built_in_roles).chain(admin_roles).map(str::to_owned).collect()
 }
 
+/// Decides whether the caller's unscoped roles permit an operation. Admins may do everything. The ACL of the spec
+/// decides on starting and stopping a request, and the built-in roles decide on all other operations.
 fn decide(
     policy: &AuthPolicy,
     caller: &Caller,
@@ -113,6 +117,7 @@ fn decide(
             caller.roles.iter().filter(|role| policy.projects.split(role).is_none()).cloned().collect();
         return decide(policy, &Caller { name: Arc::clone(&caller.name), roles }, operation, acl);
     }
+
     match operation.as_acl_operation() {
         Some(wanted) => match acl {
             // Without a spec there is no ACL. That is a reason to refuse only if the cluster requires

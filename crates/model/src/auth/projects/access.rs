@@ -29,7 +29,8 @@ pub fn authorise_on(
     authorise_in(policy, caller, operation, acl, object, policy.projects.owner(object))
 }
 
-/// As [`authorise_on`], for an object whose project does not follow from its name.
+/// Refuses an operation on an object, unless an unscoped role grants it, or a role scoped to `project` does. Unlike
+/// [`authorise_on`], it works for an object whose project does not follow from its name.
 pub fn authorise_in(
     policy: &AuthPolicy,
     caller: &Caller,
@@ -47,6 +48,8 @@ pub fn authorise_in(
     if project.is_some_and(|project| is_granted(policy, caller, operation, acl, project)) {
         return Ok(());
     }
+
+    // List the roles that would suffice. An empty list means that any role in the project would.
     let has_open_acl = !policy.strict && acl == Some(&Acl::default());
     let is_open_to_any_role = operation == Operation::ReadRequests || has_open_acl;
     let roles = if is_open_to_any_role { Vec::new() } else { sufficient_roles(policy, operation, acl) };
@@ -65,13 +68,16 @@ pub fn authorise_somewhere(policy: &AuthPolicy, caller: &Caller, operation: Oper
     if !operation.can_be_scoped() {
         return Err(denied);
     }
-    let live = own_projects().find(|project| policy.projects.get(project).is_some());
-    let Some(project) = live else { return Err(denied) };
+
+    // Name one of the caller's projects that still exists in the error.
+    let existing_project = own_projects().find(|project| policy.projects.get(project).is_some());
+    let Some(project) = existing_project else { return Err(denied) };
     let roles = sufficient_roles(policy, operation, None);
     Err(OutOfScope::Nowhere { project: project.into(), roles }.deny(caller, operation))
 }
 
-/// Whether the roles that are scoped to this project grant an operation.
+/// Whether the roles that are scoped to this project grant an operation. Strips `@project` from the caller's roles
+/// and from the ACL, and applies the rule for unscoped roles.
 pub fn is_granted(
     policy: &AuthPolicy,
     caller: &Caller,
@@ -112,6 +118,7 @@ impl fmt::Display for OutOfScope {
         match self {
             Self::Role { object, owner, roles } => {
                 let suffix = owner.as_ref().map(|owner| format!("@{owner}")).unwrap_or_default();
+                // A role from an ACL may have the suffix already.
                 let scoped =
                     |role: &String| format!("{}{suffix}", role.strip_suffix(&suffix).unwrap_or(role));
                 let roles = roles.iter().map(scoped).collect::<Vec<_>>().join(", ");

@@ -46,12 +46,15 @@ pub enum ProjectAction {
 }
 
 impl ProjectChange {
-    /// The projects after the change.
+    /// Validates the change, and returns all projects as they are after it.
     pub fn of(&self, state: &State) -> Result<Projects, Rejection> {
         let name = Arc::clone(&self.name);
         let mut projects = state.auth.policy().projects.clone();
         check_name(&name)?;
-        match (&self.action, projects.live.remove(&name)) {
+
+        // The project is taken out of the map, so that the checks below see only the other projects.
+        let existing = projects.live.remove(&name);
+        match (&self.action, existing) {
             (ProjectAction::Create { .. }, Some(_)) => return Err(Rejection::ProjectExists { name }),
             (ProjectAction::Create { allow_host, hosts }, None) => {
                 projects.removed.remove(&name);
@@ -70,10 +73,10 @@ impl ProjectChange {
                 Some(mut project),
             ) => {
                 if let Some(sources) = sources {
-                    let is_other = |source: &String| projects.live.contains_key(&**source);
-                    if let Some(wrong) = sources.iter().find(|source| !is_other(source)) {
+                    let is_other_project = |source: &String| projects.live.contains_key(&**source);
+                    if let Some(unknown) = sources.iter().find(|source| !is_other_project(source)) {
                         return Err(invalid(
-                            &format!("source {wrong:.63}"),
+                            &format!("source {unknown:.63}"),
                             "name another project of capstan project ls",
                         ));
                     }
@@ -101,19 +104,20 @@ impl ProjectChange {
             }
             (ProjectAction::Remove, Some(_)) => {
                 let roles = state.auth.tokens().flat_map(|token| token.roles.iter());
-                let in_use: BTreeSet<&str> =
+                let named_by_tokens: BTreeSet<&str> =
                     roles.filter_map(|role| role.rsplit_once('@')).map(|(_, project)| project).collect();
                 for other in projects.live.values_mut() {
                     other.sources.remove(&name);
                 }
+                // Removed projects are remembered while tokens name them, so that those roles stay scoped.
                 projects.removed.insert(name);
-                projects.removed.retain(|name| in_use.contains(&**name));
+                projects.removed.retain(|name| named_by_tokens.contains(&**name));
             }
         }
         Ok(projects)
     }
 
-    /// For the audit log.
+    /// Describes the change for the audit log, such as `changed project shop allow_host=true +shop.example.com`.
     pub(in crate::auth) fn describe(&self) -> String {
         let (verb, allow_host, added, removed): (_, _, &[String], &[String]) = match &self.action {
             ProjectAction::Create { allow_host, hosts } => ("created", Some(*allow_host), hosts, &[]),
@@ -140,6 +144,8 @@ impl ProjectChange {
 }
 
 impl Projects {
+    /// Adds `hosts` to a project, and inserts the project. Rejects a host name that is invalid or belongs to another
+    /// project, and too many host names or projects.
     fn insert(&mut self, name: Arc<str>, mut project: Project, hosts: &[String]) -> Result<(), Rejection> {
         for host in hosts.iter().map(|host| host.to_ascii_lowercase()) {
             if !is_host_name(host.strip_prefix("*.").unwrap_or(&host)) {
@@ -150,12 +156,11 @@ impl Projects {
             }
             project.hosts.insert(host.into());
         }
-        let counts = [
-            ("host names of a project", project.hosts.len(), PROJECT_HOSTS_MAX),
-            ("projects", self.live.len() + 1, PROJECTS_MAX),
-        ];
-        if let Some((what, _, max)) = counts.into_iter().find(|(_, count, max)| count > max) {
-            return Err(Rejection::too_many(what, max));
+        if project.hosts.len() > PROJECT_HOSTS_MAX {
+            return Err(Rejection::too_many("host names of a project", PROJECT_HOSTS_MAX));
+        }
+        if self.live.len() >= PROJECTS_MAX {
+            return Err(Rejection::too_many("projects", PROJECTS_MAX));
         }
         self.live.insert(name, project);
         Ok(())

@@ -38,12 +38,17 @@ pub fn authorise_command(
     if requests::project::targets_ended_request(state, command) {
         return Ok(());
     }
+
+    // A scoped role must cover the subject of the command, and its project must be allowed to use all references.
     let Footprint { subject, project, references } = Footprint::of(state, command).ok_or(denied)?;
     authorise_in(policy, caller, operation, acl, &subject, project)?;
-    let mut references = references.iter();
-    references
-        .try_for_each(|object| policy.projects.check_read(project.unwrap_or_default(), object))
-        .map_err(|because| because.deny(caller, operation))
+    for object in &references {
+        policy
+            .projects
+            .check_read(project.unwrap_or_default(), object)
+            .map_err(|because| because.deny(caller, operation))?;
+    }
+    Ok(())
 }
 
 impl<'a> Footprint<'a> {
@@ -52,9 +57,10 @@ impl<'a> Footprint<'a> {
         Self { project: state.auth.policy().projects.owner(&subject), subject, references }
     }
 
-    /// `None` if the command concerns the whole cluster, so that no scoped role permits it.
+    /// Returns the objects that a command changes or references. `None` if the command concerns the whole cluster, so
+    /// that no scoped role permits it.
     pub fn of(state: &'a State, command: &'a Command) -> Option<Self> {
-        let only = |subject| Some(Self::new(state, subject, Vec::new()));
+        let without_references = |subject| Some(Self::new(state, subject, Vec::new()));
         match command {
             Command::CreateRequest(_)
             | Command::CreateWithTerms(_)
@@ -66,7 +72,7 @@ impl<'a> Footprint<'a> {
             | Command::RevertSpecs(_)
             | Command::Trigger(_) => requests::project::footprint(state, command),
             Command::PutVariable { name, .. } | Command::DeleteVariable { name, .. } => {
-                only(ObjectKind::Variable.named(name.as_str()))
+                without_references(ObjectKind::Variable.named(name.as_str()))
             }
             Command::PutCompose(put) => {
                 let volumes = put.new_volumes(state).map(|name| ObjectKind::Volume.named(name));
@@ -81,20 +87,24 @@ impl<'a> Footprint<'a> {
             Command::Task(command) => work::of_tasks(state, command),
             Command::Auth(AuthCommand::RecordExec(exec)) => work::of_exec(state, &exec.key),
             Command::Volume(VolumeCommand::Create { name, node: _ } | VolumeCommand::Remove { name }) => {
-                only(ObjectKind::Volume.named(name.as_str()))
+                without_references(ObjectKind::Volume.named(name.as_str()))
             }
             Command::Volume(VolumeCommand::BeginTransfer { name, is_for_host, kind: _, ticket: _ }) => {
                 let access =
                     is_for_host.then(|| ObjectKind::HostAccess.named("an import for a host process"));
                 Some(Self::new(state, ObjectKind::Volume.named(name.as_str()), Vec::from_iter(access)))
             }
-            Command::Blobs(BlobCommand::DeclareImage(new)) => only(ObjectKind::Image.named(&*new.id.name)),
-            Command::Blobs(BlobCommand::RemoveImage(id)) => only(ObjectKind::Image.named(&*id.name)),
+            Command::Blobs(BlobCommand::DeclareImage(new)) => {
+                without_references(ObjectKind::Image.named(&*new.id.name))
+            }
+            Command::Blobs(BlobCommand::RemoveImage(id)) => {
+                without_references(ObjectKind::Image.named(&*id.name))
+            }
             Command::Secrets(SecretsCommand::Put { name, .. } | SecretsCommand::Delete { name }) => {
-                only(ObjectKind::Secret.named(name.as_str()))
+                without_references(ObjectKind::Secret.named(name.as_str()))
             }
             Command::Certificates(command) => match &**command {
-                CertificateCommand::Retry { host } => only(ObjectKind::HostName.named(host)),
+                CertificateCommand::Retry { host } => without_references(ObjectKind::HostName.named(host)),
                 _ => None,
             },
             Command::Volume(_)

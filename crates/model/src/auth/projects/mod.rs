@@ -114,6 +114,7 @@ impl Projects {
             | ObjectKind::Lock
             | ObjectKind::Cache => self.owner_by_prefix(name),
             ObjectKind::Endpoint => self.owner_by_prefix(&name.to_ascii_lowercase()),
+            // A secret has the name `PROJECT/NAME`, or `compose/STACK/NAME` if it belongs to a stack.
             ObjectKind::Secret => match name.split_once('/')? {
                 ("compose", rest) => rest.split_once('/').and_then(|(stack, _)| self.owner_by_prefix(stack)),
                 (directory, _) => self.named(directory),

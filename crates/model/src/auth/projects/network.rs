@@ -31,9 +31,11 @@ impl Project {
 }
 
 impl NetworkChange {
+    /// Validates the new network settings, and stores them in `project`. A TCP port must not belong to any of `others`.
     pub(super) fn apply(&self, project: &mut Project, others: &Projects) -> Result<(), Rejection> {
         if let Some(rules) = &self.egress {
             check_short_rules(rules).map_err(|error| invalid("a rule of the project", &error.to_string()))?;
+            // A single rule that allows all addresses removes the limit.
             project.egress = (*rules != [EVERYWHERE]).then(|| rules.clone());
         }
         if let Some(ports) = &self.tcp_ports {
@@ -43,9 +45,8 @@ impl NetworkChange {
             if ports.contains(&0) {
                 return Err(invalid("TCP port 0", "write a port from 1 to 65535"));
             }
-            if let Some((port, other)) =
-                ports.iter().find_map(|port| Some((port, others.with_tcp_port(*port)?)))
-            {
+            let conflict = ports.iter().find_map(|port| Some((port, others.with_tcp_port(*port)?)));
+            if let Some((port, other)) = conflict {
                 return Err(invalid(
                     &format!("TCP port {port}"),
                     &format!("remove it from project {other} first"),

@@ -81,8 +81,8 @@ impl Object<'_> {
         }
     }
 
-    /// The stored images that a reference leads to. A machine finds an image in its cache by the digest, whatever
-    /// the name. Of several with that digest, one of `project` counts.
+    /// Returns the stored images that an image reference can resolve to: the one with its name, and one with its
+    /// digest, because a machine finds a cached image by the digest alone. Prefers an image of `project` there.
     pub(crate) fn of_image(state: &State, project: Option<&str>, image: &Image) -> Vec<Self> {
         let named = |name: &str| ObjectKind::Image.named(name.to_owned());
         let sha256 = image.digest.as_deref().and_then(parse_digest);

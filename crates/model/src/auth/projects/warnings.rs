@@ -34,7 +34,8 @@ pub fn misspelt_project<'a>(policy: &'a AuthPolicy, role: &str) -> Option<&'a st
     names.find(|name| strsim::damerau_levenshtein(&given.to_ascii_lowercase(), name) <= 1)
 }
 
-/// The warnings about the name of a new project.
+/// Warns if the name of a new project is a prefix of another project's name, or the reverse, as with `shop` and
+/// `shop-eu`. The longer name then takes objects away from the shorter one.
 pub fn name_warnings(policy: &AuthPolicy, new: &str) -> Vec<String> {
     let pairs = policy.projects.iter().flat_map(|(other, _)| [(&**other, new), (new, &**other)]);
     let warning = |(short, long): (&str, &str)| {
@@ -47,9 +48,11 @@ pub fn name_warnings(policy: &AuthPolicy, new: &str) -> Vec<String> {
     pairs.filter_map(warning).collect()
 }
 
-/// The warnings about the roles of one token.
+/// Warns about the roles of a token that do not grant what they seem to: a missing project, a misspelt role or scope,
+/// a role that cannot be scoped, or an unscoped role beside scoped ones.
 pub fn role_warnings(policy: &AuthPolicy, roles: &[Arc<str>]) -> Vec<String> {
     let is_any_scoped = roles.iter().any(|role| policy.projects.split(role).is_some());
+    // The first value is set for `NAME@PROJECT`, and the second for a scope with a wrong separator.
     let warning = |role: &Arc<str>| match (role.rsplit_once('@'), misspelt_scope(role)) {
         (Some((_, project)), _) if policy.projects.get(project).is_none() => Some(format!(
             "role {role} is not scoped, because there is no project {project}; such a role {READS_ALL}{}",

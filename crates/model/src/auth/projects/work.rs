@@ -25,34 +25,38 @@ use crate::{
     secrets::SecretName,
 };
 
+/// Returns the LRP or domain that a command changes, with the objects that its new definition and routes reference.
+/// `None` if no scoped role permits the command.
 pub(super) fn of_lrps<'a>(state: &'a State, command: &'a LrpCommand) -> Option<Footprint<'a>> {
-    let mut found = References::new(state);
+    let mut references = References::new(state);
     let guid = match command {
         LrpCommand::Desire(desire) => {
-            found.add_lrp(&desire.guid, &desire.definition);
-            found.add_routes(Some(&desire.changeable.routes));
+            references.add_lrp(&desire.guid, &desire.definition);
+            references.add_routes(Some(&desire.changeable.routes));
             &desire.guid
         }
         LrpCommand::Apply(apply) => {
-            let kept = state.lrps.desired(apply.guid.as_str()).map(|lrp| &lrp.changeable.routes);
-            found.add_lrp(&apply.guid, &apply.definition);
-            found.add_routes(apply.changeable.routes.as_ref().or(kept));
+            let current_routes = state.lrps.desired(apply.guid.as_str()).map(|lrp| &lrp.changeable.routes);
+            references.add_lrp(&apply.guid, &apply.definition);
+            references.add_routes(apply.changeable.routes.as_ref().or(current_routes));
             &apply.guid
         }
         LrpCommand::Update(change) => {
-            found.add_routes(change.update.routes.as_ref());
+            references.add_routes(change.update.routes.as_ref());
             &change.guid
         }
         LrpCommand::Revert { of, to } => {
-            if let Some(last) = state.lrps.rollout(of.guid.as_str())
-                && let Some(to) = to.or_else(|| rollout::earlier(&state.lrps, &of.guid, last))
-                && let Some(program) = state.lrps.program(&of.guid, to)
+            // A revert brings back the definition of the target version, and its host names if it is the last good one.
+            if let Some(last_rollout) = state.lrps.rollout(of.guid.as_str())
+                && let Some(target_version) =
+                    to.or_else(|| rollout::earlier(&state.lrps, &of.guid, last_rollout))
+                && let Some(program) = state.lrps.program(&of.guid, target_version)
             {
-                found.add_lrp(&of.guid, &program.definition);
-                if let Some(hosts) = &last.good_hosts
-                    && last.good == Some(to)
+                references.add_lrp(&of.guid, &program.definition);
+                if let Some(hosts) = &last_rollout.good_hosts
+                    && last_rollout.good == Some(target_version)
                 {
-                    found.add_route(declared::HOSTS, hosts);
+                    references.add_route(declared::HOSTS, hosts);
                 }
             }
             &of.guid
@@ -61,7 +65,7 @@ pub(super) fn of_lrps<'a>(state: &'a State, command: &'a LrpCommand) -> Option<F
         LrpCommand::Remove { guid, .. } => guid,
         LrpCommand::Kill { key, .. } => &key.guid,
         LrpCommand::UpsertDomain { domain, .. } => {
-            return Some(found.into_footprint(ObjectKind::Domain, domain));
+            return Some(references.into_footprint(ObjectKind::Domain, domain));
         }
         LrpCommand::Rebalance { .. }
         | LrpCommand::AnnounceCell(_)
@@ -79,14 +83,16 @@ pub(super) fn of_lrps<'a>(state: &'a State, command: &'a LrpCommand) -> Option<F
         | LrpCommand::CellAway { .. }
         | LrpCommand::AnnounceKept { .. } => return None,
     };
-    Some(found.into_footprint(ObjectKind::Lrp, guid.as_str()))
+    Some(references.into_footprint(ObjectKind::Lrp, guid.as_str()))
 }
 
+/// Returns the task that a command changes, with the objects that a new task references. `None` for the commands of
+/// the cluster itself.
 pub(super) fn of_tasks<'a>(state: &'a State, command: &'a TaskCommand) -> Option<Footprint<'a>> {
-    let mut found = References::new(state);
+    let mut references = References::new(state);
     let guid = match command {
         TaskCommand::Desire(desire) => {
-            found.add_task(&desire.definition);
+            references.add_task(&desire.definition);
             &desire.guid
         }
         TaskCommand::Cancel { guid } | TaskCommand::Delete { guid } => guid,
@@ -96,28 +102,28 @@ pub(super) fn of_tasks<'a>(state: &'a State, command: &'a TaskCommand) -> Option
         | TaskCommand::Resolved { .. }
         | TaskCommand::Converge => return None,
     };
-    Some(found.into_footprint(ObjectKind::Task, guid.as_str()))
+    Some(references.into_footprint(ObjectKind::Task, guid.as_str()))
 }
 
 /// The footprint of a stack command. A stored manifest keeps its images, so it needs the same rights as an LRP.
 pub(super) fn of_stack<'a>(state: &'a State, command: &'a StackCommand) -> Footprint<'a> {
-    let mut found = References::new(state);
+    let mut references = References::new(state);
     if let StackAction::Upload { manifest, .. } = &command.action {
-        found.add_lrp(&manifest.guid, &manifest.definition);
-        found.add_routes(manifest.changeable.routes.as_ref());
+        references.add_lrp(&manifest.guid, &manifest.definition);
+        references.add_routes(manifest.changeable.routes.as_ref());
     }
-    found.into_footprint(ObjectKind::Domain, &command.stack)
+    references.into_footprint(ObjectKind::Domain, &command.stack)
 }
 
 /// The footprint of an exec. It includes all that the instance can reach, which an unscoped caller may have
 /// given to it.
 pub(super) fn of_exec<'a>(state: &'a State, key: &'a ActualKey) -> Option<Footprint<'a>> {
-    let mut found = References::new(state);
+    let mut references = References::new(state);
     for (_, actual) in state.lrps.group(key)?.records() {
         let definition = state.lrps.program(&key.guid, actual.version)?.definition;
-        found.add_contents(&definition.rootfs, &definition.sandbox, definition.secret_refs().names());
+        references.add_contents(&definition.rootfs, &definition.sandbox, definition.secret_refs().names());
     }
-    Some(found.into_footprint(ObjectKind::Lrp, key.guid.as_str()))
+    Some(references.into_footprint(ObjectKind::Lrp, key.guid.as_str()))
 }
 
 /// Collects the objects and images that LRPs and tasks reference.
@@ -151,6 +157,8 @@ impl<'a> References<'a> {
         }
     }
 
+    /// Adds all that an LRP references, except its routes. The pattern names every field, so that a new one needs a
+    /// decision.
     pub(super) fn add_lrp(&mut self, guid: &ProcessGuid, definition: &Definition) {
         #[rustfmt::skip]
         let Definition {
@@ -166,6 +174,7 @@ impl<'a> References<'a> {
         }
     }
 
+    /// Adds all that a task references. The pattern names every field, so that a new one needs a decision.
     fn add_task(&mut self, definition: &TaskDefinition) {
         #[rustfmt::skip]
         let TaskDefinition {
@@ -178,6 +187,7 @@ impl<'a> References<'a> {
         self.add_host_access(!completion_callback_url.is_empty(), "a callback from a server");
     }
 
+    /// Adds the domain of an LRP or a task, and the host access that it needs if it is privileged or transfers files.
     fn add_work<'b>(
         &mut self,
         domain: &str,
@@ -239,6 +249,7 @@ impl<'a> References<'a> {
         }
     }
 
+    /// Adds the host names or endpoint names that one entry of an LRP's routes declares.
     fn add_route(&mut self, key: &str, json: &str) {
         for route in declared::read_as(key, json, self.state.allows(versions::V6)).into_iter().flatten() {
             self.add(ObjectKind::HostName, &route.site.host);
