@@ -62,8 +62,11 @@ fn fields_of(object: &impl Serialize) -> Map<String, Value> {
     fields.into_iter().map(|(name, raw)| (name, value(&raw))).collect()
 }
 
-fn compare(path: &str, before: &Value, after: &Value, found: &mut Vec<Difference>) {
-    let whole = || Difference { member: path.to_owned(), before: before.clone(), after: after.clone() };
+/// Appends the differences between two values at `path`. Descends into objects, into lists of names and values, and
+/// into lists of equal length. Any other pair of unequal values is one difference.
+fn compare(path: &str, before: &Value, after: &Value, differences: &mut Vec<Difference>) {
+    let whole_difference =
+        || Difference { member: path.to_owned(), before: before.clone(), after: after.clone() };
     match (before, after) {
         _ if before == after => {}
         (Value::Object(before), Value::Object(after)) => {
@@ -71,21 +74,21 @@ fn compare(path: &str, before: &Value, after: &Value, found: &mut Vec<Difference
             for name in names {
                 let value = |fields: &Map<String, Value>| fields.get(name).cloned().unwrap_or_default();
                 let dot = if path.is_empty() { "" } else { "." };
-                compare(&format!("{path}{dot}{name}"), &value(before), &value(after), found);
+                compare(&format!("{path}{dot}{name}"), &value(before), &value(after), differences);
             }
         }
         (Value::Array(old), Value::Array(new)) => {
             if let (Some(old), Some(new)) = (by_name(old), by_name(new)) {
-                compare(path, &Value::Object(old), &Value::Object(new), found);
+                compare(path, &Value::Object(old), &Value::Object(new), differences);
             } else if old.len() == new.len() {
                 for (index, (old, new)) in old.iter().zip(new).enumerate() {
-                    compare(&format!("{path}[{index}]"), old, new, found);
+                    compare(&format!("{path}[{index}]"), old, new, differences);
                 }
             } else {
-                found.push(whole());
+                differences.push(whole_difference());
             }
         }
-        _ => found.push(whole()),
+        _ => differences.push(whole_difference()),
     }
 }
 

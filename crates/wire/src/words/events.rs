@@ -99,7 +99,8 @@ fn volume_left(
 }
 
 impl Sentence {
-    /// `data` is the JSON of the event. The sentence about an event of a later version is only its name.
+    /// Describes the event with this name, such as `node_lost`, from its JSON `data`. For an event that this version
+    /// does not know, the sentence is only the name.
     pub fn of(name: &str, data: &str) -> Self {
         let (kind, action) = name.split_once('_').unwrap_or((name, ""));
         let described = match kind {
@@ -126,9 +127,12 @@ impl Sentence {
             Value::String(data) => Self::of(&event.event, data),
             data => Self::of(&event.event, &data.to_string()),
         };
-        let machine = sentence.parts.iter().position(|part| matches!(part, Part::Node(_) | Part::Cell(_)));
+
+        // A name such as `cell-3` could be taken for the cell of another machine, so the id stays in that case.
+        let machine_position =
+            sentence.parts.iter().position(|part| matches!(part, Part::Node(_) | Part::Cell(_)));
         let name = event.node_name.clone().filter(|name| super::cell_node(name).is_none());
-        if let (Some(position), Some(name)) = (machine, name) {
+        if let (Some(position), Some(name)) = (machine_position, name) {
             let was_node_id = matches!(sentence.parts[position], Part::Node(_));
             sentence.parts[position] = Part::Cell(name);
             if was_node_id {
@@ -149,11 +153,8 @@ impl Sentence {
             }),
             receptor::ACTUAL_LRP_CHANGED => read(&data, |event: ActualLrpChange| {
                 let has_crashed = has_crashed(&event);
-                Some(instance(
-                    without_details(event.actual_lrp_after),
-                    has_crashed,
-                    Some(event.actual_lrp_before.state),
-                ))
+                let previous_state = event.actual_lrp_before.state;
+                Some(instance(without_details(event.actual_lrp_after), has_crashed, Some(previous_state)))
             }),
             name => name
                 .strip_prefix("job_")
@@ -222,6 +223,7 @@ fn time(data: &str) -> Option<UtcTime> {
     serde_json::from_str::<TimeField>(data).ok()?.at
 }
 
+/// Describes an event of a request. `action` is the name of the event without `request_`. `None` if it is unknown.
 fn request(action: &str, event: RequestEvent) -> Option<EventWords> {
     let RequestEvent { id, request_type, title, state, node, reason, .. } = event;
     let (effect, verb) = match action {
@@ -250,6 +252,7 @@ fn end(state: &str) -> (Effect, &'static str) {
     }
 }
 
+/// Describes an event of a job, as in "build of request ID failed, try 2: REASON". `None` for an unknown `action`.
 fn job(action: &str, event: JobEvent) -> Option<EventWords> {
     let JobEvent { request_id: request, id, name, try_no, state, decision, reason, .. } = event;
     let (effect, verb) = match (action, &decision) {
@@ -263,11 +266,13 @@ fn job(action: &str, event: JobEvent) -> Option<EventWords> {
     if try_no > 1 {
         words = format!("{words}, try {try_no}");
     }
-    if let Some(why) = reason.or(decision.map(|decision| decision.comment)).filter(|why| !why.is_empty()) {
-        words = format!("{words}: {why}");
+    if let Some(detail) =
+        reason.or(decision.map(|decision| decision.comment)).filter(|detail| !detail.is_empty())
+    {
+        words = format!("{words}: {detail}");
     }
-    let of_request = Part::Request { id: request.clone(), request_type: None };
-    Some((effect, vec![Part::Job { request, id, name, try_no }, text(" of "), of_request, text(words)]))
+    let request_part = Part::Request { id: request.clone(), request_type: None };
+    Some((effect, vec![Part::Job { request, id, name, try_no }, text(" of "), request_part, text(words)]))
 }
 
 fn node(action: &str, id: u64) -> Option<EventWords> {
@@ -283,6 +288,8 @@ fn node(action: &str, id: u64) -> Option<EventWords> {
     Some((effect, vec![Part::Node(id), text(words)]))
 }
 
+/// Describes a trigger that has started a request, or else has missed starts. `None` if the event has neither a
+/// request nor a reason.
 fn trigger(event: TriggerEvent) -> Option<EventWords> {
     let name = format!("trigger {}", event.trigger);
     if let Some(id) = event.request_id {
@@ -336,6 +343,7 @@ fn on_cell(id: String) -> impl Iterator<Item = Part> {
     parts.into_iter().flatten()
 }
 
+/// Describes the creation, change or removal of a desired LRP or of an instance. `None` for any other event.
 fn lrp(name: &str, data: &str) -> Option<EventWords> {
     match name {
         receptor::DESIRED_LRP_CREATED => read(data, |event: DesiredLrpEvent| {
@@ -369,6 +377,7 @@ fn lrp(name: &str, data: &str) -> Option<EventWords> {
     }
 }
 
+/// Describes a step in the update of an LRP to another version. `None` if this version does not know the step.
 fn update(event: LrpUpdateEvent) -> Option<EventWords> {
     let LrpUpdateEvent { process_guid: guid, version, label, step, reason, back_to, .. } = event;
     let version = label.map_or_else(|| version.to_string(), |label| format!("{version} ({label})"));
@@ -379,8 +388,8 @@ fn update(event: LrpUpdateEvent) -> Option<EventWords> {
         }
         (LrpUpdateStep::Promoted, _) => (Effect::Runs, format!(" continues its update to version {version}")),
         (LrpUpdateStep::Complete, _) => (Effect::Good, format!(" runs version {version} everywhere")),
-        (LrpUpdateStep::Failed, Some(good)) => {
-            (Effect::Bad, format!(" returns to version {good}, because version {version} failed"))
+        (LrpUpdateStep::Failed, Some(fallback)) => {
+            (Effect::Bad, format!(" returns to version {fallback}, because version {version} failed"))
         }
         (LrpUpdateStep::Failed, None) => (Effect::Bad, format!(" stopped its update to version {version}")),
         (LrpUpdateStep::Unknown, _) => return None,
@@ -395,6 +404,7 @@ fn desired(guid: String, words: String) -> EventWords {
     (Effect::Other, vec![Part::Process { guid, index: None }, text(words)])
 }
 
+/// Summarises what differs between two manifests, as in `2 → 3 instances, new routes`.
 fn changes(before: &DesiredLrpCreate, after: &DesiredLrpCreate) -> String {
     let routes = |lrp: &DesiredLrpCreate| -> Vec<_> {
         lrp.routes.iter().map(|(name, value)| (name.clone(), value.get().to_owned())).collect()
