@@ -10,7 +10,7 @@ pub(super) async fn report(cluster: ClusterHandle, bytes_max: u64) {
     let mut changes = cluster.watch_nodes();
     loop {
         let incarnation = cluster.incarnation();
-        // `None` while the cluster cannot take the report.
+        // `None` until this incarnation has a record, and the cluster's version has `ReportBudget`.
         let is_recorded = {
             let view = cluster.view();
             let record = view.state().nodes.get(&incarnation.node);
@@ -27,8 +27,12 @@ pub(super) async fn report(cluster: ClusterHandle, bytes_max: u64) {
                 let report = Command::ReportBudget { incarnation, bytes_max };
                 proposals::commit(&cluster, vec![report], "the budget of this node").await;
             }
-            None if changes.changed().await.is_err() => return,
-            None => {}
+            None => {
+                let has_store_stopped = changes.changed().await.is_err();
+                if has_store_stopped {
+                    return;
+                }
+            }
         }
     }
 }

@@ -118,19 +118,23 @@ impl Collector {
         }
         // A redirect would turn the POST into a GET without the body.
         let request = request.config().max_redirects(0).build();
-        let posted = spawn_blocking(move || {
+        let task = spawn_blocking(move || {
             let (head, mut body) = request.send(body)?.into_parts();
             let body = body.with_config().limit(RESPONSE_BYTES_MAX).read_to_vec()?;
             Ok::<_, ureq::Error>(Response::from_parts(head, body))
         });
-        let posted = posted.await.map_err(|error| error.to_string());
-        match posted.and_then(|posted| posted.map_err(|error| error.to_string())) {
+        let result = match task.await {
+            Ok(result) => result.map_err(|http_error| http_error.to_string()),
+            Err(join_error) => Err(join_error.to_string()),
+        };
+        match result {
             Ok(response) => outcome(self.signal, &response, items, SystemClock.wall()),
             Err(reason) => ExportOutcome::Retry { reason, after: Duration::ZERO },
         }
     }
 }
 
+/// Decides from the collector's response whether a request with this many `items` is finished or must be retried.
 fn outcome(signal: Signal, response: &Response<Vec<u8>>, items: u64, now: Timestamp) -> ExportOutcome {
     let header = |name: HeaderName| response.headers().get(name).and_then(|value| value.to_str().ok());
     let setting = signal.setting();
@@ -150,10 +154,10 @@ fn outcome(signal: Signal, response: &Response<Vec<u8>>, items: u64, now: Timest
         }
         status @ 300..400 => {
             // The query of a sign-in page may have secrets.
-            let to = header(header::LOCATION).and_then(|to| to.split('?').next()).unwrap_or_default();
+            let location = header(header::LOCATION).and_then(|url| url.split('?').next()).unwrap_or_default();
             misconfigured(format!(
                 "HTTP {status} redirects to {}: set {setting} to the collector itself",
-                shortened(to)
+                shortened(location)
             ))
         }
         status @ (429 | 502..=504) => {
@@ -175,7 +179,10 @@ fn outcome(signal: Signal, response: &Response<Vec<u8>>, items: u64, now: Timest
 /// Reads the number of rejected items and the reason from a successful response, in JSON or Protobuf.
 fn partial_success(body: &[u8]) -> PartialSuccess {
     let Ok(json) = serde_json::from_slice::<Value>(body) else {
-        return LogsResponse::decode(body).ok().and_then(|it| it.partial_success).unwrap_or_default();
+        return LogsResponse::decode(body)
+            .ok()
+            .and_then(|response| response.partial_success)
+            .unwrap_or_default();
     };
     let partial = &json["partialSuccess"];
     let rejected = partial.get("rejectedSpans").unwrap_or(&partial["rejectedLogRecords"]);

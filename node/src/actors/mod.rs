@@ -44,6 +44,7 @@ pub fn run(tools: Tools) -> LocalBoxFuture<'static, ()> {
     Box::pin(run_all(tools))
 }
 
+/// Runs the leader's actors, the owner and the host, and reports this node's name, budget and disk to the cluster.
 async fn run_all(tools: Tools) {
     let alarm = tools.alarm.clone();
     let changes = StateChanges::of(&tools.cluster);
@@ -61,18 +62,21 @@ async fn run_all(tools: Tools) {
         alarm: alarm.clone(),
     };
     let owner = Owner::new(host.clone(), tools.clone(), link.clone()).start();
-    let named = name::propose(tools.cluster.clone(), tools.name.clone());
-    let reported =
-        join3(named, budget::report(tools.cluster.clone(), tools.state_bytes_max), disk::report(&tools));
-    let all = join4(
+    let name_proposal = name::propose(tools.cluster.clone(), tools.name.clone());
+    let reports = join3(
+        name_proposal,
+        budget::report(tools.cluster.clone(), tools.state_bytes_max),
+        disk::report(&tools),
+    );
+    let actors = join4(
         leading,
         link.follow(),
         owner::wake(&owner, &tools.cluster),
         host::run_with_owner(host, Some(&owner)),
     );
     tokio::select! {
-        _ = all => {}
-        _ = reported => {}
+        _ = actors => {}
+        _ = reports => {}
         () = alarm.wait_for_panic() => tracing::error!("bug: an actor panicked: stopping all actors of this node"),
     }
 }

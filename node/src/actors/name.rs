@@ -10,7 +10,7 @@ use capstan_raft_store::handle::ClusterHandle;
 
 use super::leader::proposals;
 
-/// Returns once this server has a name, or the store has stopped.
+/// Proposes `wanted` as the name of this server. Returns once it has a name, or the store has stopped.
 pub(super) async fn propose(cluster: ClusterHandle, wanted: Arc<str>) {
     let mut changes = cluster.watch_nodes();
     let node = cluster.node_id();
@@ -28,8 +28,12 @@ pub(super) async fn propose(cluster: ClusterHandle, wanted: Arc<str>) {
                 let name = Command::Workers(WorkersCommand::NameServer { node, name: wanted.clone() });
                 proposals::commit(&cluster, vec![name], "the name of this node").await;
             }
-            None if changes.changed().await.is_err() => return,
-            None => {}
+            None => {
+                let has_store_stopped = changes.changed().await.is_err();
+                if has_store_stopped {
+                    return;
+                }
+            }
         }
     }
 }

@@ -19,26 +19,29 @@ pub(super) async fn record(files: &ForwardedFiles) {
     let mut writer = None;
     loop {
         sleep(WRITE_EVERY).await;
-        let (lines, overflow) = access_lines.take();
+        let (lines, overflowed_lines) = access_lines.take();
         if lines.is_empty() {
             continue;
         }
         let files = files.clone();
-        let open = writer.take();
+        let open_writer = writer.take();
         let written = blocking(move || {
-            let count = lines.len() as u64;
-            let written = write(open, &files, lines);
-            files.control.note_dropped(overflow + if written.is_err() { count } else { 0 });
+            let line_count = lines.len() as u64;
+            let written = write(open_writer, &files, lines);
+            let unwritten_lines = if written.is_err() { line_count } else { 0 };
+            files.control.note_dropped(overflowed_lines + unwritten_lines);
             written
         });
+        // After an error, the next write opens a new writer.
         writer = written.await.ok();
     }
 }
 
-fn write(open: Option<Writer>, files: &ForwardedFiles, lines: Vec<AccessLine>) -> io::Result<Writer> {
+/// Appends the lines to the access log, and returns the writer for the next call. Opens one if necessary.
+fn write(open_writer: Option<Writer>, files: &ForwardedFiles, lines: Vec<AccessLine>) -> io::Result<Writer> {
     let directory = files.outputs.join(GROUP).join("api");
     // The cell removes outputs that have been quiet for long. An open writer is then replaced.
-    let mut writer = match open.filter(|_| directory.exists()) {
+    let mut writer = match open_writer.filter(|_| directory.exists()) {
         Some(writer) => writer,
         None => Writer::open(&directory, Bounds::default())?.forwarded_by(Some(files.control.clone())),
     };

@@ -28,10 +28,12 @@ pub(super) async fn forward(exporter: &Exporter, link: &dyn ForwardingLink, cont
     loop {
         let trail = cluster.view().state().auth.trail();
         let is_leader = cluster.leadership().borrow().is_some();
-        let waiting = trail.next().saturating_sub(trail.first_unforwarded());
-        let has_sent =
-            is_leader && waiting > 0 && send_batch(exporter, cluster, &link.node_name(), control).await;
-        if !has_sent || waiting < BATCH_RECORDS as u64 {
+        let unsent_records = trail.next().saturating_sub(trail.first_unforwarded());
+        let has_sent = is_leader
+            && unsent_records > 0
+            && send_batch(exporter, cluster, &link.node_name(), control).await;
+        let may_have_more = has_sent && unsent_records >= BATCH_RECORDS as u64;
+        if !may_have_more {
             sleep(POLL_INTERVAL).await;
         }
     }
@@ -53,6 +55,7 @@ async fn send_batch(
         return false;
     };
     let Some((first, last)) = rows.first().zip(rows.last()) else { return false };
+    // Records that were deleted before they could be sent count as dropped.
     let deleted_unsent = first.number - first_unsent;
     let next = last.number + 1;
 

@@ -80,8 +80,9 @@ impl Backlog {
     pub(super) fn read(&mut self) -> io::Result<Batch> {
         let mut marked = self.files.control.marked()?;
         marked.sort();
-        let first = marked.partition_point(|output| Some(output) <= self.last_read.as_ref());
-        marked.rotate_left(first);
+        // Begin after the last output of the previous batch, so that a flood starves no other output.
+        let resume_index = marked.partition_point(|output| Some(output) <= self.last_read.as_ref());
+        marked.rotate_left(resume_index);
 
         let mut batch = Batch::default();
         let mut bytes = 0;
@@ -102,13 +103,15 @@ impl Backlog {
         Ok(batch)
     }
 
+    /// Moves the position of each output past the lines that the collector has received, in memory and on disk.
     pub(super) fn commit(&mut self, advances: Vec<Advance>) {
-        for Advance { output, to, .. } in advances {
+        for Advance { output, to: place, .. } in advances {
             let Some(tracked) = self.outputs.get_mut(&output) else { continue };
-            tracked.sent = to;
-            tracked.was_sent = tracked.end == to;
+            tracked.sent = place;
+            tracked.was_sent = tracked.end == place;
             // If the write fails, as on a full disk, forwarding continues from the position in memory.
-            if let Err(error) = (SentPosition { period: self.period, place: to }).write(&tracked.directory) {
+            let position = SentPosition { period: self.period, place };
+            if let Err(error) = position.write(&tracked.directory) {
                 tracing::debug!(%error, directory = %tracked.directory.display(), "cannot store a position");
             }
         }
@@ -136,7 +139,6 @@ impl Backlog {
             self.files.control.mark(output);
         }
 
-        let is_sent = is_unchanged(&page);
         if page.end != tracked.end {
             tracked.end = page.end;
             tracked.changed_at = Instant::now();
@@ -144,7 +146,7 @@ impl Backlog {
         if page.next != tracked.sent || page.gaps > 0 {
             batch.advances.push(Advance { output: output.clone(), to: page.next, gaps: page.gaps });
         }
-        tracked.was_sent = is_sent;
+        tracked.was_sent = is_unchanged(&page);
         tracked.origins.extend(page.lines.iter().filter_map(|(origin, _)| origin.clone()));
         batch.has_more |= page.has_more;
         batch.lines.append(&mut page.lines);
@@ -155,7 +157,9 @@ impl Backlog {
     /// Begins to track an output, from its stored position if that is of the current period of forwarding.
     fn track(&self, output: &ActiveOutput) -> io::Result<TrackedOutput> {
         let directory = self.directory_of(output);
-        let stored = SentPosition::read(&directory).filter(|it| it.period == self.period).map(|it| it.place);
+        let stored = SentPosition::read(&directory)
+            .filter(|position| position.period == self.period)
+            .map(|position| position.place);
         let sent = match output {
             ActiveOutput::Lines { .. } => pages::first_place(&directory, stored, self.period)?,
             ActiveOutput::Try(_) => stored.unwrap_or_default(),
@@ -175,18 +179,19 @@ impl Backlog {
         })
     }
 
+    /// Reads the page of an output that follows its sent position.
     fn page(&self, output: &ActiveOutput, tracked: &TrackedOutput) -> io::Result<Page> {
-        let unchanged = Page { next: tracked.sent, end: tracked.sent, ..Page::default() };
+        let empty_page = Page { next: tracked.sent, end: tracked.sent, ..Page::default() };
         match output {
             ActiveOutput::Lines { group, name } => {
                 pages::of_lines(&tracked.directory, group, name, tracked.sent)
             }
             ActiveOutput::Try(_) if !tracked.directory.exists() => {
                 // The log was deleted. That is a gap, unless the collector had all of it.
-                Ok(Page { gaps: u64::from(!tracked.was_sent), ..unchanged })
+                Ok(Page { gaps: u64::from(!tracked.was_sent), ..empty_page })
             }
             ActiveOutput::Try(name) => {
-                let Some(key) = parse_log_name(name) else { return Ok(unchanged) };
+                let Some(key) = parse_log_name(name) else { return Ok(empty_page) };
                 let is_idle = tracked.changed_at.elapsed() >= PARTIAL_LINE_TIMEOUT;
                 pages::of_try(&self.files.logs, key, tracked.sent, is_idle)
             }

@@ -76,12 +76,13 @@ impl ForwardedFiles {
     }
 }
 
-/// Follows the setting for as long as the node runs.
+/// Applies the setting `log_collector`, and starts over whenever it changes. Returns when the link stops reporting
+/// changes.
 pub(crate) async fn run(link: Arc<dyn ForwardingLink>, files: ForwardedFiles) {
     let mut changes = link.changes();
     loop {
         let setting = link.setting();
-        let changed = async {
+        let wait_for_change = async {
             while link.setting() == setting {
                 sleep(SETTING_CHECK_INTERVAL).await;
                 changes.changed().await.ok()?;
@@ -92,7 +93,7 @@ pub(crate) async fn run(link: Arc<dyn ForwardingLink>, files: ForwardedFiles) {
             Some(())
         };
         tokio::select! {
-            changed = changed => if changed.is_none() { return },
+            changed = wait_for_change => if changed.is_none() { return },
             () = apply_setting(&setting, &link, &files) => {}
         }
     }
@@ -131,6 +132,8 @@ async fn forward_outputs(exporter: &Exporter, link: &dyn ForwardingLink, files: 
     }
 }
 
+/// Reads batches of unsent lines, sends them with the attributes of their origins, and stores the new positions. A
+/// batch that is not delivered is read again. Returns only if the files of this machine fail.
 async fn send_batches(
     exporter: &Exporter,
     link: &dyn ForwardingLink,
@@ -140,6 +143,7 @@ async fn send_batches(
     let running = running_outputs(&link.assignment());
     let mut backlog = blocking(move || Backlog::open(files, SystemClock.wall(), &running)).await?;
     loop {
+        // The backlog moves to a blocking thread, and comes back with the batch.
         let batch;
         (backlog, batch) = blocking(move || backlog.read().map(|batch| (backlog, batch))).await?;
         let Batch { lines, advances, has_more, ended, unreadable } = batch;
@@ -181,10 +185,12 @@ async fn send_batches(
 
 /// The outputs of all assigned instances and tasks. Their writers may not have noticed yet that forwarding has begun.
 fn running_outputs(assignment: &Assignment) -> Vec<ActiveOutput> {
-    let of_instances =
-        assignment.instances.values().map(|it| output_name(it.key.guid.as_str(), it.key.index));
-    let of_tasks = assignment.tasks.keys().map(|guid| task_output_name(guid.as_str()));
-    of_instances.chain(of_tasks).filter_map(|path| ActiveOutput::of_lines(&path)).collect()
+    let instance_paths = assignment
+        .instances
+        .values()
+        .map(|instance| output_name(instance.key.guid.as_str(), instance.key.index));
+    let task_paths = assignment.tasks.keys().map(|guid| task_output_name(guid.as_str()));
+    instance_paths.chain(task_paths).filter_map(|path| ActiveOutput::of_lines(&path)).collect()
 }
 
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {

@@ -19,6 +19,7 @@ pub(super) struct Origins {
 }
 
 impl Origins {
+    /// Marks origins as idle. If the cache is over its limit, evicts all idle origins.
     pub(super) fn note_idle(&mut self, mut origins: BTreeSet<OutputOrigin>) {
         self.idle.append(&mut origins);
         if self.known.len() > KNOWN_MAX {
@@ -67,9 +68,13 @@ fn with_full_guid(origin: &OutputOrigin, link: &dyn ForwardingLink) -> OutputOri
     let mut origin = origin.clone();
     if let OutputOrigin::Instance { guid, .. } | OutputOrigin::Task { guid } = &mut origin {
         let assignment = link.assignment();
-        let mut running = assignment.instances.values().map(|it| &it.key.guid).chain(assignment.tasks.keys());
-        if let Some(full) = running.find(|full| output_name(full.as_str(), 0).starts_with(&*guid)) {
-            *guid = full.to_string();
+        let instance_guids = assignment.instances.values().map(|instance| &instance.key.guid);
+        let mut assigned_guids = instance_guids.chain(assignment.tasks.keys());
+        // Only the directory at the start of the path is compared, so any index will do.
+        if let Some(full_guid) =
+            assigned_guids.find(|assigned| output_name(assigned.as_str(), 0).starts_with(&*guid))
+        {
+            *guid = full_guid.to_string();
         }
     }
     origin

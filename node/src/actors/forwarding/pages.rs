@@ -85,13 +85,14 @@ pub(super) fn of_try(directory: &LogDirectory, key: LogKey, from: Place, is_idle
     let mut records = Vec::new();
     for piece in &pieces {
         let stream_index = usize::from(piece.stream == Stream::Stderr);
-        let mut take =
+        let mut add_record =
             |line: &str| records.push(LogRecord::of_stream(piece.at, piece.stream, line.to_owned()));
         if piece.start > page.end[stream_index] {
+            // Output is missing before this piece, so the piece does not continue the incomplete line.
             page.gaps += 1;
-            splitters[stream_index].finish(&mut take);
+            splitters[stream_index].finish(&mut add_record);
         }
-        splitters[stream_index].push(&piece.bytes, take);
+        splitters[stream_index].push(&piece.bytes, add_record);
         page.end[stream_index] = piece.start + piece.bytes.len() as u64;
     }
 
@@ -104,6 +105,7 @@ pub(super) fn of_try(directory: &LogDirectory, key: LogKey, from: Place, is_idle
             splitters[stream_index]
                 .finish(|line| records.push(LogRecord::of_stream(piece.at, stream, line.to_owned())));
         }
+        // The next page begins with the incomplete line, if there is one.
         page.next[stream_index] = page.end[stream_index] - splitters[stream_index].partial().len() as u64;
     }
     if !records.is_empty() {

@@ -101,19 +101,21 @@ impl Tally {
         loop {
             sleep(REPORT_EVERY).await;
             let control = self.control.clone();
-            let mut new = mem::take(&mut self.counts().unreported);
-            new.dropped = blocking(move || control.take_dropped()).await.unwrap_or(0);
+            let mut new_counts = mem::take(&mut self.counts().unreported);
+            new_counts.dropped = blocking(move || control.take_dropped()).await.unwrap_or(0);
             let refusal = self.counts().refusal.clone();
-            let has_new_losses = losses.add(new, refusal, SystemClock.wall());
+            let has_new_losses = losses.add(new_counts, refusal, SystemClock.wall());
             if has_new_losses {
                 let losses_file = losses_file.clone();
                 let stored = losses.clone();
                 // If the write fails, a restart forgets these losses.
                 let _ = blocking(move || fs::write(losses_file, serde_json::to_vec(&stored)?)).await;
             }
-            let mut report = ForwardingReport { new, health: losses.health.clone() };
+            let mut report = ForwardingReport { new: new_counts, health: losses.health.clone() };
             report.health.failure = self.lasting_failure();
-            if report != ForwardingReport::default() || last_health != report.health {
+            let has_content = report != ForwardingReport::default();
+            let has_health_changed = last_health != report.health;
+            if has_content || has_health_changed {
                 last_health = report.health.clone();
                 link.report(report).await;
             }

@@ -59,11 +59,13 @@ impl Adopter {
         self.is_complete
     }
 
+    /// Adopts the inherited tries that the assignment still lists, and tells the guardian which they are. Adopts none
+    /// if the cluster did not know the guardian of an earlier incarnation.
     fn adopt(&mut self, tools: &TryTools, assignment: &Assignment) {
         let mut adopted = tools.adopted.borrow_mut();
         if self.is_successor {
             failpoint!("adoption: committed");
-            let assigned = assignment.tries.values().map(|given| TryKey::from(&given.id));
+            let assigned = assignment.tries.values().map(|assigned_try| TryKey::from(&assigned_try.id));
             for key in assigned {
                 let is_inherited = self.unadopted.remove(&key);
                 if is_inherited {

@@ -133,6 +133,8 @@ impl Cell {
         }
     }
 
+    /// Reads the newest assignment, and starts or stops instances and tasks to match it. Also starts the preparations
+    /// and the volume work that are due. A *kept* unit is one that the guardian kept running while the node restarted.
     fn reconcile(&mut self, ctx: &mut Context<Self>) {
         // The assignment may still list a task that the shutdown has stopped. It must not start again.
         if self.cell.shutdown.has_begun() {
@@ -167,6 +169,7 @@ impl Cell {
                 CellAction::EndKept(guid) => self.end_kept(guid, ctx),
             }
         }
+
         for preparation in self.preparations.begin(&self.assignment) {
             let run = preparation.clone().run(Arc::clone(&self.cell.drivers), self.reporter.clone());
             self.spawn(run, CellMessage::PreparationOver(preparation), ctx);
@@ -177,6 +180,7 @@ impl Cell {
         if has_adopted_all {
             self.start_volume_work(ctx);
         }
+
         let must_poll_again = self.is_announcing || !has_adopted_all;
         if must_poll_again && !self.has_timer {
             self.has_timer = true;
@@ -189,10 +193,9 @@ impl Cell {
 
     /// The indexes with a copy that has lost its record, but still uses a volume. See [`Reporter::lingering_indexes`].
     fn lingering_indexes(&self) -> BTreeSet<ActualKey> {
-        let with_volumes = self
-            .held
-            .iter()
-            .filter(|(_, held_unit)| held_unit.bindings.as_ref().is_some_and(|it| !it.volumes.is_empty()));
+        let with_volumes = self.held.iter().filter(|(_, held_unit)| {
+            held_unit.bindings.as_ref().is_some_and(|bindings| !bindings.volumes.is_empty())
+        });
         let keys = with_volumes.filter_map(|(unit, _)| match unit {
             Unit::Instance { key, instance }
                 if !self.assignment.instances.contains_key(&instance.instance_guid) =>
@@ -219,29 +222,32 @@ impl Cell {
     fn may_conflict(&self, unit: &Unit, has_adopted_all: bool) -> bool {
         mutant!("started-before-old-ended", return false);
         let Some(needs) = self.bindings(unit).filter(|needs| needs.is_exclusive()) else { return false };
-        let mut bound =
+        // Until all kept units are adopted or have ended, their volumes and ports are unknown.
+        if !has_adopted_all {
+            return true;
+        }
+        let mut held_bindings =
             self.held.iter().filter_map(|(other, held_unit)| Some((other, held_unit.bindings.as_deref()?)));
-        !has_adopted_all || bound.any(|other| volumes::must_wait_for_end_of((unit, &needs), other))
+        held_bindings.any(|other| volumes::must_wait_for_end_of((unit, &needs), other))
     }
 
     /// Starts the due deletions and transfers of volumes, and a sweep of the data that transfers have left.
     fn start_volume_work(&mut self, ctx: &Context<Self>) {
-        let bound = || self.held.values().filter_map(|held_unit| held_unit.bindings.as_deref());
-        let is_in_use = |name: &VolumeName| bound().any(|bindings| bindings.volumes.contains(name));
-        for (name, volume) in
-            self.volume_work.begin(&self.assignment, self.link.incarnation().node, is_in_use)
-        {
+        let held_bindings = || self.held.values().filter_map(|held_unit| held_unit.bindings.as_deref());
+        let is_in_use = |name: &VolumeName| held_bindings().any(|bindings| bindings.volumes.contains(name));
+        let due_volumes = self.volume_work.begin(&self.assignment, self.link.incarnation().node, is_in_use);
+        for (name, volume) in due_volumes {
             let drivers = Arc::clone(&self.cell.drivers);
             let reporter = self.reporter.clone();
-            let over = CellMessage::VolumeWorkOver(name.clone());
+            let done_message = CellMessage::VolumeWorkOver(name.clone());
             if volume.is_removing {
                 let delete =
                     async move { volumes::delete(name, volume.revision, &*drivers, &reporter).await };
-                self.spawn(delete, over, ctx);
+                self.spawn(delete, done_message, ctx);
             } else if let Some(local) = self.cell.transfers.clone() {
                 let advance =
                     async move { transfers::advance(name, volume, &*local, &*drivers, &reporter).await };
-                self.spawn(advance, over, ctx);
+                self.spawn(advance, done_message, ctx);
             }
         }
         if !self.assignment.status.is_cell || !self.needs_sweep {
@@ -254,6 +260,8 @@ impl Cell {
         }
     }
 
+    /// Registers this node as a cell, with its capacity and the units that the guardian has kept. Does nothing while an
+    /// announcement is in flight.
     fn announce(&mut self, ctx: &mut Context<Self>) {
         if self.is_announcing {
             return;
@@ -307,6 +315,8 @@ impl Cell {
         }
     }
 
+    /// Creates the driver of an instance, and spawns the task that supervises it and reports its events. Reports a
+    /// failure if the driver cannot be created. `continues` means that the guardian has kept the instance running.
     fn start_instance(
         &mut self,
         key: ActualKey,
@@ -325,6 +335,7 @@ impl Cell {
         }
         let stop = self.hold(&unit);
         let reporter = self.reporter.clone();
+
         let definition = match self.own_volume(&assigned) {
             Some(volume) => Ok(own_volume::mounted(&program.definition, volume)),
             None if program.definition.sandbox.kept_paths().is_empty() => Ok(Arc::clone(&program.definition)),
@@ -354,13 +365,14 @@ impl Cell {
         if assigned.tags_output {
             driven.driver.tag_output(assigned.version);
         }
-        let (observations, seen) = mpsc::unbounded_channel();
+
+        let (observations, observed) = mpsc::unbounded_channel();
         let subject = Subject { key, instance, net: driven.net };
         let restarts = assigned.bindings.as_ref().and_then(|bindings| bindings.restarts).unwrap_or_default();
         if restarts.has_run {
             return self.spawn_unit(unit, async move { reporter.idle(&subject).await }, ctx);
         }
-        let clearance =
+        let permission =
             self.start_permission(&unit, Some(subject.clone()), program.definition.secret_refs(), continues);
         let run = InstanceRun {
             definition: program.definition,
@@ -379,11 +391,11 @@ impl Cell {
         let drivers = Arc::clone(&self.cell.drivers);
         let healer =
             Healer { drivers, reporter: reporter.clone(), subject: subject.clone(), restarts, kept_crash };
-        let run = tracked.until(healer.supervise(run, clearance));
+        let run = tracked.until(healer.supervise(run, permission));
         self.spawn_unit(
             unit,
             async move {
-                let (driver, ()) = futures::join!(run, reporter.follow(&subject, seen));
+                let (driver, ()) = futures::join!(run, reporter.follow(&subject, observed));
                 // The driver must exist until the report: see `Drivers::leave`.
                 drop(driver);
             },
@@ -391,6 +403,8 @@ impl Cell {
         );
     }
 
+    /// Creates the driver of a task, and spawns a future that runs the task and reports its result. A task whose driver
+    /// cannot be created fails. `continues` means that the guardian has kept the task running.
     fn start_task(&mut self, guid: Guid, created_at: Timestamp, continues: bool, ctx: &mut Context<Self>) {
         let task = Arc::clone(&self.assignment.tasks[&guid]);
         let unit = Unit::Task { guid: guid.clone(), created_at };
@@ -399,25 +413,25 @@ impl Cell {
         if !continues {
             self.reporter.counted.tasks.increment(1);
         }
-        let clearance = self.start_permission(&unit, None, task.definition.secret_refs(), continues);
+        let permission = self.start_permission(&unit, None, task.definition.secret_refs(), continues);
         let tracked = self.cell.shutdown.track(RunningUnit { guid: task.instance_guid(), name: unit.name() });
         let driver = self.cell.drivers.task(&task).map_err(|error| error.to_string());
         let definition = Arc::clone(&task.definition);
         let run = driver.clone().map(|driver| TaskRun { definition, driver, continues, stop });
         let ended = tracked.until(async move {
             match run {
-                Ok(run) => run.finish(clearance).await,
+                Ok(run) => run.finish(permission).await,
                 Err(reason) => Some(failed_task(&reason)),
             }
         });
-        let run = async move {
+        let run_and_report = async move {
             if let Some(outcome) = ended.await {
                 reporter.task_ended(&guid, created_at, outcome).await;
             }
             // The driver must exist until the report: see `Drivers::leave`.
             drop(driver);
         };
-        self.spawn_unit(unit, run, ctx);
+        self.spawn_unit(unit, run_and_report, ctx);
     }
 
     /// Provides the address and the volumes of a held unit, and decrypts its secrets.
@@ -425,13 +439,13 @@ impl Cell {
         &self,
         unit: &Unit,
         instance: Option<Subject>,
-        refs: SecretRefs,
+        secret_refs: SecretRefs,
         continues: bool,
     ) -> StartPermission {
         let HeldUnit { stop, bindings, .. } = &self.held[unit];
         let pauses = self.cell.pauses.clone();
         // A unit that survived a restart of the node already has its volumes.
-        let names = match bindings {
+        let volumes_to_provide = match bindings {
             Some(bindings) if !continues => bindings.volumes.clone(),
             _ => Vec::new(),
         };
@@ -448,13 +462,13 @@ impl Cell {
                 let attached = stop.run_until_cancelled(attach).await.ok_or_else(cancelled)?;
                 attached?;
             }
-            stop.run_until_cancelled(pauses.await_thaw(&names)).await.ok_or_else(cancelled)?;
-            for name in &names {
+            stop.run_until_cancelled(pauses.await_thaw(&volumes_to_provide)).await.ok_or_else(cancelled)?;
+            for name in &volumes_to_provide {
                 let provide = volumes::ensure_directory(name, &*drivers, &reporter);
                 let provided = stop.run_until_cancelled(provide).await.ok_or_else(cancelled)?;
                 provided?;
             }
-            Secrets::reveal(&refs, &*reporter.link, continues).await
+            Secrets::reveal(&secret_refs, &*reporter.link, continues).await
         }
         .boxed()
     }
@@ -480,6 +494,7 @@ impl Cell {
         self.spawn_unit(unit, disowned, ctx);
     }
 
+    /// Stops a unit that the guardian kept running across a restart, and that the cluster has replaced since.
     fn end_kept(&mut self, guid: u128, ctx: &Context<Self>) {
         sometimes!("a restarted node ends an instance that the cluster has replaced");
         // The cluster no longer has the record with its stop rules. The defaults apply to an instance that an
@@ -500,6 +515,7 @@ impl Cell {
         stop
     }
 
+    /// Registers the volumes that a unit can write to, so that a backup can pause it. `None` if there are none.
     fn register_writer(&self, unit: &Unit, bindings: Option<&Bindings>) -> Option<WriterGuard> {
         let mounted = &bindings?.volumes;
         let (guid, sandbox) = match unit {

@@ -65,6 +65,7 @@ pub(super) async fn run_with_owner(tools: HostTools, owner: Option<&Addr<Owner>>
     let serving = tools.cell.as_ref().map(|cell| cell.drivers.serve_containers(Arc::clone(&tools.link)));
     let serving = async {
         OptionFuture::from(serving).await;
+        // Only the end of `dispatch` may end the actors.
         std::future::pending::<()>().await;
     };
     tokio::select! {

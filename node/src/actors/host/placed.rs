@@ -38,7 +38,8 @@ impl PlacedJobs {
         Self { adopter, tools, known, sequences: BTreeMap::new() }
     }
 
-    /// Takes a newer assignment. The sequences check only the tries that have changed.
+    /// Takes a newer assignment, and tells the sequence of each request which of its tries have changed. Starts and
+    /// ends sequences as needed, and removes unused workspaces and inputs. Does nothing until the adoption is complete.
     pub(crate) fn reconcile(&mut self, current: Arc<Assignment>) {
         if !self.adopter.advance(&self.tools, &current) {
             return;

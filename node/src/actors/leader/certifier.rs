@@ -36,6 +36,8 @@ pub(super) async fn run(tools: Tools) {
     join3(order_due_certificates(&tools), maintain(&tools), follow_renewal_windows(&tools)).await;
 }
 
+/// Starts an attempt for each host whose certificate is due, with one attempt a host at a time. Only orders from an
+/// ACME CA wait for the limit of [`ORDERS_AT_ONCE`]. Never returns.
 async fn order_due_certificates(tools: &Tools) {
     let mut clock = LogClock::new(tools.clock.monotonic());
     let mut attempts = FuturesUnordered::new();
@@ -55,6 +57,7 @@ async fn order_due_certificates(tools: &Tools) {
                 });
             }
         }
+        // Drive the running attempts until the next poll.
         let mut poll = std::pin::pin!(sleep(POLL_EVERY));
         loop {
             tokio::select! {
@@ -73,7 +76,7 @@ async fn maintain(tools: &Tools) {
     let mut clock = LogClock::new(tools.clock.monotonic());
     loop {
         sleep(POLL_EVERY).await;
-        let (needs_keys, hosts) = {
+        let (needs_keys, unused_hosts) = {
             let view = tools.cluster.view();
             let state = view.state();
             let now = clock.at(&view, tools.clock.monotonic());
@@ -86,8 +89,8 @@ async fn maintain(tools: &Tools) {
                 _ = commit(tools, CertificateCommand::SetKeys { public, private }).await;
             }
         }
-        if !hosts.is_empty() {
-            _ = commit(tools, CertificateCommand::Forget { hosts }).await;
+        if !unused_hosts.is_empty() {
+            _ = commit(tools, CertificateCommand::Forget { hosts: unused_hosts }).await;
         }
     }
 }
@@ -113,17 +116,19 @@ async fn follow_renewal_windows(tools: &Tools) {
             |host: &str, source: &CertificateOrigin| plan::source(state, host).as_ref() == Some(source);
         let due = plan::hosts(state).into_iter().filter(|host| !next_poll_at.contains_key(host)).filter_map(
             |host| {
-                let issued = state.certificates.issued(&host).filter(|it| it.source.is_acme())?;
+                let issued = state.certificates.issued(&host).filter(|issued| issued.source.is_acme())?;
                 let renew_at = issued.renew_at.filter(|at| *at > now && is_current(&host, &issued.source))?;
-                Some((host, wall.after(renew_at.since(now)), issued.expires_at))
+                // The CA states its window in wall time, and `renew_at` is in log time.
+                let planned = wall.after(renew_at.since(now));
+                Some((host, planned, issued.expires_at))
             },
         );
         for (host, planned, expires_at) in Vec::from_iter(due.take(ORDERS_AT_ONCE)) {
             let chain = tools.secret_keys.decrypt(state, &host_secret(&host)).await.unwrap_or_default();
             let window = tools.issuer.renewal_window(config.clone(), chain).await;
-            let [least, most] = WINDOW_POLL_BOUNDS;
-            let retry_after = window.and_then(|it| it.retry_after);
-            let poll_interval = retry_after.unwrap_or(WINDOW_POLL_INTERVAL).clamp(least, most);
+            let [interval_min, interval_max] = WINDOW_POLL_BOUNDS;
+            let retry_after = window.and_then(|window| window.retry_after);
+            let poll_interval = retry_after.unwrap_or(WINDOW_POLL_INTERVAL).clamp(interval_min, interval_max);
             next_poll_at.insert(host.clone(), Instant::now() + poll_interval);
             if let Some(at) = window.and_then(|window| random_time_in(window, planned, expires_at, tools)) {
                 let wait = at.since(tools.clock.wall());
@@ -150,6 +155,8 @@ fn random_time_in(
     Some(start.after(Duration::from_nanos(offset_nanos)))
 }
 
+/// Makes one attempt to get a certificate for `host`. Records its start in the state, and its error if it fails. Orders
+/// nothing unless the start is known to be committed.
 async fn attempt(tools: &Tools, host: &str, source: CertificateOrigin) {
     match commit(tools, CertificateCommand::Begin { host: host.to_owned(), source: source.clone() }).await {
         Ok(true) => {}
@@ -167,6 +174,8 @@ async fn attempt(tools: &Tools, host: &str, source: CertificateOrigin) {
     }
 }
 
+/// Orders a certificate, and stores it encrypted in the state. Does nothing if the host no longer wants one from
+/// `source`.
 async fn obtain(tools: &Tools, host: &str, source: &CertificateOrigin) -> Result<(), OrderError> {
     let order = {
         let view = tools.cluster.view();
@@ -176,9 +185,10 @@ async fn obtain(tools: &Tools, host: &str, source: &CertificateOrigin) -> Result
             return Ok(());
         }
         let Some(config) = state.certificates.config().cloned() else { return Ok(()) };
-        let name =
+        let secret_name =
             if let CertificateOrigin::Own { secret, .. } = source { secret.clone() } else { keys_secret() };
-        let secret = tools.secret_keys.decrypt(state, &name).await.map_err(|error| error.to_string())?;
+        let secret =
+            tools.secret_keys.decrypt(state, &secret_name).await.map_err(|error| error.to_string())?;
         let replaces = match state.certificates.issued(host) {
             Some(old) if old.source == *source => {
                 tools.secret_keys.decrypt(state, &host_secret(host)).await.ok()

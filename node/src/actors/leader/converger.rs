@@ -125,17 +125,23 @@ fn trim_commands(view: &View, at: Timestamp) -> Result<Vec<Command>, LoadError> 
 impl Planner for Converger {
     const PROPOSES: &'static str = "a convergence";
 
+    /// Proposes the changes that are due, or else sleeps until the next one is. Does nothing during the rest after a
+    /// slow poll.
     fn next_step(&mut self, tools: &Tools) -> PlannedStep {
         let view = tools.cluster.view();
         let now = tools.clock.monotonic();
         if now < self.rests_until {
             return PlannedStep::Sleep(self.rests_until - now);
         }
-        let at = self.clock.at(&view, now);
-        let commands = self.plan(tools, &view, at, now);
+        let log_time = self.clock.at(&view, now);
+        let commands = self.plan(tools, &view, log_time, now);
         if commands.is_empty() {
-            let pause = self.next_replace_at.saturating_sub(now);
-            let due = if pause.is_zero() { next_due(view.state(), at) } else { pause };
+            let replacement_pause = self.next_replace_at.saturating_sub(now);
+            let due = if replacement_pause.is_zero() {
+                next_due(view.state(), log_time)
+            } else {
+                replacement_pause
+            };
             return PlannedStep::Sleep(due.min(self.next_trim_at.saturating_sub(now)));
         }
         failpoint!("convergence: due, not proposed");
@@ -155,6 +161,8 @@ impl Converger {
         }
     }
 
+    /// Returns the commands that are due: convergence of LRPs and tasks, expiry of credentials, and trimming of old
+    /// rows. Also sets the times of the next steps. `at` is log time, and `now` is on the monotonic clock.
     fn plan(&mut self, tools: &Tools, view: &View, at: Timestamp, now: Duration) -> Vec<Command> {
         let state = view.state();
         let mut commands = Vec::new();
@@ -170,6 +178,7 @@ impl Converger {
                 commands.push(Command::Lrp(LrpCommand::Converge { draw: tools.entropy.u128() }));
             }
         }
+
         let task_steps = task::convergence::steps(state, at).take(STEPS_MAX).count();
         if task_steps > 0 {
             self.metrics.task_steps.increment(task_steps as u64);
@@ -178,10 +187,12 @@ impl Converger {
         if state.auth.next_expiry().is_some_and(|end| end <= at) {
             commands.push(Command::Auth(AuthCommand::DropExpired));
         }
+
         // Measure before the search for old rows, which waits for the disk and has a timer of its own.
         let took = tools.clock.monotonic().saturating_sub(now);
         let rest = if took < SHORT_POLL { Duration::ZERO } else { (took * REST_FACTOR).min(REST_MAX) };
         self.rests_until = now + rest;
+
         if now >= self.next_trim_at {
             match trim_commands(view, at) {
                 Ok(trims) if trims.is_empty() => {

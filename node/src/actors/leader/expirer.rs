@@ -17,17 +17,21 @@ use crate::actors::Tools;
 
 const POLL_EVERY: Duration = Duration::from_secs(1);
 
-/// Runs for one term. A new leader counts from the start.
+/// Proposes the expiry of each piece of detached work once its guardian has certainly killed it. Runs for one term. The
+/// wait begins when this leader first sees the work, so a new leader starts it over.
 pub(super) async fn run(tools: Tools) {
-    let mut seen_at = BTreeMap::<DetachedWork, Duration>::new();
+    let mut first_seen_at = BTreeMap::<DetachedWork, Duration>::new();
     loop {
         sleep(POLL_EVERY).await;
         let detached = tools.cluster.view().state().detached();
         let now = tools.clock.monotonic();
-        seen_at =
-            detached.into_iter().map(|work| (work, seen_at.get(&work).copied().unwrap_or(now))).collect();
-        let due =
-            seen_at.iter().filter(|(work, since)| **since + time_until_killed(work.grace, tools.kill) <= now);
+        first_seen_at = detached
+            .into_iter()
+            .map(|work| (work, first_seen_at.get(&work).copied().unwrap_or(now)))
+            .collect();
+        let due = first_seen_at
+            .iter()
+            .filter(|(work, since)| **since + time_until_killed(work.grace, tools.kill) <= now);
         let commands = due.map(|(work, _)| Command::Adoption(AdoptionCommand::Expire(*work))).collect();
         proposals::commit(&tools.cluster, commands, "the expiry of detached steps").await;
     }

@@ -13,7 +13,8 @@ use crate::actors::Tools;
 
 const POLL_EVERY: Duration = Duration::from_secs(3);
 
-/// Runs for one term.
+/// Polls the cluster's problems while a trigger needs them, and proposes the start and the end of each incident. Runs
+/// for one term.
 pub(super) async fn run(term: u64, tools: Tools) {
     let cluster = &tools.cluster;
     let mut watch = IncidentWatch::default();
@@ -34,11 +35,7 @@ pub(super) async fn run(term: u64, tools: Tools) {
         let problems = api.problems().await;
         let changes = watch.changes(&cluster.view().state().triggers, &problems, tools.clock.monotonic());
         let note = |(name, reason)| Command::Trigger(TriggerCommand::NoteIncident { name, reason, term });
-        proposals::commit(
-            cluster,
-            changes.into_iter().map(note).collect(),
-            "the start or the end of a problem",
-        )
-        .await;
+        let commands = changes.into_iter().map(note).collect();
+        proposals::commit(cluster, commands, "the start or the end of a problem").await;
     }
 }

@@ -36,6 +36,8 @@ pub(crate) async fn run(tools: Tools) {
     }
 }
 
+/// Proposes hosts for the waiting parts, until a plan is empty. Then waits for a change of the requests or the nodes,
+/// and plans again. Returns when the store has stopped.
 async fn place(tools: &Tools) {
     let mut requests = tools.cluster.request_changes();
     let mut nodes = tools.cluster.watch_nodes();
@@ -79,7 +81,7 @@ fn plan_now(tools: &Tools) -> (Vec<PartPlacement>, bool) {
     let view = tools.cluster.view();
     let servers = tools.cluster.heartbeats();
     let now = tools.clock.monotonic();
-    let has_late = Cell::new(false);
+    let has_late_host = Cell::new(false);
     let is_late = |host: Incarnation| {
         let is_punctual = match view.state().is_worker(host.node) {
             true => tools.workers.has_timely_heartbeats(host, now),
@@ -87,10 +89,11 @@ fn plan_now(tools: &Tools) -> (Vec<PartPlacement>, bool) {
                 .iter()
                 .any(|seen| seen.incarnation == host && seen.silence <= tools.cell_silent_after / 2),
         };
-        has_late.set(has_late.get() || !is_punctual);
+        has_late_host.set(has_late_host.get() || !is_punctual);
         !is_punctual
     };
-    (parts::plan(view.state(), &is_late), has_late.get())
+    let plan = parts::plan(view.state(), &is_late);
+    (plan, has_late_host.get())
 }
 
 async fn fail_unmatched(tools: &Tools) {
@@ -113,7 +116,8 @@ async fn fail_unmatched(tools: &Tools) {
 struct UnmatchedSince(BTreeMap<WaitingTry, Timestamp>);
 
 impl UnmatchedSince {
-    /// The commands for the jobs whose time is over.
+    /// Updates the times from the state. Returns the commands that fail the jobs which have been unmatched for
+    /// [`UNMATCHED_WAIT_MAX`].
     fn search(&mut self, state: &State, now: Timestamp) -> Vec<Command> {
         let unmatched: Vec<_> =
             parts::unmatched(state).map(|job| (job, self.0.get(&job).copied().unwrap_or(now))).collect();

@@ -32,20 +32,20 @@ const RETRY_TIME_MAX: Duration = Duration::from_secs(10 * 60);
 /// An attempt that has lasted so long has worked, so the next error begins a new series.
 const WORKING_TIME: Duration = Duration::from_secs(60);
 
-/// Runs for one term.
+/// Runs one driver for each stack that has a running release, for one term. Returns when the store has stopped.
 pub(super) async fn run(term: u64, tools: Tools) {
     let mut applied = tools.cluster.watch();
-    let mut driven = BTreeSet::new();
+    let mut stacks_with_driver = BTreeSet::new();
     let mut drivers = FuturesUnordered::new();
     loop {
         for (stack, _) in tools.cluster.view().state().compose.runs() {
-            if driven.insert(Arc::clone(stack)) {
+            if stacks_with_driver.insert(Arc::clone(stack)) {
                 drivers.push(Driver { term, tools: &tools, stack: Arc::clone(stack) }.run());
             }
         }
         tokio::select! {
             biased;
-            Some(stack) = drivers.next() => drop(driven.remove(&stack)),
+            Some(stack) = drivers.next() => drop(stacks_with_driver.remove(&stack)),
             changed = applied.changed() => if changed.is_err() { return },
         }
     }
@@ -67,7 +67,8 @@ enum AttemptEnd {
 }
 
 impl Driver<'_> {
-    /// Returns the name of the stack once it has no running release.
+    /// Makes attempts until the stack has no running release, and then returns its name. After [`RETRY_TIME_MAX`] of
+    /// failures, a transient error fails the release.
     async fn run(self) -> Arc<str> {
         let mut failing_since: Option<Instant> = None;
         while self.tools.cluster.view().state().compose.runs().any(|(name, _)| *name == self.stack) {
@@ -85,6 +86,8 @@ impl Driver<'_> {
         self.stack
     }
 
+    /// Claims the release, and executes it while [`Self::report`] commits its log and its result. A transient error
+    /// only interrupts the attempt, unless it `is_last_attempt`.
     async fn attempt(&self, is_last_attempt: bool) -> AttemptEnd {
         let Tools { cluster, api, entropy, .. } = self.tools;
         let id = random(&**entropy);
@@ -114,6 +117,7 @@ impl Driver<'_> {
             };
             result.replace(Some(outcome));
             has_ended.notify_one();
+            // `report` ends the attempt, after it has committed the result.
             pending().await
         };
         tokio::select! {
@@ -123,7 +127,8 @@ impl Driver<'_> {
         }
     }
 
-    /// Reports until the attempt has a result, or may no longer continue. That result has no outcome after a transient error.
+    /// Commits the new log lines periodically, until the attempt has ended or has lost its claim. `result` is `None`
+    /// while the attempt runs, and `Some(None)` after a transient error.
     async fn report(
         &self,
         attempt: u128,
@@ -137,16 +142,21 @@ impl Driver<'_> {
                 return AttemptEnd::StageOver;
             }
             let result = result.take();
-            let outcome = result.clone().flatten();
-            let is_over = outcome.is_some();
-            let is_reported = match journal.take_news(is_over) {
+            let has_attempt_ended = result.is_some();
+            let outcome = result.flatten();
+            let is_stage_over = outcome.is_some();
+            let is_reported = match journal.take_news(is_stage_over) {
                 Some((lines, status)) => {
                     self.commit(StackAction::Report(Report { attempt, lines, status, outcome })).await
                 }
                 None => true,
             };
-            if result.is_some() {
-                return if is_over && is_reported { AttemptEnd::StageOver } else { AttemptEnd::Interrupted };
+            if has_attempt_ended {
+                return if is_stage_over && is_reported {
+                    AttemptEnd::StageOver
+                } else {
+                    AttemptEnd::Interrupted
+                };
             }
         }
     }

@@ -50,6 +50,7 @@ impl Resolver {
         Self { tools, changes, calling: BTreeSet::new() }
     }
 
+    /// Starts the callbacks of the tasks that wait for one, with at most [`CALLS_MAX`] in flight.
     fn reconcile(&mut self, ctx: &Context<Self>) {
         let view = self.tools.cluster.view();
         let room = CALLS_MAX - self.calling.len();
@@ -83,8 +84,8 @@ async fn resolve(cluster: &ClusterHandle, callbacks: &dyn Callbacks, task: &Arc<
     }
 }
 
-/// Posts the callback, and retries while the receiver is busy. Returns whether it gave any other response. If not, the
-/// state has the time of the next one.
+/// Posts the callback, and retries while the receiver is busy. Returns `false` if the receiver stays busy or
+/// does not respond. The state then has the time of the next call.
 async fn call_back(callbacks: &dyn Callbacks, task: &Arc<Task>) -> bool {
     let Some(body) = callbacks::body(task) else { return false };
     for _ in 0..ATTEMPTS_MAX {

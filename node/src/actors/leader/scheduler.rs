@@ -54,8 +54,20 @@ struct Scheduler {
     clock: LogClock,
     /// The newest specs that need no declaration.
     declared: Option<SpecsId>,
-    /// Starts that have failed, with the first failure and the next attempt.
-    failing: BTreeMap<StartKey, (Instant, Instant)>,
+    /// The starts whose last attempt has failed.
+    failing: BTreeMap<StartKey, Backoff>,
+}
+
+struct Backoff {
+    first_failure: Instant,
+    next_attempt: Instant,
+}
+
+/// Why the request of a trigger cannot be built.
+struct BuildFailure {
+    reason: String,
+    /// Whether another attempt may succeed.
+    is_transient: bool,
 }
 
 /// The result of an attempt to start.
@@ -94,8 +106,10 @@ impl Scheduler {
             return PROPOSE_AGAIN;
         }
         let now = self.clock.at(&view, self.tools.clock.monotonic());
-        let is_backing_off =
-            |key: &StartKey| self.failing.get(key).is_some_and(|(_, again)| Instant::now() < *again);
+        let is_backing_off = |key: &StartKey| {
+            self.failing.get(key).is_some_and(|backoff| Instant::now() < backoff.next_attempt)
+        };
+        // Each start is its key and, unless it comes from a schedule, the pending event that has caused it.
         let due = state
             .triggers
             .scheduled()
@@ -109,12 +123,13 @@ impl Scheduler {
         let starts: Vec<_> =
             due.filter(is_ready).take(BATCH).chain(ended.filter(is_ready).take(BATCH)).collect();
         if starts.is_empty() {
-            self.failing.retain(|_, (_, again)| Instant::now() < *again);
+            self.failing.retain(|_, backoff| Instant::now() < backoff.next_attempt);
             return self.idle_time(&view, now).await;
         }
         if is_server_missing(state, &self.tools.cluster.heartbeats()) {
             return PROPOSE_AGAIN;
         }
+
         let specs = self.tools.specs.version(state, None).await;
         let attempts =
             join_all(starts.iter().map(|(key, pending)| self.attempt(state, &specs, key, *pending, now)))
@@ -125,9 +140,8 @@ impl Scheduler {
                 Attempt::Served => drop(self.failing.remove(&key)),
                 Attempt::NotCommitted => pause = PROPOSE_AGAIN,
                 Attempt::Failed => {
-                    let (_, next_attempt) =
-                        self.failing.entry(key).or_insert((Instant::now(), Instant::now()));
-                    *next_attempt = Instant::now() + BUILD_AGAIN;
+                    let first = Backoff { first_failure: Instant::now(), next_attempt: Instant::now() };
+                    self.failing.entry(key).or_insert(first).next_attempt = Instant::now() + BUILD_AGAIN;
                 }
             }
         }
@@ -140,8 +154,9 @@ impl Scheduler {
     async fn idle_time(&self, view: &View, now: Timestamp) -> Duration {
         let state = view.state();
         let scheduled = state.triggers.scheduled().map(|(at, _)| *at).find(|at| *at > now);
-        let latest = now.after(view.age() / 20).max(self.tools.clock.wall()).after(STAMP_AGE_MAX);
-        let is_near = |at: Timestamp| at <= latest;
+        // The estimate `now` is a lower bound, so the horizon allows for its lag.
+        let horizon = now.after(view.age() / 20).max(self.tools.clock.wall()).after(STAMP_AGE_MAX);
+        let is_near = |at: Timestamp| at <= horizon;
         let is_stamp_old = view.age() >= STAMP_AGE_MAX;
         if is_stamp_old
             && (scheduled.is_some_and(is_near) || state.requests.next_deadline().is_some_and(is_near))
@@ -153,7 +168,9 @@ impl Scheduler {
         until.min(STAMP_AGE_MAX / 4)
     }
 
-    /// Proposes the triggers of new specs. Returns whether the state is to change.
+    /// Proposes the triggers of new specs. Returns `true` if the state has changed or may still change, so that the
+    /// caller must read it again. Specs whose triggers cannot be read or are too many are logged, and count as
+    /// declared.
     async fn declare_triggers(&mut self, state: &State) -> bool {
         let is_known = [self.declared, state.triggers.specs()].contains(&state.specs.current_id());
         if is_known {
@@ -162,16 +179,16 @@ impl Scheduler {
         let Some(version) = state.specs.current() else { return false };
         self.declared = None;
         // Parsing takes time, and most specs have no triggers.
-        let may_have_any = state
+        let may_have_triggers = state
             .specs
             .files(version)
             .any(|(_, text)| text.contains("triggers") || text.contains("schedule"));
         let specs =
-            if may_have_any { self.tools.specs.version(state, None).await } else { Ok(Arc::default()) };
+            if may_have_triggers { self.tools.specs.version(state, None).await } else { Ok(Arc::default()) };
         let now = self.tools.clock.wall().max(state.log_time());
         // Schedules count from the push, so a change of the leader since then skips no start.
-        let triggers = specs
-            .map(|specs| declared(state, &specs, version.pushed_at.max(now.before(BUILD_RETRY_TIME_MAX))));
+        let schedules_from = version.pushed_at.max(now.before(BUILD_RETRY_TIME_MAX));
+        let triggers = specs.map(|specs| declared(state, &specs, schedules_from));
         let refusal = match triggers {
             Ok(triggers) if triggers.is_empty() && state.triggers.is_empty() => None,
             Ok(triggers) => match self.propose(TriggerCommand::Declare { specs: version.id, triggers }).await
@@ -189,6 +206,8 @@ impl Scheduler {
         false
     }
 
+    /// Builds the request of one due start, and proposes `Fire` with it. If the start is too late, or its request
+    /// cannot be built or stored for good, proposes `Fire` with the reason instead, which records the start as missed.
     async fn attempt(
         &self,
         state: &State,
@@ -197,22 +216,22 @@ impl Scheduler {
         pending: Option<&PendingStart>,
         now: Timestamp,
     ) -> Attempt {
-        let (cause, too_late) = match *number {
+        let (cause, reason_to_miss) = match *number {
             Some(number) => (Cause::End(number), None),
             None => due(state, name, now),
         };
-        let may_wait = self
+        let may_retry = self
             .failing
             .get(key)
-            .is_none_or(|(first_failure, _)| first_failure.elapsed() < BUILD_RETRY_TIME_MAX);
-        let request = match too_late {
+            .is_none_or(|backoff| backoff.first_failure.elapsed() < BUILD_RETRY_TIME_MAX);
+        let request = match reason_to_miss {
             Some(reason) => Err(reason),
             None => match self.build(state, specs, name, pending).await {
-                Err((reason, is_transient)) if is_transient && may_wait => {
+                Err(BuildFailure { reason, is_transient: true }) if may_retry => {
                     tracing::warn!(trigger = &**name, reason, "cannot build the request of a trigger yet");
                     return Attempt::Failed;
                 }
-                built => built.map_err(|(reason, _)| reason),
+                built => built.map_err(|failure| failure.reason),
             },
         };
         let fire = |request: Result<_, String>| {
@@ -225,7 +244,7 @@ impl Scheduler {
         failpoint!("trigger: built, not fired");
         let refusal = match self.propose(fire(request)).await {
             Ok(Ok(())) => return Attempt::Served,
-            Ok(Err(Rejection::StateFull(_))) if may_wait => return Attempt::Failed,
+            Ok(Err(Rejection::StateFull(_))) if may_retry => return Attempt::Failed,
             Ok(Err(refusal @ Rejection::StateFull(_))) => {
                 refusal.message(&self.tools.cluster.view().state().names())
             }
@@ -239,29 +258,33 @@ impl Scheduler {
         }
     }
 
-    /// Builds the request of a trigger. The error has the reason, and whether another attempt may succeed.
+    /// Builds the request of a trigger.
     async fn build(
         &self,
         state: &State,
         specs: &Result<Arc<Specs>, SpecsError>,
         name: &str,
         pending: Option<&PendingStart>,
-    ) -> Result<CreateWithTerms, (String, bool)> {
-        let specs = specs.as_ref().map_err(|error| (error.to_string(), true))?;
-        let trigger =
-            specs.trigger(name).ok_or_else(|| ("the specs no longer have the trigger".to_owned(), true))?;
+    ) -> Result<CreateWithTerms, BuildFailure> {
+        let transient = |reason: String| BuildFailure { reason, is_transient: true };
+        let specs = specs.as_ref().map_err(|error| transient(error.to_string()))?;
+        let trigger = specs
+            .trigger(name)
+            .ok_or_else(|| transient("the specs no longer have the trigger".to_owned()))?;
         let scope = pending.map(|pending| scope_of(state, pending)).unwrap_or_default();
         let args = trigger.args.clone();
         let args = runtime::compute(move || args.render_fields(&scope))
             .await
-            .map_err(|error| (error.to_string(), false))?;
+            .map_err(|error| BuildFailure { reason: error.to_string(), is_transient: false })?;
         let Tools { jobs, entropy, clock, .. } = &self.tools;
         let built = build_request(jobs, entropy, specs.clone(), (triggers::request_type(name), &args), state);
         let built = timeout(BUILD_MAX, built)
             .await
-            .map_err(|_| ("its job types did not respond in time".to_owned(), true))?;
-        let built =
-            built.map_err(|error| (error.to_string(), matches!(error, BuildError::NotCreated { .. })))?;
+            .map_err(|_| transient("its job types did not respond in time".to_owned()))?;
+        let built = built.map_err(|error| {
+            let is_transient = matches!(error, BuildError::NotCreated { .. });
+            BuildFailure { reason: error.to_string(), is_transient }
+        })?;
         let built = BuiltRequest { specs: state.specs.current_id(), ..built };
         Ok(built.with_policy(generate_request_id(&**clock, &**entropy), format!("trigger {name}").into()))
     }
@@ -273,6 +296,7 @@ impl Scheduler {
     }
 }
 
+/// Lists the triggers of all specs, each schedule with its first due time after `from`.
 fn declared(state: &State, specs: &Specs, from: Timestamp) -> Vec<DeclaredTrigger> {
     let declared = specs.sequences().flat_map(|sequence| {
         let is_of_cluster = sequence.project.is_none() && state.allows(versions::V6);
@@ -295,15 +319,9 @@ fn due(state: &State, name: &str, now: Timestamp) -> (Cause, Option<String>) {
         Ok(schedule) => schedule.due(first, now),
         // This node lacks the time zone. Try again in an hour, when another node may lead.
         Err(reason) => {
-            return (
-                Cause::Due {
-                    first,
-                    newest: first,
-                    passed: 0,
-                    next: Some(now.after(Duration::from_secs(3_600))),
-                },
-                Some(reason.to_string()),
-            );
+            let next = Some(now.after(Duration::from_secs(3_600)));
+            let cause = Cause::Due { first, newest: first, passed: 0, next };
+            return (cause, Some(reason.to_string()));
         }
     };
     let Cause::Due { newest, .. } = cause else { unreachable!("a schedule has due times") };
@@ -313,22 +331,18 @@ fn due(state: &State, name: &str, now: Timestamp) -> (Cause, Option<String>) {
         _ => newest,
     };
     let is_late = now.since(startable_at) > late.duration();
-    (
-        cause,
-        is_late.then(|| {
-            format!("the cluster could not start it within {late} of {}", triggers::rfc3339(newest))
-        }),
-    )
+    let reason = is_late
+        .then(|| format!("the cluster could not start it within {late} of {}", triggers::rfc3339(newest)));
+    (cause, reason)
 }
 
+/// The variables for the expressions of a trigger: `args`, and `event` with the URL of its request, if it has one.
 fn scope_of(state: &State, pending: &PendingStart) -> Scope {
     let mut event: serde_json::Map<_, _> =
         pending.event.iter().map(|(name, value)| (name.to_string(), value.to_value())).collect();
     let request = event.get("id").and_then(|id| id.as_str()?.parse().ok());
-    event.insert(
-        "url".to_owned(),
-        request.map(|request| url_of_request(state, request)).unwrap_or_default().into(),
-    );
+    let url = request.map(|request| url_of_request(state, request)).unwrap_or_default();
+    event.insert("url".to_owned(), url.into());
     Scope {
         args: pending.args.clone(),
         others: [("event".into(), JsonText::from(&serde_json::Value::from(event)))].into(),

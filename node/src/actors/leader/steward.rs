@@ -78,6 +78,7 @@ impl Steward {
         Self { term, tools, is_busy: false, blocked: None }
     }
 
+    /// Executes the next step in the background, and forgets the workers that are due. Does nothing while a step runs.
     fn reconcile(&mut self, ctx: &mut Context<Self>) {
         if self.is_busy {
             return;
@@ -114,6 +115,8 @@ impl Steward {
         workers::to_forget(view.state(), self.tools.clock.wall()).next().is_some()
     }
 
+    /// Chooses the next step: a raise of the version, or else the revocation of a removed node's token, or else a
+    /// membership change. If that is blocked, logs the reason once.
     fn next_work(&mut self) -> Option<Work> {
         let cluster = &self.tools.cluster;
         let view = cluster.view();
@@ -141,7 +144,8 @@ impl Steward {
         Some(Work::Change(raft, step))
     }
 
-    /// The next version, if it is due.
+    /// Returns the raise to the next cluster version, if it is due, the voters' keys are known, and no backup is
+    /// pending.
     fn due_raise(&self, state: &State, raft: &RaftMembers) -> Option<Raise> {
         let cluster = &self.tools.cluster;
         let now = self.tools.clock.wall();
@@ -161,12 +165,12 @@ impl Steward {
             return None;
         }
         let needs_authority = state.members.authority().is_none();
-        let is_first = state.version() < versions::MEMBERS;
+        let predates_members = state.version() < versions::MEMBERS;
         Some(Raise {
             to: next.to,
             keys: keys.into_iter().collect(),
             authority: needs_authority.then(|| Box::new(self.tools.authorities.make(None, now))),
-            plain_http: if is_first { self.tools.plain_http } else { state.settings.plain_http() },
+            plain_http: if predates_members { self.tools.plain_http } else { state.settings.plain_http() },
         })
     }
 
@@ -184,7 +188,8 @@ fn token_of_removed(state: &State) -> Option<TokenId> {
 }
 
 impl Work {
-    /// Fails with a reason for the log. The next poll decides again.
+    /// Executes this step. Removes no node while it is still stopping its processes. An error is only for the log,
+    /// because the next poll decides again.
     async fn execute(self, term: u64, tools: &Tools) -> Result<(), StewardError> {
         let cluster = &tools.cluster;
         match self {

@@ -68,6 +68,7 @@ impl Owner {
         Self { cluster, link, tools, _alarm, requests: BTreeMap::new() }
     }
 
+    /// Starts, notifies or dismisses the actor of each touched request, depending on whether it has work for this node.
     fn reconcile(&mut self, touched: &ChangedRequests) {
         failpoint!("actor: the owner looks");
         let view = self.cluster.view();
@@ -98,6 +99,7 @@ impl Owner {
         match self.requests.entry(id) {
             Entry::Occupied(actor) if has_work => drop(actor.get().try_send(change)),
             Entry::Occupied(actor) => {
+                // If the mailbox is full, the actor stays in the map, and the next poll repeats the message.
                 if !is_full(&actor.get().try_send(RequestMessage::NothingLeft)) {
                     actor.remove();
                 }

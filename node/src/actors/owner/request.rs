@@ -62,6 +62,8 @@ impl Request {
         }
     }
 
+    /// Tells each sequence which of its jobs have changed since the last call. Checks all jobs if the changes are
+    /// unknown.
     fn reconcile(&mut self) {
         failpoint!("actor: a request looks");
         let view = self.cluster.view();
@@ -81,6 +83,7 @@ impl Request {
         }
     }
 
+    /// Dismisses the sequences without work, and has each of the others check all of its jobs.
     fn reconcile_all(&mut self, live: &LiveRequest) {
         let work = by_sequence(live, live.work());
         self.sequences.retain(|sequence, actor| {

@@ -20,6 +20,7 @@ use crate::{
     },
 };
 
+/// Downloads the artifacts that a step takes as inputs, and stages them for its try. Fails if the try is taken away.
 pub(super) async fn download(
     tools: &TryTools,
     key: TryKey,
@@ -54,17 +55,18 @@ fn obstacle(step: &str, error: &ArtifactError) -> Obstacle {
 /// Uploads the artifacts of a try, and adds their blob to the outcome, or the reason why there is none. It retries
 /// through outages for at most `grace`.
 pub(super) async fn upload(tools: &TryTools, key: TryKey, grace: Duration, outcome: &mut Outcome) {
-    let put = async {
+    let upload = async {
         let archive = tools.host.executor.packed_artifacts(key).await?;
         let put = || blobs::put(blob_caller(Arc::clone(&tools.host.link)), key.request, Arc::clone(&archive));
         retry_while_unavailable(grace, put).await
     };
     let is_complete = outcome.end == TryEnd::Complete;
-    match while_assigned(tools, key, put).await {
+    match while_assigned(tools, key, upload).await {
         Ok(blob) => {
             sometimes!("a try that did not complete keeps its artifacts", !is_complete);
             outcome.artifact = Some(Box::new(blob));
         }
+        // Only a try that has run to completion must have packed its artifacts.
         Err(ArtifactError::NotPacked) if !is_complete || outcome.skipped => {}
         Err(error) => outcome.fail(&format!("artifacts: cannot store them: {error}")),
     }

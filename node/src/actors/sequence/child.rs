@@ -56,12 +56,12 @@ pub(super) async fn prepare(source: &WorkSource, id: TryId) -> Option<Result<Pre
             let running =
                 state.running_try(id.incarnation, id.request, id.job).filter(|running| running.id == id)?;
             // A request may always have one child. So it continues, however full the state is.
-            if !state.has_room_for_children(running.live.root())
-                && state.requests.children(id.request).next().is_some()
-            {
+            let has_child = || state.requests.children(id.request).next().is_some();
+            if !state.has_room_for_children(running.live.root()) && has_child() {
                 break;
             }
             match (Delegation { tools, view: &view, running }).run().await {
+                // The child is too large for this semaphore, so continue with the next one.
                 Ok(Some(child)) if child.policy.stored_bytes_with_chain(&child.create.chain) > bytes_max => {}
                 Ok(Some(child)) => {
                     return Some(Ok(PreparedTry::Child(Box::new(StartChild { id, child }), permits)));
@@ -142,7 +142,9 @@ impl Delegation<'_> {
             let view = self.view.clone();
             let live = LiveRequest::clone(live);
             let read = runtime::spawn_blocking(move || {
-                (archive::retry_of_child(&view, (&live, job), &built), built)
+                // `built` moves to the blocking thread, and comes back with the result.
+                let lookup = archive::retry_of_child(&view, (&live, job), &built);
+                (lookup, built)
             });
             let lookup;
             (lookup, built) = read.await.map_err(|error| Obstacle::Transient(error.to_string()))?;

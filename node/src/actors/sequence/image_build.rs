@@ -40,6 +40,7 @@ pub(super) fn prepare(
         caches.paths =
             caches.paths.iter().map(|(name, path)| (build.cache_name(name), Arc::clone(path))).collect();
     }
+    // The build gets all secrets as files.
     for (name, value) in mem::take(&mut launch.secrets.variables) {
         launch.secrets.files.entry(name).or_insert_with(|| value.into_bytes());
     }
@@ -56,8 +57,9 @@ pub(super) async fn push(tools: &TryTools, key: TryKey, grace: Duration, outcome
     if outcome.end != TryEnd::Complete || outcome.skipped {
         return;
     }
-    let named = outcome.job_data.values().find_map(|output| output.to_plain().parse::<Image>().ok());
-    let Some(image) = named else {
+    let image_in_outputs =
+        outcome.job_data.values().find_map(|output| output.to_plain().parse::<Image>().ok());
+    let Some(image) = image_in_outputs else {
         return outcome.fail("build: the name of the image contains a secret; choose another");
     };
     let host = &tools.host;

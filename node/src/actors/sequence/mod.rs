@@ -141,7 +141,7 @@ impl Sequence {
         self.reconcile(&jobs, ctx);
     }
 
-    /// Compares the tries of some jobs with the state.
+    /// Starts, stops and forgets the tries of these jobs, and sets or cancels their retry timers, to match the state.
     fn reconcile(&mut self, jobs: &[JobId], ctx: &mut Context<Self>) {
         failpoint!("actor: a sequence looks");
         let snapshot = self.tools.snapshot();
@@ -176,13 +176,15 @@ impl Sequence {
         self.fire_timers(ctx);
     }
 
+    /// Begins a try that the state wants. An adopted try is resumed. One whose job type is unknown, or that must
+    /// already stop, ends at once. Any other one runs, after a preparation in the background if it needs one.
     fn start(&mut self, key: TryKey, stop_requested: bool, snapshot: &Snapshot, ctx: &mut Context<Self>) {
         let id = self.tools.id(key);
         let span = self.span_of(key);
         let tools = Rc::clone(&self.tools);
         let (job, stream_bytes_max) = snapshot.job(id).expect("the plan found it in this snapshot");
         tracing::debug!(parent: &span, name = &*job.name, "starting");
-        let hold = |stage| StartedTry {
+        let started_try = |stage| StartedTry {
             span,
             stream_bytes_max,
             trace_parent: job.trace_parent,
@@ -196,13 +198,13 @@ impl Sequence {
         capstan_model::mutant!("adopted-try-prepared-again", is_adopted = false);
         if is_adopted {
             let stopping = capstan_model::mutant!("adopted-try-never-stopped");
-            self.held.insert(key, hold(Stage::Process { stopping }));
+            self.held.insert(key, started_try(Stage::Process { stopping }));
             return self.resume(key, stop_requested, ctx);
         }
         let Some(job_type) = tools.host.jobs.get(&job.job_type) else {
             let node = words::machine(id.incarnation.node, Some(&tools.host.link.assignment().name));
             let reason = format!("no job type {} on node {node}", job.job_type);
-            self.held.insert(key, hold(Stage::Reporting));
+            self.held.insert(key, started_try(Stage::Reporting));
             return self.report_end(key, Outcome::not_started(&reason), ctx);
         };
         let mut is_stopped = stop_requested;
@@ -210,17 +212,18 @@ impl Sequence {
         if is_stopped {
             sometimes!("a try is stopped before it is started");
             let now = tools.host.clock.wall();
-            self.held.insert(key, hold(Stage::Reporting));
+            self.held.insert(key, started_try(Stage::Reporting));
             return self.report_end(key, Outcome::plain(TryEnd::Stopped, now, now), ctx);
         }
         if !snapshot.is_ready(&**job_type) {
             ctx.run_later(TRY_AGAIN, move |sequence, ctx| sequence.reconcile(&[key.job], ctx));
             return;
         }
-        let held = hold(Stage::Preparing);
+        let held = started_try(Stage::Preparing);
         let span = held.span.clone();
         self.held.insert(key, held);
         match &job.input {
+            // A plain job without secrets, an image or an offer needs no preparation.
             JobInput::Job { bytes, data, secrets: None, .. }
                 if *job.job_type != *container::NAME && !job.is_offer =>
             {
@@ -259,6 +262,7 @@ impl Sequence {
         });
     }
 
+    /// Starts a try whose preparation has ended, unless it must stop. `None` means that the state no longer wants it.
     fn prepared(&mut self, key: TryKey, prepared: Option<PreparedTry>, ctx: &mut Context<Self>) {
         // The try may have been stopped while it was being prepared.
         if !matches!(self.held.get(&key), Some(StartedTry { stage: Stage::Preparing, .. })) {
@@ -273,6 +277,7 @@ impl Sequence {
         self.fire_timers(ctx);
     }
 
+    /// Executes a prepared try: starts its process or its timer, or reports the outcome that it already has.
     fn run(&mut self, key: TryKey, run: Run, ctx: &mut Context<Self>) {
         let Some(held) = self.held.get_mut(&key) else { return };
         match run {
@@ -314,6 +319,8 @@ impl Sequence {
         });
     }
 
+    /// Handles the executor's response to the start of a process. After a transient refusal, starts the try again
+    /// later.
     fn start_answered(
         &mut self,
         key: TryKey,
@@ -349,6 +356,8 @@ impl Sequence {
         }
     }
 
+    /// Stops a try. A process gets a signal, and is reported when it ends. A timer or a preparation is reported as
+    /// stopped at once.
     fn stop(&mut self, key: TryKey, ctx: &mut Context<Self>) {
         let Some(held) = self.held.get_mut(&key) else { return };
         match &mut held.stage {

@@ -126,6 +126,8 @@ struct Preparation<'a> {
 }
 
 impl Preparation<'_> {
+    /// Prepares the try of a step: checks its `if`, fetches its secrets and inputs, sets up its volumes and caches, and
+    /// evaluates its expressions into something to run.
     async fn step(&self, run: &StepRun) -> Result<PreparedTry, Obstacle> {
         let is_skipped = self.evaluate(run, |run| run.is_skipped()).await?;
         if is_skipped? {
@@ -136,10 +138,10 @@ impl Preparation<'_> {
         if !run.step.inputs().is_empty() {
             launch.inputs = Box::pin(artifacts::download(self.tools, self.key, run)).await?;
         }
-        let is_of_process = |name: &str| name != STATE && name != ARTIFACT;
+        let is_set_by_process = |name: &str| name != STATE && name != ARTIFACT;
         launch.step = Some(StepOutputs {
             step: run.step.output_name().into(),
-            names: run.step.outputs.iter().filter(|name| is_of_process(name)).cloned().collect(),
+            names: run.step.outputs.iter().filter(|name| is_set_by_process(name)).cloned().collect(),
             is_http: &*self.job.job_type == "http-request",
         });
         if let Some(wanted) = &run.step.resources {
@@ -152,6 +154,7 @@ impl Preparation<'_> {
             launch.caches = Some(Caches { store, user, paths: paths? });
         }
         launch.umask = if run.step.action.has_process() { run.step.environment.umask } else { None };
+
         let secrets = launch.secrets.variables.clone();
         let work = self.evaluate(run, move |run| run.work(&secrets)).await?;
         let (run, process) = match work.map_err(|error| launch.masks().text(&error.to_string()))? {
@@ -183,15 +186,15 @@ impl Preparation<'_> {
     async fn evaluate<T: Send + 'static>(
         &self,
         run: &StepRun,
-        part: impl Fn(&mut StepRun) -> Result<T, StepError> + Send + 'static,
+        evaluation: impl Fn(&mut StepRun) -> Result<T, StepError> + Send + 'static,
     ) -> Result<Result<T, StepError>, Obstacle> {
-        if let Some(result) = run.evaluate_if_cheap(&part) {
+        if let Some(result) = run.evaluate_if_cheap(&evaluation) {
             return Ok(result);
         }
         let _turn = self.tools.evaluating.lock().await;
         self.tools.snapshot().job(self.tools.id(self.key)).ok_or_else(|| "the try has ended".to_owned())?;
         let mut run = run.clone();
-        Ok(runtime::compute(move || part(&mut run)).await)
+        Ok(runtime::compute(move || evaluation(&mut run)).await)
     }
 
     fn program(&self, words: Vec<String>) -> Run {
@@ -203,7 +206,8 @@ impl Preparation<'_> {
         Run::Process(StartSpec { args: words.collect(), ..spec })
     }
 
-    /// A job in Spin Cycle's format.
+    /// Prepares a job in Spin Cycle's format. If its args have templates with secrets, renders them and creates the job
+    /// again from the result.
     async fn job(
         &self,
         bytes: &Bytes,
@@ -281,7 +285,9 @@ impl Preparation<'_> {
         process: Process,
     ) -> Result<PreparedTry, Obstacle> {
         let Run::Process(spec) = run else { return Ok(PreparedTry::Run(run)) };
-        if self.job.project.is_some() && spec.program == PROGRAM && process.image.is_none() {
+        let is_helper_on_host = spec.program == PROGRAM && process.image.is_none();
+        if self.job.project.is_some() && is_helper_on_host {
+            // A helper runs on the host, where variables can make libraries read files and load code.
             let is_http = &*self.job.job_type == "http-request";
             launch.secrets.withhold_variables(if is_http { &PROXY_VARIABLES } else { &[] });
         }
@@ -291,6 +297,7 @@ impl Preparation<'_> {
         if env.values().chain(&spec.args).chain([&spec.program]).any(|text| text.contains('\0')) {
             return Err(StepError::Nul.into());
         }
+
         let workspace = match workspace {
             Some(request) => {
                 let path = self.tools.host.executor.workspace(request).await;
@@ -304,6 +311,7 @@ impl Preparation<'_> {
             let reclaimed = containers.reclaim(Path::new(workspace).join(WORK_DIRECTORY)).await;
             reclaimed.map_err(|error| Obstacle::Transient(error.to_string()))?;
         }
+
         let services = services.into_iter().map(|service| self.service(service)).collect::<Result<_, _>>()?;
         let launch = JobLaunch { owns_workspace, services, ..launch };
         let container = image.map(|image| self.container(&image, self.key.job.to_string())).transpose()?;
@@ -312,18 +320,9 @@ impl Preparation<'_> {
         {
             containers.refresh_networks().await.map_err(|error| Obstacle::Transient(error.to_string()))?;
         }
-        Ok(PreparedTry::Run(Run::Process(
-            JobLaunch {
-                env: env.into_iter().collect(),
-                dir,
-                workspace,
-                files,
-                artifacts,
-                container,
-                ..launch
-            }
-            .around(spec),
-        )))
+        let env = env.into_iter().collect();
+        let launch = JobLaunch { env, dir, workspace, files, artifacts, container, ..launch };
+        Ok(PreparedTry::Run(Run::Process(launch.around(spec))))
     }
 
     fn service(&self, service: ServiceRun) -> Result<ServiceLaunch, Obstacle> {

@@ -21,7 +21,8 @@ use crate::{
 };
 
 impl Sequence {
-    /// Reports the end of a try until the report is committed or refused.
+    /// Uploads the artifacts and the image of a try in the background, and then reports its end until the report is
+    /// committed or refused. A report that is too large is sent again with less output.
     pub(super) fn report_end(
         &mut self,
         key: TryKey,
@@ -39,7 +40,7 @@ impl Sequence {
         let alarm = self.alarm.clone();
         let TryKey { request, job, try_no, epoch } = key;
         tracing::debug!(parent: &held.span, "ended");
-        let report = async move {
+        let upload_and_report = async move {
             let _alarm = alarm;
             if let Some(grace) = upload_grace {
                 Box::pin(artifacts::upload(&tools, key, grace, Arc::make_mut(&mut outcome))).await;
@@ -84,7 +85,7 @@ impl Sequence {
             // The number of running tries bounds these messages.
             actor.do_send(SequenceMessage::Reported(key));
         };
-        actix::spawn(report.instrument(held.span.clone()));
+        actix::spawn(upload_and_report.instrument(held.span.clone()));
     }
 
     /// Proposes the child of a try until that is committed. If the child is too large, the try fails.

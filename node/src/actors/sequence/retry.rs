@@ -25,6 +25,8 @@ impl Sequence {
         self.retry_timers.insert(key, Some(end));
     }
 
+    /// Proposes the retry of a try whose wait is over. Unless that is committed, makes the actor reconcile the job
+    /// again after a pause.
     pub(super) fn propose_retry(&mut self, key: TryKey, ctx: &mut Context<Self>) {
         self.retry_timers.insert(key, None);
         let id = self.tools.id(key);

@@ -105,6 +105,7 @@ impl TryTools {
         TryId { request, job, try_no, epoch, incarnation: self.host.link.incarnation() }
     }
 
+    /// Collects the tries of these jobs that must run on this node, and on an owner also the retries that wait.
     pub(super) fn wanted(&self, snapshot: &Snapshot, request: RequestId, jobs: &[JobId]) -> WantedWork {
         let mut wanted = WantedWork::default();
         let me = self.host.link.incarnation();
@@ -113,15 +114,19 @@ impl TryTools {
                 Snapshot::Owner(view) => {
                     let state = view.state();
                     let running = state.running_try(me, request, *job).filter(|running| !running.is_placed);
-                    wanted.tries.extend(running.map(|it| (TryKey::from(&it.id), it.stop_requested)));
+                    wanted
+                        .tries
+                        .extend(running.map(|running| (TryKey::from(&running.id), running.stop_requested)));
                     let waiting = state.requests.retry_wait(me, request, *job);
-                    let left =
+                    let retry =
                         waiting.map(|wait| (TryKey::from(&wait.id), wait.until.since(state.log_time())));
-                    wanted.retries.extend(left);
+                    wanted.retries.extend(retry);
                 }
                 Snapshot::Host(assignment) => {
-                    let given = assignment.tries.get(&(request, *job));
-                    wanted.tries.extend(given.map(|it| (TryKey::from(&it.id), it.stop_requested)));
+                    let assigned = assignment.tries.get(&(request, *job));
+                    wanted.tries.extend(
+                        assigned.map(|assigned| (TryKey::from(&assigned.id), assigned.stop_requested)),
+                    );
                 }
             }
         }
@@ -135,14 +140,16 @@ impl Snapshot {
         match self {
             Self::Owner(view) => {
                 let state = view.state();
-                let running =
-                    state.running_try(id.incarnation, id.request, id.job).filter(|it| it.id == id)?;
+                let running = state
+                    .running_try(id.incarnation, id.request, id.job)
+                    .filter(|running| running.id == id)?;
                 Some((Arc::new(AssignedJob::of(state, &running)), running.stream_bytes_max))
             }
             // A server refuses the report if the request has less room.
             Self::Host(assignment) => {
-                let given = assignment.tries.get(&(id.request, id.job)).filter(|it| it.id == id)?;
-                Some((Arc::clone(&given.job), STREAM_BYTES_MAX))
+                let assigned =
+                    assignment.tries.get(&(id.request, id.job)).filter(|assigned| assigned.id == id)?;
+                Some((Arc::clone(&assigned.job), STREAM_BYTES_MAX))
             }
         }
     }

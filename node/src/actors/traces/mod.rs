@@ -97,12 +97,12 @@ impl Exporter {
             }
             let cursor = self.cursor.clone();
             let read = spawn_blocking(move || read_spans(&view, cursor, me)).await;
-            let (cursor, spans) =
-                read.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
+            let read = read.map_err(|join_error| join_error.to_string())?;
+            let (next_cursor, spans) = read.map_err(|load_error| load_error.to_string())?;
             for batch in spans.chunks(SPANS_MAX) {
                 self.send(batch).await;
             }
-            self.cursor = cursor;
+            self.cursor = next_cursor;
         }
     }
 

@@ -97,7 +97,8 @@ struct AuctionState {
 }
 
 impl AuctionState {
-    /// The work for the next auction.
+    /// Updates the view of the cells, and returns the work for the next auction. Work that has found no cell before is
+    /// included after [`AGAIN_AFTER`], after a cell has opened, or if it fits into freed room.
     fn work(&mut self, state: &State, at: Timestamp, is_braked: bool) -> Vec<AuctionWork> {
         let openings = self.auction.follow(state, is_braked);
         let has_unplaced = state.lrps.first_unplaced().is_some();
@@ -107,7 +108,8 @@ impl AuctionState {
             self.has_new_cell = false;
             self.retry_failed_before = at;
         }
-        let mut work = work(state, self.retry_failed_before.max(at.before(AGAIN_AFTER)), BATCH_MAX);
+        let failed_before = self.retry_failed_before.max(at.before(AGAIN_AFTER));
+        let mut work = work(state, failed_before, BATCH_MAX);
         if self.search_due().is_some_and(|due| due <= at) {
             self.has_freed_room = false;
             self.searched_at = at;
@@ -152,18 +154,20 @@ impl Auctioneer {
 impl Planner for Auctioneer {
     const PROPOSES: &'static str = "a placement";
 
+    /// Holds an auction and proposes its results, or else sleeps until work is due. After a restart of the whole
+    /// cluster, it first waits for the cells to return.
     fn next_step(&mut self, tools: &Tools) -> PlannedStep {
         let view = tools.cluster.view();
         let state = view.state();
         let now = tools.clock.monotonic();
-        if let Some(left) = self.returning.remaining_wait(state, &tools.cluster.heartbeats(), now) {
-            return PlannedStep::Sleep(left.min(RETURN_POLL_INTERVAL));
+        if let Some(remaining_wait) = self.returning.remaining_wait(state, &tools.cluster.heartbeats(), now) {
+            return PlannedStep::Sleep(remaining_wait.min(RETURN_POLL_INTERVAL));
         }
-        let at = self.clock.at(&view, now);
+        let log_time = self.clock.at(&view, now);
         let is_braked = tools.workers.is_braking();
         sometimes!("an auction leaves out the workers", is_braked);
-        let work = self.round.work(state, at, is_braked);
-        let begun = tools.clock.monotonic();
+        let work = self.round.work(state, log_time, is_braked);
+        let plan_began_at = tools.clock.monotonic();
         let outcomes = self.round.plan(work, is_braked);
         if outcomes.is_empty() {
             let due = [next_retry_at(state), self.round.retry_due(), self.round.search_due()]
@@ -171,9 +175,9 @@ impl Planner for Auctioneer {
                 .flatten()
                 .min();
             let sleep_max = if is_braked { SEARCH_INTERVAL } else { POLL_INTERVAL };
-            return PlannedStep::Sleep(due.map_or(sleep_max, |due| due.since(at).min(sleep_max)));
+            return PlannedStep::Sleep(due.map_or(sleep_max, |due| due.since(log_time).min(sleep_max)));
         }
-        self.metrics.record(&outcomes, tools.clock.monotonic().saturating_sub(begun));
+        self.metrics.record(&outcomes, tools.clock.monotonic().saturating_sub(plan_began_at));
         failpoint!("auction: over, not proposed");
         PlannedStep::Propose(auction::commands(outcomes, || as_uuid_v4(tools.entropy.u128())))
     }

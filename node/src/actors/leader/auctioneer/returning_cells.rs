@@ -41,9 +41,9 @@ impl ReturningCells {
             return None;
         }
         self.known.extend(state.nodes.keys().filter(|node| state.lrps.cell_on(**node).is_some()));
-        let left = self.until.saturating_sub(now);
-        self.is_over = left.is_zero() || !self.known.iter().any(|node| is_missing(state, seen, *node));
-        (!self.is_over).then_some(left)
+        let time_left = self.until.saturating_sub(now);
+        self.is_over = time_left.is_zero() || !self.known.iter().any(|node| is_missing(state, seen, *node));
+        (!self.is_over).then_some(time_left)
     }
 }
 

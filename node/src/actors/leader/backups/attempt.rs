@@ -90,8 +90,8 @@ pub(super) async fn run_job(number: u64, term: u64, tools: &Tools) -> u64 {
             sleep(POLL_INTERVAL * 2).await;
             continue;
         }
-        let is_last = failures + 1 >= attempts_max;
-        if let Err(error) = run(id, tools, is_last).await {
+        let is_last_attempt = failures + 1 >= attempts_max;
+        if let Err(error) = run(id, tools, is_last_attempt).await {
             tracing::info!(job = number, ?error, "a job of the backups continues after an error");
             failures += 1;
             sleep(RETRY_PAUSE).await;
@@ -135,6 +135,7 @@ async fn run(id: u128, tools: &Tools, is_last: bool) -> Result<(), JobError> {
     commit(tools, BackupsCommand::report(id, AttemptReport::End(outcome))).await
 }
 
+/// Proposes the log lines and the progress in the journal periodically. Returns when the attempt `id` has lost its job.
 async fn report_while_claimed(id: u128, tools: &Tools, journal: &Journal) {
     let mut reported_at = Instant::now();
     loop {

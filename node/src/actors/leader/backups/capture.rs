@@ -36,6 +36,8 @@ use super::{
 /// A command or a copy that yields nothing for so long has hung.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60 * 60);
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// The most output that the probe for `PGDATA` may print.
+const PROBE_BYTES_MAX: usize = 4_096;
 const NODE_REMEDY: &str = "capstan cluster doctor; the next backup tries again";
 
 /// The method of each volume. One without a safe method fails the backup, unless nothing writes to it.
@@ -93,7 +95,8 @@ fn has_writer(state: &State, name: &VolumeName) -> bool {
     has_lrp || !users.tasks.is_empty() || !users.requests.is_empty()
 }
 
-/// Takes a group of [`method::groups`]. `is_idle` means that it has no safe method, and had no writer.
+/// Saves a group of volumes from [`method::groups`] with the method of its first volume, and returns a part for each.
+/// `is_idle` means that the group has no safe method, and had no writer.
 pub(super) async fn take(
     attempt: &Attempt,
     group: &[(VolumeName, Method)],
@@ -107,7 +110,8 @@ pub(super) async fn take(
     let taken = match &group[0] {
         _ if is_idle => capture(attempt, &names, CaptureMode::Idle).await,
         (_, Method::Pause(_)) => {
-            capture(attempt, &names, CaptureMode::Pause(pause_limits.max().unwrap_or_default())).await
+            let longest_pause = pause_limits.max().unwrap_or_default();
+            capture(attempt, &names, CaptureMode::Pause(longest_pause)).await
         }
         (name, Method::Command(_) | Method::Postgres(_)) if !has_writer(&state, name) => {
             capture(attempt, &names, CaptureMode::Idle).await
@@ -120,11 +124,14 @@ pub(super) async fn take(
     taken.map_err(|error| error.during(&format!("save the volume {listed}")))
 }
 
+/// Has the node of these volumes archive them together, and uploads one part for each. Unless `mode` is `Live`, fails
+/// if a request uses one of them.
 async fn capture(attempt: &Attempt, names: &[VolumeName], mode: CaptureMode) -> Result<Vec<Part>, JobError> {
     let state = attempt.confirmed_state().await?;
     let node = volume_record(&state, &names[0])?.node;
-    let has_step = names.iter().any(|name| !volumes::placed_users(&state, name).requests.is_empty());
-    if has_step && mode != CaptureMode::Live {
+    let is_used_by_request =
+        names.iter().any(|name| !volumes::placed_users(&state, name).requests.is_empty());
+    if is_used_by_request && mode != CaptureMode::Live {
         return Err(to_job_error(&CaptureError::Written));
     }
     let request = CaptureRequest {
@@ -154,6 +161,7 @@ async fn capture(attempt: &Attempt, names: &[VolumeName], mode: CaptureMode) -> 
             });
         }
         if mode == CaptureMode::Idle {
+            // Something may have written to a volume since the last poll of `fail_on_write`.
             poll(attempt, node, &request).await?;
         }
         Ok(parts)
@@ -237,14 +245,14 @@ fn hung() -> JobError {
     JobError::failed("it has yielded nothing for an hour", NODE_REMEDY)
 }
 
-/// Streams a volume's archive into the repository, and checks it on the way. `dumped` is the directory whose content a
-/// command prints.
+/// Streams a volume's archive into the repository, and checks it on the way. If a command prints the archive,
+/// `dumped_directory` is the directory whose content it must have.
 async fn upload(
     attempt: &Attempt,
     name: &VolumeName,
     mut output: SessionOutput<'_>,
     mut source: VolumeSource,
-    dumped: Option<&str>,
+    dumped_directory: Option<&str>,
 ) -> Result<Part, JobError> {
     let unusable = |fault: ArchiveFault| {
         JobError::failed(fault.to_string(), "make its command print a whole tar archive, and nothing else")
@@ -253,30 +261,32 @@ async fn upload(
     let mut check = ArchiveCheck::default();
     let mut last_output_at = Instant::now();
     while let Some(piece) = output.next().await? {
-        if piece.is_empty() && last_output_at.elapsed() > STALL_TIMEOUT {
-            return Err(hung());
-        }
-        if !piece.is_empty() {
-            check.update(&piece).map_err(unusable)?;
-            if let Some(path) = dumped.filter(|path| check.first_path() == Some(path.trim_matches('/'))) {
-                let message = format!(
-                    "its archive has the directory {path} itself, which a restore would put below {path}"
-                );
-                return Err(JobError::failed(
-                    message,
-                    format!("make its command print the content, as tar -C {path} -c . does"),
-                ));
+        if piece.is_empty() {
+            if last_output_at.elapsed() > STALL_TIMEOUT {
+                return Err(hung());
             }
-            writer.write(piece).await?;
-            last_output_at = Instant::now();
+            continue;
         }
+        check.update(&piece).map_err(unusable)?;
+        if let Some(path) = dumped_directory.filter(|path| check.first_path() == Some(path.trim_matches('/')))
+        {
+            let message = format!(
+                "its archive has the directory {path} itself, which a restore would put below {path}"
+            );
+            return Err(JobError::failed(
+                message,
+                format!("make its command print the content, as tar -C {path} -c . does"),
+            ));
+        }
+        writer.write(piece).await?;
+        last_output_at = Instant::now();
     }
-    let files = check.finish();
+    let file_count = check.finish();
     mutant!(
         "truncated-dump-saved",
         return writer.finish().await.map(|part| Part { source: Some(source), ..part })
     );
-    source.is_empty = files.map_err(unusable)? == 0;
+    source.is_empty = file_count.map_err(unusable)? == 0;
     Ok(Part { source: Some(source), ..writer.finish().await? })
 }
 
@@ -290,6 +300,7 @@ fn instance_of(state: &State, guid: &str) -> Result<(InstanceKey, Arc<Definition
     found.ok_or_else(|| JobError::transient(format!("{guid} has no healthy instance for its command")))
 }
 
+/// Starts a command inside an instance, closes its standard input, and returns its session.
 async fn start_exec(
     attempt: &Attempt,
     instance: InstanceKey,
@@ -309,6 +320,7 @@ async fn start_exec(
     Ok(session)
 }
 
+/// Saves a volume by running its backup command in an instance, and uploading the tar archive that it prints.
 async fn dump(attempt: &Attempt, name: &VolumeName, command: &BackupCommand) -> Result<Part, JobError> {
     let BackupCommand { process_guid, path, .. } = command;
     let state = attempt.state();
@@ -347,10 +359,12 @@ async fn dump_postgres(attempt: &Attempt, name: &VolumeName, guid: &ProcessGuid)
     let began_at = Instant::now();
     while let Some(piece) = output.next().await? {
         printed.extend_from_slice(&piece);
-        if printed.len() > 4_096 || began_at.elapsed() > STALL_TIMEOUT {
+        if printed.len() > PROBE_BYTES_MAX || began_at.elapsed() > STALL_TIMEOUT {
             return Err(hung());
         }
     }
+
+    // The probe prints the data directory, and then any file of the volume that is outside it.
     let printed = String::from_utf8_lossy(&printed);
     let mut lines = printed.lines();
     let directory = lines.next().unwrap_or_default();

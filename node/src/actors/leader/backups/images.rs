@@ -22,6 +22,7 @@ use crate::net::blobs::{self, BlobCall, BlobCaller, BlobReply};
 
 const BLOCK_BYTES: u64 = 512;
 
+/// Writes the blobs of an image to the repository as one tar archive.
 pub(super) async fn save(attempt: &Attempt, id: &ImageId, blobs: &[BlobId]) -> Result<Part, JobError> {
     let store = attempt.tools.blobs.clone();
     let caller: BlobCaller = Arc::new(move |call| store.serve(call));
@@ -44,6 +45,7 @@ pub(super) async fn save(attempt: &Attempt, id: &ImageId, blobs: &[BlobId]) -> R
         }
         writer.write(vec![0; padding(blob.bytes)].into()).await?;
     }
+    // Two empty blocks end a tar archive.
     writer.write(vec![0; 2 * BLOCK_BYTES as usize].into()).await?;
     writer.finish().await
 }
@@ -64,6 +66,7 @@ pub(super) async fn restore(attempt: &Attempt, id: &ImageId, part: &IndexedPart)
     };
 
     let blobs = attempt.state().blobs.image(id)?.blobs.clone();
+    // The manifest and the configuration are the first two blobs. The layers are still in the archive.
     let mut small_files = [manifest, config].into_iter();
     for blob in blobs {
         let mut source = match small_files.next() {
@@ -73,14 +76,21 @@ pub(super) async fn restore(attempt: &Attempt, id: &ImageId, part: &IndexedPart)
             }
             None => return Err(JobError::damaged("a layer has another size than its manifest says")),
         };
-        let mut wanted = 0..0;
-        // Only a missing blob is uploaded. The loop ends when the store wants no further range.
+        // Only a missing blob is uploaded. The store replies to each chunk with the range that it wants next, so the
+        // first chunk is empty. The loop ends when it wants no further range.
+        let mut wanted_range = 0..0;
         while missing.contains(&blob) {
-            let chunk = source.read(wanted.start, wanted.end).await?;
-            let put =
-                BlobCall::PutImage { image: id.clone(), sha256: blob.sha256, offset: wanted.start, chunk };
+            let chunk = source.read(wanted_range.start, wanted_range.end).await?;
+            let put = BlobCall::PutImage {
+                image: id.clone(),
+                sha256: blob.sha256,
+                offset: wanted_range.start,
+                chunk,
+            };
             match store.serve(put).await? {
-                BlobReply::Wanted(next) if next.start <= next.end && next.end <= blob.bytes => wanted = next,
+                BlobReply::Wanted(next) if next.start <= next.end && next.end <= blob.bytes => {
+                    wanted_range = next;
+                }
                 _ => break,
             }
         }
@@ -98,6 +108,7 @@ enum BlobContent<'a> {
 }
 
 impl BlobContent<'_> {
+    /// Returns the bytes `start..end` of the blob. Fails if the stream has already passed `start`.
     async fn read(&mut self, start: u64, end: u64) -> Result<Bytes, JobError> {
         if start == end {
             return Ok(Bytes::new());

@@ -50,14 +50,14 @@ async fn scan(attempt: &Attempt, before: &State) -> Result<Listing, JobError> {
     }
     let snapshots = attempt.repository.list(TAG).await?;
     let listing = Listing::new(snapshots.into_iter().map(|snapshot| (snapshot.id, snapshot.tags)));
-    let mut found = listing.backups();
-    let listed = BTreeSet::from_iter(found.iter().map(|record| record.id));
-    found.retain(|record| before.backups.record(record.id).is_none());
+    let mut new_records = listing.backups();
+    let listed = BTreeSet::from_iter(new_records.iter().map(|record| record.id));
+    new_records.retain(|record| before.backups.record(record.id).is_none());
     let is_missing = |record: &&BackupRecord| !record.is_expired && !listed.contains(&record.id);
     let missing = Vec::from_iter(before.backups.records().filter(is_missing).map(|record| record.id));
 
-    for found in found.chunks(CHANGES_PER_COMMAND) {
-        attempt.report(AttemptReport::Scanned { found: found.to_vec(), missing: Vec::new() }).await?;
+    for chunk in new_records.chunks(CHANGES_PER_COMMAND) {
+        attempt.report(AttemptReport::Scanned { found: chunk.to_vec(), missing: Vec::new() }).await?;
     }
     drop_records(attempt, &missing).await?;
     attempt.journal.status(format!("the repository has {}", words::count(listed.len() as u64, "backup")));
@@ -76,6 +76,7 @@ async fn drop_records(attempt: &Attempt, ids: &[SnapshotId]) -> Result<(), JobEr
     Ok(())
 }
 
+/// Deletes the expired backups and the unused parts from the repository, and their records from the catalog.
 async fn prune(attempt: &Attempt) -> Result<(), JobError> {
     attempt.report(AttemptReport::Tidy).await?;
     let state = attempt.confirmed_state().await?;
@@ -88,6 +89,7 @@ async fn prune(attempt: &Attempt) -> Result<(), JobError> {
     attempt.repository.unlock().await?;
     attempt.repository.forget(garbage).await?;
     drop_records(attempt, &Vec::from_iter(expired.iter().copied())).await?;
+    // This fails if the attempt has lost its claim.
     attempt.confirmed_state().await?;
     attempt.repository.prune().await?;
     attempt.journal.status(format!("deleted {}", words::count(expired.len() as u64, "backup")));

@@ -65,28 +65,25 @@ async fn start_due_jobs(tools: &Tools) {
         let start = |(kind, subject)| {
             Command::Backups(Box::new(BackupsCommand::Start { kind, subject, backup: None, by: None }))
         };
-        proposals::commit(
-            &tools.cluster,
-            due.into_iter().map(start).collect(),
-            "a scheduled job of the backups",
-        )
-        .await;
+        let commands = due.into_iter().map(start).collect();
+        proposals::commit(&tools.cluster, commands, "a scheduled job of the backups").await;
     }
 }
 
+/// Runs all open jobs concurrently, each of them once. Returns when the store has stopped.
 async fn execute_jobs(term: u64, tools: &Tools) {
     let mut applied = tools.cluster.watch();
-    let mut driven = BTreeSet::new();
-    let mut drivers = FuturesUnordered::new();
+    let mut running_numbers = BTreeSet::new();
+    let mut running_jobs = FuturesUnordered::new();
     loop {
         for job in tools.cluster.view().state().backups.open_jobs() {
-            if driven.insert(job.number) {
-                drivers.push(attempt::run_job(job.number, term, tools));
+            if running_numbers.insert(job.number) {
+                running_jobs.push(attempt::run_job(job.number, term, tools));
             }
         }
         tokio::select! {
             biased;
-            Some(number) = drivers.next() => drop(driven.remove(&number)),
+            Some(number) = running_jobs.next() => drop(running_numbers.remove(&number)),
             changed = applied.changed() => if changed.is_err() { return },
         }
     }

@@ -77,11 +77,16 @@ impl Meter {
 }
 
 impl PartWriter {
+    /// Opens a snapshot in the repository for one part. The size of the same part in the previous backup is the
+    /// expected total for the progress.
     pub(super) async fn begin(attempt: &Attempt, kind: PartKind, name: &str) -> Result<Self, JobError> {
         let state = attempt.state();
-        let earlier = state.backups.status(&attempt.job.subject).into_iter().flat_map(|status| &status.parts);
-        let total =
-            earlier.filter(|part| part.kind == kind && *part.name == *name).map(|part| part.bytes).sum();
+        let previous_parts =
+            state.backups.status(&attempt.job.subject).into_iter().flat_map(|status| &status.parts);
+        let expected_bytes = previous_parts
+            .filter(|part| part.kind == kind && *part.name == *name)
+            .map(|part| part.bytes)
+            .sum();
         let snapshot = NewSnapshot {
             host: attempt.job.subject.to_string(),
             file: index::file_name(kind, name),
@@ -89,7 +94,7 @@ impl PartWriter {
         };
         Ok(Self {
             snapshot: attempt.repository.save(snapshot).await?,
-            meter: Meter::new(attempt, kind.described(name), total),
+            meter: Meter::new(attempt, kind.described(name), expected_bytes),
             kind,
             name: name.to_owned(),
             taken_at: state.log_time(),

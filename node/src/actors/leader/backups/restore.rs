@@ -61,6 +61,8 @@ struct WantedVolume {
     policy: BackupPolicy,
 }
 
+/// Runs one attempt of a restore: reads the index of the backup, and continues at the stage that the job has reached.
+/// If the job has already failed, only starts the services again that it has stopped.
 pub(super) async fn run(attempt: &Attempt) -> Result<(), JobError> {
     let job = &attempt.job;
     let (Some(order), Some(backup), Some(api)) = (job.restore.as_ref(), job.backup, attempt.tools.api.get())
@@ -76,6 +78,7 @@ pub(super) async fn run(attempt: &Attempt) -> Result<(), JobError> {
     let target_stack = job.subject.stack().and_then(|name| state.compose.get(name));
     let has_made_release = target_stack.is_some_and(|stack| stack.release_of(&job.ticket()).is_some());
     if has_made_release {
+        // The release is the last step, so an earlier attempt has finished the work.
         return Ok(());
     }
     let index = parts::read_index(attempt, backup).await.map_err(|error| match order.stage {
@@ -126,6 +129,8 @@ async fn resume(attempt: &Attempt, client: &Client) -> Result<(), JobError> {
 }
 
 impl Restorer<'_> {
+    /// Runs the remaining stages: copies the data to the cells, stops the services, commits the replacement of the
+    /// volumes, and starts the services again.
     async fn run(&mut self) -> Result<(), JobError> {
         let wanted = self.wanted_volumes()?;
         let volumes = self.place(&wanted).await?;
@@ -158,6 +163,8 @@ impl Restorer<'_> {
         self.order.source != self.attempt.job.subject
     }
 
+    /// Lists the volumes to restore, under their names in the target. Fails if the caller lacks the rights to one of
+    /// them, or if the backup has no data of the single volume that was asked for.
     fn wanted_volumes(&self) -> Result<Vec<WantedVolume>, JobError> {
         let caller = self.attempt.job.caller().ok_or_else(|| JobError::transient("the job is no restore"))?;
         let state = self.attempt.state();
@@ -264,7 +271,7 @@ impl Restorer<'_> {
         for RestoredVolume { name, node, part } in volumes {
             self.check_users(&state, name)?;
             self.warn_about_old_data(name, part.as_ref());
-            let is_present = state.volumes.get(name.as_str()).is_some_and(|it| it.was_used);
+            let is_present = state.volumes.get(name.as_str()).is_some_and(|volume| volume.was_used);
             if self.is_copy() && is_present {
                 return Err(JobError::failed(
                     format!("the volume {name} exists"),
@@ -283,6 +290,7 @@ impl Restorer<'_> {
         if self.is_copy() {
             return Ok(());
         }
+        // A volume that the stack mounts, but that this backup does not restore, must still exist.
         for name in stack.volumes() {
             if wanted.iter().any(|volume| volume.name.as_str() == name) {
                 continue;
@@ -320,12 +328,9 @@ impl Restorer<'_> {
     async fn check_secrets(&self, name: &str, stack: &StackBackup) -> Result<(), JobError> {
         let job = &self.attempt.job;
         let caller = job.caller().ok_or_else(|| JobError::transient("the job is no restore"))?;
-        let writes = stack.secret_writes(
-            name,
-            &self.present_secrets(stack).await,
-            job.number,
-            &mut Journal::default(),
-        );
+        let present_secrets = self.present_secrets(stack).await;
+        // This is a dry run, so its log lines are discarded.
+        let writes = stack.secret_writes(name, &present_secrets, job.number, &mut Journal::default());
         let state = self.attempt.state();
         for (secret, _) in writes {
             let unusable =
@@ -369,6 +374,8 @@ impl Restorer<'_> {
         }
     }
 
+    /// Uploads the images of the backup that are needed and that the cluster does not have completely. Checks the
+    /// caller's rights to each.
     async fn restore_images(&self) -> Result<(), JobError> {
         let state = self.attempt.state();
         for part in self.index.parts_of(PartKind::Image) {
@@ -413,6 +420,8 @@ impl Restorer<'_> {
         Ok(stacks::stop(&self.stopped_guids(), &self.client, &mut self.attempt.journal.clone()).await?)
     }
 
+    /// Proposes to replace the data of these volumes with the staged data. Retries for up to [`COMMIT_WAIT`] while one
+    /// of them is mounted or unreachable.
     async fn commit(&self, volumes: Vec<VolumeName>) -> Result<(), JobError> {
         let deadline = Instant::now() + COMMIT_WAIT;
         loop {
@@ -453,7 +462,7 @@ impl Restorer<'_> {
                 .volumes
                 .get(name.as_str())
                 .map(|volume| transfer::set_aside_name(name, volume.revision));
-            if let Some(set_aside) = set_aside.filter(|it| state.volumes.get(it.as_str()).is_some()) {
+            if let Some(set_aside) = set_aside.filter(|aside| state.volumes.get(aside.as_str()).is_some()) {
                 self.attempt
                     .journal
                     .status(format!("the earlier data of {name} is now the volume {set_aside}"));
@@ -482,15 +491,16 @@ impl Restorer<'_> {
         }
     }
 
+    /// Starts the services. For a stack, writes the secrets of the backup and releases its manifests. Otherwise resumes
+    /// the LRPs that the restore has stopped.
     async fn start(&self) -> Result<(), JobError> {
         let Attempt { job, journal, .. } = self.attempt;
         let Some((name, stack)) = self.target_stack() else {
             return resume(self.attempt, &self.client).await;
         };
         let observer = &mut journal.clone();
-        for (secret, value) in
-            stack.secret_writes(name, &self.present_secrets(stack).await, job.number, observer)
-        {
+        let present_secrets = self.present_secrets(stack).await;
+        for (secret, value) in stack.secret_writes(name, &present_secrets, job.number, observer) {
             self.client.put_secret_if_changed(&secret, value).await.map_err(capstan_compose::Error::from)?;
         }
         let backup = job.backup.map(|id| id.short()).unwrap_or_default();

@@ -45,6 +45,8 @@ struct Backup<'a> {
     release: Option<u32>,
 }
 
+/// Makes a backup of the job's subject: saves its volumes, the state if the subject is the cluster, its images, and
+/// last the index. Fails if the subject has changed in the meantime.
 pub(super) async fn run(attempt: &Attempt) -> Result<JobOutcome, JobError> {
     let state = attempt.confirmed_state().await?;
     let subject = &attempt.job.subject;
@@ -74,9 +76,10 @@ pub(super) async fn run(attempt: &Attempt) -> Result<JobOutcome, JobError> {
     backup.save_index(parts, stack).await
 }
 
+/// Checks that the repository is the one that the cluster knows. Unlocks it if the last backup of the subject failed.
 async fn check_repository(attempt: &Attempt, state: &State) -> Result<(), JobError> {
-    let found = attempt.repository.id().await?;
-    if state.backups.repository().is_some_and(|known| *known.id != *found) {
+    let actual_id = attempt.repository.id().await?;
+    if state.backups.repository().is_some_and(|known| *known.id != *actual_id) {
         let message = "there is another repository at its address than the one that the cluster knows";
         return Err(JobError::failed(
             message,
@@ -111,6 +114,8 @@ impl Backup<'_> {
         self.subjects.get(self.subject).map_or(&[], Vec::as_slice)
     }
 
+    /// Builds the stack's entry for the index: its manifests, its record without the releases, and the decrypted values
+    /// of its secrets. `None` if the subject is not a stack.
     async fn describe_stack(&self) -> Result<Option<IndexedStack>, JobError> {
         let Some(name) = self.subject.stack() else { return Ok(None) };
         let mut secrets = BTreeMap::new();
@@ -127,28 +132,27 @@ impl Backup<'_> {
         let mut record = stack.and_then(|stack| stack.record().cloned()).unwrap_or_default();
         record.releases.clear();
         let serializable = "wire types are plain data with string keys";
+        let last_commit = stack.and_then(|stack| stack.entries().last().map(|last| last.commit.clone()));
+        let manifests =
+            self.manifests.iter().map(|manifest| to_raw_value(&manifest.to_wire()).expect(serializable));
         Ok(Some(IndexedStack {
             release: self.release,
-            commit: stack
-                .and_then(|stack| stack.entries().last().map(|last| last.commit.clone()))
-                .unwrap_or_default(),
-            manifests: self
-                .manifests
-                .iter()
-                .map(|manifest| to_raw_value(&manifest.to_wire()).expect(serializable))
-                .collect(),
+            commit: last_commit.unwrap_or_default(),
+            manifests: manifests.collect(),
             record: to_raw_value(&record).expect(serializable),
             secrets,
         }))
     }
 
+    /// Saves the volumes that have content, group by group. A scheduled backup reuses the earlier parts of a group if
+    /// the schedule allows that.
     async fn save_volumes(&self) -> Result<Vec<Part>, JobError> {
         let Self { attempt, state, subject, .. } = self;
         if let Some(reason) = health::reason_to_skip_backup(state, subject, self.volumes()) {
             return Err(JobError::Failed(reason));
         }
         let has_content = |name: &&VolumeName| {
-            state.volumes.get(name.as_str()).is_some_and(|it| subjects::has_content(state, name, it))
+            state.volumes.get(name.as_str()).is_some_and(|volume| subjects::has_content(state, name, volume))
         };
         let names = Vec::from_iter(self.volumes().iter().filter(has_content).cloned());
         let methods = capture::methods(attempt, state, &names).await?;
@@ -162,6 +166,7 @@ impl Backup<'_> {
         let mut parts = Vec::new();
         for group in groups {
             let (first_volume, _) = &group[0];
+            // `methods` accepts a volume without a safe method only if nothing writes to it.
             let is_idle = methods.get(first_volume).is_some_and(Result::is_err);
             let is_scheduled = attempt.job.by.is_none();
             let may_reuse = is_scheduled && !is_idle;
@@ -173,6 +178,9 @@ impl Backup<'_> {
         Ok(parts)
     }
 
+    /// Saves all images of the cluster, or those that the stack's manifests name, and reuses earlier parts where it
+    /// can. An incomplete image fails the backup of a stack. That of the cluster takes it from the newest backup
+    /// instead.
     async fn save_images(&self) -> Result<Vec<Part>, JobError> {
         // The backup of the state may name images that were pushed since the start.
         let state = self.attempt.state();
@@ -181,7 +189,9 @@ impl Backup<'_> {
             _ => self
                 .manifests
                 .iter()
-                .flat_map(|it| image_users::named_by(&it.definition.rootfs, &it.definition.sandbox))
+                .flat_map(|manifest| {
+                    image_users::named_by(&manifest.definition.rootfs, &manifest.definition.sandbox)
+                })
                 .flatten()
                 .collect(),
         };
@@ -233,7 +243,7 @@ impl Backup<'_> {
             let is_same = now
                 .volumes
                 .get(&part.name)
-                .is_some_and(|it| it.revision == source.revision && !it.is_removing);
+                .is_some_and(|volume| volume.revision == source.revision && !volume.is_removing);
             if !is_same {
                 return Err(JobError::transient(format!(
                     "the volume {} was replaced or removed meanwhile",
@@ -242,12 +252,16 @@ impl Backup<'_> {
             }
         }
         let manifests = self.subject.stack().map(|name| present_manifests(now, name)).unwrap_or_default();
-        if !manifests.iter().map(|it| &it.definition).eq(self.manifests.iter().map(|it| &it.definition)) {
+        let definitions_now = manifests.iter().map(|manifest| &manifest.definition);
+        let definitions_at_start = self.manifests.iter().map(|manifest| &manifest.definition);
+        if !definitions_now.eq(definitions_at_start) {
             return Err(JobError::transient("a service has got another version meanwhile"));
         }
         Ok(())
     }
 
+    /// Writes the index, which completes the backup, and returns the record for the catalog. The backup continues the
+    /// lineage of the previous one, unless its parts break it.
     async fn save_index(
         &self,
         parts: Vec<Part>,
@@ -255,9 +269,9 @@ impl Backup<'_> {
     ) -> Result<JobOutcome, JobError> {
         let Self { attempt, state, subject, .. } = self;
         let at = state.log_time();
-        let before = state.backups.status(subject).map_or(&[][..], |status| &status.parts);
+        let previous_parts = state.backups.status(subject).map_or(&[][..], |status| &status.parts);
         let lineage = match state.backups.last_own(subject) {
-            Some(last) if !catalog::breaks_lineage(before, &parts) => last.lineage,
+            Some(last) if !catalog::breaks_lineage(previous_parts, &parts) => last.lineage,
             _ => at,
         };
         // The repository chooses the id when it saves the index.

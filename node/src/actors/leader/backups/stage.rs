@@ -79,29 +79,32 @@ async fn check_cells(attempt: &Attempt, volumes: &[RestoredVolume]) -> Result<()
     Ok(())
 }
 
+/// Copies the data of one volume to its cell: begins a transfer, waits for the session of the cell, sends the archive,
+/// and waits until the cell reports it as staged.
 async fn stage(attempt: &Attempt, volume: &RestoredVolume) -> Result<(), JobError> {
     let RestoredVolume { name, part, node } = volume;
     let ticket = attempt.tools.entropy.u64();
     attempt.report(AttemptReport::Stage { volume: name.clone(), node: *node, ticket }).await?;
     let transfer = || {
-        let found = attempt.state().volumes.get(name.as_str()).and_then(|volume| volume.transfer);
-        found
+        let current = attempt.state().volumes.get(name.as_str()).and_then(|volume| volume.transfer);
+        current
             .filter(|transfer| transfer.ticket == ticket)
             .ok_or_else(|| JobError::transient("its node has restarted or was lost"))
     };
     let session = Session::new(attempt, *node, transfer()?.number());
     let deadline = Instant::now() + CELL_WAIT;
     while !session.ping().await {
+        // This fails if the transfer is gone.
         transfer()?;
         sleep_or_time_out(deadline).await?;
     }
 
-    let follow = async {
+    let await_exit = async {
         let mut output = session.output(0, REMEDY);
         while output.next().await?.is_some() {}
         Ok(())
     };
-    let (reader, ()) = tokio::try_join!(biased; send(attempt, &session, part.as_ref()), follow)?;
+    let (reader, ()) = tokio::try_join!(biased; send(attempt, &session, part.as_ref()), await_exit)?;
     let deadline = Instant::now() + CELL_WAIT;
     while transfer()?.phase != TransferPhase::Staged {
         sleep_or_time_out(deadline).await?;
@@ -129,14 +132,14 @@ async fn send(
 ) -> Result<Option<PartReader>, JobError> {
     let header = part
         .map(|part| RestoreHeader { directory: part.directory.clone().into(), is_for_host: part.of_host });
-    let mut start = serde_json::to_vec(&header.unwrap_or_default()).expect("the path is a string");
-    start.push(b'\n');
+    let mut preamble = serde_json::to_vec(&header.unwrap_or_default()).expect("the path is a string");
+    preamble.push(b'\n');
     let mut reader = part.map(|part| PartReader::new(attempt, part));
     if reader.is_none() {
-        start.extend(volume_archive::empty());
+        preamble.extend(volume_archive::empty());
     }
-    let mut is_open = session.write(0, &start).await?;
-    let mut offset = start.len() as u64;
+    let mut is_open = session.write(0, &preamble).await?;
+    let mut offset = preamble.len() as u64;
     // A cell that fails closes the input. That is no error here: the caller reads the reason from the output.
     while is_open && let Some(reader) = reader.as_mut() {
         let Some(piece) = reader.next(EXEC_BYTES_MAX).await? else { break };

@@ -20,7 +20,7 @@ pub(super) enum MassLossBrake {
         /// The number of unreachable workers at the last poll.
         unreachable: usize,
         /// The last time at which that number fell.
-        fell: Duration,
+        last_drop_at: Duration,
     },
     /// The outage has lasted too long. The workers are probably dead.
     Spent,
@@ -40,18 +40,19 @@ impl MassLossBrake {
             Self::Off if is_outage => {
                 sometimes!("the leader stops judging workers");
                 tracing::warn!(unreachable, all, "most workers are unreachable: their work stays in place");
-                Self::On { since: now, unreachable, fell: now }
+                Self::On { since: now, unreachable, last_drop_at: now }
             }
             Self::On { since, .. } if now.saturating_sub(since) > timing.brake_max() => {
                 tracing::warn!(unreachable, all, "the workers have not returned: their work will move");
                 Self::Spent
             }
-            Self::On { since, unreachable: before, fell } => {
-                let fell = if unreachable < before { now } else { fell };
+            Self::On { since, unreachable: unreachable_before, last_drop_at } => {
+                let last_drop_at = if unreachable < unreachable_before { now } else { last_drop_at };
                 // Thousands of workers take a while to reconnect.
-                let are_returning = unreachable > 0 && now.saturating_sub(fell) <= timing.unreachable_after();
+                let are_returning =
+                    unreachable > 0 && now.saturating_sub(last_drop_at) <= timing.unreachable_after();
                 if is_outage || are_returning {
-                    return Self::On { since, unreachable, fell };
+                    return Self::On { since, unreachable, last_drop_at };
                 }
                 tracing::info!(unreachable, all, "most workers are reachable again");
                 Self::Off

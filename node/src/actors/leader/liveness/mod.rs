@@ -75,6 +75,8 @@ impl Liveness {
         Self { term, began: now, reception: Reception::new(now), clock, tools, workers, proposed }
     }
 
+    /// Compares the heartbeats with the state, and proposes the resulting changes: those about servers and requests,
+    /// and with a quorum those about workers.
     fn reconcile(&mut self, ctx: &mut Context<Self>) {
         failpoint!("actor: liveness looks");
         if buggify!("buggify: liveness does not look") {
@@ -88,7 +90,7 @@ impl Liveness {
         let mut lost_after = self.tools.owner_lost_after;
         capstan_model::mutant!("lost-too-soon", lost_after /= 2);
         let workers = self.tools.workers.clone();
-        let silence = HeartbeatView {
+        let heartbeats = HeartbeatView {
             seen: &seen,
             has_heard_worker: &|incarnation| workers.has_received_heartbeat(incarnation),
             leading_for: now.saturating_sub(self.began),
@@ -96,8 +98,8 @@ impl Liveness {
             lost_after,
             cell_silent_after: self.tools.cell_silent_after,
         };
-        let at = self.clock.at(&view, now);
-        for step in plan(&silence, view.state(), at) {
+        let log_time = self.clock.at(&view, now);
+        for step in plan(&heartbeats, view.state(), log_time) {
             if let LivenessChange::Lose(incarnation) = step
                 && !cluster.give_up(self.term, incarnation, lost_after)
             {
@@ -120,7 +122,7 @@ impl Liveness {
         }
     }
 
-    /// Does nothing if the same change is in flight.
+    /// Proposes a change in the background, and logs the outcome. Does nothing if the same change is in flight.
     fn propose(&mut self, step: LivenessChange, ctx: &mut Context<Self>) {
         if !self.proposed.insert(step.key()) {
             return;

@@ -61,8 +61,9 @@ impl HeartbeatView<'_> {
     }
 }
 
-/// The steps to propose when log time is `at`.
-pub(super) fn plan(silence: &HeartbeatView<'_>, state: &State, at: Timestamp) -> Vec<LivenessChange> {
+/// Returns the changes to propose when log time is `at`: admissions and losses of servers, takeovers, ends of overdue
+/// requests and tries, and silent cells.
+pub(super) fn plan(heartbeats: &HeartbeatView<'_>, state: &State, at: Timestamp) -> Vec<LivenessChange> {
     let is_recorded = |node: &SeenNode| {
         let known = state.nodes.get(&node.incarnation.node);
         known.is_some_and(|record| record.incarnation.boot >= node.incarnation.boot)
@@ -76,42 +77,45 @@ pub(super) fn plan(silence: &HeartbeatView<'_>, state: &State, at: Timestamp) ->
         job_types: node.facts.job_types.clone(),
     };
     // `seen` keeps the last report of a node even after its removal, so check that the node may join.
-    let joining = silence.seen.iter().filter(|node| !is_recorded(node)).map(joined);
+    let joining = heartbeats.seen.iter().filter(|node| !is_recorded(node)).map(joined);
     let joining: Vec<_> = joining.filter(|joined| nodes::join(state, joined).is_ok()).collect();
-    let admitted = joining.iter().cloned().map(LivenessChange::Admit);
+    let admissions = joining.iter().cloned().map(LivenessChange::Admit);
     // If the next incarnation of a node reports, it replaces the earlier one, which is then not lost.
     let is_replaced = |node: &NodeId| joining.iter().any(|joined| joined.incarnation.node == *node);
-    let lost = state
+    let losses = state
         .nodes
         .iter()
         .filter(|(_, record)| {
-            !record.lost && silence.is_silent_longer_than(record.incarnation, silence.lost_after)
+            !record.lost && heartbeats.is_silent_longer_than(record.incarnation, heartbeats.lost_after)
         })
         .filter(|(node, _)| !is_replaced(node))
         .map(|(_, record)| LivenessChange::Lose(record.incarnation));
+
     let needs_takeover = state.requests.to_take_over(state).next().is_some();
     let overdue = state.requests.overdue(state.suspended_max(at), at).take(ENDED_MAX);
     let expired = state
         .requests
         .expired(at)
-        .filter(|expire| is_owner_reporting(silence, state, expire))
+        .filter(|expire| is_owner_reporting(heartbeats, state, expire))
         .take(ENDED_MAX);
     let ends = overdue.map(LivenessChange::End).chain(expired.map(LivenessChange::Expire));
-    let owners = admitted.chain(lost).chain(needs_takeover.then_some(LivenessChange::TakeOver)).chain(ends);
+    let server_changes =
+        admissions.chain(losses).chain(needs_takeover.then_some(LivenessChange::TakeOver)).chain(ends);
+
     let cells = state.nodes.values().filter_map(|record| state.lrps.cell_of(record.incarnation));
-    let cells = cells.filter_map(|cell| {
+    let cell_changes = cells.filter_map(|cell| {
         let incarnation = cell.incarnation;
         match cell.silent {
-            false if silence.is_silent_longer_than(incarnation, silence.cell_silent_after) => {
+            false if heartbeats.is_silent_longer_than(incarnation, heartbeats.cell_silent_after) => {
                 Some(LivenessChange::Silence(incarnation))
             }
-            true if silence.has_recent_report_of(incarnation) => {
+            true if heartbeats.has_recent_report_of(incarnation) => {
                 Some(LivenessChange::EndSilence(incarnation))
             }
             _ => None,
         }
     });
-    owners.chain(cells).collect()
+    server_changes.chain(cell_changes).collect()
 }
 
 /// Whether a server that could own a new request has not reported to this leader. After an outage of the whole
@@ -125,15 +129,16 @@ pub(crate) fn is_server_missing(state: &State, seen: &[SeenNode]) -> bool {
 
 /// Whether the owner of a running try reports, so that it can stop the try. After an outage of the whole
 /// cluster, log time jumps. An owner that does not return is lost soon, which ends its tries in another way.
-fn is_owner_reporting(silence: &HeartbeatView<'_>, state: &State, expire: &Expire) -> bool {
+/// Returns `true` if there is no owner to wait for, because the request is gone or the job does not run.
+fn is_owner_reporting(heartbeats: &HeartbeatView<'_>, state: &State, expire: &Expire) -> bool {
     let Some(live) = state.requests.get(&expire.request) else { return true };
     let Some((job, _)) = expire.try_of else {
         // The deadline is that of the whole request.
-        return live.starts_at().is_none() || !is_server_missing(state, silence.seen);
+        return live.starts_at().is_none() || !is_server_missing(state, heartbeats.seen);
     };
     let Some(job) = live.chain().place(job).filter(|job| live.job_at(*job).phase.runs()) else { return true };
     // A try with a grace period survives the loss of its node, so it expires anyway, and stops when it is adopted.
-    !live.grace(job).is_zero() || live.runs_on(job).is_some_and(|owner| silence.has_report_of(owner))
+    !live.grace(job).is_zero() || live.runs_on(job).is_some_and(|owner| heartbeats.has_report_of(owner))
 }
 
 #[cfg(test)]

@@ -53,7 +53,8 @@ impl WorkerJudge {
         }
     }
 
-    /// At most `room` steps that are not `proposed` yet. Gives up the incarnations that they declare lost.
+    /// Returns at most `room` changes about workers: those from a scan of the heartbeats, if one is due, and then
+    /// admissions. Skips scan results that are already `proposed`. Gives up the incarnations that it declares lost.
     pub(super) fn plan(
         &mut self,
         table: &mut RosterTable,
@@ -106,18 +107,15 @@ impl WorkerJudge {
                 running += 1;
                 silent += usize::from(is_silent);
             }
-            let problems = [
-                (&mut health.alarmed, heard.is_some_and(|heard| heard.has_alarm)),
-                (&mut health.other_binary, heard.is_some_and(|heard| heard.has_other_binary)),
-            ];
             if is_silent || record.lost {
                 add_worker(&mut health.unreachable, state, node);
-            } else {
-                for (workers, has_problem) in problems {
-                    if has_problem {
-                        add_worker(workers, state, node);
-                    }
-                }
+                continue;
+            }
+            if heard.is_some_and(|heard| heard.has_alarm) {
+                add_worker(&mut health.alarmed, state, node);
+            }
+            if heard.is_some_and(|heard| heard.has_other_binary) {
+                add_worker(&mut health.other_binary, state, node);
             }
         }
         if self.brake.is_on() {
