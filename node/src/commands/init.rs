@@ -44,6 +44,7 @@ pub fn run() -> io::Result<ExitCode> {
                 continue;
             }
             // nix fails for a real-time signal. That process is reaped all the same.
+            // `kill` without a signal only tests whether the child still exists.
             Ok(_) | Err(Errno::EINVAL) if kill(child, None).is_ok() => continue,
             Ok(_) | Err(_) => 1,
         };

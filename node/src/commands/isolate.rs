@@ -66,21 +66,22 @@ pub fn run(args: &IsolateArgs) -> Result<(), IsolateError> {
             "the configuration has work.isolate = false: remove that line".to_owned(),
         ));
     }
-    let node = fs::metadata(&data).map_err(file_error(&data))?;
+    // The owner of the data directory is the user of the node.
+    let data_metadata = fs::metadata(&data).map_err(file_error(&data))?;
     let name = args.user.clone().or(settings.work.user).unwrap_or_else(default_user);
-    let user = work_user(&name, Uid::from_raw(node.uid()))?;
+    let user = work_user(&name, Uid::from_raw(data_metadata.uid()))?;
     let directories = args.directories.iter().map(|directory| check_outside_data(directory, &data));
     let directories = directories.collect::<Result<Vec<_>, _>>()?;
 
-    let change = || {
+    let apply_isolation = || {
         if uses_units_config && let Some(directory) = config.and_then(Path::parent) {
             // The configuration may hold passwords and the key of a certificate.
-            chown(directory, None, Some(node.gid())).map_err(file_error(directory))?;
+            chown(directory, None, Some(data_metadata.gid())).map_err(file_error(directory))?;
             fs::set_permissions(directory, Permissions::from_mode(0o750)).map_err(file_error(directory))?;
         }
         for directory in &directories {
             // GNU chown follows no symlink below the directory, even if work replaces one meanwhile.
-            let from = format!("--from={}", node.uid());
+            let from = format!("--from={}", data_metadata.uid());
             let to = format!("{}:{}", user.uid, user.gid);
             run_checked(Command::new("chown").args(["-R", "-P", "-h", &from, &to, "--"]).arg(directory))?;
         }
@@ -91,12 +92,13 @@ pub fn run(args: &IsolateArgs) -> Result<(), IsolateError> {
     if has_systemd && systemctl(&["is-active", "--quiet", "capstan-guardian"]).is_ok() {
         // The node first moves its work to other nodes. Only a new guardian gets the capabilities.
         systemctl(&["stop", "capstan-guardian"])?;
-        let changed = change();
+        let changed = apply_isolation();
+        // Start the node again even if the change has failed.
         let started = systemctl(&["start", "capstan"]);
         changed.and(started)?;
         println!("restarted the node: its work now runs as {}", user.name);
     } else {
-        change()?;
+        apply_isolation()?;
         println!("from its next start, the node runs its work as {}", user.name);
         println!(
             "next: restart the node and its guardian, as root, with the systemd units or in the container"
@@ -108,7 +110,8 @@ pub fn run(args: &IsolateArgs) -> Result<(), IsolateError> {
     Ok(())
 }
 
-fn work_user(name: &str, node: Uid) -> Result<User, IsolateError> {
+/// Looks up a user by name or numeric id. Rejects root and the node's own user, because they can read its keys.
+fn work_user(name: &str, node_uid: Uid) -> Result<User, IsolateError> {
     let lookup = match name.parse() {
         Ok(id) => User::from_uid(Uid::from_raw(id)),
         Err(_) => User::from_name(name),
@@ -117,7 +120,7 @@ fn work_user(name: &str, node: Uid) -> Result<User, IsolateError> {
         None => Err(IsolateError::Other(format!(
             "there is no user {name}: create it, or name another with --user"
         ))),
-        Some(user) if user.uid.is_root() || user.uid == node => Err(IsolateError::Other(format!(
+        Some(user) if user.uid.is_root() || user.uid == node_uid => Err(IsolateError::Other(format!(
             "the user {name} can read the keys of the node: name another with --user"
         ))),
         Some(user) => Ok(user),

@@ -31,6 +31,8 @@ impl TemporaryNode {
     pub fn start(jobs: Option<&Path>, images: bool) -> io::Result<Self> {
         let directory = std::env::temp_dir().join(format!("capstan-local-{:016x}", rand::random::<u64>()));
         fs::DirBuilder::new().mode(0o700).create(&directory)?;
+
+        // Have the kernel choose two free ports. The listeners close at once, so that the node can bind them.
         let listeners = [(); 2].map(|()| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)));
         let [http, peer] = listeners.map(|listener| Ok::<_, io::Error>(listener?.local_addr()?.to_string()));
         let address = http?;
@@ -49,6 +51,7 @@ impl TemporaryNode {
             voter = [{ id = 1, peer = peer, http = http }]
         };
         fs::write(directory.join("capstan.toml"), config.to_string())?;
+
         let mut command = Command::new(PROGRAM);
         command
             .arg0("capstan")

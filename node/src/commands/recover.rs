@@ -75,6 +75,8 @@ pub fn run(args: &RecoverArgs) -> Result<(), RecoverCommandError> {
     runtime.map_err(RecoverCommandError::Runtime)?.block_on(run_on(&data, args.plan))
 }
 
+/// Prints the recovery plan for a data directory. Unless `only_plan`, has the operator confirm it by typing the index
+/// of the last log entry, and then makes the node a new cluster.
 async fn run_on(data: &Path, only_plan: bool) -> Result<(), RecoverCommandError> {
     let unusable = |source| RecoverCommandError::Directory { path: data.to_owned(), source };
     let disk: Arc<dyn Disk> = Arc::new(RocksDisk::open(data).map_err(unusable)?);
@@ -84,16 +86,16 @@ async fn run_on(data: &Path, only_plan: bool) -> Result<(), RecoverCommandError>
     if only_plan {
         return Ok(());
     }
-    let wanted = plan.last.index;
+    let last_index = plan.last.index;
     let others = nodes(&plan.others);
-    write!(out, "Stop {others} first if they may still be running. Type {wanted} to continue: ")
+    write!(out, "Stop {others} first if they may still be running. Type {last_index} to continue: ")
         .and_then(|()| out.flush())
         .map_err(RecoverCommandError::Terminal)?;
     let mut typed = String::new();
     io::stdin().read_line(&mut typed).map_err(RecoverCommandError::Terminal)?;
     let typed = typed.trim();
-    if typed.replace(',', "").parse::<u64>() != Ok(wanted) {
-        return Err(RecoverCommandError::NotConfirmed { typed: typed.to_owned(), wanted });
+    if typed.replace(',', "").parse::<u64>() != Ok(last_index) {
+        return Err(RecoverCommandError::NotConfirmed { typed: typed.to_owned(), wanted: last_index });
     }
     let key = NodeKey::load_or_create(data).map_err(unusable)?;
     let RecoveredCluster { cluster, kept } =
@@ -169,17 +171,18 @@ fn text(plan: &RecoveryPlan) -> String {
     lines.join("\n")
 }
 
+/// Describes this node's last contact with a leader, for the line `LAST LEADER` of the plan.
 fn last_leader(plan: &RecoveryPlan) -> String {
     let Some(LastLeader { node, at, committed }) = plan.last_leader else {
         return "unknown: there is no acknowledgement of a leader on this disk".to_owned();
     };
     let at = moment(at);
-    let had = committed
+    let commit_note = committed
         .map_or_else(String::new, |committed| format!("; it had committed {} by then", grouped(&committed)));
     if node == plan.node {
-        format!("this node itself led at {at}{had}")
+        format!("this node itself led at {at}{commit_note}")
     } else {
-        format!("node {node} acknowledged this node at {at}{had}")
+        format!("node {node} acknowledged this node at {at}{commit_note}")
     }
 }
 

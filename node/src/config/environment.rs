@@ -37,18 +37,18 @@ pub fn parse<C: Parser>(args: &[OsString]) -> C {
 /// Reads an unknown short flag as the guid that the command lacks, because a guid may begin with a dash. If
 /// clap always allowed that, it would no longer name misspelt flags.
 fn retry_as_guid(command: Command, args: &[OsString], error: clap::Error) -> Result<ArgMatches, clap::Error> {
-    fn allow(command: Command) -> Command {
+    fn allow_hyphen_guids(command: Command) -> Command {
         let is_guid = |arg: &clap::Arg| arg.get_id() == "guid" && arg.is_required_set();
         command
             .mut_args(|arg| if is_guid(&arg) { arg.allow_hyphen_values(true) } else { arg })
-            .mut_subcommands(allow)
+            .mut_subcommands(allow_hyphen_guids)
     }
     let is_unknown = error.kind() == ErrorKind::UnknownArgument;
     let is_short = error.get(ContextKind::InvalidArg).is_some_and(|flag| !flag.to_string().starts_with("--"));
     if !is_unknown || !is_short {
         return Err(error);
     }
-    allow(without_empty_variables(command)).try_get_matches_from(args).map_err(|_| error)
+    allow_hyphen_guids(without_empty_variables(command)).try_get_matches_from(args).map_err(|_| error)
 }
 
 fn without_empty_variables(command: Command) -> Command {
@@ -100,10 +100,10 @@ fn problem(name: &str, known: &BTreeSet<String>) -> Option<String> {
         return Some(format!("{name} is not a setting; did you mean {nearest}?"));
     }
     let (section, _) = unprefixed.split_once('_')?;
-    let beginning = format!("{PREFIX}{section}_");
+    let section_prefix = format!("{PREFIX}{section}_");
     let neighbours: Vec<_> =
-        known.iter().map(|known| &**known).filter(|it| it.starts_with(&beginning)).collect();
-    let is_a_section = !neighbours.is_empty() && beginning != TOKEN_PREFIX;
+        known.iter().map(|known| &**known).filter(|setting| setting.starts_with(&section_prefix)).collect();
+    let is_a_section = !neighbours.is_empty() && section_prefix != TOKEN_PREFIX;
     is_a_section.then(|| format!("{name} is not a setting; similar ones are {}", neighbours.join(", ")))
 }
 

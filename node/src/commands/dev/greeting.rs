@@ -11,6 +11,7 @@ const REQUESTS_SHOWN: usize = 3;
 /// The first HTTP port that client commands call without --addr.
 const DEFAULT_BASE_PORT: u16 = 8641;
 
+/// Builds the message about a ready cluster: its machines, and commands to try.
 /// `context` is the one that client commands call without --addr.
 pub(super) fn text(
     layout: &ClusterLayout,
@@ -31,22 +32,24 @@ pub(super) fn text(
     for machine in layout.workers.iter().filter(|machine| machine.id().is_some()) {
         let _ = writeln!(text, "  node {}  worker", machine.name());
     }
+
     let first = &layout.nodes[0];
+    // With a single server, this is the first one again.
     let second = &layout.nodes[1 % servers];
     let addresses: Vec<_> = layout.nodes.iter().map(|machine| machine.http.to_string()).collect();
-    let addr = if first.http.port() == DEFAULT_BASE_PORT && context.is_none() {
+    let addr_flag = if first.http.port() == DEFAULT_BASE_PORT && context.is_none() {
         String::new()
     } else {
         format!(" --addr {}", addresses.join(","))
     };
     text += "\nTry, in another terminal:\n";
     for request in requests.iter().filter(|request| runs_by_name_alone(request)).take(REQUESTS_SHOWN) {
-        let _ = writeln!(text, "  {program} request start {} --wait{addr}", request.name);
+        let _ = writeln!(text, "  {program} request start {} --wait{addr_flag}", request.name);
     }
     let _ = write!(
         text,
-        "  {program} cluster status{addr}\n  \
-         {program} ui{addr}\n  \
+        "  {program} cluster status{addr_flag}\n  \
+         {program} ui{addr_flag}\n  \
          curl -X PUT --data hello {}/cluster/v1/variables/greeting\n  \
          curl {}/cluster/v1/variables/greeting\n",
         first.url(),

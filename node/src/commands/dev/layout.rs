@@ -77,12 +77,13 @@ impl ClusterLayout {
         fs::create_dir_all(directory).map_err(|source| file_error(directory, source))?;
         let directory = directory.canonicalize().map_err(|source| file_error(directory, source))?;
         let lock = lock(&directory)?;
-        let found = (1..=VOTERS_MAX).filter(|id| directory.join(format!("n{id}")).is_dir()).count();
-        if found != 0 && found != nodes {
-            return Err(DevError::OtherSize { directory, found, wanted: nodes });
+        let existing_nodes = (1..=VOTERS_MAX).filter(|id| directory.join(format!("n{id}")).is_dir()).count();
+        let is_restart = existing_nodes != 0;
+        if is_restart && existing_nodes != nodes {
+            return Err(DevError::OtherSize { directory, found: existing_nodes, wanted: nodes });
         }
         let nodes = node_layouts(&directory, nodes, base_port)?;
-        Ok(Self { nodes, workers: Vec::new(), is_restart: found != 0, directory, _lock: lock })
+        Ok(Self { nodes, workers: Vec::new(), is_restart, directory, _lock: lock })
     }
 
     /// Checks that all ports are free.
@@ -101,12 +102,14 @@ impl ClusterLayout {
 
     /// Creates the directories of the nodes, and writes their configuration files.
     pub(super) fn write_configs(&self, given: &UserSettings) -> Result<(), DevError> {
-        let secret = format!("{:032x}", SystemEntropy.u128());
-        let of_nodes =
-            self.nodes.iter().map(|place| (&place.directory, given.text_for(place, self, &secret)));
-        let of_workers =
-            self.workers.iter().map(|place| (&place.directory, given.text_for_worker(place, self)));
-        for (directory, text) in of_nodes.chain(of_workers) {
+        let peer_secret = format!("{:032x}", SystemEntropy.u128());
+        let server_configs = self
+            .nodes
+            .iter()
+            .map(|machine| (&machine.directory, given.text_for(machine, self, &peer_secret)));
+        let worker_configs =
+            self.workers.iter().map(|machine| (&machine.directory, given.text_for_worker(machine, self)));
+        for (directory, text) in server_configs.chain(worker_configs) {
             fs::create_dir_all(directory).map_err(|source| file_error(directory, source))?;
             let path = directory.join(CONFIG);
             // The file may have passwords.
@@ -134,6 +137,8 @@ pub(super) fn delete(directory: &Path) -> Result<(), DevError> {
     Ok(())
 }
 
+/// Removes a directory tree. If that fails, tries again with the helper process for images. Succeeds if `path` is not
+/// a directory.
 fn remove_tree(path: &Path) -> io::Result<()> {
     match fs::remove_dir_all(path) {
         Err(error) if path.is_dir() => {
@@ -150,9 +155,11 @@ fn file_error(path: &Path, source: io::Error) -> DevError {
     DevError::File { path: path.to_owned(), source }
 }
 
+/// Gives each server its directory and its two loopback ports, counted from `base_port`. Fails if a port would be 0 or
+/// above 65535.
 fn node_layouts(directory: &Path, nodes: usize, base_port: u16) -> Result<Vec<NodeLayout>, DevError> {
-    let address = |id: usize, after: u16| {
-        let offset = u16::try_from(id - 1).ok()?.checked_add(after)?;
+    let address = |id: usize, port_shift: u16| {
+        let offset = u16::try_from(id - 1).ok()?.checked_add(port_shift)?;
         Some(SocketAddr::from((Ipv4Addr::LOCALHOST, base_port.checked_add(offset)?)))
     };
     (1..=nodes)

@@ -134,36 +134,38 @@ pub fn run(args: &DevArgs) -> Result<(), DevError> {
         return Ok(());
     }
     let begun = Instant::now();
-    let given = UserSettings::read(args)?;
-    if let Some(directory) = &given.specs {
+    let settings = UserSettings::read(args)?;
+    if let Some(directory) = &settings.specs {
         // Reports errors once, not once for each node.
         specs::directory::load(directory)?;
     }
     let mut layout = ClusterLayout::plan(&args.data, args.nodes, args.base_port)?;
     layout.workers = workers::plan(&layout.directory, args.workers)?;
     layout.check_ports()?;
-    layout.write_configs(&given)?;
-    for place in layout.nodes.extract_if(.., |place| place.is_removed()) {
-        say(&format!("not starting node {}: it was removed from the cluster", place.id));
+    layout.write_configs(&settings)?;
+    for machine in layout.nodes.extract_if(.., |machine| machine.is_removed()) {
+        say(&format!("not starting node {}: it was removed from the cluster", machine.id));
     }
-    for place in layout.workers.extract_if(.., |place| directory::is_removed(&place.directory)) {
-        say(&format!("not starting worker {}: it was removed from the cluster", place.name()));
+    for machine in layout.workers.extract_if(.., |machine| directory::is_removed(&machine.directory)) {
+        say(&format!("not starting worker {}: it was removed from the cluster", machine.name()));
     }
+
     let variables = std::env::vars_os().filter(|(_, value)| !value.is_empty());
     let withheld = WithheldVariables::among(variables.map(|(name, _)| name));
     for name in &withheld.without_effect {
         say(&format!("{name} has no effect: capstan dev sets it for each node"));
     }
-    let system = |attempt| move |source| DevError::System { attempt, source };
-    let program = std::env::current_exe().map_err(system("find the path of this binary"))?;
+
+    let system_error = |attempt| move |source| DevError::System { attempt, source };
+    let program = std::env::current_exe().map_err(system_error("find the path of this binary"))?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.map_err(system("start a runtime"))?.block_on(async {
-        let signals = Signals::new().map_err(system("listen to signals"))?;
+    runtime.map_err(system_error("start a runtime"))?.block_on(async {
+        let signals = Signals::new().map_err(system_error("listen to signals"))?;
         let stop = CancellationToken::new();
         let kill = CancellationToken::new();
         let launch = Launch {
             program,
-            args: log_args(args, &given),
+            args: log_args(args, &settings),
             withheld: withheld.all,
             restart: !args.no_restart,
             stop: stop.clone(),
@@ -211,20 +213,24 @@ struct Cluster<'a> {
 }
 
 impl Cluster<'_> {
+    /// Starts the servers, and the workers once all servers are ready. Handles their events until all have ended. The
+    /// first error stops the cluster, and is returned.
     async fn run(mut self, launch: Launch) -> Result<(), DevError> {
         let (sender, mut events) = mpsc::unbounded_channel();
         let mut processes = JoinSet::new();
-        for place in self.layout.nodes.clone() {
-            processes.spawn(node_process::run(MachineLayout::Server(place), launch.clone(), sender.clone()));
+        for server in self.layout.nodes.clone() {
+            processes.spawn(node_process::run(MachineLayout::Server(server), launch.clone(), sender.clone()));
         }
         // A weak sender, so that the channel closes when all servers have ended. Starting the workers takes it.
-        let mut for_workers = Some(sender.downgrade());
+        let mut sender_for_workers = Some(sender.downgrade());
         drop(sender);
         let mut result = Ok(());
         while let Some((node, event)) = events.recv().await {
             let mut handled = self.handle(node, event).await;
             let servers_are_ready = self.ready.len() == self.layout.nodes.len();
-            if servers_are_ready && let Some(sender) = for_workers.take().and_then(|weak| weak.upgrade()) {
+            if servers_are_ready
+                && let Some(sender) = sender_for_workers.take().and_then(|weak| weak.upgrade())
+            {
                 handled = handled.and(self.start_workers(&mut processes, &launch, sender).await);
             }
             if let Err(error) = handled {
@@ -252,6 +258,8 @@ impl Cluster<'_> {
         Ok(())
     }
 
+    /// Records an event of a machine, and tells the user. Writes the ready file and the greeting when all machines are
+    /// ready for the first time. An error means that the cluster cannot start.
     async fn handle(&mut self, node: MachineKey, event: NodeEvent) -> Result<(), DevError> {
         match event {
             NodeEvent::Started { pid } => {

@@ -86,15 +86,16 @@ pub(super) struct Launch {
     pub(super) kill: CancellationToken,
 }
 
-/// Runs a node until `launch.stop` or its removal from the cluster, and reports its events.
+/// Runs a node until `launch.stop` or its removal from the cluster, and reports its events. With `launch.restart`,
+/// restarts it after each crash, with exponential backoff.
 pub(super) async fn run(
-    place: MachineLayout,
+    machine: MachineLayout,
     launch: Launch,
     events: mpsc::UnboundedSender<(MachineKey, NodeEvent)>,
 ) {
-    let (key, data) = match &place {
-        MachineLayout::Server(place) => (MachineKey::Server(place.id), &place.directory),
-        MachineLayout::Worker(place, _) => (MachineKey::Worker(place.number), &place.directory),
+    let (key, data) = match &machine {
+        MachineLayout::Server(machine) => (MachineKey::Server(machine.id), &machine.directory),
+        MachineLayout::Worker(machine, _) => (MachineKey::Worker(machine.number), &machine.directory),
     };
     let report = |event| {
         // The receiver stays open until all nodes have ended.
@@ -108,11 +109,11 @@ pub(super) async fn run(
             Err(error) => return report(NodeEvent::Failed { reason: error.to_string() }),
         };
         let pid = child.id().expect("the process has not been waited for yet");
-        // Kept open until the node has ended. The first wait would close it.
-        let _lifeline = child.stdin.take();
+        // The node stops when its standard input closes. `Child::wait` would close it, so it is held here.
+        let _stdin = child.stdin.take();
         report(NodeEvent::Started { pid });
         tokio::select! {
-            () = wait_until_ready(&place) => report(NodeEvent::Ready),
+            () = wait_until_ready(&machine) => report(NodeEvent::Ready),
             _ = child.wait() => {}
             () = launch.stop.cancelled() => {}
         }
@@ -168,12 +169,12 @@ fn start(key: MachineKey, data: &Path, launch: &Launch) -> std::io::Result<Child
     Ok(child)
 }
 
-async fn wait_until_ready(place: &MachineLayout) {
-    let client = match place {
-        MachineLayout::Server(place) => client_of(place),
-        MachineLayout::Worker(place, servers) => {
+async fn wait_until_ready(machine: &MachineLayout) {
+    let client = match machine {
+        MachineLayout::Server(machine) => client_of(machine),
+        MachineLayout::Worker(machine, servers) => {
             let begun = Instant::now();
-            while !place.is_ready(servers, begun.elapsed()).await {
+            while !machine.is_ready(servers, begun.elapsed()).await {
                 sleep(CALL_EVERY).await;
             }
             return;

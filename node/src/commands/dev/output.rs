@@ -54,6 +54,8 @@ pub(super) fn short(path: &Path) -> String {
     }
 }
 
+/// The name in front of each log line of a machine. Servers take their colours from the start of [`COLORS`], and
+/// workers from its end.
 fn prefix(node: MachineKey, colored: bool) -> String {
     let (name, color) = match node {
         MachineKey::Server(id) => (format!("n{id}"), id - 1),

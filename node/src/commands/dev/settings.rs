@@ -28,16 +28,16 @@ impl UserSettings {
             Some(path) => Self::of_file(path)?,
             None => Self::default(),
         };
-        let absolute = |path: &Option<PathBuf>| {
-            let path = path.as_ref()?;
-            let absolute = path.canonicalize();
-            Some(absolute.map_err(|source| DevError::File { path: path.clone(), source }))
+        let absolute = |path: &Path| {
+            path.canonicalize().map_err(|source| DevError::File { path: path.to_owned(), source })
         };
-        if let Some(specs) = absolute(&args.specs).transpose()? {
+        if let Some(specs) = &args.specs {
+            let specs = absolute(specs)?;
             put(&mut given.table, "specs", "directory", text(&specs));
             given.specs = Some(specs);
         }
-        if let Some(jobs) = absolute(&args.jobs).transpose()? {
+        if let Some(jobs) = &args.jobs {
+            let jobs = absolute(jobs)?;
             put(&mut given.table, "jobs", "directory", text(&jobs));
         }
         if args.images {
@@ -88,42 +88,45 @@ impl UserSettings {
     }
 
     /// The file of one worker, without the settings that only servers have.
-    pub(super) fn text_for_worker(&self, place: &WorkerLayout, layout: &ClusterLayout) -> String {
-        let mut table = self.shared(&place.directory, layout.nodes.len() + place.number - 1, layout);
+    pub(super) fn text_for_worker(&self, worker: &WorkerLayout, layout: &ClusterLayout) -> String {
+        let position = layout.nodes.len() + worker.number - 1;
+        let mut table = self.shared(&worker.directory, position, layout);
         for section in ["http", "receptor", "peer", "voter", "specs", "backup", "timing"] {
             table.remove(section);
         }
         for (section, key) in [("node", "id"), ("jobs", "token"), ("log", "access")] {
             remove(&mut table, section, key);
         }
-        put(&mut table, "node", "name", Value::from(place.name()));
+        put(&mut table, "node", "name", Value::from(worker.name()));
         // The servers may have other ports than at the last start.
         let servers: Vec<_> = layout.nodes.iter().map(|node| node.peer.to_string()).collect();
         put(&mut table, "peer", "members", Value::from(servers));
-        with_header(&table, &place.directory)
+        with_header(&table, &worker.directory)
     }
 
     /// The file of one server. `secret` is for the peers, and the same for all.
-    pub(super) fn text_for(&self, place: &NodeLayout, layout: &ClusterLayout, secret: &str) -> String {
-        let mut table = self.shared(&place.directory, place.id - 1, layout);
+    pub(super) fn text_for(&self, server: &NodeLayout, layout: &ClusterLayout, secret: &str) -> String {
+        let mut table = self.shared(&server.directory, server.id - 1, layout);
         for (section, key, value) in [
-            ("node", "id", number(place.id)),
-            ("node", "name", Value::from(format!("n{}", place.id))),
-            ("http", "listen", Value::from(place.http.to_string())),
-            ("peer", "listen", Value::from(place.peer.to_string())),
+            ("node", "id", number(server.id)),
+            ("node", "name", Value::from(format!("n{}", server.id))),
+            ("http", "listen", Value::from(server.http.to_string())),
+            ("peer", "listen", Value::from(server.peer.to_string())),
             ("peer", "dial", Value::Table(Table::new())),
             ("peer", "members", Value::Array(Vec::new())),
             ("peer", "secret", Value::from(secret)),
         ] {
             put(&mut table, section, key, value);
         }
-        let voter = |place: &NodeLayout| {
-            let addresses = [("peer", place.peer), ("http", place.http)];
-            let addresses = addresses.map(|(name, address)| (name.to_owned(), address.to_string().into()));
-            Value::Table([("id".to_owned(), number(place.id))].into_iter().chain(addresses).collect())
+        let voter = |node: &NodeLayout| {
+            let mut entry = Table::new();
+            entry.insert("id".to_owned(), number(node.id));
+            entry.insert("peer".to_owned(), Value::from(node.peer.to_string()));
+            entry.insert("http".to_owned(), Value::from(node.http.to_string()));
+            Value::Table(entry)
         };
         table.insert("voter".to_owned(), layout.nodes.iter().map(voter).collect::<Vec<_>>().into());
-        with_header(&table, &place.directory)
+        with_header(&table, &server.directory)
     }
 }
 

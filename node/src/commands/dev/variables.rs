@@ -36,6 +36,8 @@ pub(super) struct WithheldVariables {
 }
 
 impl WithheldVariables {
+    /// Selects the variables that the nodes must not inherit: those that `capstan dev` sets or reads itself, and any
+    /// `CAPSTAN_*` variable that is not a setting of a server.
     pub(super) fn among(names: impl Iterator<Item = OsString>) -> Self {
         let server = ServerArgs::augment_args(Command::new("server"));
         let settings: Vec<_> = server.get_arguments().filter_map(|arg| arg.get_env()).collect();

@@ -20,7 +20,7 @@ const PEER_PORT: u16 = 8741;
 /// A program that poses as a peer gets a proof of the secret, and could guess a shorter secret from it.
 const SECRET_BYTES_MIN: usize = 16;
 
-/// The configured voters, in order of their ids.
+/// Checks the number, the ids and the addresses of the configured voters. Returns them in order of their ids.
 pub(super) fn voters(given: &[VoterSettings], problems: &mut Vec<String>) -> Vec<Voter> {
     if given.len() > VOTERS_MAX {
         problems.push(format!("{} voters: a cluster has at most {VOTERS_MAX}", given.len()));
@@ -57,7 +57,8 @@ pub(super) fn voters(given: &[VoterSettings], problems: &mut Vec<String>) -> Vec
     voters
 }
 
-/// The addresses to listen on, as `[http, peer]`.
+/// Returns the addresses to listen on, as `[http, peer]`. Without a setting, a configured voter uses the addresses of
+/// its entry `me`, and any other node the default ports on all interfaces.
 pub(super) fn listeners(
     settings: &Settings,
     me: Option<&Voter>,
@@ -150,6 +151,7 @@ pub(super) fn http_names(
     problems: &mut Vec<String>,
 ) -> HostNames {
     for name in given {
+        // `is_host_and_port` needs a port, and any will do.
         if !is_host_and_port(&format!("{name}:80"))
             && let Some(remedy) = host_remedy(name)
         {
@@ -185,6 +187,8 @@ pub(super) fn dial(
             problems.push(format!("peer.dial: {id} = \"{address}\" is not host:port"));
         }
     }
+
+    // This node would also reach itself at another voter's address, unless `peer.dial` replaces that.
     for voter in voters {
         let listens_here = peer_listen.is_some_and(|listen| listen.to_string() == voter.peer);
         if Some(voter.id) != node && listens_here && !given.contains_key(&voter.id.to_string()) {

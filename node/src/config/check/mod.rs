@@ -39,14 +39,15 @@ const BACKUP_EVERY_MAX: Duration = Duration::from_secs(365 * 24 * 3_600);
 /// new backup after each gap.
 const LOG_KEPT_FOR_BACKUPS: u64 = 16 * 1024;
 
-/// Turns settings into a configuration, or returns a message for each problem.
+/// Turns settings into a configuration, or returns a message for each problem. *Doubts* are warnings, which do not
+/// keep the node from starting.
 pub(super) fn check(mut settings: Settings, flags: &StartFlags) -> Result<Config, Vec<String>> {
     let mut problems = Vec::new();
     check_directories(&mut settings, &mut problems);
     let mut voters = voters(&settings.voter, &mut problems);
     let (start, directory) = choose_start(&settings, &voters, flags, &mut problems);
-    let mut doubts =
-        Vec::from_iter(start.as_ref().and_then(|start| flags.ignored_flag(start)).map(str::to_owned));
+    let ignored_flag = start.as_ref().and_then(|start| flags.ignored_flag(start));
+    let mut doubts = Vec::from_iter(ignored_flag.map(str::to_owned));
     let is_worker = start.as_ref().is_some_and(Start::is_worker);
     if is_worker {
         doubts.extend(worker::drop_server_settings(&mut settings, flags));
@@ -58,6 +59,7 @@ pub(super) fn check(mut settings: Settings, flags: &StartFlags) -> Result<Config
         }
     }
     check_restore(start.as_ref(), &mut problems);
+
     let me = start.as_ref().and_then(|start| voters.iter().find(|voter| Some(voter.id) == start.node()));
     // Only configured voters need a secret. The cluster recognises all other nodes by their keys.
     let may_be_voter = start.is_none() && !voters.is_empty();
@@ -77,6 +79,7 @@ pub(super) fn check(mut settings: Settings, flags: &StartFlags) -> Result<Config
     peer(&settings.peer, &mut problems);
     check_certificate(&mut settings, &mut problems);
     check_telemetry(&settings.telemetry, &mut problems);
+
     let own_host = match &settings.cell.address {
         // Only the instances of a worker have an address.
         Some(address) if is_worker => Ok(Some(address.clone())),
@@ -91,6 +94,7 @@ pub(super) fn check(mut settings: Settings, flags: &StartFlags) -> Result<Config
     let receptor = check_receptor(&settings.receptor, &mut problems);
     let node = start.as_ref().and_then(Start::node);
     dial(&settings.peer.dial, node, &voters, peer_listen, &mut problems);
+
     let http_host = http_listen.map(|address| address.ip()).filter(|ip| !ip.is_unspecified());
     let http_host = http_host.map(|ip| ip.to_string()).or_else(|| me.and_then(|me| host_of(&me.http)));
     let cell_address = settings.cell.address.clone().or(http_host).or_else(|| own_host.clone());
@@ -98,6 +102,7 @@ pub(super) fn check(mut settings: Settings, flags: &StartFlags) -> Result<Config
         check_cell(&settings.cell, cell_address.as_deref(), &mut problems);
         check_cell_paths(&settings.cell, settings.node.data.as_deref(), &mut problems);
     }
+
     let mut timing = settings.timing.timing();
     if settings.backup.log && settings.backup.directory.is_some() {
         timing.log_kept = LOG_KEPT_FOR_BACKUPS;
@@ -116,20 +121,24 @@ pub(super) fn check(mut settings: Settings, flags: &StartFlags) -> Result<Config
         problems.push("jobs.token is not ID.SECRET, as capstan token create prints it".to_owned());
     }
     check_log_level(&mut settings.log, &mut problems, &mut doubts);
+
     let cores = thread::available_parallelism().map_or(1, usize::from);
     let (Some(start), Some(data), Some(http_listen), Some(peer_listen), []) =
         (start, settings.node.data.clone(), http_listen, peer_listen, problems.as_slice())
     else {
         return Err([problems, doubts].concat());
     };
+
     let invitation = flags.join.clone().or(directory.join);
     // A server ignores a worker token: any worker knows it, and could use it to pose as a server.
     let invitation = invitation.filter(|token| token.is_worker == is_worker);
-    let of_token = invitation.iter().flat_map(|token| token.addresses.clone());
+    let token_addresses = invitation.iter().flat_map(|token| token.addresses.clone());
+    let seeds = settings.peer.members.iter().cloned().chain(token_addresses).collect();
+    let default_slots = u32::try_from(cores * SLOTS_PER_CORE).unwrap_or(u32::MAX);
     Ok(Config {
         start,
         data,
-        seeds: settings.peer.members.iter().cloned().chain(of_token).collect(),
+        seeds,
         invitation,
         host: own_host,
         http_listen,
@@ -139,10 +148,7 @@ pub(super) fn check(mut settings: Settings, flags: &StartFlags) -> Result<Config
         peer_listen,
         voters,
         timing,
-        slots: settings
-            .jobs
-            .slots
-            .unwrap_or_else(|| u32::try_from(cores * SLOTS_PER_CORE).unwrap_or(u32::MAX)),
+        slots: settings.jobs.slots.unwrap_or(default_slots),
         worker_threads: settings.node.worker_threads.unwrap_or(cores),
         cell_address,
         settings,
@@ -184,9 +190,10 @@ fn choose_start(
     let has_token = flags.join.is_some()
         || settings.node.data.as_ref().is_some_and(|data| data.join(JOIN_WANTED).exists());
     let is_worker = settings.node.data.as_ref().is_some_and(|data| data.join(worker_identity::FILE).exists());
-    let is_decided = is_voter && !is_worker && !flags.found && !has_token && flags.restore.is_none();
+    let is_decided_by_config =
+        is_voter && !is_worker && !flags.found && !has_token && flags.restore.is_none();
     let read = match settings.node.data.as_deref() {
-        Some(data) if !is_decided => Directory::read(data).map_err(|error| error.to_string()),
+        Some(data) if !is_decided_by_config => Directory::read(data).map_err(|error| error.to_string()),
         _ => Ok(Directory::default()),
     };
     let started = read.and_then(|directory| {
@@ -252,6 +259,7 @@ fn check_telemetry(given: &TelemetrySettings, problems: &mut Vec<String>) {
     }
 }
 
+/// Checks that the user name and the password of the Receptor API are set together, and returns its access settings.
 fn check_receptor(given: &ReceptorSettings, problems: &mut Vec<String>) -> Access {
     let credentials = match (&given.username, &given.password) {
         (None, None) => None,
