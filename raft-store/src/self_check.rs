@@ -19,12 +19,12 @@ pub(crate) async fn watch_disk(shared: Arc<NodeCore>) {
                 let nearly_full = space.is_low();
                 if nearly_full != shared.sequencer.disk_nearly_full() {
                     capstan_model::sometimes!("disk has room again", !nearly_full);
-                    let news = if nearly_full {
+                    let message = if nearly_full {
                         "the disk is nearly full: as leader, this node refuses client writes"
                     } else {
                         "the disk has enough free space again"
                     };
-                    tracing::warn!(free_bytes = space.free, reserve_bytes = space.reserve(), "{news}");
+                    tracing::warn!(free_bytes = space.free, reserve_bytes = space.reserve(), "{message}");
                 }
                 shared.sequencer.set_disk_nearly_full(nearly_full);
                 if nearly_full {
@@ -53,9 +53,9 @@ pub(crate) async fn watch_syncs(shared: Arc<NodeCore>) {
         let hangs = pending_for >= FSYNC_HANGS_AFTER;
         if hangs != shared.heartbeats.disk_hang().is_some() {
             capstan_model::sometimes!("a disk hangs", hangs);
-            let news =
+            let message =
                 if hangs { "the disk hangs: this node counts as down" } else { "the disk responds again" };
-            tracing::warn!("{news}");
+            tracing::warn!("{message}");
         }
         shared.heartbeats.set_disk_hang(hangs.then_some(pending_for));
         if hangs {
@@ -79,9 +79,10 @@ pub(crate) async fn watch_raft(shared: Arc<NodeCore>, fatal: Arc<dyn FatalSink>)
     // When Raft ends, it puts the reason into its metrics and then drops all senders. The vote changes least often.
     let mut vote = shared.raft.watch_vote_progress();
     while vote.changed().await.is_ok() {}
-    let died = shared.raft.metrics().borrow_watched().running_state.as_ref().err().cloned();
-    match died {
-        // Raft also reports `Stopped` when the task of the state machine has died.
+    let fatal_error = shared.raft.metrics().borrow_watched().running_state.as_ref().err().cloned();
+    match fatal_error {
+        // A closed outbox means an orderly shutdown. `Stopped` alone does not: Raft also reports it when the task of
+        // the state machine has died.
         Some(Fatal::Stopped) | None if shared.outbox.is_closed() => {}
         Some(error) => fatal.fatal(&format!("raft has stopped: {error}")),
         None => fatal.fatal("raft has stopped unexpectedly"),

@@ -146,10 +146,10 @@ impl NodeCore {
     pub(crate) fn readiness(&self) -> Readiness {
         let status = self.status();
         let view = self.publisher.view();
+        let is_near_own_commit_index = status.applied + CAUGHT_UP_WITHIN >= status.committed;
         Readiness {
             has_leader: status.leader_id.is_some() && self.heartbeats.is_acknowledged(),
-            caught_up: status.applied + CAUGHT_UP_WITHIN >= status.committed
-                && !self.heartbeats.is_behind(status.applied),
+            caught_up: is_near_own_commit_index && !self.heartbeats.is_behind(status.applied),
             joined: view.state().sessions.of(self.incarnation).is_some(),
             clock_sane: self.heartbeats.clock_sane(),
             disk_ok: !self.sequencer.disk_nearly_full(),

@@ -111,13 +111,17 @@ impl Timing {
         if let Some((period, given)) = self.periods().into_iter().find(out_of_range) {
             return Err(TimingError::OutOfRange { period, given });
         }
-        if !(self.raft_heartbeat < self.election_min && self.election_min < self.election_max) {
+
+        let are_in_order = self.raft_heartbeat < self.election_min && self.election_min < self.election_max;
+        if !are_in_order {
             return Err(TimingError::Election {
                 heartbeat: self.raft_heartbeat,
                 min: self.election_min,
                 max: self.election_max,
             });
         }
+
+        // A job must have ended before its successor starts, even if both clocks drift by 10 %.
         let needed = (self.ack_age_max + self.lease + self.kill).mul_f64(1.0 / 0.9);
         let given = self.owner_lost_after.mul_f64(1.0 / 1.1);
         if needed > given {

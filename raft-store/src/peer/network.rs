@@ -115,7 +115,8 @@ impl PeerNetwork {
             if channel == Channel::Heartbeat {
                 return call.await;
             }
-            if errors.get(to).is_some() {
+            let has_failed_before = errors.get(to).is_some();
+            if has_failed_before {
                 match tokio::time::timeout(timeout, &mut call).await {
                     Ok(reply) => return reply.inspect_err(|error| errors.set(to, error)),
                     // The transport extends the deadline only on progress, so the old error no longer applies.
@@ -126,6 +127,7 @@ impl PeerNetwork {
         }
     }
 
+    /// Sends a Raft message to the peer, and decodes its response.
     fn call<A>(
         &self,
         request: PeerRequest,
@@ -164,6 +166,7 @@ impl PeerNetwork {
         }
     }
 
+    /// Sends an append. Clears the peer's last send error once the peer has accepted entries.
     async fn append(&self, request: AppendEntriesRequest<TypeConfig>) -> AppendResponse {
         let previous = request.prev_log_id;
         let last = request.last_log_id();
@@ -175,6 +178,7 @@ impl PeerNetwork {
         to_response(reply, previous, last)
     }
 
+    /// Sends a heartbeat. The response may be the late reply to an earlier heartbeat, if that arrives first.
     async fn heartbeat(&mut self, request: AppendEntriesRequest<TypeConfig>) -> AppendResponse {
         let previous = request.prev_log_id;
         let call = within(self.shared.timing.round_trip_max(), self.call_append(request));
@@ -199,6 +203,8 @@ impl PeerNetwork {
         self.shared.transport.connect(self.to, Channel::Heartbeat);
     }
 
+    /// Sends one step of a snapshot transfer, and retries it if it is a chunk. Only the response to the last step has
+    /// content.
     async fn snapshot_step(&self, step: SnapshotStep) -> Result<Option<Bytes>, StreamingError<TypeConfig>> {
         let timeout = self.shared.timing.snapshot_step;
         let send = || self.send(PeerRequest::Snapshot(step.clone()), timeout);
@@ -213,6 +219,7 @@ impl PeerNetwork {
         }
     }
 
+    /// Sends the manifest of a snapshot, then its files in chunks, and then asks the follower to install it.
     async fn send_snapshot(
         &self,
         vote: Vote,
@@ -221,20 +228,23 @@ impl PeerNetwork {
         let handle = snapshot.snapshot;
         let transfer = handle.transfer_id();
         self.snapshot_step(SnapshotStep::Begin { transfer, manifest: handle.manifest_bytes() }).await?;
+
         for (file, len) in handle.files() {
             let mut offset = 0;
             while offset < len {
                 let is_small = buggify!("buggify: a chunk of a snapshot is small");
+                let max_bytes = if is_small { SMALL_CHUNK_BYTES } else { CHUNK_BYTES };
                 let bytes = handle
-                    .read(file, offset, if is_small { SMALL_CHUNK_BYTES } else { CHUNK_BYTES })
+                    .read(file, offset, max_bytes)
                     .map_err(|e| StreamingError::Network(NetworkError::new(&e)))?;
-                let read = bytes.len() as u64;
+                let chunk_len = bytes.len() as u64;
                 failpoint!("snapshot: being sent");
                 self.snapshot_step(SnapshotStep::Chunk { transfer, file, offset, bytes }).await?;
                 self.shared.send_errors.clear(self.to);
-                offset += read;
+                offset += chunk_len;
             }
         }
+
         let vote_and_meta = raft_wire::encode((vote, snapshot.meta));
         let response = self.snapshot_step(SnapshotStep::End { transfer, vote_and_meta }).await?;
         let bytes = response.ok_or_else(|| {
@@ -279,27 +289,29 @@ impl RaftNetworkV2<TypeConfig> for PeerNetwork {
                 Ok(stream::iter(responses).boxed())
             });
         }
+
         let network = &*self;
-        let in_flight = if buggify!("buggify: one append is under way") { 1 } else { APPENDS_IN_FLIGHT };
+        let max_in_flight = if buggify!("buggify: one append is under way") { 1 } else { APPENDS_IN_FLIGHT };
         let appends =
             commit_delay::coalesce(input, move || network.shared.sequencer.has_proposed(network.to));
         let responses = appends.map(move |request| {
             let last = request.last_log_id();
             network.append(request).map(move |response| (last, response))
         });
-        let mut has_ended = false;
-        let mut acknowledged: Option<Option<LogId>> = None;
-        let responses = responses.buffered(in_flight).scan((), move |(), (last, response)| {
+
+        let mut previous_was_incomplete = false;
+        let mut last_acknowledged: Option<Option<LogId>> = None;
+        let responses = responses.buffered(max_in_flight).scan((), move |(), (last, response)| {
             let is_complete = matches!(&response, Ok(Ok(upto)) if *upto == last);
             // The response to a mere commit index would wake Raft, and tell it nothing.
-            let is_repeat = is_complete && acknowledged == Some(last);
+            let is_repeat = is_complete && last_acknowledged == Some(last);
             if is_complete {
-                acknowledged = Some(last);
+                last_acknowledged = Some(last);
             }
             let to_forward = if is_repeat { None } else { Some(response) };
-            // `None` ends the stream.
-            let item = if has_ended { None } else { Some(to_forward) };
-            has_ended = !is_complete;
+            // An outer `None` ends the stream. An inner `None` is filtered out below.
+            let item = if previous_was_incomplete { None } else { Some(to_forward) };
+            previous_was_incomplete = !is_complete;
             ready(item)
         });
         Box::pin(ready(Ok(responses.filter_map(ready).boxed())))

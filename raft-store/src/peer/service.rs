@@ -13,7 +13,7 @@ use futures::{future::BoxFuture, poll};
 use openraft::{
     async_runtime::WatchReceiver as _,
     errors::RaftError,
-    raft::{AppendEntriesRequest, AppendResult, TransferLeaderRequest, VoteRequest},
+    raft::{AppendEntriesRequest, AppendResult, TransferLeaderRequest, VoteRequest, VoteResponse},
     type_config::alias::SnapshotOf,
 };
 
@@ -96,38 +96,8 @@ impl PeerService for Service {
                     raft_call(&bytes, |rpc| async move { shared.append(rpc).await.map(AppendReply::from) })
                         .await
                 }
-                PeerRequest::Vote(bytes) => {
-                    let vote = |mut rpc: VoteRequest<TypeConfig>| {
-                        // A transfer overrides the lease of the leader that this node follows.
-                        if let Some(from) = &mut rpc.leadership_transfer_from {
-                            *from = shared.raft.metrics().borrow_watched().vote;
-                        }
-                        let raft = shared.raft.clone();
-                        let voting = shared.ballots.begin(Voter::This);
-                        async move {
-                            let candidate = rpc.vote;
-                            let response = raft.vote(rpc).await;
-                            drop(voting);
-                            sometimes!("two candidates in one term", is_rival(&response, &candidate));
-                            response
-                        }
-                    };
-                    raft_call(&bytes, vote).await
-                }
-                PeerRequest::PreVote(bytes) => {
-                    let pre_vote = |rpc: VoteRequest<TypeConfig>| {
-                        let raft = shared.raft.clone();
-                        async move {
-                            let response = raft.pre_vote(rpc).await;
-                            sometimes!(
-                                "pre-vote denied",
-                                response.as_ref().is_ok_and(|response| !response.vote_granted)
-                            );
-                            response
-                        }
-                    };
-                    raft_call(&bytes, pre_vote).await
-                }
+                PeerRequest::Vote(bytes) => raft_call(&bytes, |rpc| shared.handle_vote(rpc)).await,
+                PeerRequest::PreVote(bytes) => raft_call(&bytes, |rpc| shared.handle_pre_vote(rpc)).await,
                 PeerRequest::TransferLeader(bytes) => {
                     let raft = shared.raft.clone();
                     let transfer = |rpc: TransferLeaderRequest<TypeConfig>| async move {
@@ -136,29 +106,30 @@ impl PeerService for Service {
                     raft_call(&bytes, transfer).await
                 }
                 PeerRequest::Snapshot(step) => shared.receive_snapshot(from, step).await,
-                PeerRequest::Forward(batch) => PeerReply::Forwarded(match shared.leads() {
+                PeerRequest::Forward(batch) => {
+                    if !shared.leads() {
+                        return PeerReply::Forwarded(Err(shared.not_leader().await));
+                    }
                     // After this timeout the sender has stopped waiting too, and sends the batch again.
-                    true => tokio::time::timeout(forward_timeout(&batch), shared.sequencer.submit(batch))
-                        .await
-                        .unwrap_or_else(|late| {
-                            sometimes!("forwarded batch not applied within its deadline");
-                            Err(ForwardError::Unknown { reason: late.to_string() })
-                        }),
-                    false => Err(shared.not_leader().await),
-                }),
+                    let timeout = forward_timeout(&batch);
+                    let submitted = tokio::time::timeout(timeout, shared.sequencer.submit(batch)).await;
+                    PeerReply::Forwarded(submitted.unwrap_or_else(|elapsed| {
+                        sometimes!("forwarded batch not applied within its deadline");
+                        Err(ForwardError::Unknown { reason: elapsed.to_string() })
+                    }))
+                }
                 PeerRequest::ReadIndex => PeerReply::ReadIndex(shared.read_index(None).await),
                 PeerRequest::ReadIndexWith(vote) => {
                     PeerReply::ReadIndex(shared.read_index(Some((from, vote))).await)
                 }
                 PeerRequest::GivenVote => PeerReply::GivenVote(shared.log.vote()),
                 PeerRequest::Heartbeat(heartbeat) => {
-                    PeerReply::Heartbeat(if heartbeat.incarnation.node == from {
-                        shared.acknowledge(*heartbeat)
-                    } else {
-                        let node = heartbeat.incarnation.node;
+                    let node = heartbeat.incarnation.node;
+                    if node != from {
                         let reason = format!("node {from} sent a heartbeat in the name of node {node}");
-                        HeartbeatReply::Refused { reason }
-                    })
+                        return PeerReply::Heartbeat(HeartbeatReply::Refused { reason });
+                    }
+                    PeerReply::Heartbeat(shared.acknowledge(*heartbeat))
                 }
                 PeerRequest::IsEmpty => PeerReply::IsEmpty(shared.is_empty().await),
                 PeerRequest::Ready(ready) => {
@@ -200,14 +171,15 @@ where
 }
 
 impl NodeCore {
-    /// Refuses the calls of a removed node, whose connections may outlive its membership.
+    /// Refuses the calls of a removed node, whose connections may outlive its membership. Also refuses calls that
+    /// need a newer cluster version than this binary supports.
     fn check_caller(&self, from: NodeId, request: &PeerRequest) -> Result<(), String> {
         if let Err(reason) = self.check_not_gone(from, self.publisher.view().state()) {
             let is_candidate = matches!(request, PeerRequest::Vote(_) | PeerRequest::PreVote(_));
             sometimes!("a removed node asks for votes", is_candidate);
             return Err(reason.to_string());
         }
-        let first_version = match request {
+        let required_version = match request {
             PeerRequest::Ready(_)
             | PeerRequest::Members
             | PeerRequest::Lead(_)
@@ -215,13 +187,40 @@ impl NodeCore {
             PeerRequest::ReadIndexWith(_) | PeerRequest::GivenVote => versions::UPDATES,
             _ => versions::FIRST,
         };
-        if self.newest < first_version {
-            return Err(format!("binaries before cluster version {first_version} do not know this call"));
+        if self.newest < required_version {
+            return Err(format!("binaries before cluster version {required_version} do not know this call"));
         }
         Ok(())
     }
 
-    /// Confirms an index for another node, if this one leads.
+    /// Passes a candidate's request for a vote to Raft. A ballot is open until Raft responds.
+    async fn handle_vote(
+        &self,
+        mut rpc: VoteRequest<TypeConfig>,
+    ) -> Result<VoteResponse<TypeConfig>, RaftError<TypeConfig>> {
+        // A transfer overrides the lease of the leader that this node follows.
+        if let Some(from) = &mut rpc.leadership_transfer_from {
+            *from = self.raft.metrics().borrow_watched().vote;
+        }
+        let candidate = rpc.vote;
+        let ballot = self.ballots.begin(Voter::This);
+        let response = self.raft.vote(rpc).await;
+        drop(ballot);
+        sometimes!("two candidates in one term", is_rival(&response, &candidate));
+        response
+    }
+
+    async fn handle_pre_vote(
+        &self,
+        rpc: VoteRequest<TypeConfig>,
+    ) -> Result<VoteResponse<TypeConfig>, RaftError<TypeConfig>> {
+        let response = self.raft.pre_vote(rpc).await;
+        sometimes!("pre-vote denied", response.as_ref().is_ok_and(|response| !response.vote_granted));
+        response
+    }
+
+    /// Confirms a read index for another node, if this one leads. If the caller's `vote` completes a quorum, no other
+    /// voter is asked.
     async fn read_index(&self, vote: Option<(NodeId, GivenVote)>) -> Result<u64, ForwardError> {
         if !self.leads() {
             return Err(self.not_leader().await);
@@ -301,6 +300,7 @@ impl NodeCore {
         }
     }
 
+    /// Gives a completely received snapshot to Raft to install, and returns Raft's encoded response.
     async fn install(&self, handle: SnapshotHandle, vote_and_meta: &[u8]) -> PeerReply {
         let (vote, meta): (Vote, SnapshotMeta) = match raft_wire::decode(vote_and_meta) {
             Ok(decoded) => decoded,
@@ -316,7 +316,7 @@ impl NodeCore {
 }
 
 /// Whether a vote was refused because another candidate has it.
-fn is_rival<E>(response: &Result<openraft::raft::VoteResponse<TypeConfig>, E>, candidate: &Vote) -> bool {
+fn is_rival<E>(response: &Result<VoteResponse<TypeConfig>, E>, candidate: &Vote) -> bool {
     response.as_ref().is_ok_and(|response| {
         let mine = response.vote.leader_id;
         let theirs = candidate.leader_id;

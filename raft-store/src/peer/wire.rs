@@ -221,10 +221,10 @@ impl<'de> Deserialize<'de> for TrailingBytes {
                 f.write_str("bytes")
             }
 
-            fn visit_seq<A: SeqAccess<'de>>(self, mut left: A) -> Result<TrailingBytes, A::Error> {
+            fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<TrailingBytes, A::Error> {
                 let mut bytes = Vec::new();
                 // Reading a byte fails only at the end of the frame.
-                while let Ok(Some(byte)) = left.next_element() {
+                while let Ok(Some(byte)) = elements.next_element() {
                     bytes.push(byte);
                 }
                 Ok(TrailingBytes(bytes.into()))

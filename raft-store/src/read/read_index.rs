@@ -66,12 +66,12 @@ impl ReadIndexer {
 
     /// Runs rounds until the node stops. Reads that arrive during a round wait for the next one.
     pub(crate) async fn run(self: Arc<Self>, rounds: impl Confirm) {
-        let waiting = || self.waiting.lock().expect("no holder of this lock panics").len();
+        let waiting_count = || self.waiting.lock().expect("no holder of this lock panics").len();
         let mut batch_delay = BatchDelay::default();
         loop {
             self.ready.notified().await;
-            if waiting() > 0 {
-                batch_delay.wait(waiting, &self.ready).await;
+            if waiting_count() > 0 {
+                batch_delay.wait(waiting_count, &self.ready).await;
             }
             if buggify!("buggify: a read round begins late") {
                 tokio::time::sleep(RETRY_PAUSE).await;
@@ -82,10 +82,13 @@ impl ReadIndexer {
                 self.waiting.lock().expect("no holder of this lock panics").splice(0..0, later);
                 self.ready.notify_one();
             }
+
+            // Retries until a round succeeds, or all readers of the batch have given up.
             while !batch.is_empty() {
                 match rounds.confirm().await {
                     Ok(index) => {
-                        batch_delay.expect(batch.len() + waiting());
+                        // Readers that get a response are likely to read again soon.
+                        batch_delay.expect(batch.len() + waiting_count());
                         if capstan_model::mutant!("late-read-joins-round") {
                             let mut waiting = self.waiting.lock().expect("no holder of this lock panics");
                             batch.append(&mut waiting);

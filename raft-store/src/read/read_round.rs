@@ -56,6 +56,7 @@ struct Leader {
 }
 
 impl Confirm for Rounds {
+    /// Runs the round on this node if it leads. Otherwise asks the leader, and gives up when the leader changes.
     async fn confirm(&self) -> Result<u64, RoundError> {
         let leader = (*self.leader.borrow()).ok_or(RoundError::NoLeader)?;
         let counts_votes = self.publisher.view().state().allows(versions::UPDATES);
@@ -82,16 +83,18 @@ impl Confirm for Rounds {
 }
 
 impl Rounds {
-    /// Confirms an index on this node, if it leads.
+    /// Confirms an index on this node, if it leads: asks voters for their votes until a quorum supports it.
+    /// After a refusal or a delay, it asks all remaining voters.
     async fn count_votes(&self) -> Result<u64, RoundError> {
         let leader = Leader::of_this_node(&self.raft).await.ok_or(RoundError::NotLeader)?;
         let mut voters: Vec<NodeId> = leader.membership.voter_ids().map(NodeId).collect();
         voters.retain(|voter| *voter != self.node);
         {
-            let last = self.last_supporters.lock().expect("no holder of this lock panics");
+            let last_supporters = self.last_supporters.lock().expect("no holder of this lock panics");
             // The supporters of the last round come first.
-            voters.sort_by_key(|voter| !last.contains(voter));
+            voters.sort_by_key(|voter| !last_supporters.contains(voter));
         }
+
         // At first, asks only as many voters as a quorum needs.
         let needed = (0..=voters.len()).find(|asked| leader.has_quorum(self.node, &voters[..*asked]));
         let mut asked = needed.unwrap_or(voters.len());
@@ -101,6 +104,7 @@ impl Rounds {
             async move { (voter, call.await) }
         };
         let mut responses: FuturesUnordered<_> = voters[..asked].iter().map(ask).collect();
+
         let mut supporters = vec![];
         while !leader.has_quorum(self.node, &supporters) {
             let response = tokio::time::timeout(ASKS_ALL_AFTER, responses.next()).await;
@@ -113,6 +117,7 @@ impl Rounds {
                 responses.extend(voters[asked..].iter().map(ask));
                 asked = voters.len();
             } else if let Ok(None) = response {
+                // All calls have ended.
                 return Err(RoundError::NoQuorum);
             }
         }
@@ -169,10 +174,12 @@ impl Leader {
         is_vote_for_self
     }
 
-    fn has_quorum(&self, this: NodeId, supporters: &[NodeId]) -> bool {
+    /// Whether the leader and its supporters are a majority. In a joint configuration, they must be one in each set of
+    /// voters.
+    fn has_quorum(&self, leader: NodeId, supporters: &[NodeId]) -> bool {
         self.membership.get_joint_config().iter().all(|voters| {
             let is_voter = |node: &&NodeId| voters.contains(&node.0);
-            let votes = supporters.iter().chain([&this]).filter(is_voter).count();
+            let votes = supporters.iter().chain([&leader]).filter(is_voter).count();
             votes > voters.len() / 2
         })
     }

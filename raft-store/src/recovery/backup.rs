@@ -118,21 +118,23 @@ impl ClusterHandle {
 /// Sends all pieces of a file, unless the caller drops the receiver.
 async fn send(mut file: BackupFile, store: Store, pieces: mpsc::Sender<io::Result<Bytes>>) {
     loop {
-        let state = store.clone();
-        let make = move || {
+        let store = store.clone();
+        // The file moves to the other thread, and comes back with the piece.
+        let make_piece = move || {
             let piece = file.piece();
             if let Err(error) = &piece
                 && is_damage(error)
                 && let Some([from, to]) = file.ranges.last()
             {
-                state.read_again(from, to, READ_AGAIN_ROWS);
+                // The live state shares most files with the snapshot, so it may have the same damage.
+                store.read_again(from, to, READ_AGAIN_ROWS);
             }
             (piece, file)
         };
-        let made = runtime::spawn_low_priority(make).await;
-        let piece = match made {
-            Ok((Ok(Some(piece)), rest)) => {
-                file = rest;
+        let outcome = runtime::spawn_low_priority(make_piece).await;
+        let piece = match outcome {
+            Ok((Ok(Some(piece)), returned_file)) => {
+                file = returned_file;
                 piece
             }
             Ok((Ok(None), _)) => return,
@@ -161,6 +163,7 @@ pub(crate) struct BackupFile {
 }
 
 impl BackupFile {
+    /// Opens the database of a snapshot, and writes the header of the backup. Rows are read later, piece by piece.
     pub(crate) fn open(
         disk: &dyn Disk,
         snapshot: SnapshotHandle,
@@ -169,7 +172,7 @@ impl BackupFile {
     ) -> io::Result<(Header, Self)> {
         let engine = disk.open_closed(&snapshot.db())?;
         let manifest = snapshot.manifest();
-        // These rows alone are a State too, with the log time and the cluster version.
+        // The header needs only the log time and the cluster version, so the state is loaded from just these rows.
         let mut rows = Vec::new();
         for key in [Table::Tick, Table::Cluster].map(Key::new) {
             rows.extend(engine.get(&key)?.map(|value| (Bytes::copy_from_slice(&key), value)));
@@ -185,31 +188,34 @@ impl BackupFile {
             node: node.0,
             checksum: format!("{:032x}", manifest.checksum),
         };
+
         let writer = Some(Writer::new(Vec::new(), &header)?);
         let ranges = RANGES.iter().rev().map(|range| range.map(|table| Bytes::from(vec![table]))).collect();
         Ok((header, Self { engine, _snapshot: snapshot, ranges, writer }))
     }
 
-    /// The next piece; `None` after the last. An error is the last piece too.
+    /// Feeds rows to the writer until it produces output, and returns that as the next piece of the file. Returns
+    /// `None` after the last piece, and after an error.
     pub(crate) fn piece(&mut self) -> io::Result<Option<Bytes>> {
         let Some(mut writer) = self.writer.take() else { return Ok(None) };
         while writer.get_mut().is_empty() {
             let Some([from, to]) = self.ranges.last_mut() else { return Ok(Some(writer.finish()?.into())) };
-            // The next key after those that were read.
-            let mut next = from.to_vec();
-            let mut is_full = false;
+            let mut next_key = from.to_vec();
+            let mut has_output = false;
             let visited = self.engine.visit(from, to, &mut |key, value| {
                 writer.row(key, value)?;
-                next.clear();
-                next.extend_from_slice(key);
-                next.push(0);
-                is_full = !writer.get_mut().is_empty();
-                Ok(!is_full)
+                // Appending a zero byte gives the smallest key after `key`.
+                next_key.clear();
+                next_key.extend_from_slice(key);
+                next_key.push(0);
+                has_output = !writer.get_mut().is_empty();
+                Ok(!has_output)
             });
             // Advances before the error is returned, so that the remaining range begins at the damaged row.
-            *from = next.into();
+            *from = next_key.into();
             visited?;
-            if !is_full {
+            // Without output, the visit has reached the end of the range.
+            if !has_output {
                 self.ranges.pop();
             }
         }

@@ -83,7 +83,8 @@ impl ClusterHandle {
             put(&mut bytes, &rows::encode_entry(entry));
         }
         let first = entries.first().map_or(applied + 1, RaftEntry::index);
-        Ok(EncodedEntries { first, last: entries.last().map_or(applied, RaftEntry::index), bytes })
+        let last = entries.last().map_or(applied, RaftEntry::index);
+        Ok(EncodedEntries { first, last, bytes })
     }
 }
 

@@ -107,11 +107,12 @@ async fn fetch(
     let snapshots = Snapshots::open(Arc::clone(&disk)).map_err(failed("open the snapshots"))?;
     let Some(healing_node) = HealingNode::new(options, parts, &disk)? else { return Ok(false) };
     let healing_node = Arc::new(healing_node);
-    if healing_node.peers.nodes().is_empty() && options.seeds.is_empty() {
+    let is_alone = healing_node.peers.nodes().is_empty() && options.seeds.is_empty();
+    if is_alone {
         return Ok(false);
     }
-    let this = Arc::clone(&healing_node) as Arc<dyn PeerService>;
-    let Some(transport) = parts.transport.before_serving(this) else { return Ok(false) };
+    let service = Arc::clone(&healing_node) as Arc<dyn PeerService>;
+    let Some(transport) = parts.transport.before_serving(service) else { return Ok(false) };
 
     let begun = Instant::now();
     let mut round = 0_u32;
@@ -134,6 +135,7 @@ async fn fetch(
             // After a failed write, the snapshot of another member would not help either.
             health.check().map_err(failed("store a snapshot"))?;
         }
+
         if let Some(reason) = healing_node.removal() {
             return Err(StartError::Removed { reason });
         }
@@ -161,13 +163,14 @@ impl Member<'_> {
     /// Fetches a snapshot with the log entry `index`, checks all of it, and keeps it. The error says why this
     /// member cannot help.
     async fn fetch_snapshot(&self, snapshots: &Snapshots, index: u64) -> Result<(), String> {
-        let begun = self.ask(FetchStep::Begin { index }).await?;
-        let SnapshotStep::Begin { transfer, manifest } = begun else { return Err(wrong_step_error()) };
+        let response = self.ask(FetchStep::Begin { index }).await?;
+        let SnapshotStep::Begin { transfer, manifest } = response else { return Err(wrong_step_error()) };
         let content = Manifest::decode(&manifest).map_err(text)?;
         let last = content.last_log_id.index();
         if last < index {
             return Err(format!("its snapshot ends at entry {last}, before {index}"));
         }
+
         let bytes: u64 = content.files.iter().map(|file| file.len).sum();
         tracing::info!(member = self.node.0, index = last, bytes, "fetching a snapshot");
         let mut receiver = snapshots.receive(&manifest).map_err(text)?;
@@ -183,12 +186,14 @@ impl Member<'_> {
                 offset += bytes.len() as u64;
             }
         }
+
         let snapshot = receiver.finish().await.map_err(text)?;
-        let checked = Arc::clone(&snapshot);
-        runtime::spawn_blocking(move || checked.check_all()).await.flatten().map_err(text)?;
+        let to_check = Arc::clone(&snapshot);
+        runtime::spawn_blocking(move || to_check.check_all()).await.flatten().map_err(text)?;
         snapshots.adopt(&snapshot).map_err(text)
     }
 
+    /// Asks the member for one step of a snapshot transfer. Retries the request for a chunk until it gets a response.
     async fn ask(&self, step: FetchStep) -> Result<SnapshotStep, String> {
         let request = PeerRequest::FetchSnapshot(step);
         let call = || self.transport.call(self.node, Channel::Snapshot, request.clone(), self.step_timeout);
@@ -223,7 +228,7 @@ struct HealingNode {
 }
 
 impl HealingNode {
-    /// `None` if the directory belongs to no node.
+    /// Reads the node's identity and its known peers from the disk. Returns `None` if the directory belongs to no node.
     fn new(
         options: &Options,
         parts: &NodeEnvironment,

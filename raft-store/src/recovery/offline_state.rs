@@ -93,10 +93,10 @@ impl<'a> OfflineState<'a> {
     /// clock.
     pub(crate) fn begin_cluster(&mut self, new: NewCluster, now: Timestamp) -> io::Result<ClusterId> {
         let voters = BTreeSet::from([new.node.0]);
-        let mut at = LogId::new(self.term().into(), self.state.index() + RAISED_BY);
-        mutant!("index-not-raised", at.index = self.state.index() + 1);
+        let mut log_id = LogId::new(self.term().into(), self.state.index() + RAISED_BY);
+        mutant!("index-not-raised", log_id.index = self.state.index() + 1);
         let entry = Entry::V2 { time: now, act: Act::NewCluster(Box::new(new)) };
-        let applied = apply(&mut self.state, at.index(), &entry);
+        let applied = apply(&mut self.state, log_id.index(), &entry);
         let created_id = applied.events.iter().find_map(|event| match event {
             Event::NewCluster { cluster, .. } => Some(cluster.id),
             _ => None,
@@ -104,18 +104,23 @@ impl<'a> OfflineState<'a> {
         let invalid_node =
             || io::Error::new(io::ErrorKind::InvalidInput, "its node cannot have this id or key");
         let cluster = created_id.ok_or_else(invalid_node)?;
+
         let mut batch = batch_of(applied.rows);
-        let membership = StoredMembership::new(Some(at), Membership::new_with_defaults(vec![voters], []));
+        let membership = StoredMembership::new(Some(log_id), Membership::new_with_defaults(vec![voters], []));
         batch.put(rows::MEMBERSHIP_KEY, rows::encode_membership(&membership));
         let version = self.state.version();
         if version > versions::FIRST {
-            batch.put(rows::RAISED_KEY, rows::encode_raised(&RequiredVersion { version, entry: at.index() }));
+            batch.put(
+                rows::RAISED_KEY,
+                rows::encode_raised(&RequiredVersion { version, entry: log_id.index() }),
+            );
         }
+
         // The history starts anew. Apply may leave older events, and nothing would remove them later.
         let table_start = Key::new(Table::Event);
         let first_kept = Key::new(Table::Event).u64(self.state.history.first());
         batch.delete_range(Bytes::copy_from_slice(&table_start), Bytes::copy_from_slice(&first_kept));
-        self.last = Some(at);
+        self.last = Some(log_id);
         self.write(batch)?;
         Ok(cluster)
     }

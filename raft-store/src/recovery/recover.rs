@@ -163,10 +163,12 @@ pub async fn recover(
     {
         return Err(RecoverError::OtherKey { node: plan.node });
     }
+
     let live = opened.machine.parts().live.get();
     let kept = format!("{}.before-recover", plan.cluster.short());
     copy_old_data(&opened, &live, &kept).map_err(failed("copy the old state"))?;
 
+    // Builds the new state in a copy of the live one. `begin_cluster` returns the final id of the cluster.
     let mut cluster = ClusterId(entropy.u128());
     let generation = generation::copy(&live, |engine| {
         let mut state = OfflineState::load(engine)?;
@@ -179,11 +181,13 @@ pub async fn recover(
         Ok(())
     });
     let generation = generation.map_err(failed("build the new state"))?;
+
     opened.store.identity().forget_cluster().map_err(failed("write the identity"))?;
     generation::switch_to(&generation).map_err(failed("write the pointer to the state"))?;
     Ok(RecoveredCluster { cluster, kept })
 }
 
+/// Opens the storage of a stopped node. Accepts a damaged state if the node can run without the unreadable rows.
 async fn open(disk: &Arc<dyn Disk>) -> Result<OpenStorage, RecoverError> {
     let identity = known_identity(&**disk)?;
     let opening = OpenParameters {
@@ -194,7 +198,7 @@ async fn open(disk: &Arc<dyn Disk>) -> Result<OpenStorage, RecoverError> {
     };
     match storage::open(Arc::clone(disk), opening.clone()).await {
         // No other node is left that could replace the rows.
-        Err(damage) if damage.repair_snapshot().is_some_and(|cure| cure.is_optional) => {
+        Err(damage) if damage.repair_snapshot().is_some_and(|repair| repair.is_optional) => {
             tracing::warn!("{damage}: continuing with the rows that can be read");
             Ok(storage::open_damaged(Arc::clone(disk), opening).await?)
         }
@@ -222,17 +226,22 @@ async fn build_plan(
     if state.is_gone(node) {
         return Err(RecoverError::Removed { node });
     }
+
     // If this node has reached the commit index in the leader's last heartbeat response, it has every write up to the
     // time of that heartbeat.
     let caught_up_with =
         last_leader.filter(|leader| leader.committed.is_some_and(|index| index <= committed));
-    let elsewhere = state.requests.iter().filter(|live| live.runners().any(|runner| runner != node));
+    let complete_until = caught_up_with.map_or(complete_until, |leader| leader.at.max(complete_until));
+
+    let others = membership.nodes().map(|(id, _)| NodeId(*id)).filter(|id| *id != node).collect();
+    let requests_elsewhere =
+        state.requests.iter().filter(|request| request.runners().any(|runner| runner != node)).count();
     let instances = state.lrps.counts();
     Ok(RecoveryPlan {
         cluster: cluster.id,
         node,
         voters: membership.voter_ids().map(NodeId).collect(),
-        others: membership.nodes().map(|(id, _)| NodeId(*id)).filter(|id| *id != node).collect(),
+        others,
         last: LastEntry {
             index: last.index(),
             term: last.committed_leader_id().term,
@@ -242,9 +251,9 @@ async fn build_plan(
         uncommitted,
         uncommitted_commands,
         last_leader,
-        complete_until: caught_up_with.map_or(complete_until, |leader| leader.at.max(complete_until)),
+        complete_until,
         requests: state.requests.len(),
-        requests_elsewhere: elsewhere.count(),
+        requests_elsewhere,
         instances: instances.claimed + instances.running,
         tasks: state.tasks.counts().running,
     })

@@ -154,8 +154,8 @@ pub fn restore(
 
     let log = open_and_lock_log(&**disk)?;
     let term = backup.header().term;
-    let writer = NodeId(backup.header().node);
-    save_vote(&*log, term, writer).map_err(failed("write the vote"))?;
+    let source_node = NodeId(backup.header().node);
+    save_vote(&*log, term, source_node).map_err(failed("write the vote"))?;
     let generation = generation::create(disk).map_err(failed("create the state"))?;
     write_rows(generation.engine(), backup)?;
     let mut state = OfflineState::load(generation.engine()).map_err(failed("load the restored state"))?;
@@ -246,17 +246,18 @@ fn apply_later_entries(state: &mut OfflineState<'_>, later: LaterEntries<'_>) ->
     }
     for entry in entries {
         let entry = entry.map_err(RestoreError::Entries)?;
-        let after = state.state().index();
-        if entry.index <= after {
+        let applied = state.state().index();
+        if entry.index <= applied {
             continue;
         }
-        if entry.index > after + 1 {
+        let has_gap = entry.index > applied + 1;
+        if has_gap {
             let time = state.state().log_time();
             // All missing entries are later than the wanted time.
             if time >= until {
                 break;
             }
-            return Err(RestoreError::Gap { after, next: entry.index, time });
+            return Err(RestoreError::Gap { after: applied, next: entry.index, time });
         }
         if let Some(Entry::V1 { time, .. } | Entry::V2 { time, .. }) = &entry.entry
             && *time > until

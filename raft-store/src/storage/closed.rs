@@ -54,23 +54,28 @@ pub(crate) fn read(
         Err(error) => return Err(failed("open the log")(error)),
     };
     let Some(log) = log.filter(|log| !log.is_untouched()) else {
+        // A node that belongs to a cluster must have a log.
         return match cluster {
             Some(_) => Err(OpenError::Incomplete { missing: "the log" }),
             None => Ok(None),
         };
     };
+
     let load_newest = |accepts_damaged_rows| newest_state(disk, &log, newest_version, accepts_damaged_rows);
     let loaded = match load_newest(false) {
-        Err(damage) if damage.repair_snapshot().is_some_and(|cure| cure.is_optional) => load_newest(true)?,
+        Err(damage) if damage.repair_snapshot().is_some_and(|repair| repair.is_optional) => {
+            load_newest(true)?
+        }
         loaded => loaded?,
     };
+
     let applied = loaded.applied.map(|applied| applied.log_id);
     check_state_reaches_log(&log, applied)?;
-    let fits_state = match applied {
+    let log_has_last_applied = match applied {
         Some(applied) => log.contains(applied).map_err(failed("read the log"))?,
         None => true,
     };
-    Ok(Some(ClosedStore { loaded, log: fits_state.then_some(log) }))
+    Ok(Some(ClosedStore { loaded, log: log_has_last_applied.then_some(log) }))
 }
 
 /// Loads the live state, or a snapshot if that is newer or the state is damaged.
@@ -89,11 +94,12 @@ fn newest_state(
     // As the next start does: only a snapshot that replaces a damaged state has to be intact in all its rows.
     let check = if live.is_ok() { SnapshotDir::check } else { SnapshotDir::check_all };
     let snapshot = newest_snapshot_after(disk, applied, check)?;
-    let ends_at = snapshot.as_ref().map(|snapshot| snapshot.manifest().last_log_id);
+    let snapshot_last_entry = snapshot.as_ref().map(|snapshot| snapshot.manifest().last_log_id);
     match (live, snapshot) {
-        (Err(damage), _) if !can_replace_state(ends_at, log) => Err(damage),
+        (Err(damage), _) if !can_replace_state(snapshot_last_entry, log) => Err(damage),
         (_, Some(snapshot)) => load_snapshot(&**disk, &snapshot, newest_version),
         (Ok(live), None) => Ok(live),
+        // The log alone can rebuild the damaged state.
         (Err(_), None) => Ok(LoadedState::default()),
     }
 }

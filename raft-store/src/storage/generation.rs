@@ -173,6 +173,7 @@ pub(crate) fn build(
     }
     disk.sync_dir(&path)?;
     disk.sync_dir(DIRECTORY)?;
+
     let generation = Generation::open(disk, number)?;
     adjust(generation.engine())?;
     capstan_model::mutant!("install-not-flushed", return Ok(generation));

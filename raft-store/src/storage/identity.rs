@@ -52,13 +52,13 @@ pub enum IdentityError {
     Disk(#[source] io::Error),
 }
 
-/// Makes an empty data directory that of a new member. In the directory of the same node it only renews the
-/// list of peers. Fails if the directory belongs to another node or cluster.
+/// Writes the identity and the peers of a new member into an empty data directory. If the node has its identity there
+/// already, only the peers are written. Fails if the directory belongs to another node or cluster.
 pub fn adopt(disk: &dyn Disk, joined: &JoinResult, new_disk: DiskId) -> io::Result<()> {
     let &JoinResult { cluster, node, ref peers, learner: _ } = joined;
     let known = identity_of(disk)?;
     if let Some(known) = known
-        && (known.node != node || known.cluster.is_some_and(|known| known != cluster))
+        && (known.node != node || known.cluster.is_some_and(|known_cluster| known_cluster != cluster))
     {
         let owner = known.cluster.map_or_else(String::new, |cluster| format!(" of cluster {cluster}"));
         let reason = format!(
@@ -67,6 +67,7 @@ pub fn adopt(disk: &dyn Disk, joined: &JoinResult, new_disk: DiskId) -> io::Resu
         );
         return Err(io::Error::new(io::ErrorKind::InvalidInput, reason));
     }
+
     known_peers::store(disk, cluster, peers)?;
     match known {
         Some(_) => Ok(()),

@@ -71,7 +71,8 @@ impl LogStore {
         let log = Self::read_all(engine, snapshot)?;
         log.sync().await?;
         if let Some(last) = log.last() {
-            log.shared.flushed.record_flush(last.index(), 0);
+            let truncations_so_far = 0;
+            log.shared.flushed.record_flush(last.index(), truncations_so_far);
         }
         #[cfg(feature = "simulation")]
         log.report_opened()?;
@@ -80,12 +81,12 @@ impl LogStore {
 
     /// Reads the whole log. Checks every entry, and that none is missing.
     pub(crate) fn read_all(engine: Arc<dyn Engine>, snapshot: Arc<DurableSnapshot>) -> io::Result<Self> {
-        let read = |key, decode: fn(&bytes::Bytes) -> io::Result<LogId>| match engine.get(key)? {
+        let read_log_id = |key, decode: fn(&bytes::Bytes) -> io::Result<LogId>| match engine.get(key)? {
             Some(value) => decode(&value).map(Some),
             None => Ok(None),
         };
-        let purged = read(rows::PURGED_KEY, rows::decode_log_id)?;
-        let committed = read(rows::COMMITTED_KEY, rows::decode_log_id)?;
+        let purged = read_log_id(rows::PURGED_KEY, rows::decode_log_id)?;
+        let committed = read_log_id(rows::COMMITTED_KEY, rows::decode_log_id)?;
         let vote = engine.get(rows::VOTE_KEY)?.map(|value| rows::decode_vote(&value)).transpose()?;
         let tail = Tail {
             purged,
@@ -235,6 +236,7 @@ impl LogStore {
         let mut next = self.purged().map_or(0, |purged| purged.index() + 1);
         let mut is_first = true;
         loop {
+            // The first scan starts at 0, so that an entry that should have been purged fails the check too.
             let from = if is_first { 0 } else { next };
             let rows = self.shared.engine.scan(
                 &rows::entry_key(from),
@@ -270,6 +272,7 @@ impl LogStore {
     /// bytes but at least one entry. Entries that are purged meanwhile are missing at the front, truncated
     /// ones at the back, and none in between.
     pub(crate) fn read(&self, next: u64, end: u64, bytes_max: usize) -> io::Result<Vec<RaftEntry>> {
+        // Clamps the range to the log, and takes its cached end. Entries before `uncached_end` come from the engine.
         let (mut next, cached, uncached_end) = {
             let tail = self.tail();
             let next = next.max(tail.purged.map_or(0, |purged| purged.index() + 1));
@@ -280,6 +283,7 @@ impl LogStore {
             let uncached_end = cached.first().map_or(end, RaftEntry::index);
             (next, cached, uncached_end)
         };
+
         let mut entries = Vec::new();
         let mut bytes = 0;
         while next < uncached_end {
@@ -311,6 +315,7 @@ impl LogStore {
                 entries.push(entry);
             }
         }
+
         let would_leave_gap = next < uncached_end && !entries.is_empty();
         if would_leave_gap {
             return Ok(entries);

@@ -175,12 +175,14 @@ async fn open_as(
         io::ErrorKind::ResourceBusy => OpenError::InUse(error),
         _ => OpenError::Disk { attempted: "open the log", source: error },
     })?;
+
     let known = identity::identity_of(&*disk).map_err(failed("read the identity"))?;
     if let Some(known) = known
         && known.node != opening.node
     {
         return Err(OpenError::OtherNode { found: known.node, wanted: opening.node });
     }
+
     let snapshots = Arc::new(Snapshots::open(Arc::clone(&disk)).map_err(failed("open the snapshots"))?);
     let log = LogStore::open(log_engine, snapshots.durable()).await.map_err(failed("read the log"))?;
     let has_met_cluster = known.is_some_and(|known| known.cluster.is_some());
@@ -192,6 +194,7 @@ async fn open_as(
     if known.is_none() && !log.is_untouched() {
         return Err(OpenError::Incomplete { missing: "the file `identity`" });
     }
+
     let (state, replaces_damaged_state) = match open_state(&disk, &log, opening.newest, accepts_damaged_rows)
     {
         Err(damage @ OpenError::StateDamaged { .. }) => {
@@ -206,8 +209,8 @@ async fn open_as(
     let had_damaged_snapshot = snapshots.remove_damaged().map_err(failed("remove a damaged snapshot"))?;
     let was_damaged = had_damaged_snapshot || replaces_damaged_state;
 
-    let new = Identity { cluster: None, node: opening.node, disk: opening.new_disk, boot: 0 };
-    let identity = IdentityFile::new(Arc::clone(&disk), known.unwrap_or(new));
+    let new_identity = Identity { cluster: None, node: opening.node, disk: opening.new_disk, boot: 0 };
+    let identity = IdentityFile::new(Arc::clone(&disk), known.unwrap_or(new_identity));
     identity.raise_boot().map_err(failed("raise the boot count"))?;
     let parts = machine.parts();
     let store = Store {
@@ -244,7 +247,8 @@ fn find_state(disk: &dyn Disk, log: &LogStore) -> Result<GenerationPointer, Open
     Ok(found)
 }
 
-/// Loads a state, if this binary and the log fit it.
+/// Loads a state. Fails if its cluster version is above `newest`, if the log has lost entries that the state recorded
+/// as durable, or if the state is marked as damaged and `accepts_damaged_rows` is not set.
 fn load_state(
     generation: &Generation,
     log: &LogStore,
@@ -296,16 +300,20 @@ async fn start_from_empty_state(
     tracing::error!("{damage}");
     #[cfg(feature = "simulation")]
     crate::witness::report(&crate::witness::StorageChange::DamageFound(&damage.to_string()));
-    let checked = Arc::clone(snapshots);
-    let newest = runtime::spawn_blocking(move || checked.newest_intact()).await.flatten();
-    let newest = newest.map_err(failed("check the snapshots"))?.map(|newest| newest.manifest().last_log_id);
-    if !can_replace_state(newest, log) {
+
+    let to_check = Arc::clone(snapshots);
+    let intact = runtime::spawn_blocking(move || to_check.newest_intact()).await.flatten();
+    let snapshot_end =
+        intact.map_err(failed("check the snapshots"))?.map(|snapshot| snapshot.manifest().last_log_id);
+    if !can_replace_state(snapshot_end, log) {
         return Err(damage);
     }
+
     capstan_model::sometimes!("a damaged state is replaced by a snapshot and the log");
-    tracing::warn!(snapshot = newest.map(|newest| newest.index()), "replacing the damaged state");
+    tracing::warn!(snapshot = snapshot_end.map(|end| end.index()), "replacing the damaged state");
     let generation = generation::create_replacement(disk).map_err(failed("create a state"))?;
-    if newest.is_none() {
+    // Installing a snapshot switches the pointer. Without a snapshot, the empty state has to become live here.
+    if snapshot_end.is_none() {
         generation::switch_to(&generation).map_err(failed("create a state"))?;
     }
     let loaded = load(generation.engine()).map_err(failed("load the new state"))?;
@@ -392,10 +400,10 @@ async fn reconcile(
     check_state_reaches_log(log, applied)?;
     let Some(applied) = applied else { return Ok(()) };
     capstan_model::mutant!("log-behind-state-kept", return Ok(()));
-    let newest = snapshots.newest().map(|newest| newest.manifest().last_log_id);
+    let snapshot_end = snapshots.newest().map(|newest| newest.manifest().last_log_id);
     if log.contains(applied).map_err(failed("read the log"))? {
         // If the snapshot that covered the purged entries was damaged and set aside, a new one has to cover them.
-        if newest < log.purged() {
+        if snapshot_end < log.purged() {
             snapshot_now(machine, snapshots).await.map_err(failed("take a snapshot of the state"))?;
         }
         return Ok(());
@@ -405,7 +413,7 @@ async fn reconcile(
         last = %shown(&log.last().map(|last| last.index())),
         "the log does not contain the last applied entry: starting a new log after it"
     );
-    if newest < Some(applied) {
+    if snapshot_end < Some(applied) {
         snapshot_now(machine, snapshots).await.map_err(failed("take a snapshot of the state"))?;
     }
     log.restart_after(applied).await.map_err(failed("start a new log"))

@@ -232,6 +232,7 @@ pub(crate) fn read_dispensable<T: DeserializeOwned>(disk: &dyn Disk, path: &str)
     }
 }
 
+/// Checks the CRC in front of a stored value, and returns the bytes after it.
 fn unseal(value: &Bytes) -> io::Result<Bytes> {
     let Some((crc, body)) = value.split_first_chunk::<CRC_BYTES>() else {
         return Err(io::Error::new(

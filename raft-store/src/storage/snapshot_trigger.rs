@@ -16,25 +16,25 @@ pub(crate) async fn run(raft: Raft, store: Store, timing: Timing) {
     let mut last = LastSnapshot { bytes: 0, at: tokio::time::Instant::now() };
     loop {
         tokio::time::sleep(CHECK_EVERY).await;
-        let (applied, snapshot) = {
+        let has_new_entries = {
             let metrics = raft.metrics();
             let metrics = metrics.borrow_watched();
-            (metrics.last_applied.map(|id| id.index), metrics.snapshot.map(|id| id.index))
+            metrics.last_applied.map(|id| id.index) > metrics.snapshot.map(|id| id.index)
         };
         let now = LastSnapshot { bytes: meter.bytes_appended(), at: tokio::time::Instant::now() };
         let is_large = now.bytes - last.bytes >= timing.snapshot_bytes;
         let is_old = now.at.duration_since(last.at) >= timing.snapshot_every && now.bytes > last.bytes;
-        let due = match is_large || is_old {
+        let is_due = match is_large || is_old {
             true => !buggify!("buggify: a snapshot is taken late"),
             false => buggify!("buggify: a snapshot is taken early"),
         };
-        let has_new_entries = applied > snapshot;
-        if !due || !has_new_entries {
+        if !is_due || !has_new_entries {
             continue;
         }
+
         last = now;
-        let is_prepared = !buggify!("buggify: a snapshot is not prepared");
-        if is_prepared && let Err(error) = store.prepare_snapshot().await {
+        let should_prepare = !buggify!("buggify: a snapshot is not prepared");
+        if should_prepare && let Err(error) = store.prepare_snapshot().await {
             tracing::warn!(%error, "cannot flush the state before a snapshot");
         }
         if let Err(error) = raft.trigger().snapshot().await {

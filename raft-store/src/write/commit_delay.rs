@@ -33,6 +33,7 @@ pub(crate) fn coalesce(
             let next = timeout(DELAY, appends.next()).await.ok().flatten();
             sometimes!("a commit travels with the next entry", next.is_some());
             backoff.record(next.is_some());
+            // The next append carries at least the same commit index, so it replaces the empty one.
             append = next.unwrap_or(append);
         }
         Some((append, (appends, backoff, is_waiting)))

@@ -66,6 +66,8 @@ impl Dispatcher {
         }
     }
 
+    /// Sends a batch to the leader. If the leader has no room, the client commands fail. After other errors the batch
+    /// goes back to the outbox.
     async fn deliver(&self, batch: Batch) {
         // The replies come from the local apply, so an accepted batch needs nothing more.
         let Err(error) = self.send(&batch).await else {
@@ -89,15 +91,16 @@ impl Dispatcher {
     /// Refuses the client commands of a batch, and sends the others at once in a batch of their own. In the
     /// queue, new client commands would join them, and the leader would refuse them again.
     async fn refuse_clients(&self, mut batch: Batch, error: &ForwardError, refusal: ProposeError) {
-        let progress = self.outbox.refuse_client(&mut batch, &refusal);
-        let progress_sent = async {
-            if !progress.progress.is_empty()
-                && let Err(error) = self.send(&progress).await
+        let progress_batch = self.outbox.refuse_client(&mut batch, &refusal);
+        let send_progress = async {
+            if !progress_batch.progress.is_empty()
+                && let Err(error) = self.send(&progress_batch).await
             {
-                self.retry_later(progress, &error).await;
+                self.retry_later(progress_batch, &error).await;
             }
         };
-        tokio::join!(progress_sent, self.retry_later(batch, error));
+        // `batch` keeps the client commands that an earlier send may have appended. They must not be refused.
+        tokio::join!(send_progress, self.retry_later(batch, error));
     }
 
     /// Returns a refused batch to the outbox. It keeps its permit during the pause, which limits the number
@@ -127,6 +130,7 @@ impl Dispatcher {
         }
     }
 
+    /// Submits a batch to the local sequencer if this node leads, or else forwards it. Returns the index of its entry.
     async fn send_to(&self, leader: NodeId, batch: Batch) -> Result<u64, ForwardError> {
         if leader == self.node {
             if buggify!("buggify: a leader takes no batch of its own") {
@@ -141,6 +145,7 @@ impl Dispatcher {
         match self.transport.call(leader, Channel::Forward, PeerRequest::Forward(batch), timeout).await {
             Ok(PeerReply::Forwarded(result)) => result,
             Ok(other) => Err(ForwardError::Unknown { reason: network::unexpected(&other) }),
+            // The batch was not delivered, so the outcome is known.
             Err(PeerError::Unreachable { .. }) => Err(ForwardError::NotLeader { leader: None }),
             Err(error @ PeerError::NoAnswer { .. }) => {
                 capstan_model::sometimes!("forwarded batch had no answer");

@@ -71,7 +71,8 @@ impl BatchDelay {
             return yield_while_queue_grows(queued).await;
         }
         while queued() < self.expected {
-            if tokio::time::timeout(ARRIVAL_GAP_MAX, ready.notified()).await.is_err() {
+            let has_timed_out = tokio::time::timeout(ARRIVAL_GAP_MAX, ready.notified()).await.is_err();
+            if has_timed_out {
                 sometimes!("expected work does not come");
                 return self.backoff.record(false);
             }
@@ -83,16 +84,16 @@ impl BatchDelay {
 /// Lets other tasks run until they add nothing more to a queue. tokio runs a task that was woken before the
 /// tasks that were ready already. So without this, the first of many commands would travel alone.
 async fn yield_while_queue_grows(queued: impl Fn() -> usize) {
-    let mut before = queued();
-    let mut quiet = 0;
+    let mut previous_len = queued();
+    let mut quiet_polls = 0;
     for _ in 0..POLLS_MAX {
         tokio::task::yield_now().await;
-        let now = queued();
-        quiet = if now > before { 0 } else { quiet + 1 };
-        if quiet == QUIET_POLLS {
+        let len = queued();
+        quiet_polls = if len > previous_len { 0 } else { quiet_polls + 1 };
+        if quiet_polls == QUIET_POLLS {
             return;
         }
-        before = now;
+        previous_len = len;
     }
 }
 

@@ -149,6 +149,8 @@ impl StateMachine {
             || self.state.usage().of(StatePart::Requests) >= LONG_REQUESTS_BYTES
     }
 
+    /// Applies entries, writes their rows in one batch, publishes the new view, and then responds to openraft. In this
+    /// order, a caller that has its reply also finds the effect in the view.
     fn apply_batch(&mut self, entries: Vec<EntryResponder<TypeConfig>>) -> io::Result<()> {
         let started = Instant::now();
         let mut batch = Batch::default();
@@ -160,6 +162,7 @@ impl StateMachine {
                 responders.push((responder, AppliedIndex(entry.index())));
             }
         }
+
         if capstan_model::mutant!("position-written-apart") {
             self.generation.engine().write(std::mem::take(&mut batch))?;
         }
@@ -171,6 +174,7 @@ impl StateMachine {
         if let Some(applied) = self.applied {
             witness::report(&StorageChange::Stored(witness::position(applied)));
         }
+
         failpoint!("apply: not published");
         if !effects.requests.is_empty() {
             failpoint!("apply: changed requests not published");
@@ -185,6 +189,8 @@ impl StateMachine {
         Ok(())
     }
 
+    /// Applies one entry to the state in memory. Adds the changed rows to `batch`, and the replies and events to
+    /// `effects`.
     fn apply_entry(&mut self, entry: &RaftEntry, batch: &mut Batch, effects: &mut Effects) -> io::Result<()> {
         let index = entry.index();
         let term = entry.log_id.committed_leader_id().term;
@@ -199,20 +205,20 @@ impl StateMachine {
         let changes = match &entry.payload {
             EntryPayload::Normal(data) => {
                 let commands = self.decode_entry(index, &data.0)?;
-                let before = self.state.version();
-                let done = apply(&mut self.state, index, &commands);
+                let version_before = self.state.version();
+                let outcome = apply(&mut self.state, index, &commands);
                 let version = self.state.version();
-                if version != before {
+                if version != version_before {
                     batch.put(
                         rows::RAISED_KEY,
                         rows::encode_raised(&RequiredVersion { version, entry: index }),
                     );
                 }
-                effects.replies.extend(done.replies);
-                for event in &done.events {
+                effects.replies.extend(outcome.replies);
+                for event in &outcome.events {
                     effects.note(event);
                 }
-                done.rows
+                outcome.rows
             }
             EntryPayload::Blank => apply_blank(&mut self.state, index, term),
             EntryPayload::Membership(membership) => {
@@ -319,10 +325,13 @@ fn install(
         }
         engine.write(batch)
     })?;
+
+    // The mark goes into the live database, so that the next start fails at once with the same reason.
     if let Some(raised) = version::find_unsupported(generation.engine(), parts.newest)? {
         return Err(version::mark_unsupported(current.engine(), raised, parts.newest));
     }
     let loaded = load(generation.engine())?;
+
     failpoint!("install: not adopted");
     parts.snapshots.adopt(snapshot)?;
     failpoint!("install: not switched to");

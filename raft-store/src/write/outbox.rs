@@ -136,9 +136,10 @@ impl Outbox {
         self.ready.notify_one();
         tracing::debug!(parent: &tracing::debug_span!("command", %id), "proposed");
         let guard = WithdrawOnDrop { outbox: self, seq: id.seq };
+
         let mut waited = deadline;
         let mut outcome = tokio::time::timeout(deadline, &mut response).await;
-        // A large command travels to the leader, and from there to a quorum and back to this node.
+        // A large command gets extra time: it travels to the leader, and from there to a quorum and back to this node.
         let travel_time = timing::transfer_max(bytes) * 2;
         if outcome.is_err() && !travel_time.is_zero() && self.is_in_flight(id) {
             waited += travel_time;
@@ -161,9 +162,10 @@ impl Outbox {
         self.lock().waiting.get(&id.seq).is_some_and(|waiting| waiting.delivery == Delivery::Sent)
     }
 
+    /// Encodes a command, gives it a sequence number, registers its waiting caller, and adds it to the queue of `lane`.
     fn enqueue(&self, decoded: DecodedCommand, lane: Lane) -> Result<QueuedCommand, ProposeError> {
         let is_keyed = decoded.command.has_natural_key();
-        // Sealing encodes, so it happens outside the lock. The number is generated under it.
+        // Encoding happens outside the lock. The sequence number 0 is a placeholder, which is replaced under the lock.
         let mut sealed = EncodedCommand::seal(CommandId { incarnation: self.incarnation, seq: 0 }, decoded)
             .map_err(|error| ProposeError::TooLarge { reason: error.to_string() })?;
         let mut inner = self.lock();
@@ -173,6 +175,7 @@ impl Outbox {
         sealed.id.seq = if is_keyed { inner.allocate_keyed_seq() } else { inner.allocate_seq(lane)? };
         let id = sealed.id;
         let bytes = sealed.bytes.len();
+
         let (answer, response) = oneshot::channel();
         let waiting = PendingCommand {
             answer,
@@ -210,6 +213,7 @@ impl Outbox {
         let is_late = buggify!("buggify: a session is settled late");
         let below = if is_late { 1 } else { inner.settled_below() };
         let inner = &mut *inner;
+
         let mut capacity = BatchCapacity::new();
         let large_command_has_waited = std::mem::take(&mut inner.large_client_command_waits);
         let is_clients_turn = large_command_has_waited && travels_alone(&mut inner.client, &inner.waiting);
@@ -218,6 +222,7 @@ impl Outbox {
         let client = capacity.take(&mut inner.client, &mut inner.waiting);
         inner.large_client_command_waits =
             client.is_empty() && travels_alone(&mut inner.client, &inner.waiting);
+
         let settled = SettledMark { incarnation: self.incarnation, below };
         if progress.is_empty() && client.is_empty() {
             return None;
@@ -266,6 +271,7 @@ impl Outbox {
                     inner.answer(seq, Err(refusal.clone()));
                     false
                 }
+                // The caller has stopped waiting, or has its reply.
                 None => false,
             }
         });
@@ -286,6 +292,7 @@ impl Outbox {
                 answered += 1;
             }
         }
+        // Callers often send their next command right after a response.
         inner.expected = answered + inner.progress.len() + inner.client.len();
     }
 
@@ -293,14 +300,15 @@ impl Outbox {
     /// commands with a natural key. So the sent ones among them are sent again, and answered as repeats.
     pub(crate) fn installed(&self, state: &State) {
         let mut inner = self.lock();
-        let ids: Vec<u64> = inner.waiting.range(..KEYED_FROM).map(|(seq, _)| *seq).collect();
-        for seq in ids {
+        let session_seqs: Vec<u64> = inner.waiting.range(..KEYED_FROM).map(|(seq, _)| *seq).collect();
+        for seq in session_seqs {
             let id = CommandId { incarnation: self.incarnation, seq };
             if let SessionReply::Reply(reply) = state.session_reply(&id) {
                 sometimes!("a command is answered by an installed snapshot");
                 inner.answer(seq, Ok(CommittedReply { reply, index: state.index() }));
             }
         }
+
         let inner = &mut *inner;
         for (_, waiting) in inner.waiting.range_mut(KEYED_FROM..) {
             if waiting.delivery == Delivery::NotSent {
@@ -415,15 +423,18 @@ impl BatchCapacity {
                 continue;
             };
             let bytes = next.bytes.len();
-            let is_empty = self.commands == BATCH_COMMANDS_MAX;
+            let is_batch_empty = self.commands == BATCH_COMMANDS_MAX;
             let fits = self.commands > 0 && bytes <= self.bytes && bytes <= LONE_COMMAND_BYTES;
-            let has_room = !self.is_full && (fits || is_empty);
+            let has_room = !self.is_full && (fits || is_batch_empty);
             if !has_room {
                 break;
             }
+
+            // A command that is in doubt stays in doubt.
             if waiter.delivery == Delivery::NotSent {
                 waiter.delivery = Delivery::Sent;
             }
+            // A large command travels alone.
             self.is_full = bytes > LONE_COMMAND_BYTES;
             self.commands -= 1;
             self.bytes = self.bytes.saturating_sub(bytes);
@@ -442,11 +453,11 @@ struct WithdrawOnDrop<'a> {
 impl WithdrawOnDrop<'_> {
     /// Forgets the command after a timeout. The error says whether it was never sent, or may still commit.
     fn give_up(&self, id: CommandId, waited: Duration) -> ProposeError {
-        let removed = self.outbox.lock().waiting.remove(&self.seq).map(|waiting| waiting.delivery);
-        if capstan_model::mutant!("sent-taken-for-waiting") && removed == Some(Delivery::Sent) {
+        let delivery = self.outbox.lock().waiting.remove(&self.seq).map(|waiting| waiting.delivery);
+        if capstan_model::mutant!("sent-taken-for-waiting") && delivery == Some(Delivery::Sent) {
             return ProposeError::NoLeader { waited };
         }
-        match removed {
+        match delivery {
             Some(Delivery::NotSent) => {
                 sometimes!("a caller stops waiting for a command that was never sent");
                 ProposeError::NoLeader { waited }

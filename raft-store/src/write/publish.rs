@@ -52,6 +52,7 @@ pub(crate) struct Effects {
 }
 
 impl Effects {
+    /// Records which listeners an event concerns.
     pub(crate) fn note(&mut self, event: &Event) {
         match event {
             Event::Workflow(event) => {
@@ -129,7 +130,8 @@ impl Publisher {
         self.index.send_replace(index);
     }
 
-    /// Publishes the view after a batch, then responds to the commands of this node in it.
+    /// Logs the replies of a batch, and counts those of commands that panicked. Then publishes the view, responds to
+    /// the commands of this node, and announces the changed requests.
     pub(crate) fn applied(&self, view: View, effects: Effects) {
         let Effects { replies, requests, owner_changed, nodes_changed } = effects;
         let index = view.index();
@@ -145,6 +147,7 @@ impl Publisher {
                 Err(rejection) => tracing::debug!(parent: &span(), index, %rejection, "rejected"),
             }
         }
+
         self.publish(view);
         if nodes_changed {
             self.nodes.send_replace(index);

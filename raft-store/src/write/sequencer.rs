@@ -168,12 +168,16 @@ impl Sequencer {
             let uses_pipelining =
                 is_slow || gathering.is_load_high() || buggify!("buggify: entries go ahead of the others");
             let in_flight_max = if uses_pipelining { ENTRIES_IN_FLIGHT } else { 1 };
+
+            // Waits until an entry is applied, or until new work arrives and there is room for it.
             tokio::select! {
                 biased;
                 Some((outcome, entry)) = in_flight.next() => {
                     let EntryInFlight { responses, commands, written_at } = entry;
+                    // An exponential moving average.
                     average_commit_time -= average_commit_time / COMMITS_AVERAGED;
                     average_commit_time += written_at.elapsed() / COMMITS_AVERAGED;
+                    // The senders of all these commands are likely to send more.
                     gathering.expect(commands_in_flight + self.queued());
                     commands_in_flight -= commands;
                     let answer = to_forward_result(outcome);
@@ -184,13 +188,15 @@ impl Sequencer {
                 }
                 () = self.ready.notified(), if in_flight.len() < in_flight_max => {}
             }
+
             if self.queued() > 0 {
                 gathering.wait(|| self.queued(), &self.ready).await;
             }
             while in_flight.len() < in_flight_max {
                 let Some((content, responses)) = self.next_content() else { break };
                 let commands = content.commands();
-                self.note_proposers(&content, in_flight.is_empty());
+                let are_all_committed = in_flight.is_empty();
+                self.note_proposers(&content, are_all_committed);
                 match writer.write(content).await {
                     Ok(outcome) => {
                         commands_in_flight += commands;
@@ -290,7 +296,8 @@ impl EntryCommands {
     fn add(&mut self, batch: Batch) {
         self.bytes += batch.bytes();
         self.travels_alone |= travels_alone(&batch);
-        match self.settled.iter_mut().find(|s| s.incarnation == batch.settled.incarnation) {
+        // An entry has one mark for each incarnation: the highest.
+        match self.settled.iter_mut().find(|mark| mark.incarnation == batch.settled.incarnation) {
             Some(settled) => settled.below = settled.below.max(batch.settled.below),
             None => self.settled.push(batch.settled),
         }
@@ -304,7 +311,8 @@ fn travels_alone(batch: &Batch) -> bool {
 }
 
 impl Writer {
-    /// Stamps an entry and gives it to Raft, in the term that this node leads.
+    /// Stamps an entry and gives it to Raft, in the term that this node leads. The returned future waits for the
+    /// outcome of the entry.
     async fn write(
         &mut self,
         content: Content,
@@ -315,6 +323,7 @@ impl Writer {
             return Err(not_leader(self.raft.current_leader().await.filter(|id| id != self.raft.node_id())));
         };
         let leader = self.raft.as_leader().map_err(|forward| not_leader(forward.leader_id))?;
+        // A new cluster version is valid only in the term in which the leader has decided on it.
         let decided_in = match &content {
             Content::Commands(_) => term,
             Content::Raise(raising) => raising.term,
@@ -322,7 +331,9 @@ impl Writer {
         if leader.term() != term || decided_in != term {
             return Err(not_leader(None));
         }
+
         let median = self.heartbeats.median_wall();
+        // Until the log clock of this term can start, the entry is refused as if no leader were known.
         let time = self.stamper.stamp(term, &self.publisher, median).ok_or_else(|| not_leader(None))?;
         let entry = match content {
             Content::Commands(gathered) => {
@@ -334,6 +345,7 @@ impl Writer {
         };
         let entry = postcard::to_stdvec(&entry).expect("entries are serialisable");
         failpoint!("sequencer: entry stamped");
+
         let (responder, applied) = ProgressResponder::complete_only();
         let write = self
             .raft

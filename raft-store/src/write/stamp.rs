@@ -41,12 +41,13 @@ impl Stamper {
         median: Option<Timestamp>,
     ) -> Option<Timestamp> {
         let now = self.clock.monotonic();
-        if self.term.as_ref().is_none_or(|current| current.number != term) {
-            let last = publisher.view().state().log_time();
-            if median.is_none() && !self.may_continue_from(last, term) {
+        let is_new_term = self.term.as_ref().is_none_or(|current| current.number != term);
+        if is_new_term {
+            let last_stamp = publisher.view().state().log_time();
+            if median.is_none() && !self.may_continue_from(last_stamp, term) {
                 return None;
             }
-            self.term = Some(Term { number: term, clock: LogClock::start(last), read_at: now });
+            self.term = Some(Term { number: term, clock: LogClock::start(last_stamp), read_at: now });
         }
         let current = self.term.as_mut().expect("set above");
         let elapsed = now.saturating_sub(current.read_at);
@@ -61,14 +62,15 @@ impl Stamper {
     /// deadline that was set before the jump would lose that time, or expire at once.
     fn may_continue_from(&mut self, last: Timestamp, term: u64) -> bool {
         let now = self.clock.monotonic();
-        let since = match self.asked {
-            Some((asked_term, since)) if asked_term == term => since,
+        let first_asked_at = match self.asked {
+            Some((asked_term, asked_at)) if asked_term == term => asked_at,
             _ => now,
         };
-        self.asked = Some((term, since));
+        self.asked = Some((term, first_asked_at));
         let is_recent = log_time::is_sane(log_time::clock_skew_ms(self.clock.wall(), last));
-        let has_waited_enough = now.saturating_sub(since) >= MEDIAN_WAIT_MAX;
-        last != Timestamp::ZERO && (is_recent || has_waited_enough)
+        let has_waited_enough = now.saturating_sub(first_asked_at) >= MEDIAN_WAIT_MAX;
+        let has_earlier_stamp = last != Timestamp::ZERO;
+        has_earlier_stamp && (is_recent || has_waited_enough)
     }
 }
 

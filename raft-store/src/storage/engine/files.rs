@@ -103,6 +103,7 @@ pub(super) fn is_locked(path: &Path) -> io::Result<bool> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
         file => file?,
     };
+    // Asks whether a write lock on the whole file (length 0) would conflict. If not, the kernel sets `F_UNLCK`.
     let mut lock = libc::flock {
         l_type: libc::F_WRLCK as libc::c_short,
         l_whence: libc::SEEK_SET as libc::c_short,

@@ -103,6 +103,7 @@ impl RocksDisk {
         Self { fill_plan: FillPlan { idle_syncs: 0, record_bytes: 40 << 10, records_per_file: 2 }, ..self }
     }
 
+    /// Returns RocksDB's options for an engine of this kind.
     fn options(&self, kind: EngineKind) -> Options {
         let mut blocks = BlockBasedOptions::default();
         blocks.set_block_cache(&self.cache);
@@ -115,20 +116,25 @@ impl RocksDisk {
         options.set_track_and_verify_wals_in_manifest(true);
         options.set_write_buffer_size(WRITE_BUFFER_BYTES);
         options.set_max_background_jobs(2);
+        // To RocksDB, -1 means no limit.
         options.set_max_open_files(self.tables_max.unwrap_or(-1));
         options.set_bytes_per_sync(BYTES_PER_SYNC);
         options.set_wal_bytes_per_sync(BYTES_PER_SYNC);
         options.set_max_manifest_file_size(MANIFEST_BYTES_MAX);
+
         match kind {
             EngineKind::Log => {
                 options.set_compression_type(DBCompressionType::None);
+                // Overwriting an old write-ahead log syncs faster than growing a new one (see `filler`).
                 options.set_recycle_log_file_num(1);
                 options.set_level_zero_file_num_compaction_trigger(LOG_FILES_BEFORE_MERGE);
                 options.set_level_zero_slowdown_writes_trigger(LOG_FILES_BEFORE_SLOWDOWN);
                 options.set_level_zero_stop_writes_trigger(LOG_FILES_BEFORE_STOP);
             }
             EngineKind::State => {
-                blocks.set_bloom_filter(10.0, false);
+                let bits_per_key = 10.0;
+                let is_block_based = false;
+                blocks.set_bloom_filter(bits_per_key, is_block_based);
                 options.set_compression_type(DBCompressionType::Lz4);
                 options.set_level_zero_file_num_compaction_trigger(STATE_FILES_BEFORE_MERGE);
             }
@@ -154,7 +160,8 @@ impl RocksDisk {
         let mut options = self.options(EngineKind::State);
         options.set_block_based_table_factory(&blocks);
         options.set_max_open_files(self.tables_max.unwrap_or(TABLES_READ_MAX).min(TABLES_READ_MAX));
-        DB::open_for_read_only(&options, directory, false).map_err(to_io)
+        let error_if_wal_exists = false;
+        DB::open_for_read_only(&options, directory, error_if_wal_exists).map_err(to_io)
     }
 }
 
@@ -284,23 +291,25 @@ fn flush_until_closed(
     let mut warned_at: Option<Instant> = None;
     let mut filler_result = Ok(());
     while let Ok(first) = queue.recv() {
-        let drained: Vec<SyncDone> = std::iter::once(first).chain(queue.try_iter()).collect();
+        let callbacks: Vec<SyncDone> = std::iter::once(first).chain(queue.try_iter()).collect();
         let start = Instant::now();
         // If the filler's last write failed, this sync fails with that error.
         let result = filler_result.clone().and_then(|()| db.flush_wal(true)).map_err(to_io);
-        let fsync = start.elapsed();
-        fsync_seconds.record(fsync);
-        if fsync > SYNC_MAX && warned_at.is_none_or(|at| at.elapsed() > WARN_EVERY) {
+        let fsync_time = start.elapsed();
+
+        fsync_seconds.record(fsync_time);
+        if fsync_time > SYNC_MAX && warned_at.is_none_or(|at| at.elapsed() > WARN_EVERY) {
             warned_at = Some(start);
             tracing::warn!(
-                fsync_ms = fsync.as_millis() as u64,
+                fsync_ms = fsync_time.as_millis() as u64,
                 "the disk is slow: if an fsync takes more than {} s, the cluster may lose its leader and end jobs",
                 SYNC_MAX.as_secs()
             );
         }
         fsyncs.increment(1);
-        synced_writes.increment(drained.len() as u64);
-        for done in drained {
+        synced_writes.increment(callbacks.len() as u64);
+
+        for done in callbacks {
             done(match &result {
                 Ok(()) => Ok(()),
                 Err(error) => Err(io::Error::new(error.kind(), error.to_string())),
@@ -399,6 +408,7 @@ impl Drop for RocksEngine {
     /// Waits for the flusher, so that the lock on the directory is free when this returns.
     fn drop(&mut self) {
         drop(self.syncs.take());
+        // A callback on the flusher thread may drop the last handle, and a thread cannot join itself.
         if let Some(flusher) = self.flusher.take()
             && flusher.thread().id() != thread::current().id()
             && flusher.join().is_err()

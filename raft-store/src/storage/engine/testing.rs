@@ -154,6 +154,7 @@ impl Controls {
         }
     }
 
+    /// Records a read, and runs `work` unless the current fault makes this read fail.
     fn read<T>(&self, what: &str, path: &str, work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
         {
             let mut state = self.lock();

@@ -202,10 +202,11 @@ impl VolatileDisk {
         let waiting = std::mem::take(&mut self.syncs().waiting);
         for (path, done) in waiting {
             let synced = self.tree().store(&path).map(|store| {
-                let steps = store.waiting.remove(0);
-                store.rows.sync(steps);
-                for later in &mut store.waiting {
-                    *later -= steps;
+                let synced_batches = store.waiting.remove(0);
+                store.rows.sync(synced_batches);
+                // Later syncs count these batches too, which have left the pending list.
+                for covered_batches in &mut store.waiting {
+                    *covered_batches -= synced_batches;
                 }
             });
             done(synced);
@@ -263,6 +264,7 @@ impl Engine for VolatileEngine {
         Ok(())
     }
 
+    /// Queues a sync of the batches that are pending at this moment, and ends it at once unless syncs are held.
     fn sync(&self, done: SyncDone) {
         let queued = self.disk.tree().store(&self.path).map(|store| {
             let steps = store.rows.pending.len();
@@ -285,8 +287,9 @@ impl Engine for VolatileEngine {
         let mut tree = self.disk.tree();
         let store = tree.store(&self.path)?;
         store.rows.sync_all();
-        for steps in &mut store.waiting {
-            *steps = 0;
+        // The waiting syncs have nothing left to make durable.
+        for covered_batches in &mut store.waiting {
+            *covered_batches = 0;
         }
         Ok(())
     }
@@ -324,8 +327,8 @@ impl Disk for VolatileDisk {
 
     fn open_closed(&self, path: &str) -> io::Result<Arc<dyn Engine>> {
         let mut tree = self.tree();
-        let used = tree.directory(path)?.engine.clone();
-        let store = match used {
+        let existing = tree.directory(path)?.engine.clone();
+        let store = match existing {
             Some(store) if store.is_open => return Err(io::ErrorKind::ResourceBusy.into()),
             Some(store) => store,
             None => tree.load_checkpoint(path)?.ok_or(io::ErrorKind::NotFound)?,
@@ -467,6 +470,7 @@ impl Tree {
         Ok(())
     }
 
+    /// Adds a new file or directory to the tree, and enters its name into its parent directory.
     fn link(&mut self, path: &str, node: Node) -> io::Result<()> {
         let (directory, name) = split(path);
         // The limits of Linux file systems.

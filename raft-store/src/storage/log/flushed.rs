@@ -114,10 +114,11 @@ impl LogMeter {
     /// Records an fsync. Fsyncs end one after the other, so no other call changes the average meanwhile.
     pub(super) fn record_sync(&self, took: Duration) {
         self.syncs_ended.fetch_add(1, Ordering::Relaxed);
-        let took = u64::try_from(took.as_micros()).unwrap_or(u64::MAX).max(1);
+        // At least 1, because an average of 0 means that there was no fsync yet.
+        let took_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX).max(1);
         let average = match self.fsync_us.load(Ordering::Relaxed) {
-            0 => took,
-            before => before - before / FSYNCS_AVERAGED + took / FSYNCS_AVERAGED,
+            0 => took_us,
+            before => before - before / FSYNCS_AVERAGED + took_us / FSYNCS_AVERAGED,
         };
         self.fsync_us.store(average, Ordering::Relaxed);
     }

@@ -46,13 +46,14 @@ impl RaftLogReader<TypeConfig> for LogStore {
         let (start, end) = bounds(&range);
         let log = self.clone();
         // The state is the next index to read, or `None` after an error.
-        let steps = stream::unfold(Some(start), move |next| {
-            let step = match next {
+        let batches = stream::unfold(Some(start), move |next| {
+            let read_result = match next {
                 Some(next) if next < end => Some(log.read(next, end, read_bytes_max())),
                 _ => None,
             };
             async move {
-                match step? {
+                // The stream ends at the end of the range, and when a read returns no entries.
+                match read_result? {
                     Ok(entries) => {
                         let next = entries.last()?.index() + 1;
                         Some((entries.into_iter().map(Ok).collect::<Vec<_>>(), Some(next)))
@@ -62,7 +63,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
             }
         });
         // openraft polls once more after the end.
-        Box::pin(steps.flat_map(stream::iter).fuse())
+        Box::pin(batches.flat_map(stream::iter).fuse())
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
@@ -146,6 +147,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(self.tail().committed)
     }
 
+    /// Writes entries to the end of the log and to its cache, and starts a sync. Calls `callback` when the sync ends.
+    /// Fails if an entry would leave a gap.
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> io::Result<()>
     where
         I: IntoIterator<Item = RaftEntry> + OptionalSend,
@@ -170,6 +173,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             last = Some(entry.log_id);
         }
         self.tail().put_committed(&mut batch);
+
         failpoint!("append: not written");
         self.write(batch)?;
         #[cfg(feature = "simulation")]
@@ -182,6 +186,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 tail.cache.push(entry);
             }
         }
+
+        // If the log is truncated before the sync ends, the changed count makes `record_flush` ignore this flush.
         let flushed = self.flushed();
         let truncations = flushed.truncations();
         if let Some(last) = last
@@ -200,20 +206,22 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(())
     }
 
+    /// Deletes the entries after `last_log_id`, or all entries if it is `None`. Does not sync.
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> io::Result<()> {
-        let from = last_log_id.map_or(0, |last| last.index() + 1);
-        if self.last().is_none_or(|last| last.index() < from) {
+        let first_deleted = last_log_id.map_or(0, |last| last.index() + 1);
+        let has_nothing_to_delete = self.last().is_none_or(|last| last.index() < first_deleted);
+        if has_nothing_to_delete {
             return Ok(());
         }
         capstan_model::sometimes!("entries of a deposed leader truncated");
         self.shared.flushed.record_truncation(last_log_id.map(|last| last.index()));
         let mut batch = Batch::default();
-        batch.delete_range(rows::entry_key(from), rows::entries_end());
+        batch.delete_range(rows::entry_key(first_deleted), rows::entries_end());
         capstan_model::mutant!("truncated-in-memory-only", batch = Batch::default());
         self.write(batch)?;
         {
             let mut tail = self.tail();
-            tail.cache.truncate_from(from);
+            tail.cache.truncate_from(first_deleted);
             tail.last = last_log_id.max(tail.purged);
         }
         #[cfg(feature = "simulation")]
@@ -222,8 +230,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(())
     }
 
-    /// Refuses to remove entries that no durable snapshot covers: after a crash the state may be older than
-    /// now, and could not catch up.
+    /// Deletes the entries up to and including `log_id`. Refuses to delete entries that no durable snapshot covers:
+    /// after a crash the state may be older than now, and could not catch up.
     async fn purge(&mut self, log_id: LogId) -> io::Result<()> {
         if !self.shared.snapshot.covers(log_id.index()) {
             return Err(io::Error::other(format!(
@@ -240,6 +248,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         #[cfg(feature = "simulation")]
         witness::report(&StorageChange::Purged(witness::position(log_id)));
         failpoint!("purge: done");
+
         let mut tail = self.tail();
         capstan_model::sometimes!("log purged to its tip", tail.last == Some(log_id));
         capstan_model::sometimes!("log purged past its end", tail.last < Some(log_id));

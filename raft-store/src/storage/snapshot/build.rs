@@ -115,8 +115,8 @@ impl Snapshots {
     /// that was built from the same generation.
     fn list_files(&self, checkpoint: &Checkpoint, db: &str) -> io::Result<Vec<SnapshotFile>> {
         let mut last = self.last_built.lock().expect("nothing panics while holding it");
-        let earlier = if last.generation.ptr_eq(&checkpoint.generation) { &*last.files } else { &[] };
-        let files = manifest::list_files(&*self.disk, db, earlier)?;
+        let earlier_files = if last.generation.ptr_eq(&checkpoint.generation) { &*last.files } else { &[] };
+        let files = manifest::list_files(&*self.disk, db, earlier_files)?;
         *last = LastBuilt { generation: Weak::clone(&checkpoint.generation), files: files.clone() };
         Ok(files)
     }

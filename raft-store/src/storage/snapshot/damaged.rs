@@ -74,6 +74,7 @@ impl Snapshots {
         self.damaged.add(snapshot.path.clone(), snapshot.number, error)?;
         let mut kept = self.lock();
         kept.retain(|other| !Arc::ptr_eq(other, snapshot));
+        // The log may be purged only as far as the remaining snapshots cover it.
         let end = kept.iter().map(|other| other.manifest.last_log_id.index() + 1).max();
         self.durable.end.store(end.unwrap_or(0), Ordering::Release);
         Ok(())

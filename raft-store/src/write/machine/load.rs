@@ -36,10 +36,12 @@ pub(crate) fn load(engine: &dyn Engine) -> io::Result<LoadedState> {
     let applied = position(engine)?;
     let membership =
         engine.get(rows::MEMBERSHIP_KEY)?.map(|value| rows::decode_membership(&value)).transpose()?;
-    let mut live = LiveRows::new(engine);
-    let state = State::load(&mut live);
-    live.failure?;
+    let mut live_rows = LiveRows::new(engine);
+    let state = State::load(&mut live_rows);
+    // A failed read ends the rows early, so its error comes before any error of loading.
+    live_rows.failure?;
     let state = state.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+
     let recorded_index = applied.as_ref().map_or(0, |applied| applied.log_id.index());
     let recorded_checksum = applied.as_ref().map_or(0, |applied| applied.checksum);
     if (state.index(), state.checksum()) != (recorded_index, recorded_checksum) {

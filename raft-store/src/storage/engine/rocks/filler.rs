@@ -38,7 +38,8 @@ impl Filler {
     /// Writes the next record, if one is due. The next sync makes it durable.
     pub(super) fn after_sync(&mut self, db: &DB) -> Result<(), rocksdb::Error> {
         let FillPlan { idle_syncs, record_bytes, records_per_file } = self.plan;
-        if self.records == FILES * records_per_file {
+        let all_files_are_full = self.records == FILES * records_per_file;
+        if all_files_are_full {
             return Ok(());
         }
         self.syncs += 1;
