@@ -142,7 +142,9 @@ impl AuthClient {
     pub(crate) async fn run(mut self, think_max: Duration) {
         while !self.shared.is_closed.get() {
             tokio::time::sleep(self.rng.random_range(Duration::ZERO..=think_max)).await;
-            match (self.rng.random_range(0..54), self.choose_token()) {
+            // The width of a range is the weight of its action. Without any token yet, the client creates one.
+            let action = self.rng.random_range(0..54);
+            match (action, self.choose_token()) {
                 (0..4, _) | (_, None) => self.create().await,
                 (4..6, Some(token)) => self.revoke(&token).await,
                 (6, Some(token)) => self.write_during_revocation(token).await,
@@ -168,6 +170,7 @@ impl AuthClient {
         newest.get(index).cloned()
     }
 
+    /// Creates a token with random roles and a random lifetime, and shares it with all clients.
     async fn create(&mut self) {
         let name = format!("caller-{}", self.rng.random_range(0..4));
         let roles = ROLES[self.rng.random_range(0..ROLES.len())];
@@ -184,13 +187,13 @@ impl AuthClient {
         match response.status() {
             StatusCode::CREATED => {
                 let created: Option<TokenCreated> = serde_json::from_slice(response.body()).ok();
-                let known = created.and_then(|created| {
+                let issued = created.and_then(|created| {
                     let id = created.id.parse().ok()?;
                     let index = index_of(&response)?;
                     Some(IssuedToken { id, text: created.token, index })
                 });
-                match known {
-                    Some(known) => self.shared.tokens.borrow_mut().push(known),
+                match issued {
+                    Some(issued) => self.shared.tokens.borrow_mut().push(issued),
                     None => self.shared.calls.misunderstood("a new token", &response),
                 }
             }
@@ -217,6 +220,7 @@ impl AuthClient {
     /// Writes with a token through one node while another one revokes it.
     async fn write_during_revocation(&mut self, token: IssuedToken) {
         let mut other = self.shared.client(self.id + RACER_ID_OFFSET, self.rng.random());
+        // The second client makes this client's next write, so it takes over the count.
         other.writes = self.writes;
         self.writes += 1;
         let bearer = token.bearer();
@@ -285,18 +289,20 @@ impl AuthClient {
         let created = self.call_once(&create, &token.bearer()).await;
         let code = created.and_then(|response| serde_json::from_slice::<SessionCode>(response.body()).ok());
         let Some(SessionCode { code, .. }) = code else { return };
+
         let exchange = Call::new(Method::POST, SESSIONS).with_body(json!({ "code": code }).to_string());
         let mut other = self.shared.client(self.id + RACER_ID_OFFSET, self.rng.random());
         let (first, second) = tokio::join!(
             self.call_once(&exchange, &Bearer::Nobody),
             other.call_once(&exchange, &Bearer::Nobody)
         );
-        let opened = |response: Response<Bytes>| {
+        let token_of_session = |response: Response<Bytes>| {
             let session: SessionCreated = serde_json::from_slice(response.body()).ok()?;
             let (id, _) = session.token.split_once('.')?;
             Some(IssuedToken { id: id.parse().ok()?, index: index_of(&response)?, text: session.token })
         };
-        let sessions: Vec<IssuedToken> = [first, second].into_iter().flatten().filter_map(opened).collect();
+        let sessions: Vec<IssuedToken> =
+            [first, second].into_iter().flatten().filter_map(token_of_session).collect();
         if sessions.len() > 1 {
             let found = format!("a code of token {} opened {sessions:?}", token.id);
             self.shared.calls.oracle().violated("a code opens one session", found);
@@ -321,6 +327,7 @@ impl AuthClient {
         self.put(bearer).await;
     }
 
+    /// Writes a random variable as `bearer`, and checks the status. Returns `None` if there is no response.
     async fn put(&mut self, bearer: &Bearer) -> Option<Response<Bytes>> {
         self.writes += 1;
         let path = format!("/cluster/v1/variables/auth-{}", self.rng.random_range(0..VARIABLES));
@@ -333,6 +340,7 @@ impl AuthClient {
         Some(response)
     }
 
+    /// Starts a workflow request as `bearer`, and checks the status.
     async fn start_request(&mut self, bearer: &Bearer) {
         self.writes += 1;
         let words = format!("{} 0 auth-{}-{}", self.rng.random_range(0..1_000), self.id, self.writes);

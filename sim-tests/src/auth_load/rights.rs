@@ -19,16 +19,17 @@ impl AuthClient {
     pub(super) async fn check_permission(&mut self, token: &IssuedToken) {
         let calls = &self.shared.calls;
         let node = calls.any_node(&mut self.rng);
-        let (call, roles, objects) = random_call(&mut self.rng);
+        let (call, allowed_roles, objects) = random_call(&mut self.rng);
         let Some(applied) = self.shared.net.view_of(node).map(|view| view.index()) else { return };
         let Answer::Response(response) = calls.read_through(node, &call, &token.bearer()).await else {
             return;
         };
-        let expected = calls
-            .oracle()
-            .with_registers(|registers| registers.callers().allows_since(applied, token.id, roles, &objects));
+        let expected = calls.oracle().with_registers(|registers| {
+            registers.callers().allows_since(applied, token.id, allowed_roles, &objects)
+        });
         let status = response.status();
         let is_allowed = ![StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&status);
+        // The model has no verdict if the token's rights may have changed since the node's state.
         let Some(should_be_allowed) = expected else { return };
         probes::judged(NAME);
         if is_allowed != should_be_allowed {
@@ -44,8 +45,12 @@ impl AuthClient {
 /// A call, the roles that allow it, and the objects that it names. Without a list of roles, any role does.
 fn random_call(rng: &mut SmallRng) -> (Call, &'static [&'static str], Vec<ObjectName<'static>>) {
     const READERS: &[&str] = &["admin", "operator", "reader"];
-    let [own, other] = [(); 2].map(|()| ["auth", "auth-1", "other"][rng.random_range(0..3)]);
+    const PROJECT_NAMES: [&str; 3] = ["auth", "auth-1", "other"];
+    // `own` is the project of the object in the path. A manifest also refers to an object of `other`.
+    let own = PROJECT_NAMES[rng.random_range(0..3)];
+    let other = PROJECT_NAMES[rng.random_range(0..3)];
     let read = |path: &str| Call::new(Method::GET, format!("/cluster/v1/{path}"));
+    // The first arms return a read. The others choose a field for the manifest of a plan.
     let (key, value, object) = match rng.random_range(0..7) {
         0 => return (read(&format!("variables/{own}-a")), READERS, vec![ObjectName::Prefixed(own)]),
         1 => return (read("settings"), READERS, vec![]),

@@ -17,6 +17,7 @@ impl AuthClient {
         self.exchange().await;
     }
 
+    /// Replaces the cluster's issuers of ID tokens by a random configuration, which may have none.
     async fn change_issuer(&mut self) {
         let issuer = |audience: &str, group: &str, role: &str, expires: &str| {
             let grants = json!([{ "claims": { "groups": group }, "roles": [role] }]);
@@ -41,15 +42,22 @@ impl AuthClient {
 
     /// Exchanges a valid or an invalid ID token, and checks that only a valid one gets a token.
     async fn exchange(&mut self) {
+        let trusted_key = 0;
+        let unknown_key = 1;
         let (key, claims, is_valid) = match self.rng.random_range(0..10) {
-            0 => (1, json!({ "groups": ["dev"] }), false),
-            1 => (0, json!({ "groups": ["dev"], "exp": 0 }), false),
-            2 => (0, json!({ "groups": ["guests"] }), false),
-            _ => (0, json!({ "groups": ["dev"], "sub": format!("user-{}", self.rng.random::<u8>()) }), true),
+            0 => (unknown_key, json!({ "groups": ["dev"] }), false),
+            1 => (trusted_key, json!({ "groups": ["dev"], "exp": 0 }), false),
+            2 => (trusted_key, json!({ "groups": ["guests"] }), false),
+            _ => (
+                trusted_key,
+                json!({ "groups": ["dev"], "sub": format!("user-{}", self.rng.random::<u8>()) }),
+                true,
+            ),
         };
         let body = json!({ "id_token": provider::id_token(key, &claims) });
         let call = Call::new(Method::POST, "/cluster/v1/auth/exchange").with_body(body.to_string());
         let Some(response) = self.call_once(&call, &Bearer::Nobody).await else { return };
+        // A refusal is never a violation: another client may have changed the issuer.
         let Ok(created) = serde_json::from_slice::<TokenCreated>(response.body()) else { return };
         sometimes!("an ID token is exchanged");
         match (is_valid, created.id.parse(), index_of(&response)) {

@@ -4,7 +4,8 @@ use rand::{RngExt, rngs::SmallRng};
 
 use crate::disk::flipped;
 
-/// A copy that a bad disk or an interrupted transfer may leave, and its damage. The file must not be empty.
+/// Damages a copy of `file` as a bad disk or an interrupted transfer may. Returns a description of the damage, and the
+/// copy. The file must not be empty.
 pub(super) fn damaged(file: &[u8], rng: &mut SmallRng) -> (&'static str, Vec<u8>) {
     match rng.random_range(0..3) {
         0 => ("a flipped bit", flipped(file, rng).to_vec()),

@@ -74,7 +74,7 @@ struct SavedData {
 pub(crate) struct Backups {
     world: World,
     calls: Calls,
-    left: Rc<RefCell<SavedData>>,
+    saved: Rc<RefCell<SavedData>>,
 }
 
 /// A cluster whose nodes are off.
@@ -93,7 +93,7 @@ impl Backups {
     pub(crate) fn new(world: World) -> Self {
         let machines = &world.machines;
         let calls = Calls::new(Arc::clone(&machines.net), Arc::clone(&machines.oracle), "backup");
-        Self { calls, left: Rc::default(), world }
+        Self { calls, saved: Rc::default(), world }
     }
 
     pub(crate) fn count(&self) -> u64 {
@@ -129,6 +129,7 @@ impl Backups {
             let found = format!("not within {SAVED_WITHIN:?}");
             return machines.oracle.violated("a healed cluster makes a backup", found);
         }
+
         let Some(cluster) = machines.oracle.committed_state().cluster else { return };
         let old = OldCluster {
             world: &self.world,
@@ -139,7 +140,8 @@ impl Backups {
         };
         self.world.switch_off();
         witness::set_witness(None);
-        let SavedData { backups, survivor } = self.left.take();
+
+        let SavedData { backups, survivor } = self.saved.take();
         restoring::restore_one(&old, &backups, &mut rng).await;
         if load.is_one_recovered
             && let Some(survivor) = survivor

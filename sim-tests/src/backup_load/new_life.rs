@@ -80,20 +80,22 @@ pub(super) async fn run_new_cluster(
     prepare: impl FnOnce(&Oracle),
 ) {
     let oracle = &old.world.machines.oracle;
-    let at = Position { term: bootstrap.term(old), index: bootstrap.last + RAISED_BY };
+    let first_entry_at = Position { term: bootstrap.term(old), index: bootstrap.last + RAISED_BY };
     let node = bootstrap.new.node.0;
     let is_held = bootstrap.new.is_held;
     let entry = Entry::V2 { time: bootstrap.now, act: Act::NewCluster(Box::new(bootstrap.new)) };
-    let world = match old.world.for_new_cluster(rng.random(), bootstrap.last, at, &entry) {
+    let world = match old.world.for_new_cluster(rng.random(), bootstrap.last, first_entry_at, &entry) {
         Ok(world) => world,
         Err((invariant, found)) => return oracle.violated(invariant, found),
     };
+
     let new_oracle = Arc::clone(&world.machines.oracle);
     prepare(&new_oracle);
     let calls = Calls::new(Arc::clone(&world.machines.net), Arc::clone(&new_oracle), "new");
     let witnessed = Arc::clone(&new_oracle);
     witness::set_witness(Some(Box::new(move |node, step| witnessed.stepped(node, step))));
     let running = RunningCluster { world, calls, elections: old.elections };
+
     // The operator has kept the keys of the secrets.
     let old_machines = &old.world.machines;
     for key in old_machines.net.nodes().flat_map(|node| old_machines.machine(node).keys().clone()) {
@@ -101,6 +103,7 @@ pub(super) async fn run_new_cluster(
         keys.retain(|known| known.id() != key.id());
         keys.push(key);
     }
+
     running.world.add(node, machine);
     if let Err((invariant, found)) = running.run(old, is_held, rng).await {
         new_oracle.violated(invariant, found);
@@ -126,6 +129,8 @@ impl RunningCluster {
         let put = Call::new(Method::PUT, "/cluster/v1/variables/new-cluster").with_body("x".to_owned());
         self.write_until_success(&put, rng).await?;
         self.check_separate_from(old)?;
+
+        // In half of the runs, machines join while the cluster works.
         let mut operators = JoinSet::new();
         let is_growing = rng.random_bool(0.5);
         if is_growing {
@@ -151,6 +156,8 @@ impl RunningCluster {
         if is_growing {
             members_load::settle(&self.world, self.elections).await;
         }
+
+        // The tasks in this set run until the function returns.
         let mut cleaning = JoinSet::new();
         // An operator of the old cluster may have drained the node, which then serves no streams.
         cleaning.spawn_local(keep_undrained(self.world.clone()));
@@ -202,18 +209,22 @@ impl RunningCluster {
     /// Checks that this cluster and the old one share no id, index, revision or connection.
     fn check_separate_from(&self, old: &OldCluster<'_>) -> Result<(), Broken> {
         let machines = &self.world.machines;
-        let before = old.world.machines.oracle.committed_state();
-        let now = machines.oracle.committed_state();
-        if now.cluster.is_some_and(|cluster| cluster.id == old.id) {
+        let old_state = old.world.machines.oracle.committed_state();
+        let new_state = machines.oracle.committed_state();
+        if new_state.cluster.is_some_and(|cluster| cluster.id == old.id) {
             return Err(("a new cluster has an id of its own", old.id.to_string()));
         }
-        // Many more than the old cluster can have used after the backup.
+
+        // The margin is far more than the old cluster can have used after the backup.
         let is_far_ahead = |before: u64, now: u64| now > before + RAISED_BY / 2;
-        let revisions = [&before, &now].map(|state| state.variables.revision());
-        if !is_far_ahead(before.index(), now.index()) || !is_far_ahead(revisions[0], revisions[1]) {
-            let found = format!("{} after {}, revisions {revisions:?}", now.index(), before.index());
+        let old_revision = old_state.variables.revision();
+        let new_revision = new_state.variables.revision();
+        if !is_far_ahead(old_state.index(), new_state.index()) || !is_far_ahead(old_revision, new_revision) {
+            let revisions = [old_revision, new_revision];
+            let found = format!("{} after {}, revisions {revisions:?}", new_state.index(), old_state.index());
             return Err(("a new cluster uses no index and no revision of the old one", found));
         }
+
         for old_node in &old.introductions {
             if let Some(node) = machines.net.would_admit(old_node) {
                 let found = format!("node {node} admits {old_node:?}");
@@ -223,11 +234,12 @@ impl RunningCluster {
         Ok(())
     }
 
-    /// Checks that no stream resumes behind an event of the old cluster.
+    /// Checks that a reader that resumes after the old cluster's last event gets 410 Gone. Retries while nodes are busy
+    /// or unreachable.
     async fn check_old_streams_are_gone(&self, old: &OldCluster<'_>) -> Result<(), Broken> {
         let last = EventId { index: old.world.machines.oracle.committed_state().index(), ordinal: 0 };
         let start = Instant::now();
-        let mut answered = "no answer".to_owned();
+        let mut last_status = "no answer".to_owned();
         while start.elapsed() < SERVES_WITHIN {
             for node in self.world.serving() {
                 let request = Request::get("/cluster/v1/events").header("Last-Event-ID", last.to_string());
@@ -239,12 +251,12 @@ impl RunningCluster {
                         return Err(("no stream of the old cluster resumes in the new one", found));
                     }
                     // The node is busy. Its status is kept for the report after a timeout.
-                    Ok(Opened::Whole(response)) => answered = response.status().to_string(),
+                    Ok(Opened::Whole(response)) => last_status = response.status().to_string(),
                     Err(_) => {}
                 }
             }
             tokio::time::sleep(TRY_EVERY).await;
         }
-        Err(("a new cluster answers readers of events", format!("behind {last}: {answered}")))
+        Err(("a new cluster answers readers of events", format!("behind {last}: {last_status}")))
     }
 }

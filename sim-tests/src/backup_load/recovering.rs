@@ -49,6 +49,7 @@ pub(super) async fn recover_one(old: &OldCluster<'_>, survivor: Survivor, rng: &
     let key = survivor.endpoint.key;
     machine.disk.restore(survivor.disk);
     machine.set_up(|setup| setup.endpoint = survivor.endpoint);
+
     let planned = run_in_own_task_set(plan(&machine.disk.handle())).await;
     machine.disk.crash(Loss::Process);
     let plan = match planned {
@@ -62,12 +63,15 @@ pub(super) async fn recover_one(old: &OldCluster<'_>, survivor: Survivor, rng: &
     if let Err((invariant, found)) = check_plan(old, &plan) {
         return oracle.violated(invariant, found);
     }
+
     let now = machine.clock.wall();
     let recovery = Recovery { disk: Arc::clone(&machine.disk), key, now, seed: rng.random() };
     let cluster = match recovery.retry_until_done(&plan, rng).await {
         Ok(cluster) => cluster,
         Err(error) => return oracle.violated(RECOVERS, format!("{plan:?}: {error:?}")),
     };
+
+    // If the log had uncommitted entries, the oracle cannot follow the new cluster, so it is not run.
     let Some(address) = committed_address(old, &plan) else { return };
     let new = NewCluster { cluster, node: plan.node, key, address, is_held: false };
     let NodeId(node) = plan.node;
@@ -84,10 +88,12 @@ const RECOVERS: &str = "a node that is left alone can be recovered";
 /// Compares a plan with the log and with the writes that clients saw succeed.
 fn check_plan(old: &OldCluster<'_>, plan: &RecoveryPlan) -> Result<(), Broken> {
     let oracle = &old.world.machines.oracle;
-    let known = oracle.committed_state().index();
-    if plan.cluster != old.id || plan.committed > plan.last.index.min(known) {
-        return Err(("a plan to recover a node is true", format!("the log ends at {known}: {plan:?}")));
+    let log_end = oracle.committed_state().index();
+    if plan.cluster != old.id || plan.committed > plan.last.index.min(log_end) {
+        return Err(("a plan to recover a node is true", format!("the log ends at {log_end}: {plan:?}")));
     }
+
+    // The rest compares times, which needs correct clocks.
     if oracle.was_clock_off() {
         return Ok(());
     }
@@ -148,10 +154,10 @@ impl Recovery {
         plan: &RecoveryPlan,
         rng: &mut SmallRng,
     ) -> Result<ClusterId, RecoverError> {
-        let mut failures = rng.random_range(0..=FAILURES_MAX);
+        let mut failures_left = rng.random_range(0..=FAILURES_MAX);
         let mut has_failed = false;
         loop {
-            let fails_after = if failures > 0 { Some(rng.random_range(0..CHANGES)) } else { None };
+            let fails_after = if failures_left > 0 { Some(rng.random_range(0..CHANGES)) } else { None };
             self.disk.fail_after(fails_after);
             let entropy = SimEntropy::new(self.seed);
             let handle = self.disk.handle();
@@ -165,9 +171,9 @@ impl Recovery {
                     // Each attempt uses the same seed, and takes its first random number as the cluster id.
                     return Ok(ClusterId(SimEntropy::new(self.seed).u128()));
                 }
-                Err(RecoverError::Disk { .. } | RecoverError::Open(_)) if failures > 0 => {
+                Err(RecoverError::Disk { .. } | RecoverError::Open(_)) if failures_left > 0 => {
                     sometimes!("a recovery is cut short, and begins anew");
-                    failures -= 1;
+                    failures_left -= 1;
                     has_failed = true;
                 }
                 Err(error) => return Err(error),
@@ -185,6 +191,7 @@ async fn run_in_own_task_set<T>(work: impl Future<Output = T>) -> T {
         running.as_mut().poll(context)
     })
     .await;
+    // Destructors run as the same owner as the tasks did.
     let _entered = runtime::enter(PROGRAM);
     drop(running);
     drop(tasks);

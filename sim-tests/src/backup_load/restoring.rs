@@ -51,6 +51,7 @@ pub(super) async fn restore_one(old: &OldCluster<'_>, backups: &[Rc<Backup>], rn
     };
     let entropy = SimEntropy::new(rng.random());
     let job = RestoreJob { disk: Arc::clone(&machine.disk), wanted, entropy };
+
     if let Err(found) = job.check_refuses_damaged_copy(backup, rng) {
         return oracle.violated("a damaged backup changes nothing on the disk", found);
     }
@@ -62,6 +63,7 @@ pub(super) async fn restore_one(old: &OldCluster<'_>, backups: &[Rc<Backup>], rn
             return oracle.violated("an intact backup can be restored", found);
         }
     };
+
     let last = later.as_ref().map_or(backup.index, |later| later.last);
     let last_state = oracle.state_at(last).expect("a backup has only committed entries");
     if restored.time.is_some_and(|time| time != last_state.log_time()) {
@@ -69,6 +71,7 @@ pub(super) async fn restore_one(old: &OldCluster<'_>, backups: &[Rc<Backup>], rn
         return oracle.violated("a restore ends at the wanted time", found);
     }
     sometimes!("a backup is restored with the entries after it", last > backup.index);
+
     let Restore { key, address, is_held, now } = job.wanted;
     let new = NewCluster { cluster: restored.cluster, node: restored.node, key, address, is_held };
     let bootstrap = Bootstrap { new, now, last };
@@ -92,23 +95,27 @@ struct PointInTime {
 }
 
 impl PointInTime {
-    /// Chooses the log time of an entry. The end of the saved entries may be lost. `None` if there are none.
+    /// Chooses the log time of a random entry that was saved after the backup. In half of the cases it first cuts off
+    /// the end of their file, as a crash may. Returns `None` if no entry is left.
     fn choose(old: &OldCluster<'_>, backup: &Backup, rng: &mut SmallRng) -> Option<Self> {
         let oracle = &old.world.machines.oracle;
         let log = backup.log();
-        let cut = if rng.random_bool(0.5) { log.len() } else { rng.random_range(0..=log.len()) };
-        let read = EntryReader::open(&log[..cut]).and_then(|reader| match reader {
+        let kept_bytes = if rng.random_bool(0.5) { log.len() } else { rng.random_range(0..=log.len()) };
+        let read = EntryReader::open(&log[..kept_bytes]).and_then(|reader| match reader {
             Some(reader) => reader.collect(),
             None => Ok(Vec::new()),
         });
         let entries: Vec<LoggedEntry> = match read {
             Ok(entries) => entries,
             Err(error) => {
-                oracle
-                    .violated("saved entries can be read", format!("{cut} of {} bytes: {error}", log.len()));
+                oracle.violated(
+                    "saved entries can be read",
+                    format!("{kept_bytes} of {} bytes: {error}", log.len()),
+                );
                 return None;
             }
         };
+
         let time_of = |entry: &LoggedEntry| oracle.state_at(entry.index).map(|state| state.log_time());
         let until = time_of(entries.choose(rng)?)?;
         let last = entries.iter().take_while(|entry| time_of(entry) <= Some(until)).last()?.index;
@@ -163,10 +170,10 @@ impl RestoreJob {
         later: Option<&PointInTime>,
         rng: &mut SmallRng,
     ) -> Result<RestoreOutcome, RestoreError> {
-        let mut failures = rng.random_range(0..=FAILURES_MAX);
+        let mut failures_left = rng.random_range(0..=FAILURES_MAX);
         let mut has_failed = false;
         loop {
-            let fails_after = if failures > 0 { Some(rng.random_range(0..CHANGES)) } else { None };
+            let fails_after = if failures_left > 0 { Some(rng.random_range(0..CHANGES)) } else { None };
             self.disk.fail_after(fails_after);
             let result = self.attempt(&backup.file, later);
             self.disk.heal();
@@ -175,13 +182,14 @@ impl RestoreJob {
                 Ok(RestoredCluster { cluster, node, time, .. }) => {
                     return Ok(RestoreOutcome { cluster, node, time: Some(time) });
                 }
-                Err(RestoreError::Disk { .. }) if failures > 0 => {
+                Err(RestoreError::Disk { .. }) if failures_left > 0 => {
                     sometimes!("a restore is cut short, and begins anew");
-                    failures -= 1;
+                    failures_left -= 1;
                     has_failed = true;
                 }
                 Err(RestoreError::NotEmpty) if has_failed => {
                     sometimes!("a new cluster was complete when its disk failed");
+                    // The failed attempt had completed the cluster, so its ids are read from the disk.
                     let identity = identity_of(&*self.disk.handle());
                     let identity = identity.ok().flatten().ok_or(RestoreError::NotEmpty)?;
                     let cluster = identity.cluster.ok_or(RestoreError::NotEmpty)?;

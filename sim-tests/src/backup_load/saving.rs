@@ -59,7 +59,10 @@ impl Backup {
     /// client was faster.
     fn append(&self, after: u64, entries: &EncodedEntries) {
         let (bytes, end) = &mut *self.log.borrow_mut();
-        if *end == after && entries.first == after + 1 && entries.last > after {
+        let is_end_unchanged = *end == after;
+        let has_no_gap = entries.first == after + 1;
+        let has_entries = entries.last > after;
+        if is_end_unchanged && has_no_gap && has_entries {
             bytes.extend_from_slice(&entries.bytes);
             *end = entries.last;
         }
@@ -94,7 +97,8 @@ impl Saver {
         }
     }
 
-    /// Saves a backup through any node, and checks it. Returns whether it arrived.
+    /// Fetches a backup through any node, compares it with the log, and checks that damaged copies are refused. Keeps a
+    /// correct backup, in place of a random one if there are [`KEPT`] already. Returns whether it arrived.
     pub(super) async fn save(&mut self) -> bool {
         let oracle = &self.shared.world.machines.oracle;
         let is_stale = self.rng.random_bool(STALE_ODDS);
@@ -108,6 +112,7 @@ impl Saver {
             oracle.violated(invariant, found);
             return true;
         }
+
         for _ in 0..DAMAGED {
             let (damage, copy) = damaged(&file, &mut self.rng);
             if verify(&*copy).is_ok() {
@@ -115,18 +120,19 @@ impl Saver {
                 oracle.violated("a damaged backup is refused", found);
             }
         }
+
         let log = RefCell::new((FileHeader { cluster, after: index }.encode(), index));
-        let mut left = self.shared.left.borrow_mut();
-        if left.backups.len() == KEPT {
-            left.backups.remove(self.rng.random_range(0..KEPT));
+        let mut saved = self.shared.saved.borrow_mut();
+        if saved.backups.len() == KEPT {
+            saved.backups.remove(self.rng.random_range(0..KEPT));
         }
-        left.backups.push(Rc::new(Backup { file, index, log }));
+        saved.backups.push(Rc::new(Backup { file, index, log }));
         true
     }
 
     /// Saves the entries that any node has applied after each backup.
     async fn save_later_entries(&mut self) {
-        let backups = self.shared.left.borrow().backups.clone();
+        let backups = self.shared.saved.borrow().backups.clone();
         for backup in backups {
             let world = &self.shared.world;
             let after = backup.end();
@@ -152,7 +158,7 @@ impl Saver {
         if let Some(node) = copyable.choose(&mut self.rng) {
             let machine = world.machines.machine(*node);
             let survivor = Survivor { endpoint: machine.setup().endpoint, disk: machine.disk.copy() };
-            self.shared.left.borrow_mut().survivor = Some(survivor);
+            self.shared.saved.borrow_mut().survivor = Some(survivor);
         }
     }
 }

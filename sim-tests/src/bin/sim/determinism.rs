@@ -17,24 +17,25 @@ pub(crate) struct Args {
 
 /// Runs each seed in a sweep and in a process of its own. Returns whether all pass and have the same events.
 pub(crate) fn run(args: &Args) -> anyhow::Result<bool> {
-    let mut among_others = BTreeMap::new();
+    let mut sweep_hashes = BTreeMap::new();
     let summary = sweep(&args.seeds.sweep(), |report| {
         if !report.violations.is_empty() {
             return say!("{report}");
         }
-        among_others.insert(report.seed, report.trace.hash);
+        sweep_hashes.insert(report.seed, report.trace.hash);
     });
+
     let mut differing = Vec::new();
-    for (seed, hash) in &among_others {
-        let alone = match &args.against {
+    for (seed, sweep_hash) in &sweep_hashes {
+        let own_process_hash = match &args.against {
             Some(program) => determinism::hash_from_binary(program, *seed)?,
             None => determinism::hash_in_new_process(*seed)?,
         };
-        if alone == *hash {
+        if own_process_hash == *sweep_hash {
             continue;
         }
         differing.push(*seed);
-        say!("seed {seed}: {hash:016x} among others, {alone:016x} alone");
+        say!("seed {seed}: {sweep_hash:016x} among others, {own_process_hash:016x} alone");
         if let Err(difference) = determinism::run_twice(&Plan::from_seed(*seed)) {
             say!("  two runs in this process differ after {} events:", difference.same);
             for event in [difference.first, difference.second] {
@@ -44,7 +45,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<bool> {
     }
     say!(
         "{} seeds, each among others and in a process of its own: {} differ",
-        among_others.len(),
+        sweep_hashes.len(),
         differing.len()
     );
     args.seeds.write_json(&differing)?;

@@ -51,6 +51,7 @@ struct Count {
 
 /// Counts the instructions, and prints them beside the last ones. Returns `false` if one has grown too much.
 pub(crate) fn run(args: &Args) -> anyhow::Result<bool> {
+    // `count` starts this binary under valgrind with `--only`.
     if let Some(work) = args.only {
         say!("{}", counted::run(work)?);
         return Ok(true);
@@ -60,6 +61,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<bool> {
     }
     let program = env::current_exe().context("cannot find this program")?;
     let profiles = args.profiles.as_deref();
+    // The run without work comes first, and is the baseline that is subtracted from the others.
     let works = iter::once(Work::Nothing).chain(LAST.map(|(work, _)| work));
     let counts = thread::scope(|scope| {
         let program = &program;
@@ -73,11 +75,11 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<bool> {
     let mut has_grown = false;
     let mut has_shrunk = false;
     for ((work, last), count) in LAST.iter().zip(counts) {
-        let each = count.instructions.saturating_sub(baseline.instructions) / count.units.max(1);
-        has_grown |= is_above(each, *last);
-        has_shrunk |= is_above(*last, each);
-        let growth = (each as f64 / *last as f64 - 1.0) * 100.0;
-        table.add_row([name(*work), each.to_string(), last.to_string(), format!("{growth:+.1} %")]);
+        let per_unit = count.instructions.saturating_sub(baseline.instructions) / count.units.max(1);
+        has_grown |= is_above(per_unit, *last);
+        has_shrunk |= is_above(*last, per_unit);
+        let growth = (per_unit as f64 / *last as f64 - 1.0) * 100.0;
+        table.add_row([name(*work), per_unit.to_string(), last.to_string(), format!("{growth:+.1} %")]);
     }
     say!("{}", tables::right_aligned(table, &[1, 2, 3]));
     if has_grown {

@@ -71,6 +71,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<bool> {
         say!("{}", list(&chosen));
         return Ok(true);
     }
+
     let progress = ProgressBar::new(chosen.len() as u64);
     let style = ProgressStyle::with_template("{bar:30} {pos} of {len} bugs, {elapsed}, {msg}");
     progress.set_style(style.expect("the template is legal"));
@@ -84,6 +85,7 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<bool> {
         }
     });
     progress.finish_and_clear();
+
     say!("{}", summary(&hunted));
     if let Some(path) = &args.json {
         let json = serde_json::to_vec_pretty(&serde_json::json!({ "mutants": hunted })).context("encode")?;
@@ -92,14 +94,16 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<bool> {
     if args.record || args.refresh {
         catches::record(&hunted)?;
     }
-    let failing: BTreeSet<_> = hunted.iter().flat_map(|one| &one.failing).collect();
-    for seed in &failing {
+    let failing_seeds: BTreeSet<_> = hunted.iter().flat_map(|bug| &bug.failing).collect();
+    for seed in &failing_seeds {
         say!("this also fails without a planted bug: script/sim {seed}");
     }
-    Ok(failing.is_empty() && hunted.iter().all(|one| !one.catches.is_empty()))
+    let all_are_caught = hunted.iter().all(|bug| !bug.catches.is_empty());
+    Ok(failing_seeds.is_empty() && all_are_caught)
 }
 
 impl Args {
+    /// Returns the limits of the hunt. With `--refresh`, it tries each bug's recorded seed first, and stops at a catch.
     fn limits(&self) -> anyhow::Result<Hunt> {
         let Self { from, count, until_caught, .. } = *self;
         let jobs = self.jobs.get();
@@ -111,6 +115,8 @@ impl Args {
         Ok(Hunt { from, count, until_caught: 1, jobs, favourites })
     }
 
+    /// Returns the bugs that the flags select. Masked bugs, which no simulation can catch, are included only by name or
+    /// for `--list`.
     fn chosen(&self) -> Vec<Mutant> {
         if let Some(date) = &self.of_the_day {
             return mutants::of_the_day(date, self.pick);
@@ -154,17 +160,18 @@ fn line(width: usize, [name, caught, seed, seconds, by]: [&str; 5]) -> String {
 }
 
 fn summary(hunted: &[Hunted]) -> String {
-    // For each caught bug, the number of seeds until its first catch.
-    let mut caught: Vec<usize> = hunted.iter().filter_map(|one| Some(one.catches.first()?.tried)).collect();
-    caught.sort_unstable();
-    let count = caught.len();
-    let all = hunted.len();
-    let share = 100.0 * count as f64 / all.max(1) as f64;
-    let worst = caught.iter().max().copied().unwrap_or(0);
-    let missed: Vec<&str> = hunted.iter().filter(|one| one.catches.is_empty()).map(|one| one.name).collect();
+    let mut seeds_until_caught: Vec<usize> =
+        hunted.iter().filter_map(|bug| Some(bug.catches.first()?.tried)).collect();
+    seeds_until_caught.sort_unstable();
+    let caught = seeds_until_caught.len();
+    let total = hunted.len();
+    let percent = 100.0 * caught as f64 / total.max(1) as f64;
+    let median = seeds_until_caught.get(caught / 2).copied().unwrap_or(0);
+    let worst = seeds_until_caught.last().copied().unwrap_or(0);
+    let missed: Vec<&str> = hunted.iter().filter(|bug| bug.catches.is_empty()).map(|bug| bug.name).collect();
     let missed = if missed.is_empty() { String::new() } else { format!("; missed: {}", missed.join(", ")) };
     format!(
-        "caught {count} of {all} bugs ({share:.1} %); seeds until caught: median {}, at worst {worst}{missed}",
-        caught.get(count / 2).unwrap_or(&0)
+        "caught {caught} of {total} bugs ({percent:.1} %); seeds until caught: \
+         median {median}, at worst {worst}{missed}"
     )
 }

@@ -66,25 +66,27 @@ pub(crate) fn run(args: &Args) -> anyhow::Result<bool> {
     if let Some(file) = &args.save {
         plan.write(file)?;
     }
+
     let options = Options { trace: args.trace.clone(), keeps_timeline: args.timeline, ..Options::default() };
     let report = run::run_as(&plan, &options);
     if args.timeline {
         say!("{}", report.timeline);
     }
     let is_deterministic = !args.check_determinism || check_determinism(&plan);
-    let Some(first) = report.violations.first() else {
+    let Some(violation) = report.violations.first() else {
         say!("{}\n{report}", report::summary(&plan));
         return Ok(is_deterministic);
     };
+
     let mutant = args.mutant.map(|mutant| mutant.name);
     let replay = match &args.schedule {
         Some(file) => report::replay_of(file, mutant),
         None => report::replay_of_seed(seed, mutant),
     };
     if args.shrink {
-        shrink_and_save(&plan, &replay, &first.invariant, args.shrink_for, mutant)?;
+        shrink_and_save(&plan, &replay, &violation.invariant, args.shrink_for, mutant)?;
     } else if args.timeline {
-        say!("{}\n{replay}", report::violation(first));
+        say!("{}\n{replay}", report::violation(violation));
     } else {
         say!("{}", report::failure(&plan, &replay));
     }

@@ -65,6 +65,7 @@ impl Seeds {
     }
 }
 
+/// Runs the seeds, and prints the coverage and the failures. Returns whether all passed with enough coverage.
 pub(crate) fn run(args: &Args) -> anyhow::Result<bool> {
     let seeds = &args.seeds;
     anyhow::ensure!(seeds.count > 0, "a sweep needs a --count of at least 1");
@@ -106,7 +107,8 @@ fn print_failures(failed: &BTreeMap<u64, Violation>, shrink_for: Duration) -> an
     Ok(())
 }
 
-/// Prints the coverage, or only its gaps. Returns whether a sweep of this size may have these gaps.
+/// Prints the gaps in the coverage, and with `--coverage` the whole table. Returns whether the coverage is enough: a
+/// large sweep of all areas must reach every place, and no sweep may reach a place that is not listed.
 fn print_coverage(summary: &Summary, args: &Args) -> bool {
     let coverage = &summary.coverage;
     if args.coverage {
@@ -114,6 +116,7 @@ fn print_coverage(summary: &Summary, args: &Args) -> bool {
     }
     let mut missed = coverage.missed(summary.seeds);
     let unexpected = coverage.unexpected();
+    // An invariant that has judged no case counts as a gap too.
     missed.extend(summary.verdicts.iter().filter(|(_, counted)| counted.judged == 0).map(|(name, _)| name));
     let must_reach_all = summary.seeds >= JUDGED_FROM && args.seeds.area.is_empty();
     let gaps_that_fail =

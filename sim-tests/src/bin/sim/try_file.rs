@@ -71,7 +71,8 @@ pub(crate) fn run(args: &Args) -> ExitCode {
     }
 }
 
-/// Sets `timeline` for a replay, also if the run without faults fails.
+/// Runs the user's file under faults: all seeds, or only that of `--seed`. For a single seed it also sets `timeline`,
+/// which is a parameter so that the caller gets it even if the run without faults fails.
 fn run_trial(args: &Args, timeline: &mut Option<Timeline>) -> Result<TrialSummary, TrialError> {
     let files = TrialFiles {
         file: args.file.clone(),
@@ -85,10 +86,15 @@ fn run_trial(args: &Args, timeline: &mut Option<Timeline>) -> Result<TrialSummar
     let faults = if args.faults.is_empty() { FaultKind::value_variants() } else { &args.faults };
     let trial = Trial::new(&files, faults)?;
     Ok(match args.seed {
-        Some(FAULTLESS_SEED) => trial.run(0, 1, || {}),
+        Some(FAULTLESS_SEED) => {
+            // `Trial::new` has made the run without faults, so no further seed is needed.
+            let seed_count = 0;
+            let jobs = 1;
+            trial.run(seed_count, jobs, || {})
+        }
         Some(seed) => {
-            let (summary, of_seed) = trial.replay(seed);
-            *timeline = Some(of_seed);
+            let (summary, replayed_timeline) = trial.replay(seed);
+            *timeline = Some(replayed_timeline);
             summary
         }
         None => {
