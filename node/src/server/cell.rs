@@ -41,6 +41,7 @@ pub(super) fn images(
     if executor.work_directory().is_none() && only_work_user_has_ids() {
         let reason = "only the work user has ids for containers, and work is not isolated\n\
                       next: stop the node, run capstan isolate as root, and start the service capstan";
+        // The process exits after a restore from a repository, so it needs no containers.
         if config.start.is_from_repository() {
             return Ok(None);
         }
@@ -51,11 +52,12 @@ pub(super) fn images(
         }
         return Err(ServerError::Containers(reason.to_owned()));
     }
+
     let range = AddressRange::of_machine(settings.container_range);
     let range = range.map_err(|error| ServerError::Containers(format!("cell.container_range: {error}")))?;
-    let make = || {
-        let in_data = config.data.canonicalize()?.join("cell");
-        let directory = executor.work_directory().unwrap_or(&in_data);
+    let create_images = || {
+        let cell_in_data = config.data.canonicalize()?.join("cell");
+        let directory = executor.work_directory().unwrap_or(&cell_in_data);
         Images::new(
             settings,
             range,
@@ -64,7 +66,7 @@ pub(super) fn images(
             dns.map(DnsServer::local).transpose()?,
         )
     };
-    Ok(Some(Arc::new(make().map_err(ServerError::system("prepare for containers"))?)))
+    Ok(Some(Arc::new(create_images().map_err(ServerError::system("prepare for containers"))?)))
 }
 
 /// Creates the keeper of this machine's disks. Call it after the work is isolated. It writes nothing, because the disk
@@ -78,11 +80,15 @@ pub(super) fn disk_keeper(
     let work = executor.work_directory();
     let settings = &config.settings.cell;
     let Volumes { directory: volumes, user, .. } = volumes(config, executor)?;
+    let directories = match work {
+        Some(work) => CellDirectories::of(&data).with_work_in(work),
+        None => CellDirectories::of(&data),
+    };
+    let runs_images = settings.enabled && settings.images;
+    let image_store = runs_images.then(|| Images::store_in(settings, work.unwrap_or(&data.join("cell"))));
     Ok(DiskKeeper {
-        directories: work
-            .map_or_else(|| CellDirectories::of(&data), |work| CellDirectories::of(&data).with_work_in(work)),
-        images: (settings.enabled && settings.images)
-            .then(|| Images::store_in(settings, work.unwrap_or(&data.join("cell")))),
+        directories,
+        images: image_store,
         work: work.unwrap_or(&data).to_owned(),
         data,
         volumes,
@@ -138,6 +144,7 @@ pub(super) async fn make_cell(
     for Unlimited { limit, reason } in &unlimited {
         warn!(%limit, %reason, "this machine does not support a limit of instances and tasks");
     }
+
     let settings = config.settings.cell.clone();
     let machine = CellMachine {
         address: address.to_owned(),
@@ -149,16 +156,18 @@ pub(super) async fn make_cell(
         images: images.clone(),
     };
     let in_data = CellDirectories::of(&machine.data);
+    let directories = machine.work.as_ref().map_or(in_data.clone(), |work| in_data.with_work_in(work));
     let transfers = HostTransfers {
         sessions: host.sessions.clone(),
-        directories: machine.work.as_ref().map_or(in_data.clone(), |work| in_data.with_work_in(work)),
+        directories,
         notes: machine.data.join("cell/transfers"),
         volumes: machine.volumes.clone(),
         images: images.clone(),
         sweeping: Default::default(),
     };
-    let made = tokio::task::spawn_blocking(move || cell::local::tools(&settings, machine, kept));
-    let cell = made.await.map_err(io::Error::other).flatten().map_err(failed)?;
+    let tools_task = tokio::task::spawn_blocking(move || cell::local::tools(&settings, machine, kept));
+    let cell = tools_task.await.map_err(io::Error::other).flatten().map_err(failed)?;
+
     let Capacity { memory_mb, disk_mb, containers } = cell.capacity;
     let CellSettings { zone, netns, .. } = &config.settings.cell;
     let images = images.is_some();

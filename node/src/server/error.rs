@@ -133,10 +133,12 @@ impl ServerError {
         move |source| Self::Data { path: path.to_owned(), source }
     }
 
-    /// Blames a full disk for a failed write, if one of these directories is on one. They may be missing.
+    /// Wraps an error that a failed write can cause in [`Self::DiskFull`], if one of `directories` is on a full disk.
+    /// For a missing directory, its nearest existing ancestor counts.
     pub(super) fn or_disk_full(self, directories: &[PathBuf]) -> Self {
-        let is_full =
-            |path: &&PathBuf| path.ancestors().find_map(|it| Space::at(it).ok()).is_some_and(Space::is_low);
+        let is_full = |path: &&PathBuf| {
+            path.ancestors().find_map(|ancestor| Space::at(ancestor).ok()).is_some_and(Space::is_low)
+        };
         match (&self, directories.iter().find(is_full)) {
             (Self::Data { .. } | Self::Work(_) | Self::Containers(_), Some(path)) => {
                 Self::DiskFull { path: path.clone(), source: Box::new(self) }

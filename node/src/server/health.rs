@@ -84,11 +84,12 @@ impl Health {
         let transport = self.gateway.transport(Arc::new(self.net.clone()));
         loop {
             sleep(MACHINES_POLL_EVERY).await;
-            let names = self.gateway.summary().into_iter().flat_map(|health| health.alarmed.names);
-            let alarmed = names
+            let alarmed_names = self.gateway.summary().into_iter().flat_map(|health| health.alarmed.names);
+            let alarmed = alarmed_names
                 .filter_map(|name| cluster.view().state().named(&name).map(|node| (name, node)))
                 .collect();
             let mut facts_by_name = facts_of(&*transport, alarmed).await;
+
             let own = own.clone();
             let mut own_facts = spawn_blocking(move || own.facts()).await.unwrap_or_default();
             // The first disk is that of the data directory, which the status has already.
@@ -96,6 +97,7 @@ impl Health {
                 own_facts.disks.remove(0);
             }
             facts_by_name.insert(cluster.view().state().name(cluster.node_id()).to_string(), own_facts);
+
             facts_by_name.retain(|_, facts| facts.show_problem());
             self.machines.send_replace(facts_by_name);
         }

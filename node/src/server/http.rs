@@ -56,13 +56,13 @@ impl ServeCondition {
 /// Waits until this node knows the rules for callers. Fails if the API is `exposed` and they require no authentication.
 async fn await_auth_policy(cluster: &ClusterHandle, exposed: Option<SocketAddr>) -> Result<(), ServerError> {
     let requires_auth = |view: &View| view.state().auth.policy().required;
-    let known = cluster.view();
-    let is_bootstrapped = known.state().cluster.is_some();
+    let local_view = cluster.view();
+    let is_bootstrapped = local_view.state().cluster.is_some();
     let may_serve_without_auth = exposed.is_none() && is_bootstrapped;
-    if requires_auth(&known) || may_serve_without_auth {
+    if requires_auth(&local_view) || may_serve_without_auth {
         return Ok(());
     }
-    drop(known);
+    drop(local_view);
     info!("waiting for the cluster's rules for callers before serving the HTTP API");
     loop {
         // The state of this node may be older than the rules.
@@ -92,25 +92,29 @@ impl ApiListeners {
         systemd: Systemd,
     ) -> Result<(), ServerError> {
         let Self { main, loopback, dns } = self;
-        // The lists must be there before the cluster loses its leader, with or without DNS.
+        // The endpoint lists must be there before the cluster loses its leader, with or without DNS.
         let endpoints = api.endpoints();
         if let Some(dns) = dns {
             dns.serve(Lists::Own(endpoints)).map_err(ServerError::system("serve DNS"))?;
         }
+
         tokio::select! {
-            opened = condition.wait() => opened?,
+            waited = condition.wait() => waited?,
             _ = stop.wait_for(|stop| *stop) => return Ok(()),
         }
         info!("serving");
         systemd.ready();
+
         let Some(loopback) = loopback else {
             server::serve(main, api, options, stop).await;
             return Ok(());
         };
-        let local = options.connections_max / SHARE_OF_LOOPBACK;
-        let for_main =
-            server::Options { connections_max: options.connections_max - local, ..options.clone() };
-        let for_loopback = server::Options { connections_max: local, ..options };
+        let loopback_connections = options.connections_max / SHARE_OF_LOOPBACK;
+        let for_main = server::Options {
+            connections_max: options.connections_max - loopback_connections,
+            ..options.clone()
+        };
+        let for_loopback = server::Options { connections_max: loopback_connections, ..options };
         tokio::join!(
             server::serve(main, api.clone(), for_main, stop.clone()),
             server::serve(loopback, api, for_loopback, stop),

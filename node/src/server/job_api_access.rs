@@ -82,6 +82,8 @@ impl JobApiAccess {
         }
     }
 
+    /// Whether to create a token: jobs need one of this node, and the current one is missing, revoked or due for
+    /// renewal.
     fn needs_token(&self) -> bool {
         let view = self.cluster.view();
         let state = view.state();
@@ -95,6 +97,8 @@ impl JobApiAccess {
         is_wanted && self.configured.needs_own_token(state) && !self.token.as_ref().is_some_and(is_usable)
     }
 
+    /// Creates a token for jobs in the cluster, and saves it for the next start. If the cluster rejects it, tells the
+    /// jobs, and pauses before the caller tries again.
     async fn make_token(&mut self) {
         let generated = GeneratedToken::generate(&*self.entropy);
         let name = caller_of(self.cluster.node_id());
@@ -112,6 +116,7 @@ impl JobApiAccess {
             self.newest.send_modify(|api_config| api_config.makes_token = false);
             return sleep(TRY_AGAIN).await;
         }
+
         tracing::info!(token = %generated.id, "made a token for lrp/... jobs");
         if let Err(error) = own_token::write(self.data.join(TOKEN), &generated).await {
             tracing::warn!(%error, file = TOKEN, "cannot keep this token: the next start makes another");

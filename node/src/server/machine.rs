@@ -59,7 +59,8 @@ impl Machine {
         }
     }
 
-    /// The facts that this module knows. All others are left out.
+    /// Returns a diagnosis with the disk space, the drained nodes and the platform. Fields that this monitor does not
+    /// know keep their defaults.
     pub(super) fn facts(&self) -> Diagnosis {
         let seen = self.seen();
         let disk = self.cluster.space().ok().map(|space| DiskSpace {
@@ -90,6 +91,7 @@ impl Machine {
 }
 
 impl MachineSamples {
+    /// Records a sample of the free bytes, and updates the time since which each node is drained.
     fn poll(&mut self, free: Option<u64>, state: &State, now: Timestamp) {
         if let Some(free) = free {
             self.free.push_back(free);
@@ -109,21 +111,22 @@ impl MachineSamples {
     }
 }
 
-/// The time until the disk is full, if it continues to fill as between the first and the second half of the
-/// polls. Averages even out the data that databases write and remove again.
+/// Extrapolates the time until the disk is full from the average free bytes in the older and the newer half of the
+/// samples. Averages even out the data that databases write and remove again. `None` if there are too few samples, or
+/// the free space does not shrink.
 fn time_until_full(free: &VecDeque<u64>) -> Option<Duration> {
     if free.len() < POLLS_MIN {
         return None;
     }
     let half = free.len() / 2;
     let average = |from: usize| free.range(from..from + half).sum::<u64>() / half as u64;
-    let before = average(0);
-    let after = average(free.len() - half);
-    let lost_per_poll = before.saturating_sub(after) / half as u64;
-    if lost_per_poll == 0 {
+    let older_average = average(0);
+    let newer_average = average(free.len() - half);
+    let bytes_lost_per_poll = older_average.saturating_sub(newer_average) / half as u64;
+    if bytes_lost_per_poll == 0 {
         return None;
     }
-    let polls_left = *free.back()? / lost_per_poll;
+    let polls_left = *free.back()? / bytes_lost_per_poll;
     Some(POLL_INTERVAL.saturating_mul(u32::try_from(polls_left).unwrap_or(u32::MAX)))
 }
 

@@ -95,6 +95,8 @@ pub fn run(
     run_node(config, supervision, log_lines).map_err(|error| error.or_disk_full(&directories))
 }
 
+/// Prepares a server or a worker while the process has one thread, then runs it on a new runtime until it stops.
+/// Records in the data directory if the cluster has removed the node.
 fn run_node(
     mut config: Config,
     supervision: Supervision,
@@ -110,6 +112,7 @@ fn run_node(
     } else {
         PreparedRole::Server(Box::new(Preparation::begin(config, resolver, log_lines)?))
     };
+
     let descriptors = Descriptors::raise();
     let descriptors = descriptors.map_err(ServerError::system("raise the limit of open files"))?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -118,6 +121,7 @@ fn run_node(
         .build()
         .map_err(ServerError::system("start a runtime"))?;
     let result = runtime.block_on(run_prepared(role, supervision, &descriptors));
+
     let was_removed = matches!(
         result,
         Ok(ExitReason::Removed) | Err(ServerError::Removed { .. } | ServerError::Refused { .. })
@@ -140,25 +144,27 @@ fn run_node(
 /// All other problems at once, also those in spite of which a node starts.
 pub fn check(mut config: Config) -> Result<Vec<ServerError>, ConfigError> {
     let settings = config.settings.clone();
-    let errors = [
-        // Remembered addresses would hide a name that does not resolve.
-        startup::addresses::resolve(&mut config, &Resolver::default()).err(),
-        match &config.start {
-            Start::Restore(restoration) => startup::restoring::check(restoration).err(),
-            _ => None,
-        },
-    ];
-    let certificate = OwnCertificate::of(&config).and_then(|own| own.check().err());
-    let errors = errors.iter().flatten().map(ToString::to_string);
-    let problems: Vec<_> =
-        errors.chain(certificate.map(|error| error.to_string())).chain(config.doubts).collect();
+    // Remembered addresses would hide a name that does not resolve.
+    let address_error = startup::addresses::resolve(&mut config, &Resolver::default()).err();
+    let restore_error = match &config.start {
+        Start::Restore(restoration) => startup::restoring::check(restoration).err(),
+        _ => None,
+    };
+    let certificate_error = OwnCertificate::of(&config).and_then(|own| own.check().err());
+
+    let mut problems = Vec::new();
+    problems.extend(address_error.map(|error| error.to_string()));
+    problems.extend(restore_error.map(|error| error.to_string()));
+    problems.extend(certificate_error.map(|error| error.to_string()));
+    problems.extend(config.doubts);
     if !problems.is_empty() {
         return Err(ConfigError::Wrong(problems));
     }
-    let specs = OwnSpecs::load(settings.specs.directory).err().map(ServerError::Specs);
-    let plugins =
+
+    let spec_error = OwnSpecs::load(settings.specs.directory).err().map(ServerError::Specs);
+    let plugin_error =
         settings.jobs.directory.and_then(|jobs| plugin::find(&jobs, &mut JobTypes::built_in()).err());
-    Ok(specs.into_iter().chain(plugins.map(ServerError::Jobs)).collect())
+    Ok(spec_error.into_iter().chain(plugin_error.map(ServerError::Jobs)).collect())
 }
 
 fn log_start(config: &Config) {

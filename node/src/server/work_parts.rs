@@ -74,7 +74,8 @@ pub(super) fn begin(config: &Config) -> Result<(Arc<NodeKey>, Guardian), ServerE
     Ok((key, guardian))
 }
 
-/// Notes in the data directory how the node starts, if its next start depends on that.
+/// Writes to the data directory what the next start needs: the marker of an unfinished bootstrap, and the advertised
+/// host unless the node is a configured voter. An existing node drops the markers that ask for a bootstrap or a join.
 fn note_start(config: &Config) -> io::Result<()> {
     let data = &config.data;
     match config.start {
@@ -110,22 +111,24 @@ impl Host {
         let guardian_end = guardian_end(executor.events());
         work::isolate(config, &executor).await?;
         executor.guardian_client().limit_logs(config.settings.jobs.logs_max.as_u64());
+
         let caches = scratch::caches(executor.work_directory().unwrap_or(&config.data));
-        job_types.caches = CacheStore {
-            directory: path::absolute(caches)
-                .map_err(ServerError::system("find the directory of the caches"))?,
-            bytes_max: config.settings.jobs.caches_max.as_u64(),
-        };
+        let caches =
+            path::absolute(caches).map_err(ServerError::system("find the directory of the caches"))?;
+        job_types.caches =
+            CacheStore { directory: caches, bytes_max: config.settings.jobs.caches_max.as_u64() };
         let keeper = cell::disk_keeper(config, &executor, job_types.caches.clone());
         let keeper = keeper.map_err(ServerError::system("find the directories of this node"))?;
         let machine = OwnMachine::new(keeper, resolver);
         machine.keeper.sweep_at_start(|space| space.reserve() / 10).await;
+        // A supervisor would restart a node with a full disk again and again, so such a node waits for space.
         if stop.is_supervised()
             && stop.unless_requested(space::wait_while_full(&machine.keeper)).await.is_none()
         {
             end_kept(&executor, stop).await;
             return Ok(None);
         }
+
         let images = cell::images(config, &executor, dns)?;
         if let Some(directory) = &config.settings.jobs.directory {
             plugin::discover(directory, &(Arc::clone(&executor) as Arc<dyn Executor>), &mut job_types)?;

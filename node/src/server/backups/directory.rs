@@ -88,13 +88,15 @@ impl BackupDirectory {
         spawn_blocking(move || self.remove_old_now(keep, now)).await.map_err(io::Error::other).flatten()
     }
 
+    /// The blocking part of [`Self::remove_old`]: keeps the newest `keep` backups, and the logs that they need.
     fn remove_old_now(&self, keep: usize, now: Timestamp) -> io::Result<()> {
         let mut backups: Vec<(Timestamp, PathBuf)> =
             self.files_by_key(BACKUP, made_at)?.into_iter().collect();
-        // A backup from the future was made while the clock was wrong. It must not outlive later backups.
+        // A backup from the future was made while the clock was wrong. It sorts first, so that it is deleted first.
         backups.sort_by_key(|(made_at, _)| *made_at <= now);
         let (old, kept) = backups.split_at(backups.len().saturating_sub(keep));
         old.iter().try_for_each(|(_, path)| fs::remove_file(path))?;
+
         let mut logs = self.logs()?;
         if logs.len() > 1
             && let Some(oldest) = oldest_index(kept, now)?
@@ -107,8 +109,8 @@ impl BackupDirectory {
     }
 }
 
-/// The smallest index of these backups. Those from the future come first, in no order of their indexes; then
-/// the others follow, oldest first.
+/// Returns the smallest log index in the headers of `backups`. The slice starts with those dated after `now`, in any
+/// order of indexes. The others follow oldest first, so only the first of them is read.
 fn oldest_index(backups: &[(Timestamp, PathBuf)], now: Timestamp) -> io::Result<Option<u64>> {
     let from_the_future = backups.iter().take_while(|(made_at, _)| *made_at > now).count();
     let mut oldest: Option<u64> = None;

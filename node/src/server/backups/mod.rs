@@ -124,20 +124,22 @@ impl Backups {
         self.alarm_at(SystemClock.wall())
     }
 
+    /// Returns an alarm if there was no backup for two intervals, or else if the log of changes cannot be written.
     fn alarm_at(&self, now: Timestamp) -> Option<String> {
         let directory = self.directory().display();
         let newest = self.newest_at();
         let age = self.age(now);
         let progress = self.progress();
         if age > 2 * self.every() {
-            let minutes = Duration::from_secs(age.as_secs() / 60 * 60);
-            let age = humantime::format_duration(minutes);
+            let age_in_whole_minutes = Duration::from_secs(age.as_secs() / 60 * 60);
+            let age = humantime::format_duration(age_in_whole_minutes);
             let reason = progress.failure.as_deref().unwrap_or("the next one is still being written");
             return Some(match newest {
                 Some(_) => format!("the newest backup in {directory} is {age} old: {reason}"),
                 None => format!("there has been no backup in {directory} for {age}: {reason}"),
             });
         }
+
         let reason = progress.log_failure.as_deref()?;
         Some(format!("cannot add the newest changes to the backups in {directory}: {reason}"))
     }
@@ -158,6 +160,7 @@ impl Backups {
         if self.0.has_log && self.0.has_keys {
             tokio::spawn(self.clone().follow_key(cluster.clone()));
         }
+
         let mut due = Instant::now() + self.until_due(&dir).await;
         loop {
             let is_failing = self.progress().failure.is_some();
@@ -170,6 +173,7 @@ impl Backups {
                 // Either the time has come, changes are missing, or a backup is needed now.
                 let _ = timeout_at(due, self.0.wanted.notified()).await;
             }
+
             let now = SystemClock.wall();
             let saved = save::save(&cluster, keys.for_backup(&cluster, self.0.has_keys), &dir, now).await;
             let pause = match saved {
@@ -188,6 +192,7 @@ impl Backups {
                 }
             };
             due = Instant::now() + pause;
+
             if let Err(error) = dir.clone().remove_old(self.0.keep, now).await {
                 warn!(%error, "cannot delete old backups");
             }
@@ -204,7 +209,8 @@ impl Backups {
         }
     }
 
-    /// The time until the next backup. The last one may be that of an earlier start.
+    /// Returns the time until the next backup, and records the newest one in `dir`, which an earlier start may have
+    /// made. Ignores backups that are dated in the future.
     async fn until_due(&self, dir: &BackupDirectory) -> Duration {
         let backups = dir.clone().backups().await.unwrap_or_default();
         let now = SystemClock.wall();
@@ -242,6 +248,8 @@ impl Backups {
 }
 
 impl BackupFirst for Backups {
+    /// Whether a backup was made since the first call, which requests one. Also true after [`UPGRADE_WAIT_MAX`], so
+    /// that a failing directory cannot block the upgrade.
     fn is_made(&self) -> bool {
         let mut progress = self.progress();
         let needed_at = *progress.needed_at.get_or_insert_with(|| {

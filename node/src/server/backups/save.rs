@@ -37,30 +37,32 @@ pub(super) async fn save(
     dir: &BackupDirectory,
     now: Timestamp,
 ) -> Result<Header, SaveError> {
-    // This comes before the snapshot, which is expensive, and useless if the directory takes no file.
+    // Check that the directory is writable before taking the snapshot, which is expensive.
     let dir = dir.clone();
-    let part = dir.part();
-    let path = part.clone();
+    let draft_path = dir.part();
+    let path = draft_path.clone();
     let opened = spawn_blocking(move || open_part(&path).map(drop)).await.map_err(io::Error::other).flatten();
-    opened.map_err(|source| SaveError::Write { path: part.clone(), source })?;
+    opened.map_err(|source| SaveError::Write { path: draft_path.clone(), source })?;
+
     let Backup { header, pieces } = cluster.backup_with(Consistency::Linearizable, keys).await?;
     let written = spawn_blocking(move || write(&dir, pieces, now)).await.map_err(io::Error::other);
-    written.unwrap_or_else(|source| Err(SaveError::Write { path: part, source }))?;
+    written.unwrap_or_else(|source| Err(SaveError::Write { path: draft_path, source }))?;
     Ok(header)
 }
 
+/// Writes `pieces` to a draft file, reads it back to verify it, and renames it durably to the backup of `now`.
 fn write(
     dir: &BackupDirectory,
     pieces: Receiver<io::Result<Bytes>>,
     now: Timestamp,
 ) -> Result<(), SaveError> {
-    let part = dir.part();
+    let draft_path = dir.part();
     let path = dir.backup(now);
-    let unwritable = |source| SaveError::Write { path: part.clone(), source };
-    let draft = write_part(&part, pieces).map_err(unwritable)?;
-    verify(File::open(&part).map_err(unwritable)?)?;
-    let named = draft.rename(&path).and_then(|()| dir.sync());
-    named.map_err(|source| SaveError::Write { path, source })
+    let unwritable = |source| SaveError::Write { path: draft_path.clone(), source };
+    let draft = write_part(&draft_path, pieces).map_err(unwritable)?;
+    verify(File::open(&draft_path).map_err(unwritable)?)?;
+    let renamed = draft.rename(&path).and_then(|()| dir.sync());
+    renamed.map_err(|source| SaveError::Write { path, source })
 }
 
 /// Creates the file for this user alone, because a backup is as secret as the data directory.

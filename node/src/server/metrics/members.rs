@@ -180,11 +180,13 @@ pub(super) const OF_NODE: &[Metric] = &[
     WORK_IS_ADMIN,
 ];
 
+/// Sets the gauges that describe the whole cluster: settings, members, waiting work, certificates, storage, and the
+/// nodes that block an upgrade.
 pub(super) fn sample_cluster(state: &State, cluster: &ClusterHandle, raft: &RaftStatus) {
-    let flag = |metric: Metric, holds: bool| metric.as_gauge(&[]).set(f64::from(u8::from(holds)));
+    let set_flag = |metric: Metric, holds: bool| metric.as_gauge(&[]).set(f64::from(u8::from(holds)));
     VERSION.as_gauge(&[]).set(f64::from(state.version()));
-    flag(HELD, state.is_held());
-    flag(AUTH, state.auth.policy().required);
+    set_flag(HELD, state.is_held());
+    set_flag(AUTH, state.auth.policy().required);
     UNCONFINED.as_gauge(&[]).set(state.auth.unconfined_tokens().count() as f64);
     for part in StatePart::ALL {
         STATE.as_gauge(&[part.name()]).set(state.usage().of(part) as f64);
@@ -192,6 +194,7 @@ pub(super) fn sample_cluster(state: &State, cluster: &ClusterHandle, raft: &Raft
     if let Some(budget) = state.budget() {
         BUDGET.as_gauge(&[]).set(budget.bytes as f64);
     }
+
     for (role, count) in [("voter", raft.voters.len()), ("learner", raft.learners.len())] {
         MEMBERS.as_gauge(&[role]).set(count as f64);
     }
@@ -211,19 +214,22 @@ pub(super) fn sample_cluster(state: &State, cluster: &ClusterHandle, raft: &Raft
     }
     SERVERS.as_gauge(&[]).set(SERVERS_MAX as f64);
     WORKERS.as_gauge(&[]).set(state.workers.len() as f64);
+
     let unmatched: BTreeSet<_> = state.unmatched_parts().map(|(request, _)| request).collect();
     UNMATCHED.as_gauge(&[]).set(unmatched.len() as f64);
-    let unowned = [RequestState::Pending, RequestState::Suspended];
-    let unowned = unowned.into_iter().flat_map(|unowned| state.requests.in_state(unowned));
+    let unowned_states = [RequestState::Pending, RequestState::Suspended];
+    let unowned = unowned_states.into_iter().flat_map(|request_state| state.requests.in_state(request_state));
     WAITING.as_gauge(&[]).set(unowned.filter(|live| live.may_begin()).count() as f64);
     MISSED.as_gauge(&[]).set(state.triggers.missing().count() as f64);
     STRANDED.as_gauge(&[]).set(stranded_lrps(state).len() as f64);
+
     let certificates = host_certificates(state);
     let now = SystemClock.wall();
     let failing = certificates.iter().filter(|certificate| is_certificate_failing(certificate, now));
     CERTIFICATES_FAILING.as_gauge(&[]).set(failing.count() as f64);
-    let first_end = certificates.iter().filter_map(|certificate| certificate.expires_at).min();
-    CERTIFICATE_EXPIRES.as_gauge(&[]).set(first_end.map_or(0.0, |end| end.unix_nanos() as f64 / 1e9));
+    let first_expiry = certificates.iter().filter_map(|certificate| certificate.expires_at).min();
+    CERTIFICATE_EXPIRES.as_gauge(&[]).set(first_expiry.map_or(0.0, |end| end.unix_nanos() as f64 / 1e9));
+
     LOST_VOLUMES.as_gauge(&[]).set(lost_volumes(state).count() as f64);
     sample_backups(state, now);
     let blobs = blob_store(state, &raft.voters);
@@ -233,8 +239,10 @@ pub(super) fn sample_cluster(state: &State, cluster: &ClusterHandle, raft: &Raft
     }
     BLOB_BYTES.as_gauge(&[]).set(blobs.used_bytes as f64);
     BLOB_QUOTA.as_gauge(&[]).set(blobs.quota_bytes as f64);
-    let next = cluster.upgrade().filter(|next| next.to > state.version());
-    let (unsupported, held) = next.map_or((0, 0), |next| (next.missing.len(), next.held_by.len()));
+
+    let upgrade = cluster.upgrade().filter(|upgrade| upgrade.to > state.version());
+    let unsupported = upgrade.as_ref().map_or(0, |upgrade| upgrade.missing.len());
+    let held = upgrade.as_ref().map_or(0, |upgrade| upgrade.held_by.len());
     for (reason, count) in [("unsupported", unsupported), ("held", held)] {
         BLOCKERS.as_gauge(&[reason]).set(count as f64);
     }
@@ -248,12 +256,14 @@ fn sample_backups(state: &State, now: Timestamp) {
     BACKUP_SUBJECTS.as_gauge(&["ok"]).set((active().count() - with_problem) as f64);
 }
 
+/// Sets the metrics of this node: its Raft status, the lag of its peers, its machine, and its workers.
 pub(super) fn sample_node(state: &State, cluster: &ClusterHandle, raft: &RaftStatus, health: &Health) {
     IS_LEADER.as_gauge(&[]).set(f64::from(u8::from(raft.role == Role::Leader)));
     IS_VOTER.as_gauge(&[]).set(f64::from(u8::from(raft.voters.contains(&raft.node_id))));
     TERM.as_gauge(&[]).set(raft.term as f64);
     LAST_LOG.as_gauge(&[]).set(raft.last_log as f64);
     APPLIED.as_gauge(&[]).set(raft.applied as f64);
+
     let lags = cluster.peer_lags();
     let stalled = cluster.stalled_peers();
     // All nodes that ever joined, since a gauge keeps its last value.
@@ -265,6 +275,7 @@ pub(super) fn sample_node(state: &State, cluster: &ClusterHandle, raft: &RaftSta
         LAG.as_gauge(&[&peer.to_string()]).set(lag as f64);
         STALLED.as_gauge(&[&peer.to_string()]).set(f64::from(u8::from(stalled.contains_key(&peer))));
     }
+
     if let Some(skew_ms) = raft.clock_skew_ms {
         SKEW.as_gauge(&[]).set(skew_ms as f64 / 1e3);
     }
@@ -279,6 +290,7 @@ pub(super) fn sample_node(state: &State, cluster: &ClusterHandle, raft: &RaftSta
     WORK_IS_ADMIN.as_gauge(&[]).set(f64::from(u8::from(machine.work_is_admin)));
     PULLS_FAILING.as_gauge(&[]).set(machine.pulls.iter().filter(|pull| pull.error.is_some()).count() as f64);
     ALARMS.as_gauge(&[]).set(health.alarms().len() as f64);
+
     CONNECTIONS.as_gauge(&[]).set(health.gateway.connections() as f64);
     let WorkerHealth { unreachable, alarmed, other_binary, brake } = machine.workers.unwrap_or_default();
     for (reason, workers) in

@@ -192,8 +192,11 @@ struct CellTotals {
     used: UsedResources,
 }
 
+/// Sets the number, capacity and usage of the cells, summed for each state: open, silent and evacuating.
 fn sample_cells(state: &State) {
-    let (mut open, mut silent, mut evacuating) = <(CellTotals, CellTotals, CellTotals)>::default();
+    let mut open = CellTotals::default();
+    let mut silent = CellTotals::default();
+    let mut evacuating = CellTotals::default();
     for (_, cell) in state.lrps.cells() {
         let totals = match cell {
             Cell { silent: true, .. } => &mut silent,
@@ -209,12 +212,13 @@ fn sample_cells(state: &State) {
         totals.capacity = totals.capacity + capacity;
         totals.used = totals.used + state.used(cell.incarnation);
     }
+
     for (state, totals) in [("open", open), ("silent", silent), ("evacuating", evacuating)] {
         CELLS.as_gauge(&[state]).set(totals.cells as f64);
-        for (of, sum) in [("capacity", totals.capacity), ("used", totals.used)] {
-            CELLS_MEMORY.as_gauge(&[state, of]).set(sum.memory_mb as f64 * MIB);
-            CELLS_DISK.as_gauge(&[state, of]).set(sum.disk_mb as f64 * MIB);
-            CELLS_CONTAINERS.as_gauge(&[state, of]).set(sum.containers as f64);
+        for (measure, sum) in [("capacity", totals.capacity), ("used", totals.used)] {
+            CELLS_MEMORY.as_gauge(&[state, measure]).set(sum.memory_mb as f64 * MIB);
+            CELLS_DISK.as_gauge(&[state, measure]).set(sum.disk_mb as f64 * MIB);
+            CELLS_CONTAINERS.as_gauge(&[state, measure]).set(sum.containers as f64);
         }
     }
 }

@@ -39,28 +39,29 @@ const LATENCY: Metric = Metric::histogram(
 pub(super) const METRICS: &[Metric] =
     &[DESIRED, READY, WAITS, RESTARTS, CPU, MEMORY, OMITTED, REQUESTS, ERRORS, LATENCY];
 
-/// Appends the metrics to a page. The cluster has `lrp_count` LRPs.
+/// Appends the metrics of each sampled LRP and each site to `page`, in the Prometheus text format. `lrp_count` counts
+/// all LRPs of the cluster, including those beyond the limit of the sample.
 pub(super) fn render(sample: &LatestSample, lrp_count: usize, page: &mut String) {
     let mut write_per_service = |metric: Metric, value: fn(&ServiceMetrics) -> Option<f64>| {
         write_header(page, metric);
-        for it in &sample.services {
+        for lrp in &sample.services {
             let labels = format!(
                 r#"lrp="{}",stack="{}",service="{}""#,
-                it.guid,
-                escape(&it.stack),
-                escape(&it.service)
+                lrp.guid,
+                escape(&lrp.stack),
+                escape(&lrp.service)
             );
-            if let Some(value) = value(it) {
+            if let Some(value) = value(lrp) {
                 write_sample(page, metric.name, &labels, value);
             }
         }
     };
-    write_per_service(DESIRED, |it| Some(it.wanted.into()));
-    write_per_service(READY, |it| Some(it.ready.into()));
-    write_per_service(WAITS, |it| Some(it.waits_for_node.into()));
-    write_per_service(RESTARTS, |it| Some(it.restarts as f64));
-    write_per_service(CPU, |it| Some(it.cpu_ms as f64 / 1_000.0));
-    write_per_service(MEMORY, |it| it.memory_bytes.map(|bytes| bytes as f64));
+    write_per_service(DESIRED, |lrp| Some(lrp.wanted.into()));
+    write_per_service(READY, |lrp| Some(lrp.ready.into()));
+    write_per_service(WAITS, |lrp| Some(lrp.waits_for_node.into()));
+    write_per_service(RESTARTS, |lrp| Some(lrp.restarts as f64));
+    write_per_service(CPU, |lrp| Some(lrp.cpu_ms as f64 / 1_000.0));
+    write_per_service(MEMORY, |lrp| lrp.memory_bytes.map(|bytes| bytes as f64));
     write_header(page, OMITTED);
     let _ = writeln!(page, "{} {}", OMITTED.name, lrp_count.saturating_sub(capstan_api::SAMPLED_LRPS_MAX));
 

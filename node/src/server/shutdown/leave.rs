@@ -44,8 +44,8 @@ pub async fn as_server(cluster: &ClusterHandle, restarts: bool) {
     cluster.hand_leadership_over().await;
 }
 
-/// The same for a worker. It does not know the other cells, so it waits for the replacement of every instance that
-/// can move. `lease_expired` is ready when its lease has ended.
+/// Announces that this worker leaves, and waits until its work has moved or `lease_expired` completes. A worker does
+/// not know the other cells, so it waits for the replacement of every instance that can move.
 pub async fn as_worker(link: &dyn Link, restarts: bool, lease_expired: impl Future<Output = ()>) {
     let has_work = || {
         let assignment = link.assignment();
@@ -64,7 +64,9 @@ pub async fn as_worker(link: &dyn Link, restarts: bool, lease_expired: impl Futu
     hand_over(restarts, may_keep_steps, send, wait_while(link.changes(), has_work), lease_expired).await;
 }
 
-/// Announces that this node leaves, and waits until its work is `handed_over`.
+/// Announces that this node leaves, and waits until its work is `handed_over`, its lease has expired, or
+/// [`HANDOVER_TIMEOUT`] has passed. A node that `restarts` first asks the cluster to leave its instances and steps in
+/// place. Returns at once if an announcement fails.
 async fn hand_over<F: Future<Output = Result<ReportOutcome, LinkError>>>(
     restarts: bool,
     may_keep_steps: impl Fn() -> bool,
@@ -92,11 +94,13 @@ async fn hand_over<F: Future<Output = Result<ReportOutcome, LinkError>>>(
         }
         failpoint!("restart: away, not left");
     }
+
     if let Err(error) =
         timeout(ANNOUNCEMENT_TIMEOUT, send(HostReport::Leaving)).await.map_err(timed_out).flatten()
     {
         return info!(%error, "cannot announce that this node leaves");
     }
+
     tokio::select! {
         result = timeout(HANDOVER_TIMEOUT, handed_over) => if result.is_err() {
             sometimes!("a node stops before it has handed all work over");
@@ -138,5 +142,5 @@ fn has_movable_units(state: &State, me: Incarnation) -> bool {
 /// Whether this incarnation owns requests, or runs placed tries that have to end with it.
 fn has_jobs(state: &State, me: Incarnation, restarts: bool) -> bool {
     state.requests.owned_by(me).next().is_some()
-        || state.placed_under(me).any(|it| !restarts || it.live.grace(it.place).is_zero())
+        || state.placed_under(me).any(|placed| !restarts || placed.live.grace(placed.place).is_zero())
 }

@@ -58,6 +58,7 @@ impl Role for Server {
         self.health.drain();
     }
 
+    /// Tells the HTTP server to accept no more connections. The returned future waits until its task has ended.
     fn close_api(&mut self) -> impl Future<Output = ()> {
         self.stop_http.send_replace(true);
         async {

@@ -96,12 +96,13 @@ impl Stop {
 /// Reads standard input until it ends, on a thread of its own: one of tokio's would delay the end of the
 /// runtime.
 fn watch_stdin() -> io::Result<oneshot::Receiver<()>> {
-    let (ends, ended) = oneshot::channel();
+    let (sender, receiver) = oneshot::channel();
     thread::Builder::new().name("supervisor".to_owned()).spawn(move || {
-        let _ends: oneshot::Sender<()> = ends;
+        // The thread owns the sender, so that the channel closes when the input ends.
+        let _sender: oneshot::Sender<()> = sender;
         let mut buffer = [0; 64];
         let mut stdin = io::stdin();
         while matches!(stdin.read(&mut buffer), Ok(1..)) {}
     })?;
-    Ok(ended)
+    Ok(receiver)
 }

@@ -125,6 +125,7 @@ impl<R: Role> RunningNode<R> {
             Ok(ExitReason::Removed) => warn!("this node was removed from its cluster: stopping"),
             Err(error) => error!("stopping: {error}"),
         }
+
         self.role.drain();
         match reason {
             Ok(ExitReason::Stopped) => self.hand_over(stop).await,
@@ -138,6 +139,7 @@ impl<R: Role> RunningNode<R> {
             Ok(ExitReason::Lost | ExitReason::Removed) => drop(self.executor.shut_down().await),
             Err(_) => {}
         }
+
         let keeps_instances = starts_again(reason, stop) && self.role.keeps_instances();
         if timeout(STOP_TIMEOUT, self.end_all(keeps_instances)).await.is_err() {
             warn!("stopping took more than {} s: ending at once", STOP_TIMEOUT.as_secs());
@@ -166,7 +168,8 @@ impl<R: Role> RunningNode<R> {
         }
     }
 
-    /// Ends all parts, in the reverse order of their start.
+    /// Stops the API, the actors, the connection to the cluster and the guardian, in the reverse order of their
+    /// start. With `keeps_instances`, it only disconnects from the guardian, which keeps the processes.
     async fn end_all(&mut self, keeps_instances: bool) {
         let Self { role, executor, guardian_end, actors, cell, link: _ } = self;
         let api_drained = role.close_api();
@@ -180,6 +183,7 @@ impl<R: Role> RunningNode<R> {
             }
             executor.disconnect_guardian();
         }
+
         api_drained.await;
         actors.stop().await;
         // This comes before the instances end. Otherwise this node would report them as crashed.

@@ -65,9 +65,9 @@ pub fn load(directory: &Path) -> Result<SpecsDir, SpecsDirError> {
         Err(findings) => {
             files.retain(|(path, _)| !path.to_ascii_lowercase().ends_with(".yml"));
             let Ok(specs) = check(&files) else { return Err(SpecsDirError::Wrong(findings)) };
-            let first = findings.into_iter().find(Finding::is_error);
+            let first_error = findings.into_iter().find(Finding::is_error);
             let reason = |error| format!("ignoring the *.yml files, because they have errors: {error}");
-            (specs, first.map(reason))
+            (specs, first_error.map(reason))
         }
     };
     let files = files.into_iter().filter_map(|(path, text)| Some((path, text.ok()?))).collect();
@@ -87,46 +87,49 @@ fn check(files: &[SpecFile]) -> Result<Specs, Vec<Finding>> {
 /// # Errors
 /// A directory cannot be read.
 pub fn read(directory: &Path) -> Result<SpecFiles, UnreadableDirectory> {
-    let mut found = SpecFiles::default();
-    let top = match (directory.is_file(), directory.parent().zip(directory.file_name())) {
-        (true, Some((parent, name))) => {
-            found.files.push((name.display().to_string(), read_text(directory)));
-            parent
-        }
-        _ => {
-            collect(directory, Path::new(""), &mut found)?;
-            directory
-        }
+    let mut spec_files = SpecFiles::default();
+    let root = if directory.is_file()
+        && let Some(parent) = directory.parent()
+        && let Some(name) = directory.file_name()
+    {
+        spec_files.files.push((name.display().to_string(), read_text(directory)));
+        parent
+    } else {
+        collect(directory, Path::new(""), &mut spec_files)?;
+        directory
     };
-    add_data_files(top, &mut found)?;
-    found.files.sort();
-    found.passed_over.sort();
-    Ok(found)
+    add_data_files(root, &mut spec_files)?;
+    spec_files.files.sort();
+    spec_files.passed_over.sort();
+    Ok(spec_files)
 }
 
-/// Adds the files that specs in the steps format name. The linter reports those that are missing.
-fn add_data_files(top: &Path, found: &mut SpecFiles) -> Result<(), UnreadableDirectory> {
-    let texts = found.files.iter().filter_map(|(path, text)| Some((path, text.as_ref().ok()?)));
+/// Adds to `spec_files` the data files below `root` that specs in the steps format name, and the contents of the
+/// directories that they name. Skips missing files, which the linter reports.
+fn add_data_files(root: &Path, spec_files: &mut SpecFiles) -> Result<(), UnreadableDirectory> {
+    let texts = spec_files.files.iter().filter_map(|(path, text)| Some((path, text.as_ref().ok()?)));
     let mut pending: BTreeSet<String> =
         texts.flat_map(|(path, text)| spec::steps::data_paths(path, text)).collect();
-    let mut known: BTreeSet<String> = found.files.iter().map(|(path, _)| path.clone()).collect();
-    let canonical_top = top
+    let mut seen_paths: BTreeSet<String> = spec_files.files.iter().map(|(path, _)| path.clone()).collect();
+    let canonical_root = root
         .join(".")
         .canonicalize()
-        .map_err(|source| UnreadableDirectory { path: top.to_owned(), source })?;
+        .map_err(|source| UnreadableDirectory { path: root.to_owned(), source })?;
+
     while let Some(relative) = pending.pop_first() {
-        let path = top.join(&relative);
+        let path = root.join(&relative);
         let failed = |source| UnreadableDirectory { path: path.clone(), source };
         let Ok(canonical) = path.canonicalize() else { continue };
-        if known.len() > FILES_MAX {
+        if seen_paths.len() > FILES_MAX {
             return Err(failed(io::Error::other(format!("the specs name more than {FILES_MAX} files"))));
         }
-        let is_new = known.insert(relative.clone());
+        let is_new = seen_paths.insert(relative.clone());
         if !is_new {
             continue;
         }
-        if !canonical.starts_with(&canonical_top) {
-            found.files.push((
+
+        if !canonical.starts_with(&canonical_root) {
+            spec_files.files.push((
                 relative,
                 Err(ParseError {
                     at: None,
@@ -143,46 +146,49 @@ fn add_data_files(top: &Path, found: &mut SpecFiles) -> Result<(), UnreadableDir
                 }
             }
         } else {
-            found.files.push((relative, read_text(&path)));
+            spec_files.files.push((relative, read_text(&path)));
         }
     }
-    found.passed_over.retain(|path| !known.contains(path));
+    spec_files.passed_over.retain(|path| !seen_paths.contains(path));
     Ok(())
 }
 
-/// Adds the files of a directory; `within` is its path within the directory.
-fn collect(directory: &Path, within: &Path, found: &mut SpecFiles) -> Result<(), UnreadableDirectory> {
+/// Reads the specs below `directory` recursively into `spec_files`, and lists other visible files as passed over.
+/// `within` is the path of `directory` relative to the root of the specs.
+fn collect(directory: &Path, within: &Path, spec_files: &mut SpecFiles) -> Result<(), UnreadableDirectory> {
     let failed = |path: &Path, source| UnreadableDirectory { path: path.to_owned(), source };
     // Kubernetes mounts a volume with its files in a directory, a link `..data` to that directory, and links to
     // each file.
-    let volume = directory.join("..data").canonicalize().ok().filter(|data| {
+    let kubernetes_data = directory.join("..data").canonicalize().ok().filter(|data| {
         let directory = directory.canonicalize().ok();
         data.is_dir() && directory.is_some_and(|directory| data.parent() == Some(&directory))
     });
-    if let Some(data) = &volume {
-        collect(data, within, found)?;
+    if let Some(data) = &kubernetes_data {
+        collect(data, within, spec_files)?;
     }
+
     for entry in fs::read_dir(directory).map_err(|source| failed(directory, source))? {
         let entry = entry.map_err(|source| failed(directory, source))?;
         let path = entry.path();
         let name = entry.file_name();
         let file_type = entry.file_type().map_err(|source| failed(&path, source))?;
         let is_volume_internal = file_type.is_symlink() || name.as_encoded_bytes().starts_with(b"..");
-        if volume.is_some() && is_volume_internal {
+        if kubernetes_data.is_some() && is_volume_internal {
             continue;
         }
+
         let relative = within.join(&name);
-        let shown = relative.display().to_string();
+        let relative_name = relative.display().to_string();
         if file_type.is_dir() {
-            collect(&path, &relative, found)?;
+            collect(&path, &relative, spec_files)?;
         } else if path.is_dir() {
             if !is_hidden(&relative) {
-                found.passed_over.push(format!("{shown} (a link to a directory)"));
+                spec_files.passed_over.push(format!("{relative_name} (a link to a directory)"));
             }
         } else if is_spec(&name) {
-            found.files.push((shown, read_text(&path)));
+            spec_files.files.push((relative_name, read_text(&path)));
         } else if !is_hidden(&relative) {
-            found.passed_over.push(shown);
+            spec_files.passed_over.push(relative_name);
         }
     }
     Ok(())

@@ -29,6 +29,7 @@ pub(super) struct OwnSpecs {
 }
 
 impl OwnSpecs {
+    /// Loads the specs in `directory`, and logs ignored files and warnings. Without a directory, there are no specs.
     pub(super) fn load(directory: Option<PathBuf>) -> Result<Self, SpecsDirError> {
         let Some(directory) = directory else { return Ok(Self::default()) };
         let SpecsDir { specs, files, passed_over, left_out } = directory::load(&directory)?;
@@ -46,6 +47,7 @@ impl OwnSpecs {
         if specs.sequences().next().is_none() && !is_empty {
             tracing::warn!("the directory of request specs defines no sequences");
         }
+
         let file = |(path, text): (String, String)| SpecFile { path: path.into(), text: text.into() };
         let files = Arc::new(files.into_iter().map(file).collect());
         Ok(Self { specs: Arc::new(specs), files, refusal: Arc::default() })

@@ -17,8 +17,9 @@ use crate::{
 /// The address that `/etc/hosts` has for the machine's own name on Debian and Ubuntu.
 const DEBIAN_HOSTNAME_IP: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 1, 1));
 
-/// Replaces the name in `cell_address` by an IP address, lets a node with an IPv6 address listen on it, and adds doubts about addresses that other machines
-/// cannot use. While DNS is down, a name has the addresses of the last start.
+/// Replaces the name in `cell_address` by an IP address, lets a node with an IPv6 address listen on it, and adds a
+/// warning to `config.doubts` for each address that other machines cannot use. While DNS is down, a name has the
+/// addresses of the last start.
 ///
 /// A lookup that hangs leaves its thread behind. That does not disturb the start of the guardian, which only
 /// spawns a process.
@@ -32,32 +33,44 @@ pub(crate) fn resolve(config: &mut Config, resolver: &Resolver) -> Result<(), Se
     resolve_with(config, look_up, || advertised::choose(None).ok()?.parse().ok())
 }
 
-/// Does the work of [`resolve`]. `only_address` returns the address of this machine, unless it has several.
+/// Resolves the host names in `config` with `look_up`: switches the listeners to IPv6 if needed, checks the
+/// advertised host, and replaces `cell_address` by an IP address. Adds warnings to `config.doubts`. `only_address`
+/// returns the address of this machine, unless it has several.
 fn resolve_with(
     config: &mut Config,
     look_up: impl Fn(&str) -> io::Result<Vec<IpAddr>>,
     only_address: impl Fn() -> Option<IpAddr>,
 ) -> Result<(), ServerError> {
     let ip_of = |config: &Config, host: &str| {
-        let best = look_up(host).and_then(|found| {
-            found.into_iter().min_by_key(IpAddr::is_loopback).ok_or_else(|| io::ErrorKind::NotFound.into())
+        let preferred_ip = look_up(host).and_then(|ips| {
+            ips.into_iter().min_by_key(IpAddr::is_loopback).ok_or_else(|| io::ErrorKind::NotFound.into())
         });
-        best.map_err(|source| match (origin(config, host), if_nametoindex(host)) {
-            (origin, Ok(_)) => ServerError::Interface { origin },
-            (origin, Err(_)) if reaches_cluster(&config.start) => ServerError::UnknownName { origin, source },
-            (origin, Err(_)) => ServerError::Unresolved { origin, source },
+        preferred_ip.map_err(|source| {
+            let origin = origin(config, host);
+            let is_interface_name = if_nametoindex(host).is_ok();
+            if is_interface_name {
+                ServerError::Interface { origin }
+            } else if reaches_cluster(&config.start) {
+                ServerError::UnknownName { origin, source }
+            } else {
+                ServerError::Unresolved { origin, source }
+            }
         })
     };
+
     let is_ipv6 = match (&config.host, &config.start) {
         (Some(host), _) => {
             look_up(host).is_ok_and(|all: Vec<IpAddr>| are_ipv6(all.iter().map(IpAddr::is_ipv6)))
         }
-        (None, Start::Join(token)) => are_ipv6(token.addresses.iter().map(|it| it.starts_with('['))),
+        (None, Start::Join(token)) => {
+            are_ipv6(token.addresses.iter().map(|address| address.starts_with('[')))
+        }
         (None, _) => false,
     };
     if is_ipv6 {
         listen_on_ipv6(config);
     }
+
     let listen_ip = config.peer_listen.ip();
     let cell_host = if config.settings.cell.enabled { config.cell_address.clone() } else { None };
     if let Some(host) = config.host.clone() {
@@ -77,6 +90,7 @@ fn resolve_with(
             }
         }
     }
+
     let Some(host) = cell_host else { return Ok(()) };
     let mut ip = ip_of(config, &host)?;
     let means_loopback = host.parse::<IpAddr>().is_ok() || host.rsplit('.').next() == Some("localhost");
@@ -107,9 +121,9 @@ fn are_ipv6(each: impl Iterator<Item = bool>) -> bool {
 /// Makes the listeners without a configured address use `[::]`, which has both families. The default `0.0.0.0` would
 /// miss the announced address.
 fn listen_on_ipv6(config: &mut Config) {
-    let given = [config.settings.http.listen, config.settings.peer.listen];
-    for (given, listen) in given.into_iter().zip([&mut config.http_listen, &mut config.peer_listen]) {
-        if given.is_none() && listen.ip().is_unspecified() {
+    let settings = [config.settings.http.listen, config.settings.peer.listen];
+    for (setting, listen) in settings.into_iter().zip([&mut config.http_listen, &mut config.peer_listen]) {
+        if setting.is_none() && listen.ip().is_unspecified() {
             listen.set_ip(Ipv6Addr::UNSPECIFIED.into());
         }
     }

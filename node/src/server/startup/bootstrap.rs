@@ -55,17 +55,20 @@ struct BootstrapNotice<'a> {
 }
 
 impl Bootstrap {
-    /// Returns once callers must authenticate. Until then the node must serve none.
+    /// Creates the first admin token, makes the cluster require authentication, removes the bootstrap marker, and
+    /// prints the next steps. The node must serve no callers until this returns.
     pub(crate) async fn complete(self) -> Result<(), ServerError> {
         let (cluster, authority) = self.await_members_version().await;
-        let in_data = ServerError::data(&self.data);
+        let data_error = ServerError::data(&self.data);
         let created =
-            admin_token::make_first(&self.data, &self.cluster, &*self.entropy).await.map_err(in_data)?;
+            admin_token::make_first(&self.data, &self.cluster, &*self.entropy).await.map_err(data_error)?;
         created?;
-        let require = PolicyChange { required: Some(true), ..PolicyChange::default() };
-        commit(&self.cluster, |_| Command::Auth(AuthCommand::ChangePolicy(require.clone()))).await?;
+        let require_auth = PolicyChange { required: Some(true), ..PolicyChange::default() };
+        commit(&self.cluster, |_| Command::Auth(AuthCommand::ChangePolicy(require_auth.clone()))).await?;
+
+        // The invitation is a secret, which must not end up in a log.
         let invitation = if io::stdout().is_terminal() { Some(self.invite().await?) } else { None };
-        directory::remove(&self.data, FOUNDING).map_err(in_data)?;
+        directory::remove(&self.data, FOUNDING).map_err(data_error)?;
         let notice = BootstrapNotice {
             cluster,
             authority,

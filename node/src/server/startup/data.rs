@@ -52,6 +52,8 @@ fn check_recursively(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
+/// Checks that this process may read and write `path`, and enter it if it is a directory. An error about permissions
+/// names the remedy.
 fn check(path: &Path) -> io::Result<()> {
     let wanted = if path.is_dir() { AccessFlags::all() } else { AccessFlags::R_OK | AccessFlags::W_OK };
     match access(path, wanted) {

@@ -85,6 +85,8 @@ impl Drop for Descriptors {
 }
 
 impl Shares {
+    /// Divides a `limit` of open files. After a reserve for other uses, API callers get half, workers get half of the
+    /// remainder, and the databases share what is left.
     fn of(limit: u64) -> Self {
         let rest = limit - min(OTHERS, limit / 2);
         let callers = min(rest / 2, CALLERS_MAX);

@@ -97,19 +97,21 @@ pub(crate) async fn check_unused_token(
 ) -> Result<(), ServerError> {
     let OpenNode { config, member, key, cluster, .. } = node;
     let (Start::Node(id), Some(token)) = (&config.start, &config.invitation) else { return Ok(()) };
-    let this = ThisNode {
+    let this_node = ThisNode {
         service: Arc::clone(service),
         newest: versions::NEWEST,
         address: config.peer_address(&member.host).into(),
         secret: config.settings.peer.secret.clone().map(Secret::reveal),
     };
     let is_member = |key| cluster.view().state().members.with_key(key).is_some();
-    let issuer = if cluster.view().state().members.invitation(token.id).is_some() {
+    let is_own_invitation = cluster.view().state().members.invitation(token.id).is_some();
+    let issuer = if is_own_invitation {
         Ok(Issuer::Own)
     } else {
-        let asked = timeout(ISSUER_TIMEOUT, join::issuer(key, token, &this, is_member)).await;
-        asked.unwrap_or_else(|_late| Err(io::Error::other("no response in time")))
+        let response = timeout(ISSUER_TIMEOUT, join::issuer(key, token, &this_node, is_member)).await;
+        response.unwrap_or_else(|_late| Err(io::Error::other("no response in time")))
     };
+
     let of_cluster = cluster.cluster_id().map(|cluster| format!(" of cluster {}", cluster.short()));
     let owner = format!("{} belongs to node {id}{}", config.data.display(), of_cluster.unwrap_or_default());
     match issuer {
@@ -119,7 +121,7 @@ pub(crate) async fn check_unused_token(
         }
         Err(reason) => tracing::warn!(
             %reason,
-        "not joining: {owner}; if the join token is of another cluster, stop the node, empty this \
+            "not joining: {owner}; if the join token is of another cluster, stop the node, empty this \
              directory, and give it the token again"
         ),
     }

@@ -45,7 +45,8 @@ impl Listeners {
     }
 }
 
-/// Binds the DNS server, the only listener that a worker has too.
+/// Binds the DNS server, the only listener that a worker has too. Only an address in `endpoints.dns` can cause an
+/// error: without one, the result is `None` if no default address can be bound.
 pub(crate) fn bind_dns(config: &Config) -> Result<Option<DnsServer>, ServerError> {
     let server = match config.settings.endpoints.dns {
         Some(address) => Some(DnsServer::bind(address).map_err(failed("endpoints.dns", address))?),

@@ -98,8 +98,8 @@ impl Preparation {
         })
     }
 
-    /// Opens the store. Before that, a node without a cluster joins or restores one, if it should. `None` if
-    /// the node is stopped meanwhile.
+    /// Connects to the guardian, joins or restores a cluster if needed, opens the store, and begins a new
+    /// incarnation. Returns `None` if the node is stopped meanwhile.
     pub(crate) async fn open(
         self,
         shares: Shares,
@@ -108,8 +108,9 @@ impl Preparation {
         let Self { config, listeners, key, guardian, resolver, shown } = self;
         let hangup = signal(SignalKind::hangup()).map_err(ServerError::system("listen to signals"))?;
         let (api_listeners, peer_listener) = listeners.on_runtime().map_err(ServerError::system("listen"))?;
-        let on_loopback = api_listeners.loopback.as_ref().and_then(|listener| listener.local_addr().ok());
-        let api_config = watch::Sender::new(lrp::ApiClientConfig::of(&config, on_loopback));
+        let loopback_address =
+            api_listeners.loopback.as_ref().and_then(|listener| listener.local_addr().ok());
+        let api_config = watch::Sender::new(lrp::ApiClientConfig::of(&config, loopback_address));
         let mut job_types = JobTypes::built_in();
         job_types.set_api_config(api_config.subscribe());
         let opened =
@@ -129,17 +130,18 @@ impl Preparation {
             invitation: config.invitation.clone(),
             resolver: host.machine.resolver.clone(),
         });
-        let store = storage::StoreInputs {
+        let store_inputs = storage::StoreInputs {
             config: &config,
             member: &member,
             key: &key,
             job_types: &host.job_types,
             net: &net,
         };
+        // A supervisor would restart a node with a full disk again and again, so such a node waits for space.
         let opened = if stop.is_supervised() {
-            open_once_there_is_room(store, shares, &host.machine.keeper, stop).await?
+            open_once_there_is_room(store_inputs, shares, &host.machine.keeper, stop).await?
         } else {
-            open_unless_stopped(store, data_directory(&config, shares)?, stop).await?
+            open_unless_stopped(store_inputs, data_directory(&config, shares)?, stop).await?
         };
         let Some(StartedCluster { handle: cluster, peers: store_service }) = opened else {
             work_parts::end_kept(&host.executor, stop).await;
@@ -148,7 +150,7 @@ impl Preparation {
 
         let is_new = cluster.cluster_id().is_none();
         let node = OpenNode { config, member, key, host, net, cluster, is_new };
-        let begin = async {
+        let begin_incarnation = async {
             node.may_start()?;
             node.raise_version_if_bootstrapping()?;
             node.log_opened();
@@ -157,7 +159,7 @@ impl Preparation {
             let incarnation = node.cluster.incarnation();
             node.host.begin_incarnation(&node.config, incarnation, &node.member.host, keeps_instances).await
         };
-        let cell = begin.await;
+        let cell = begin_incarnation.await;
         if cell.is_err() {
             // If Raft ended with the runtime, the node would report a failed disk instead of this error.
             expect_raft_stop();

@@ -75,7 +75,8 @@ const HTTP_DRAIN: Duration = Duration::from_secs(3);
 const METRICS_UPKEEP_EVERY: Duration = Duration::from_secs(5);
 
 impl PreparedNode {
-    /// Starts the node's work, and everything that runs beside it. Call it on the node's runtime.
+    /// Starts the keyring, the blob store, the peer listener, the actors, the HTTP API and the background tasks of a
+    /// server. Call it on the node's runtime.
     pub(crate) fn serve(
         self,
         shares: Shares,
@@ -106,6 +107,7 @@ impl PreparedNode {
         let blobs = BlobStore::new(cluster.clone(), Arc::new(node.net.clone()), disk, CHUNK_BYTES);
         tokio::spawn(blobs.clone().follow(Arc::new(SystemClock)));
         let gateway = start_gateway(&node, keyring.clone(), blobs.clone());
+
         let handlers = ServerHandlers {
             keyring: keyring.clone(),
             blobs: blobs.clone(),
@@ -123,9 +125,11 @@ impl PreparedNode {
         };
         let keeper = Arc::clone(&node.host.machine.keeper);
         tokio::spawn(keeper.run(is_cell, dispatcher.drivers(), Some(blobs.refusals())));
+
         let workers = WorkerPort::new(cluster.clone(), gateway.clone(), shares.workers);
         let service = ServerService { store: store_service, dispatcher: dispatcher.clone() };
         node.net.serve(peer_listener, Arc::new(service), Some(workers));
+
         // This must begin before the first job starts.
         let api_config =
             JobApiAccess::new(&config.data, cluster.clone(), Arc::new(SystemEntropy), api_config);
@@ -154,15 +158,17 @@ impl PreparedNode {
             gateway.clone(),
         ));
         tokio::spawn(Arc::clone(&health).follow_machines(cluster.clone(), node.host.machine.clone()));
+
         let api = api(&node, dispatcher, handlers, &shown, &health);
         gateway.set_endpoint_tables(api.endpoints());
         let tls = Some(certificates(&node, certificate));
         let options = HttpOptions { connections_max: shares.callers, drain_max: HTTP_DRAIN, tls };
         let (stop_http, stopped) = watch::channel(false);
-        let token =
+        let admin_token_ready =
             admin_token::start(node.config.data.clone(), node.cluster.clone(), Arc::new(SystemEntropy));
         let serving = api_listeners.serve(api, serve_condition(&node), options, stopped, systemd);
-        let http = tokio::spawn(token.then(|()| serving)).fuse();
+        let http = tokio::spawn(admin_token_ready.then(|()| serving)).fuse();
+
         let link = Arc::new(ServerLink::new(
             cluster.clone(),
             Arc::new(keyring.clone()),
@@ -197,14 +203,14 @@ fn start_gateway(node: &OpenNode, keyring: Keyring, blobs: BlobStore) -> Gateway
     })
 }
 
-/// Starts to sample the resource usage of this node's instances. It finds them in the state, because the link is for
-/// the actors: it announces changes since their last read.
+/// Starts to sample the resource usage of this node's instances. It reads them from the state and not from the link,
+/// because the link tracks which changes the actors have read.
 fn sample_usage(dispatcher: &Dispatcher, cluster: ClusterHandle) {
     let assigned = move || {
         let view = cluster.view();
         let records = view.state().lrps.on_cell(cluster.incarnation());
         let instances =
-            records.filter(|record| !record.actual.is_idle()).filter_map(|it| it.actual.instance());
+            records.filter(|record| !record.actual.is_idle()).filter_map(|record| record.actual.instance());
         instances.map(|instance| instance.instance_guid).collect()
     };
     tokio::spawn(dispatcher.sampler.clone().run(dispatcher.guardian.clone(), assigned));
@@ -251,6 +257,8 @@ fn tools(
     }
 }
 
+/// Builds the HTTP API from the local handlers in `own` and the transport to other nodes, and stores it and the
+/// backup tools in `server`. Also spawns the tasks that prune job logs and sample trends.
 fn api(
     node: &OpenNode,
     own: Dispatcher,
@@ -265,6 +273,7 @@ fn api(
     let transport: Arc<dyn Transport> = Arc::new(WithRequestIds { transport, cluster: node.cluster.clone() });
     let me = node.member.node;
     let transport = || Arc::clone(&transport);
+
     let trends = TrendSampler::new(node.cluster.clone(), transport(), server.trends.clone());
     let metrics =
         Page::new(Arc::clone(&shown.metrics), node.cluster.clone(), Arc::clone(health), trends.latest());
@@ -278,6 +287,7 @@ fn api(
         captures: Arc::new(AllCaptures { own: cell.clone(), me, transport: transport() }),
         sessions: Arc::new(AllSessions { own: sessions, me, transport: transport() }),
     };
+
     let parts = capstan_api::ApiParts {
         cluster: node.cluster.clone(),
         workflows: Arc::new(shown.specs.clone()),
@@ -320,6 +330,7 @@ fn api(
         heartbeat_after: capstan_api::HEARTBEAT_AFTER,
     };
     let api = Api::guarded(parts, config.receptor.clone(), config.http_names.clone());
+
     tokio::spawn(trends.run(api.clone()));
     // These calls cannot fail, because nothing else sets the two values.
     let _ = server.api.set(api.clone());
@@ -383,11 +394,11 @@ fn start_helpers(
 /// Keeps the addresses of the other servers current, for the time when DNS is down.
 fn follow_names(node: &OpenNode) {
     let cluster = node.cluster.clone();
-    let dialled = node.config.dial_overrides();
+    let dial_overrides = node.config.dial_overrides();
     let servers = move || {
         let others = cluster.list_members().into_iter().filter(|peer| peer.node != cluster.node_id());
         let addresses = others.map(|peer| {
-            let address = dialled.get(&peer.node).map_or(&*peer.address, String::as_str);
+            let address = dial_overrides.get(&peer.node).map_or(&*peer.address, String::as_str);
             (peer.node, address.to_owned())
         });
         addresses.collect()

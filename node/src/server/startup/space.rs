@@ -57,8 +57,9 @@ impl RequiredSpace {
         }
     }
 
-    /// Polls the disk until it has this much free, and meanwhile ends work and deletes files. If the free space cannot
-    /// be read, it keeps waiting only after [`Self::doubled`].
+    /// Polls the disk until it has the required space. Every [`POLLS_PER_SWEEP`] polls it evicts work and deletes
+    /// files. If the free space cannot be read, it returns, unless an earlier attempt has run out of space and
+    /// [`Self::doubled`] the requirement.
     async fn make_room(self, space: impl Fn() -> io::Result<Space>, keeper: &DiskKeeper) {
         for poll in 0_u32.. {
             match space() {
@@ -82,7 +83,8 @@ impl RequiredSpace {
                 Ok(_) => {}
                 Err(error) => {
                     warn!(%error, "cannot read the free disk space");
-                    if self.reserves <= Self::RESERVE.reserves {
+                    let is_first_attempt = self.reserves <= Self::RESERVE.reserves;
+                    if is_first_attempt {
                         return;
                     }
                 }

@@ -33,23 +33,24 @@ pub(crate) struct StoreInputs<'a> {
     pub(crate) net: &'a PeerNet,
 }
 
-/// As [`open`], but waits for disk space first. `None` if the node is stopped meanwhile.
+/// Waits for disk space, and opens the store. If the disk fills up during that, tries again with twice the required
+/// space. `None` if the node is stopped meanwhile.
 pub(super) async fn open_once_there_is_room(
     inputs: StoreInputs<'_>,
     shares: Shares,
     keeper: &DiskKeeper,
     stop: &mut Stop,
 ) -> Result<Option<StartedCluster>, ServerError> {
-    let mut wanted = RequiredSpace::RESERVE;
+    let mut required_space = RequiredSpace::RESERVE;
     loop {
         let disk = data_directory(inputs.config, shares)?;
-        if stop.unless_requested(wanted.wait_for(|| disk.space(), keeper)).await.is_none() {
+        if stop.unless_requested(required_space.wait_for(|| disk.space(), keeper)).await.is_none() {
             return Ok(None);
         }
         match open_unless_stopped(inputs, disk, stop).await {
             Err(ServerError::Store { source, .. }) if source.is_disk_full() => {
                 warn!(error = %source, "the disk has too little space for opening the store");
-                wanted = wanted.doubled();
+                required_space = required_space.doubled();
             }
             opened => return opened,
         }

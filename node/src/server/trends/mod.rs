@@ -59,7 +59,8 @@ impl TrendSampler {
         self.latest.subscribe()
     }
 
-    /// Never returns.
+    /// Samples the proxies and the LRPs every [`SAMPLE_EVERY`], publishes the result for the metrics page, and stores
+    /// the trends. Logs only the first of consecutive storage failures. Never returns.
     pub(super) async fn run(self, api: Api) {
         let mut sites = Sites::default();
         let mut services = Services::default();
@@ -105,6 +106,7 @@ async fn next_sample() -> Minute {
 }
 
 impl TrendUpdate {
+    /// Writes the measurements of `minute` to the store. Once an hour, it first deletes old trends.
     fn store(self, store: &TrendStore, minute: Minute) -> io::Result<()> {
         if minute.is_multiple_of(60) {
             store.remove_old()?;

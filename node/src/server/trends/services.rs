@@ -70,8 +70,11 @@ impl Services {
 }
 
 impl TrackedService {
+    /// Builds the record of an LRP from a new sample. If there is a record from `before`, adds the CPU time and the
+    /// crashes since then to its totals, and updates the peak usage of this `minute`.
     fn of(lrp: &LrpSample, before: Option<&Self>, minute: Minute) -> Self {
-        let memory = lrp.instances.values().filter_map(|it| it.usage).map(|usage| usage.memory_bytes);
+        let memory =
+            lrp.instances.values().filter_map(|instance| instance.usage).map(|usage| usage.memory_bytes);
         let mut metrics = ServiceMetrics {
             guid: lrp.summary.process_guid.clone(),
             stack: if lrp.service.is_some() { lrp.summary.domain.clone() } else { String::new() },
@@ -85,9 +88,10 @@ impl TrackedService {
         };
         let mut peak = None;
         if let Some(before) = before {
-            let pairs = || lrp.instances.iter().map(|(index, now)| (before.instances.get(index), now));
-            let cpu_ms: u64 = pairs().map(|(before, now)| cpu_ms_between(before, now)).sum();
-            let restarts: u64 = pairs().map(|(before, now)| u64::from(crashes_between(before, now))).sum();
+            let sample_pairs = || lrp.instances.iter().map(|(index, now)| (before.instances.get(index), now));
+            let cpu_ms: u64 = sample_pairs().map(|(before, now)| cpu_ms_between(before, now)).sum();
+            let restarts: u64 =
+                sample_pairs().map(|(before, now)| u64::from(crashes_between(before, now))).sum();
             metrics.cpu_ms = before.metrics.cpu_ms + cpu_ms;
             metrics.restarts = before.metrics.restarts + restarts;
 
@@ -120,6 +124,7 @@ fn cpu_ms_between(before: Option<&InstanceSample>, now: &InstanceSample) -> u64 
     }
 }
 
+/// Returns the number of crashes of an index between two samples, from its crash counter.
 fn crashes_between(before: Option<&InstanceSample>, now: &InstanceSample) -> u32 {
     match before {
         None => now.crash_count,
@@ -130,6 +135,8 @@ fn crashes_between(before: Option<&InstanceSample>, now: &InstanceSample) -> u32
     }
 }
 
+/// Returns the trouble of a service in this `minute`, or `None` if it is healthy. The reason is that of an outage, or
+/// else the problem of the LRP, or else a crash if it `has_restarted` since the last sample.
 fn trouble(lrp: &LrpSample, has_restarted: bool, minute: Minute) -> Option<ServiceTrouble> {
     let crashed =
         if has_restarted { lrp.instances.iter().find(|(_, sample)| sample.crash_count > 0) } else { None };

@@ -34,6 +34,8 @@ pub(super) struct Sites {
 /// `None` if the proxy has never responded, so that its counters may be of any age.
 type LastReading = Option<(Minute, ProxyCounters)>;
 
+/// Fetches the counters of all running proxy instances concurrently. Skips those on nodes below version 7, and all of
+/// them if sites are not measured.
 pub(super) async fn read_proxies(cluster: &ClusterHandle, transport: &dyn Transport) -> ProxyReadings {
     let mut proxies = Vec::new();
     let view = cluster.view();
@@ -77,32 +79,35 @@ impl Sites {
             self.of_minute.clear();
         }
         self.totals.retain(|site, _| names.contains(site));
-        let mut earlier = self.proxies.take();
-        let mut latest = BTreeMap::new();
+
+        let mut previous_readings = self.proxies.take();
+        let mut latest_readings = BTreeMap::new();
         for (proxy, reading) in readings {
             // A proxy that has started since the last sample has counted from zero.
             let from_zero = || Some((minute, ProxyCounters::new()));
-            let before = match &mut earlier {
-                Some(earlier) => earlier.remove(&proxy).unwrap_or_else(from_zero),
+            let before = match &mut previous_readings {
+                Some(previous_readings) => previous_readings.remove(&proxy).unwrap_or_else(from_zero),
+                // The first sample has no baseline, because the counters may be of any age.
                 None => None,
             };
             if let (Some(now), Some((read_minute, before))) = (&reading, &before) {
                 let is_recent = minute.saturating_sub(*read_minute) <= 1;
                 self.add_difference(names, now, before, is_recent);
             }
-            latest.insert(proxy, reading.map(|now| (minute, now)).or(before));
+            latest_readings.insert(proxy, reading.map(|now| (minute, now)).or(before));
         }
+
         // A server that has just started may not know the proxies yet.
-        let knows_proxies = earlier.is_some() || !latest.is_empty();
+        let knows_proxies = previous_readings.is_some() || !latest_readings.is_empty();
         let may_return = |reading: &LastReading| {
             reading
                 .as_ref()
                 .is_some_and(|(read_minute, _)| minute.saturating_sub(*read_minute) < GONE_MINUTES_MAX)
         };
-        if let Some(vanished) = earlier {
-            latest.extend(vanished.into_iter().filter(|(_, reading)| may_return(reading)));
+        if let Some(vanished) = previous_readings {
+            latest_readings.extend(vanished.into_iter().filter(|(_, reading)| may_return(reading)));
         }
-        self.proxies = knows_proxies.then_some(latest);
+        self.proxies = knows_proxies.then_some(latest_readings);
         self.of_minute.iter().map(|(site, counters)| (site.clone(), counters.to_minute())).collect()
     }
 

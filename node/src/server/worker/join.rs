@@ -25,15 +25,16 @@ use crate::{
     },
 };
 
-/// Returns the identity of a new incarnation, and the host at which other machines reach this one. The identity
-/// is durable by then. Call it while the data directory is locked.
+/// Reads the worker's identity from the data directory, or joins the cluster to get one. Increments its boot counter
+/// and stores it. Returns it with the host at which other machines reach this one. Call it while the data directory
+/// is locked.
 pub(super) async fn identify(
     config: &Config,
     dialer: &TlsDialer,
 ) -> Result<(WorkerIdentity, String), ServerError> {
-    let in_data = ServerError::data(&config.data);
-    let known = WorkerIdentity::read(&config.data).map_err(in_data)?;
-    let (mut identity, host) = match (known, &config.start) {
+    let data_error = ServerError::data(&config.data);
+    let stored_identity = WorkerIdentity::read(&config.data).map_err(data_error)?;
+    let (mut identity, host) = match (stored_identity, &config.start) {
         (Some(mut identity), _) => {
             if let Some(token) = &config.invitation {
                 find_servers(config, dialer, token, &mut identity).await?;
@@ -43,26 +44,30 @@ pub(super) async fn identify(
         (None, Start::Join(token)) => {
             let (identity, host) = join(config, dialer, token).await?;
             // This comes before the identity, because a worker that has an identity does not join again.
-            directory::note_advertised_host(&config.data, &host).map_err(in_data)?;
+            directory::note_advertised_host(&config.data, &host).map_err(data_error)?;
             (identity, Some(host))
         }
-        (None, _) => return Err(in_data(io::Error::other("it was emptied while this worker started"))),
+        (None, _) => return Err(data_error(io::Error::other("it was emptied while this worker started"))),
     };
-    let host = host.ok_or_else(|| in_data(io::Error::other("another process has joined in it just now")))?;
+    let host =
+        host.ok_or_else(|| data_error(io::Error::other("another process has joined in it just now")))?;
+
     identity.boot += 1;
-    // A full disk is not a reason for a supervisor to give up.
+    // A full disk must not look like a configuration error, after which a supervisor gives up.
     identity.write(&config.data).map_err(ServerError::system("store the identity of this worker"))?;
-    directory::remove(&config.data, JOIN_WANTED).map_err(in_data)?;
+    directory::remove(&config.data, JOIN_WANTED).map_err(data_error)?;
     Ok((identity, host))
 }
 
+/// Joins the cluster with `token`. Returns the new identity and the host to advertise: the configured one, or else
+/// the local address of the connection.
 async fn join(
     config: &Config,
     dialer: &TlsDialer,
     token: &JoinToken,
 ) -> Result<(WorkerIdentity, String), JoinError> {
     let name = config.name();
-    let (joined, local) = until_admitted(async || dialer.join(token, &name).await).await?;
+    let (joined, local_address) = until_admitted(async || dialer.join(token, &name).await).await?;
     // Standard output may be closed; the worker starts all the same.
     let _ = writeln!(io::stdout(), "joined cluster {} as worker {}", joined.cluster.short(), joined.node);
     let identity = WorkerIdentity {
@@ -73,11 +78,12 @@ async fn join(
         servers: joined.peers,
         seeds: token.addresses.clone(),
     };
-    Ok((identity, config.host.clone().unwrap_or_else(|| local.to_string())))
+    Ok((identity, config.host.clone().unwrap_or_else(|| local_address.to_string())))
 }
 
-/// Uses the token of a worker that has joined before. The token may be left over from its first start. Or it
-/// introduces the servers, after all that the worker knew were replaced, or the cluster was restored.
+/// Asks the issuer of `token` for the current servers, and updates `identity`, for a worker that has joined before.
+/// That helps after a restore, or if all known servers were replaced. The token may also be left over from the first
+/// start, so it is not an error if nobody responds.
 ///
 /// # Errors
 /// The cluster that issued the token does not have this worker.
@@ -95,10 +101,12 @@ async fn find_servers(
         Err(error @ JoinError::NoAnswer { .. }) => Err(error.to_string()),
         response => Ok(response),
     };
-    let asked = select_ok(token.addresses.iter().map(|address| ask(address.clone()).boxed_local()));
-    let asked =
-        timeout(ISSUER_TIMEOUT, asked).await.unwrap_or_else(|_late| Err("no response in time".to_owned()));
-    match asked.map(|(response, _)| response) {
+    let first_response = select_ok(token.addresses.iter().map(|address| ask(address.clone()).boxed_local()));
+    let outcome = timeout(ISSUER_TIMEOUT, first_response)
+        .await
+        .unwrap_or_else(|_late| Err("no response in time".to_owned()));
+
+    match outcome.map(|(response, _still_pending)| response) {
         Ok(Ok(joined)) => {
             info!("not joining again: {owner}");
             identity.cluster = joined.cluster;
@@ -120,7 +128,7 @@ pub(super) async fn persist_servers(
     mut identity: WorkerIdentity,
     mut servers: watch::Receiver<Vec<KnownPeer>>,
 ) {
-    while let Ok(newest) = servers.wait_for(|it| *it != identity.servers).await.map(|it| it.clone()) {
+    while let Ok(newest) = servers.wait_for(|list| *list != identity.servers).await.map(|list| list.clone()) {
         identity.servers = newest;
         let identity = identity.clone();
         let data = data.clone();

@@ -70,7 +70,8 @@ pub(super) struct WorkerStart {
 }
 
 impl WorkerStart {
-    /// Call it while the process has one thread.
+    /// Does what must precede the runtime: rejects a removed worker, locks the data directory, binds DNS, and reaches
+    /// the guardian. Call it while the process has one thread.
     pub(super) fn begin(config: Config, resolver: Resolver) -> Result<Self, ServerError> {
         if let Start::Worker(node) = config.start
             && directory::is_removed(&config.data)
@@ -97,6 +98,7 @@ impl WorkerStart {
         let opened =
             Host::open(&config, guardian, resolver.clone(), JobTypes::built_in(), dns.as_ref(), stop).await?;
         let Some((host, guardian_end)) = opened else { return Ok(ExitReason::Stopped) };
+
         let dialer = TlsDialer::new(&key, resolver.clone());
         let Some(identified) = stop.unless_requested(join::identify(&config, &dialer)).await else {
             work_parts::end_kept(&host.executor, stop).await;
@@ -106,6 +108,7 @@ impl WorkerStart {
         let (link, connection) = link_of(&config, &host, &identity, &address, dialer);
         let keeps_instances = host.executor.has_inheritance();
         let cell = host.begin_incarnation(&config, link.incarnation(), &address, keeps_instances).await?;
+
         if let Some(dns) = dns {
             dns.serve(Lists::Fetched(link.clone())).map_err(ServerError::system("serve DNS"))?;
         }
@@ -126,6 +129,7 @@ impl WorkerStart {
         tokio::spawn(forwarding::run(Arc::new(link.clone()), ForwardedFiles::of(&config.data)));
         follow_names(resolver, &link);
         tokio::spawn(watch_machine(machine, link.clone()));
+
         let tools = HostTools {
             link: Arc::new(link.clone()),
             executor: Arc::clone(&executor) as _,
@@ -206,8 +210,9 @@ async fn watch_machine(machine: OwnMachine, link: WorkerLink) {
     loop {
         let machine = machine.clone();
         let facts = spawn_blocking(move || machine.facts()).await.unwrap_or_default();
-        let low = facts.disks.iter().find(|disk| disk.is_nearly_full());
-        let has_alarm = low.is_some() || facts.disks.is_empty() || facts.lost_address.is_some();
+        let nearly_full_disk = facts.disks.iter().find(|disk| disk.is_nearly_full());
+        let are_disks_unreadable = facts.disks.is_empty();
+        let has_alarm = nearly_full_disk.is_some() || are_disks_unreadable || facts.lost_address.is_some();
         if has_alarm && !had_alarm {
             match &facts.lost_address {
                 Some(address) => warn!(
@@ -215,7 +220,7 @@ async fn watch_machine(machine: OwnMachine, link: WorkerLink) {
                     "this machine no longer has the address that it has announced: restart the node"
                 ),
                 None => warn!(
-                    directory = low.map(|disk| display(&disk.path)),
+                    directory = nearly_full_disk.map(|disk| display(&disk.path)),
                     "the disk is nearly full, or cannot be read"
                 ),
             }
@@ -247,6 +252,8 @@ impl Role for Worker {
         self.executor.is_service()
     }
 
+    /// Waits for other nodes to take the work, and gives up once no server has been connected for
+    /// [`RECONNECT_TIMEOUT`].
     async fn hand_over(&self, restarts: bool) {
         let mut is_connected = self.link.is_connected();
         let unreachable = async {

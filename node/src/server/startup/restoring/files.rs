@@ -87,18 +87,21 @@ impl Files {
         let Some(oldest) = backups.first().map(|oldest| format_time(oldest.time)) else {
             return Err(FilesError::NoBackup { directory: from.to_owned() });
         };
+
         // A cluster without a backup up to `until` cannot be the wanted one.
-        let mut newest = BTreeMap::new();
+        // The backups are sorted, so each cluster ends up with its newest one.
+        let mut newest_by_cluster = BTreeMap::new();
         for backup in backups.into_iter().filter(|backup| until.is_none_or(|until| backup.time <= until)) {
-            newest.insert(backup.cluster, backup);
+            newest_by_cluster.insert(backup.cluster, backup);
         }
-        if newest.len() > 1 {
-            let newest = newest.values().map(Backup::line).collect();
+        if newest_by_cluster.len() > 1 {
+            let newest = newest_by_cluster.values().map(Backup::line).collect();
             return Err(FilesError::SeveralClusters { directory: from.to_owned(), newest });
         }
-        let Some((cluster, Backup { time, index, path, .. })) = newest.pop_first() else {
+        let Some((cluster, Backup { time, index, path, .. })) = newest_by_cluster.pop_first() else {
             return Err(FilesError::TooEarly { directory: from.to_owned(), oldest });
         };
+
         let logs = logs_after(from, index, cluster).map_err(unreadable)?;
         if logs.is_empty() && until.is_some_and(|until| time < until) {
             return Err(FilesError::NoLog { backup: path, time: format_time(time) });
@@ -139,7 +142,8 @@ fn files_with_extension(directory: &Path, ending: &str) -> io::Result<Vec<PathBu
     Ok(found)
 }
 
-/// The logs of a cluster with entries after `index`, of all nodes.
+/// Returns the logs of `cluster` in `directory` that a restore needs after a backup up to `index`. They come from all
+/// nodes, and are sorted by their first entry.
 fn logs_after(directory: &Path, index: u64, cluster: ClusterId) -> io::Result<Vec<PathBuf>> {
     let mut by_node: BTreeMap<String, BTreeMap<u64, PathBuf>> = BTreeMap::new();
     for path in files_with_extension(directory, LOG)? {
@@ -186,6 +190,7 @@ struct Entries {
 impl Iterator for Entries {
     type Item = io::Result<LoggedEntry>;
 
+    /// Returns the next entry that no earlier log had. Opens the next log when one ends or is damaged.
     fn next(&mut self) -> Option<Self::Item> {
         loop {
             let Some(reader) = &mut self.open else {

@@ -36,7 +36,8 @@ use crate::{
     server::{ADMIN_TOKEN_WANTED, error::ServerError},
 };
 
-/// Makes a new cluster on this disk. After a crash, another call begins anew.
+/// Restores a backup as a new cluster on `disk`, with this node as its only member, and prints the next steps. After a
+/// crash, another call starts from the beginning.
 ///
 /// # Errors
 /// The backup cannot be used, or the data directory cannot.
@@ -53,9 +54,10 @@ pub(crate) async fn begin(
         is_held: true,
         now: SystemClock.wall(),
     };
-    let mut fetched = None;
+
+    let mut fetched_backup = None;
     if restoration.is_repository() {
-        fetched = Some(
+        fetched_backup = Some(
             repository::fetch(restoration, &Restic::new(&config.data, &config.name()), &config.data).await?,
         );
         // The old tokens may have been lost with the machines.
@@ -63,21 +65,23 @@ pub(crate) async fn begin(
             File::create(config.data.join(marker)).map_err(ServerError::data(&config.data))?;
         }
     }
+
     let source = restoration.clone();
     let data = config.data.clone();
-    let restored = spawn_blocking(move || {
-        run(&source, fetched, &data, first_member, &(Arc::new(disk) as Arc<dyn Disk>))
+    let restore_task = spawn_blocking(move || {
+        run(&source, fetched_backup, &data, first_member, &(Arc::new(disk) as Arc<dyn Disk>))
     });
-    let restored =
-        restored.await.map_err(io::Error::other).map_err(ServerError::system("restore the backup"))?;
-    let (restored, keys) = restored?;
+    let result =
+        restore_task.await.map_err(io::Error::other).map_err(ServerError::system("restore the backup"))?;
+    let (restored, keys) = result?;
+
     // Standard output may be closed; the node starts all the same.
     let _ = writeln!(io::stdout(), "{}", greeting(&restored, restoration, &config.data));
-    let lost = restored.secrets.count_without(&keys);
-    if lost > 0 {
+    let secrets_without_key = restored.secrets.count_without(&keys);
+    if secrets_without_key > 0 {
         let _ = writeln!(
             io::stdout(),
-            "! the backup has no key for {lost} of the secrets: put them again before the release\n\
+            "! the backup has no key for {secrets_without_key} of the secrets: put them again before the release\n\
              next: list them: capstan secret ls\n\
              next: set each one: capstan secret put NAME\n\
              next: retire the lost key: capstan secret rotate"
@@ -100,6 +104,8 @@ fn run(
         None => Files::choose(&restoration.from, restoration.until)?,
     };
     info!(backup = %backup.display(), logs = logs.len(), "restoring");
+
+    // The backup is read twice, so a pipe is first copied to a file.
     let file = if let Some(file) = fetched {
         Ok(file)
     } else if restoration.is_stdin() {
@@ -113,17 +119,19 @@ fn run(
     let keys = KeyFile::of(data).add(BackupReader::new(&file).map_err(unusable)?.keys());
     let keys = keys.map_err(ServerError::data(data))?;
     file.rewind().map_err(|error| unusable(error.into()))?;
+
     // This becomes true if the restore reads past the last entry.
     let mut logs_ended = false;
     let mut entries = files::entries(logs).chain(iter::from_fn(|| {
         logs_ended = true;
         None
     }));
-    let later =
-        LaterEntries { until: restoration.until.unwrap_or(Timestamp(u64::MAX)), entries: &mut entries };
+    let no_time_limit = Timestamp(u64::MAX);
+    let later = LaterEntries { until: restoration.until.unwrap_or(no_time_limit), entries: &mut entries };
     let restored = restore(disk, file, first_member, Some(later), &SystemEntropy);
     let restored = restored.map_err(|error| failed(&backup, error))?;
     drop(entries);
+
     if let Some(until) = restoration.until
         && logs_ended
         && restored.time < until

@@ -70,7 +70,8 @@ pub(super) fn access_of(source: &RestoreSource) -> Result<RepositoryAccess, Fetc
     Ok(access)
 }
 
-/// Returns a file without a name, which has the state.
+/// Chooses a backup of the cluster in the restic repository of `source`, and downloads its state into an unlinked
+/// file in `data`.
 pub(super) async fn fetch(source: &RestoreSource, restic: &Restic, data: &Path) -> Result<File, FetchError> {
     let repository = restic.open(access_of(source)?);
     repository.id().await?;
@@ -82,6 +83,7 @@ pub(super) async fn fetch(source: &RestoreSource, restic: &Restic, data: &Path) 
     download(&repository, part, super::nameless_file(data)?).await
 }
 
+/// Downloads `part` into `file`, verifies its SHA-256 checksum, and returns the file rewound.
 async fn download(
     repository: &Arc<dyn Repository>,
     part: &IndexedPart,
@@ -100,24 +102,31 @@ async fn download(
     Ok(file)
 }
 
-/// Chooses the newest matching backup. Fails if another cluster has made a backup since the first one of its cluster.
-/// A cluster whose backups all come earlier is only a predecessor.
+/// Chooses the newest backup of a cluster that matches `--until` and `--backup`. Fails if the backups of another
+/// cluster overlap in time with those of the chosen one. A cluster whose backups all come earlier is only a
+/// predecessor.
 fn choose(mut backups: Vec<BackupRecord>, source: &RestoreSource) -> Result<BackupRecord, FetchError> {
     backups.retain(|backup| backup.subject == BackupSubject::Cluster);
     backups.retain(|backup| source.until.is_none_or(|until| backup.at <= until));
     backups.retain(|backup| {
-        source.backup.as_ref().is_none_or(|digits| backup.id.to_string().starts_with(digits))
+        source.backup.as_ref().is_none_or(|id_prefix| backup.id.to_string().starts_with(id_prefix))
     });
     backups.sort_by_key(|backup| backup.at);
     let newest = backups.last().ok_or(FetchError::NoBackup)?;
+
     let since_newest_cluster_began = backups.iter().skip_while(|backup| backup.cluster != newest.cluster);
     let concurrent_clusters =
         BTreeMap::from_iter(since_newest_cluster_began.map(|backup| (backup.cluster, backup)));
     if concurrent_clusters.len() > 1 {
-        let line = |it: &BackupRecord| {
-            format!("cluster {}: backup {} of {}", it.cluster.short(), it.id.short(), format_time(it.at))
+        let describe = |backup: &BackupRecord| {
+            format!(
+                "cluster {}: backup {} of {}",
+                backup.cluster.short(),
+                backup.id.short(),
+                format_time(backup.at)
+            )
         };
-        return Err(FetchError::SeveralClusters(concurrent_clusters.into_values().map(line).collect()));
+        return Err(FetchError::SeveralClusters(concurrent_clusters.into_values().map(describe).collect()));
     }
     Ok(newest.clone())
 }
