@@ -51,12 +51,13 @@ struct CacheCopy {
 }
 
 impl CacheStore {
-    /// Moves the newest copy of a cache that `user` may take to `to`. `None` if there is no such copy.
+    /// Moves the newest copy of a cache that `user` may take to `destination`, and returns its condition. `None`
+    /// if there is no such copy.
     pub(super) fn take(
         &self,
         name: &str,
         user: Option<CacheUser>,
-        to: &Path,
+        destination: &Path,
     ) -> io::Result<Option<CopyCondition>> {
         let may_take = |copy: &CacheCopy| {
             let Some(returned_at) = copy.returned_at else { return false };
@@ -67,14 +68,16 @@ impl CacheStore {
             if copy.key != key || !may_take(&copy) {
                 continue;
             }
-            if fs::rename(&copy.path, to).is_ok() {
+            // Another try may have taken it.
+            if fs::rename(&copy.path, destination).is_ok() {
                 return Ok(Some(copy.condition));
             }
         }
         Ok(None)
     }
 
-    /// Keeps a directory as the newest copy of a cache.
+    /// Moves the directory `from` into the store, as the newest copy of a cache. Its new name encodes its metadata:
+    /// `BOOT_TIME_BYTES_CONDITION[-REQUEST]_KEY`.
     pub(super) fn put(
         &self,
         name: &str,
@@ -97,16 +100,17 @@ impl CacheStore {
     /// Moves the oldest copies into `trash`, until the rest fits the budget and the disk is not nearly full.
     pub(super) fn evict(&self, trash: &Path) -> io::Result<()> {
         let copies = self.copies()?;
-        let missing =
+        // The disk should have twice its reserve free.
+        let bytes_to_free =
             Space::at(&self.directory).map_or(0, |space| (2 * space.reserve()).saturating_sub(space.free));
-        let total = copies.iter().fold(0, |sum, copy| copy.bytes.saturating_add(sum));
-        let budget = self.bytes_max.min(total.saturating_sub(missing));
+        let total_bytes = copies.iter().fold(0, |sum, copy| copy.bytes.saturating_add(sum));
+        let budget = self.bytes_max.min(total_bytes.saturating_sub(bytes_to_free));
         // `None` from the first copy on that exceeds the budget.
-        let mut room = Some(budget);
+        let mut budget_left = Some(budget);
         for (number, copy) in copies.iter().enumerate() {
-            room = room.and_then(|room| room.checked_sub(copy.bytes));
+            budget_left = budget_left.and_then(|budget_left| budget_left.checked_sub(copy.bytes));
             let is_of_earlier_boot = copy.returned_at.is_none();
-            if room.is_none() || is_of_earlier_boot || number >= COPIES_MAX {
+            if budget_left.is_none() || is_of_earlier_boot || number >= COPIES_MAX {
                 // Another try may have taken it.
                 let _ = fs::rename(&copy.path, trash.join(format!("evicted-{number}")));
             }
@@ -127,7 +131,8 @@ impl CacheStore {
         Ok(())
     }
 
-    /// Lists the copies of all caches, the newest first.
+    /// Lists the copies of all caches, the newest first, and those of earlier boots last. Creates the directory if
+    /// needed, and ignores entries whose names do not have the format of [`Self::put`].
     fn copies(&self) -> io::Result<Vec<CacheCopy>> {
         DirBuilder::new().recursive(true).mode(0o700).create(&self.directory)?;
         let this_boot = boot_id()?;

@@ -74,7 +74,8 @@ impl CellTools {
             .map_err(CaptureError::Failed)
     }
 
-    /// Starts a capture, and returns its state. A repeated request only polls.
+    /// Opens a session for each volume, prepares the archives in the background, and returns the state of the
+    /// capture. The capture is removed once all its sessions have closed. A repeated request only polls.
     pub async fn begin_capture(&self, request: CaptureRequest) -> Result<CaptureState, CaptureError> {
         let readers = self.readers.clone().ok_or(CaptureError::NoCell)?;
         let number = request.session;
@@ -87,6 +88,7 @@ impl CellTools {
                 readers.open(name.as_str(), session, capture.request.owner.clone(), is_copy)
             };
             let sessions = Vec::from_iter(capture.request.sessions().map(open));
+
             let cell = self.clone();
             runtime::spawn(async move {
                 let state = cell.prepare_archives(&capture, &*readers, &sessions).await;
@@ -98,9 +100,12 @@ impl CellTools {
         self.poll_capture(number).await
     }
 
+    /// Waits up to [`POLL_WAIT`] for a capture to be prepared, and returns its state. A capture in the mode `Idle`
+    /// fails if anything may have written to its volumes since it began.
     pub async fn poll_capture(&self, number: u128) -> Result<CaptureState, CaptureError> {
         let mut capture = self.captures.all().get(&number).cloned().ok_or(CaptureError::Unknown)?;
         drop(timeout(POLL_WAIT, capture.state.wait_for(|state| *state != CaptureState::Preparing)).await);
+
         let CaptureRequest { mode, volumes, .. } = &*capture.request;
         let has_writer = || {
             !self.knows_all_writers()
@@ -149,6 +154,7 @@ impl CellTools {
         }
         let has_writers = !writers.is_empty();
         sometimes!("a backup freezes the writers of a volume", has_writers);
+
         let began_at = Instant::now();
         let copy = async {
             readers.freeze(writers, limit).await.map_err(|failure| match failure {
@@ -160,11 +166,12 @@ impl CellTools {
         // Without writers the limit still counts, because new ones wait.
         let copied = timeout(limit, copy).await;
         let stayed_frozen = readers.thaw().await || mutant!("early-thaw-ignored");
-        let too_slow = if has_writers { CaptureError::Overrun } else { CaptureError::Written };
-        let Ok(copied) = copied else { return Err(too_slow) };
+
+        let timeout_error = if has_writers { CaptureError::Overrun } else { CaptureError::Written };
+        let Ok(copied) = copied else { return Err(timeout_error) };
         copied?;
         if !stayed_frozen {
-            return Err(too_slow);
+            return Err(timeout_error);
         }
         Ok(has_writers.then(|| began_at.elapsed()))
     }

@@ -64,18 +64,20 @@ impl<'a> UnitDefinition<'a> {
         let image = Image::from_rootfs(rootfs).transpose();
         let image = image.map_err(|fault| DriverError::Rootfs(rootfs.into(), fault))?;
         let extras = sandbox.to_extras();
+
         // A host process that binds its ports itself listens on all addresses too.
-        let anywhere =
+        let default_listen_ip =
             if address.is_loopback() && image.is_some() { address } else { Ipv6Addr::UNSPECIFIED.into() };
-        let port = |publish: &Publish| Port {
-            listen: SocketAddr::new(publish.address.unwrap_or(anywhere), publish.host_port),
+        let to_port = |publish: &Publish| Port {
+            listen: SocketAddr::new(publish.address.unwrap_or(default_listen_ip), publish.host_port),
             inside: publish.port,
             udp: publish.is_udp,
         };
-        let socket = |(name, number): (&String, &u16)| {
-            let published = publish.iter().find(|published| published.host_port == *number)?;
-            Some((name.clone(), port(published).listen))
+        let to_socket = |(name, host_port): (&String, &u16)| {
+            let published = publish.iter().find(|published| published.host_port == *host_port)?;
+            Some((name.clone(), to_port(published).listen))
         };
+
         let container = image.map(|image| ContainerContents {
             image,
             options: sandbox.container.as_deref().cloned().unwrap_or_default(),
@@ -84,9 +86,9 @@ impl<'a> UnitDefinition<'a> {
             network: sandbox.network.clone(),
             private: None,
             diego_rules: egress_rules.iter().map(EgressRule::to_rule).collect(),
-            publish: publish.iter().map(port).collect(),
+            publish: publish.iter().map(to_port).collect(),
         });
-        let file = |File { path, content, mode }: &File| FileContent {
+        let to_file_content = |File { path, content, mode }: &File| FileContent {
             path: path.to_string(),
             base64: STANDARD.encode(content),
             mode: *mode,
@@ -98,10 +100,10 @@ impl<'a> UnitDefinition<'a> {
             container,
             mounts: sandbox.volumes.clone(),
             overlaps: extras.overlap,
-            sockets: extras.sockets.iter().filter_map(socket).collect(),
+            sockets: extras.sockets.iter().filter_map(to_socket).collect(),
             health_host: Some(extras.health_host).filter(|host| !host.is_empty()),
             disk_mb,
-            files: sandbox.files.iter().map(file).collect(),
+            files: sandbox.files.iter().map(to_file_content).collect(),
         })
     }
 }

@@ -33,15 +33,20 @@ enum Version {
 }
 
 impl Mount {
-    /// Reads a line of `mountinfo` (proc_pid_mountinfo(5)). `None` is another kind of mount.
+    /// Parses a line of `mountinfo` (proc_pid_mountinfo(5)). `None` unless it is a cgroup mount that can limit
+    /// memory.
     fn read(line: &str) -> Option<Self> {
         let (mount, file_system) = line.split_once(" - ")?;
         let mut file_system_fields = file_system.split(' ');
-        let version = match (file_system_fields.next()?, file_system_fields.nth(1)?) {
-            ("cgroup2", _) => Version::Two,
-            ("cgroup", options) if options.split(',').any(|option| option == "memory") => Version::One,
+        let file_system_type = file_system_fields.next()?;
+        let _source = file_system_fields.next()?;
+        let options = file_system_fields.next()?;
+        let version = match file_system_type {
+            "cgroup2" => Version::Two,
+            "cgroup" if options.split(',').any(|option| option == "memory") => Version::One,
             _ => return None,
         };
+        // The fourth and fifth fields are the root of the mount and the mount point. The kernel escapes spaces.
         let mut paths = mount.split(' ').skip(3).map(|path| path.replace("\\040", " "));
         Some(Self { version, top: paths.next()?.into(), directory: paths.next()?.into() })
     }

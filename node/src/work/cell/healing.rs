@@ -42,7 +42,8 @@ pub(crate) struct Healer {
 }
 
 impl Healer {
-    /// Runs an instance until the cluster has to know its end. Returns its last driver.
+    /// Runs an instance. If it crashes while the servers are unreachable, restarts it here after a backoff. Otherwise
+    /// sends its end to `run.observations`. Returns its last driver.
     pub(crate) async fn supervise(
         self,
         mut run: InstanceRun,
@@ -50,34 +51,39 @@ impl Healer {
     ) -> Arc<dyn Driver> {
         // All runs share the permission and its secrets, because a worker without servers could not fetch them again.
         let permission = permission.shared();
-        let is_unreported =
-            |crash: &Crash| self.committed_count().is_some_and(|committed| committed != crash.count);
+        let is_unreported = |crash: &Crash| {
+            self.committed_count().is_some_and(|committed_count| committed_count != crash.count)
+        };
         if let Some(Crash { count, reason }) = self.kept_crash.clone().filter(is_unreported) {
             let _ = run.observations.send(Observation::Restarted { count, reason });
         }
+
         let mut crash: Option<Crash> = None;
         let end = loop {
             let (end, healthy_for) = self.run_once(&run, permission.clone().boxed(), crash.as_ref()).await;
             let was_permitted_to_start = matches!(permission.peek(), Some(Ok(_)));
-            let (Observation::Crashed { reason }, Some(committed)) = (&end, self.committed_count()) else {
+            let (Observation::Crashed { reason }, Some(committed_count)) = (&end, self.committed_count())
+            else {
                 break end;
             };
             if !was_permitted_to_start {
                 break end;
             }
-            let earlier = crash.as_ref().map_or(committed, |crash| crash.count);
-            let count = if healthy_for > FORGOTTEN_AFTER { 1 } else { earlier.saturating_add(1) };
+
+            let earlier_count = crash.as_ref().map_or(committed_count, |crash| crash.count);
+            let count = if healthy_for > FORGOTTEN_AFTER { 1 } else { earlier_count.saturating_add(1) };
             mutant!("cell-never-heals", break end);
-            let Some(mut wait) = self.restarts.wait(count) else {
+            let Some(mut backoff) = self.restarts.wait(count) else {
                 break end;
             };
-            mutant!("cell-heals-without-backoff", wait = Duration::ZERO);
+            mutant!("cell-heals-without-backoff", backoff = Duration::ZERO);
             tokio::select! {
                 biased;
                 () = run.stop.cancelled() => break Observation::Stopped,
                 () = self.reporter.await_contact(&self.subject) => break end,
-                () = sleep(wait.max(CONTACT_WAIT)) => {}
+                () = sleep(backoff.max(CONTACT_WAIT)) => {}
             }
+
             sometimes!("a cell restarts an instance without the servers");
             tracing::warn!(
                 count,
@@ -91,6 +97,7 @@ impl Healer {
             run.continues = false;
             run.was_healthy = false;
         };
+
         if matches!(end, Observation::Crashed { .. }) {
             let Subject { key, instance, .. } = &self.subject;
             self.drivers.hold_images(key, instance.instance_guid, ImageUse::NextStart);
@@ -106,29 +113,31 @@ impl Healer {
         self.reporter.link.assignment().instances.get(&self.subject.instance.instance_guid)?.crash_count
     }
 
-    /// Returns the end of one run, and for how long it was healthy.
+    /// Runs the instance once, and forwards its restart and its health to `run.observations`. Returns its end, and
+    /// for how long it was healthy. After a `previous_crash`, it has [`RECOVERY_WAIT`] to become healthy once the
+    /// servers are reachable again. Otherwise it is stopped, and ends with that crash.
     async fn run_once(
         &self,
         run: &InstanceRun,
         permission: StartPermission,
         previous_crash: Option<&Crash>,
     ) -> (Observation, Duration) {
-        let (observations, mut seen) = mpsc::unbounded_channel();
+        let (observations, mut receiver) = mpsc::unbounded_channel();
         let stop = run.stop.child_token();
-        let once = InstanceRun { observations, stop: stop.clone(), ..run.clone() }.finish(permission);
+        let running = InstanceRun { observations, stop: stop.clone(), ..run.clone() }.finish(permission);
         let follow = async {
             // The guardian keeps this clock while the node restarts.
             let uptime = async || (run.driver.since(StepId::ROOT.named("uptime")).await, Instant::now());
-            let mut healthy = if run.was_healthy { Some(uptime().await) } else { None };
+            let mut uptime_reading = if run.was_healthy { Some(uptime().await) } else { None };
             let give_up = async {
                 self.reporter.await_contact(&self.subject).await;
                 sleep(RECOVERY_WAIT).await;
                 stop.cancel();
                 pending().await
             };
-            let mut next = tokio::select! {
+            let mut observation = tokio::select! {
                 biased;
-                next = seen.recv() => next,
+                observation = receiver.recv() => observation,
                 never = give_up, if previous_crash.is_some() => never,
             };
             if let Some(Crash { count, reason }) = previous_crash {
@@ -139,16 +148,17 @@ impl Healer {
                 let _ =
                     run.observations.send(Observation::Restarted { count: *count, reason: reason.clone() });
             }
-            if next == Some(Observation::Running) {
+
+            if observation == Some(Observation::Running) {
                 let _ = run.observations.send(Observation::Running);
-                healthy = Some(uptime().await);
-                next = seen.recv().await;
+                uptime_reading = Some(uptime().await);
+                observation = receiver.recv().await;
             }
-            let end = next.expect("each run reports its end");
-            let healthy_for = healthy.map(|(uptime, read_at)| uptime + read_at.elapsed());
+            let end = observation.expect("each run reports its end");
+            let healthy_for = uptime_reading.map(|(uptime, read_at)| uptime + read_at.elapsed());
             (end, healthy_for.unwrap_or_default())
         };
-        let (_, (end, healthy_for)) = futures::join!(once, follow);
+        let (_, (end, healthy_for)) = futures::join!(running, follow);
         (end, healthy_for)
     }
 }

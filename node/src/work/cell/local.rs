@@ -115,8 +115,8 @@ pub struct CellMachine {
     pub images: Option<Arc<Images>>,
 }
 
-/// Makes a cell of this machine. `kept` has the instances and tasks of earlier incarnations that the guardian
-/// has kept. Removes the files of all others.
+/// Builds the tools with which this machine runs as a cell. `kept` has the instances and tasks of earlier
+/// incarnations that the guardian has kept. Removes the files of all others.
 ///
 /// Call it on a thread of the runtime that may block.
 ///
@@ -131,6 +131,7 @@ pub fn tools(config: &CellSettings, machine: CellMachine, kept: Vec<KeptInstance
     let schemes = if images.is_some() { vec![IMAGE_SCHEME.into()] } else { Vec::new() };
     let cell =
         HostCell::new(guardian.clone(), directories.clone(), config.allow_root, networks, volumes, images);
+
     let kept = continuable(&guardian, &directories, kept)?;
     let remove = |directory: &Path| Handle::current().block_on(cell.remove(directory.to_owned()));
     directories.clean_up(Bounds::default().age_max, &kept, remove)?;
@@ -140,12 +141,13 @@ pub fn tools(config: &CellSettings, machine: CellMachine, kept: Vec<KeptInstance
         guardian.remove(&in_data.downloads)?;
     }
     let capacity = capacity::detect(config, work.as_ref().unwrap_or(&data))?;
+
     // Instances may listen on any address of the machine.
-    let listened_on: IpAddr = match address {
+    let listen_ip: IpAddr = match address {
         IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
         IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
     };
-    let ports = HostPorts::new(listened_on, config.ports.clone());
+    let ports = HostPorts::new(listen_ip, config.ports.clone());
     if let Err(error) = ports.resume(&data.join("next-port")) {
         tracing::warn!(%error, "cannot open the file next-port: instances may get recently used ports");
     }
@@ -162,8 +164,9 @@ pub fn tools(config: &CellSettings, machine: CellMachine, kept: Vec<KeptInstance
     };
     let irreplaceable = kept.iter().filter(|kept| kept.is_irreplaceable()).map(|kept| kept.id.0).collect();
     let kept = Mutex::new(kept.into_iter().map(restore_allocation).collect());
+
     let devices = config.devices.clone();
-    let limits_cpu = unlimited.iter().all(|it| it.limit != Limit::Cpu);
+    let limits_cpu = unlimited.iter().all(|unenforced| unenforced.limit != Limit::Cpu);
     let drivers = HostDrivers {
         cell: Arc::new(cell),
         ports,
@@ -202,8 +205,10 @@ fn continuable(
     kept: Vec<KeptInstance>,
 ) -> io::Result<Vec<ResumableInstance>> {
     let mut continuable = Vec::new();
-    let has_its_directory =
-        |kept: &ResumableInstance| kept.last_number == 0 || directories.instance(kept.id).exists();
+    let has_its_directory = |kept: &ResumableInstance| {
+        let has_started_no_process = kept.last_number == 0;
+        has_started_no_process || directories.instance(kept.id).exists()
+    };
     for kept in kept {
         if let Some(kept) = ResumableInstance::read(&kept).filter(has_its_directory) {
             continuable.push(kept);
@@ -224,6 +229,8 @@ impl Drivers for HostDrivers {
         self.kept.lock().expect("no holder panics").get(&guid)?.crash.clone()
     }
 
+    /// Stops a kept unit, and then releases its ports. One with ports first keeps serving for `after`. It has
+    /// `within` from SIGTERM to SIGKILL. The stop rules with which it started override both times.
     fn end_kept(&self, guid: u128, after: Duration, within: Duration) -> BoxFuture<'static, ()> {
         let Some(allocation) = self.take_kept(guid) else { return ready(()).boxed() };
         let StopRules { after, within } = allocation.stop_rules.unwrap_or(StopRules { after, within });
@@ -241,6 +248,8 @@ impl Drivers for HostDrivers {
         .boxed()
     }
 
+    /// Allocates the ports of an instance, or takes over those of a kept one, and returns its driver and its
+    /// addresses. Starts no process.
     fn instance(
         &self,
         key: &ActualKey,
@@ -258,6 +267,7 @@ impl Drivers for HostDrivers {
         };
         let allocation = self.allocate(id, &definition.ports, needs)?;
         let PrivatePorts { tunnel, proxy, has_filter } = allocation.private.ports.clone();
+
         let parts = Parts {
             work: UnitDefinition::of_instance(key, definition),
             output: output_name(key.guid.as_str(), key.index),
@@ -268,6 +278,7 @@ impl Drivers for HostDrivers {
         };
         let instance = self.build_instance(id, parts)?;
         self.held().remove(&(key.clone(), ImageUse::NextStart));
+
         let to_record =
             |port: &PortMapping| actual::PortMapping { container_port: port.container, host_port: port.host };
         let ports = instance.environment.ports.iter().map(to_record).collect();
@@ -295,6 +306,8 @@ impl Drivers for HostDrivers {
         self.register(guid, self.find(guid).expect("the caller holds the last driver").renewed())
     }
 
+    /// Pulls the images of the next `version` and checks its host paths and devices, through a temporary instance
+    /// without ports or limits. Holds the images for the next start.
     fn prepare(
         &self,
         key: &ActualKey,
@@ -361,9 +374,12 @@ impl Drivers for HostDrivers {
         guid.and_then(|guid| self.find(guid)).is_some_and(|driver| driver.evict(reason))
     }
 
+    /// Returns the directory and the `disk_mb` of each running unit that has this limit, if the policy of its project
+    /// enforces it.
     fn disk_limits(&self) -> Vec<(PathBuf, u32)> {
-        let running =
-            Vec::from_iter(self.drivers().iter().filter_map(|(guid, it)| Some((*guid, it.upgrade()?))));
+        let running = Vec::from_iter(
+            self.drivers().iter().filter_map(|(guid, driver)| Some((*guid, driver.upgrade()?))),
+        );
         let mut limited = running.into_iter().filter(|(_, driver)| driver.contents.disk_mb > 0).peekable();
         if limited.peek().is_none() {
             return Vec::new();
@@ -375,16 +391,20 @@ impl Drivers for HostDrivers {
         };
         let enforced = limited.filter(|(_, driver)| is_enforced(&driver.contents.name));
         enforced
-            .map(|(guid, it)| (self.cell.directories.instance(InstanceId(guid)), it.contents.disk_mb))
+            .map(|(guid, driver)| (self.cell.directories.instance(InstanceId(guid)), driver.contents.disk_mb))
             .collect()
     }
 
+    /// Returns the IPv4 addresses of this machine except loopback, its range of ports, and how its containers are
+    /// networked.
     fn network(&self) -> CellNetwork {
-        let of_devices =
-            getifaddrs().into_iter().flatten().filter_map(|it| Some(it.address?.as_sockaddr_in()?.ip()));
+        let interface_addresses = getifaddrs()
+            .into_iter()
+            .flatten()
+            .filter_map(|interface| Some(interface.address?.as_sockaddr_in()?.ip()));
         // Behind a NAT, no device has the address that callers use.
         let advertised = if let IpAddr::V4(address) = self.address { Some(address) } else { None };
-        let addresses = of_devices.chain(advertised).filter(|address| !address.is_loopback());
+        let addresses = interface_addresses.chain(advertised).filter(|address| !address.is_loopback());
         CellNetwork {
             addresses: BTreeSet::from_iter(addresses.map(Ipv4Addr::to_bits)).into_iter().collect(),
             ports: self.port_range.clone().into_inner(),
@@ -411,11 +431,12 @@ impl Drivers for HostDrivers {
     }
 
     fn expire_output(&self, age_max: Duration) -> io::Result<()> {
+        // Kept units have no driver yet, so their output would count as that of ended ones.
         if !self.kept().is_empty() {
             return Ok(());
         }
         let running: Vec<_> =
-            self.drivers().values().filter_map(|it| Some(it.upgrade()?.output.clone())).collect();
+            self.drivers().values().filter_map(|driver| Some(driver.upgrade()?.output.clone())).collect();
         self.cell.directories.expire_output(age_max, running.iter().map(PathBuf::as_path))
     }
 
@@ -513,12 +534,16 @@ impl HostDrivers {
         })
     }
 
+    /// Assembles the contents, environment and resources of an instance or a task, for a container or a host process.
+    /// Fails if a new container asks for a device that `cell.devices` does not allow, or if a host process in its own
+    /// network publishes ports.
     fn build_instance(&self, id: InstanceId, parts: Parts<'_>) -> Result<Instance, DriverError> {
         let Parts { work, output, identity, env, mut resources, allocation } = parts;
         let Allocation { ports, private, own_network, last_number, .. } = allocation;
         let mut contents = work.contents(self.address)?;
         let mut environment =
             Environment { identity, env, address: self.address, ports: ports.ports().to_vec(), inside: None };
+
         match &mut contents.container {
             Some(container) => {
                 let is_kept = last_number.is_some();
@@ -565,7 +590,8 @@ impl HostDrivers {
     }
 }
 
-/// A host process binds its fixed ports itself. So they are also the host ports of equal `ports`.
+/// Adjusts the environment of a host process, which binds its published ports itself: a port that it publishes for
+/// TCP is its own host port. Without any port mappings, `PORT` is the first published port.
 fn bind_fixed_ports(environment: &mut Environment, publish: &[Publish]) {
     for mapping in &mut environment.ports {
         if publish.iter().any(|fixed| fixed.port == mapping.container && !fixed.is_udp) {

@@ -91,6 +91,7 @@ pub(crate) fn plan(
 ) -> Vec<CellAction> {
     let assigned = assigned_units(assignment, me);
     let announce = needs_announcement(assignment.status).then_some(CellAction::Announce);
+
     let mut changes: Vec<CellAction> = assigned
         .iter()
         .filter_map(|(unit, AssignedUnit { desired, guid })| match (desired, held.get(unit)) {
@@ -105,10 +106,12 @@ pub(crate) fn plan(
         })
         .collect();
     mutant!("cell-stop-not-passed-on", changes.retain(|step| !matches!(step, CellAction::Stop(_))));
-    let stops =
-        held.iter().filter(|(unit, held)| **held == UnitStage::Active && !assigned.contains_key(unit));
-    let mut stops: Vec<CellAction> = stops.map(|(unit, _)| CellAction::Stop(unit.clone())).collect();
+
+    let unassigned =
+        held.iter().filter(|(unit, stage)| **stage == UnitStage::Active && !assigned.contains_key(unit));
+    let mut stops: Vec<CellAction> = unassigned.map(|(unit, _)| CellAction::Stop(unit.clone())).collect();
     mutant!("unwanted-work-kept", stops.clear());
+
     let replaced = replaced(assignment.status, kept, &assigned).map(CellAction::EndKept);
     announce.into_iter().chain(changes).chain(stops).chain(replaced).collect()
 }

@@ -29,12 +29,14 @@ pub(crate) struct Preparation {
 }
 
 impl Preparations {
-    /// Cancels those that the cluster no longer wants, and returns those that start now. Call [`Self::finish`] after each.
+    /// Cancels the preparations that the assignment no longer asks for, by dropping their guards. Registers and
+    /// returns those that must start. Call [`Self::finish`] after each.
     pub(crate) fn begin(&mut self, assignment: &Assignment) -> Vec<Preparation> {
         let instances = &assignment.instances;
         self.0.retain(|(guid, version), _| {
             instances.get(guid).is_some_and(|assigned| assigned.upcoming == Some(*version))
         });
+
         let mut due = Vec::new();
         for (guid, assigned) in instances {
             let Some(version) = assigned.upcoming else { continue };
@@ -62,7 +64,8 @@ impl Preparations {
 }
 
 impl Preparation {
-    /// Does the work, and reports its result.
+    /// Keeps the current images for a rollback, prepares the next version in up to [`ATTEMPTS_MAX`] attempts, and
+    /// reports the result unless it is cancelled.
     pub(crate) async fn run(self, drivers: Arc<dyn Drivers>, reporter: Reporter) {
         let Self { id: (instance_guid, version), key, definition, stop } = self;
         drivers.hold_images(&key, instance_guid, ImageUse::Rollback);

@@ -62,16 +62,17 @@ impl Reporter {
     ) {
         let mut batch = Vec::new();
         while observations.recv_many(&mut batch, usize::MAX).await > 0 {
-            for seen in &batch {
-                self.counted.observe(seen);
+            for observation in &batch {
+                self.counted.observe(observation);
             }
             // After an outage, only the last restart matters.
-            let last_restart = batch.iter().rposition(|seen| matches!(seen, Observation::Restarted { .. }));
-            for seen in batch.drain(..).skip(last_restart.unwrap_or(0)) {
-                if seen != Observation::Running {
+            let last_restart =
+                batch.iter().rposition(|observation| matches!(observation, Observation::Restarted { .. }));
+            for observation in batch.drain(..).skip(last_restart.unwrap_or(0)) {
+                if observation != Observation::Running {
                     failpoint!("instance: ended, not reported");
                 }
-                self.commit(subject.report(seen, &*self.link), || true).await;
+                self.commit(subject.report(observation, &*self.link), || true).await;
             }
         }
     }
@@ -82,21 +83,22 @@ impl Reporter {
         self.commit(subject.report(no_op, &*self.link), || true).await;
     }
 
-    /// Gets the address of an instance that needs one.
+    /// Asks the cluster for an address from `pool`, if the instance has a tunnel port. Fails if the instance still
+    /// has no address afterwards.
     pub(crate) async fn attach(&self, subject: &Subject, pool: Range<u32>) -> Result<(), DriverError> {
         let key = subject.key.clone();
         let instance_guid = subject.instance.instance_guid;
         let Some(tunnel_port) = subject.net.tunnel_port else { return Ok(()) };
-        let is_missing = || {
+        let lacks_address = || {
             self.link
                 .assignment()
                 .instances
                 .get(&instance_guid)
-                .is_some_and(|it| it.address == Address::Missing)
+                .is_some_and(|assigned| assigned.address == Address::Missing)
         };
         let attach = Box::new(Attach { cell: Arc::clone(&subject.net.address), tunnel_port, pool });
-        self.commit(HostReport::Attach { key, instance_guid, attach }, is_missing).await;
-        if is_missing() { Err(DriverError::NoAddress) } else { Ok(()) }
+        self.commit(HostReport::Attach { key, instance_guid, attach }, lacks_address).await;
+        if lacks_address() { Err(DriverError::NoAddress) } else { Ok(()) }
     }
 
     /// Reports that an instance could not be started at all.
@@ -159,10 +161,11 @@ impl Reporter {
 }
 
 impl Subject {
-    fn report(&self, seen: Observation, link: &dyn Link) -> HostReport {
+    /// Translates an observation of this instance into the report for the cluster.
+    fn report(&self, observation: Observation, link: &dyn Link) -> HostReport {
         let key = self.key.clone();
         let instance_guid = self.instance.instance_guid;
-        match seen {
+        match observation {
             Observation::Running => HostReport::Running { key, instance_guid, net: Arc::clone(&self.net) },
             Observation::Idle => {
                 let net =
@@ -183,7 +186,8 @@ impl Subject {
             Observation::NoKey { reason } => {
                 let assignment = link.assignment();
                 // Only a cluster at version 5 asks for tags. An older server could not decode the cause.
-                let knows_v5 = assignment.instances.get(&instance_guid).is_some_and(|it| it.tags_output);
+                let knows_v5 =
+                    assignment.instances.get(&instance_guid).is_some_and(|assigned| assigned.tags_output);
                 let cause = knows_v5.then_some(CrashCause::NoKey);
                 let node = words::machine(link.incarnation().node, knows_v5.then_some(&*assignment.name));
                 let reason = crash::reason_without_key(node, &reason);

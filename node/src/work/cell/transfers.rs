@@ -34,7 +34,8 @@ pub trait Transfers: Send + Sync {
     ) -> BoxFuture<'a, Result<(), DriverError>>;
 }
 
-/// Does the work of the present phase, and reports it.
+/// Does this node's work for the current phase of a volume's transfer, and reports the progress. After a failure, it
+/// logs the error and waits before it returns.
 pub(crate) async fn advance(
     name: VolumeName,
     volume: Volume,
@@ -43,9 +44,9 @@ pub(crate) async fn advance(
     reporter: &Reporter,
 ) {
     let Some(transfer) = volume.transfer else { return };
-    let receives = transfer.receiver() == Some(reporter.link.incarnation().node);
-    let done = match transfer.phase {
-        TransferPhase::Copying if receives => {
+    let is_receiver = transfer.receiver() == Some(reporter.link.incarnation().node);
+    let result = match transfer.phase {
+        TransferPhase::Copying if is_receiver => {
             let mut is_whole = transfers.receive(name.as_str(), transfer).await;
             mutant!("partial-import-used", is_whole = true);
             Ok(if is_whole { TransferProgress::Received } else { TransferProgress::Closed })
@@ -64,7 +65,8 @@ pub(crate) async fn advance(
             drivers.delete_volume(name.as_str()).await.map(|()| TransferProgress::Discarded)
         }
     };
-    match done {
+
+    match result {
         Ok(progress) => {
             reporter
                 .commit(HostReport::VolumeTransfer { name, revision: transfer.revision, progress }, || true)
@@ -94,11 +96,12 @@ async fn install(
 pub(crate) async fn sweep(transfers: &dyn Transfers, link: &dyn Link) {
     let assignment = link.assignment();
     let is_over = |number: u128| {
-        let is_needed = |it: Transfer| it.number() == number && it.phase != TransferPhase::Discarding;
-        // See `Transfer::number`.
+        let is_needed =
+            |transfer: Transfer| transfer.number() == number && transfer.phase != TransferPhase::Discarding;
+        // The upper 64 bits are the transfer's revision; see `Transfer::number`.
         let revision = number >> 64;
         let has_begun = revision <= u128::from(assignment.index);
-        has_begun && !assignment.volumes.values().any(|it| it.transfer.is_some_and(is_needed))
+        has_begun && !assignment.volumes.values().any(|volume| volume.transfer.is_some_and(is_needed))
     };
     if let Err(reason) = transfers.sweep(&is_over).await {
         tracing::warn!(%reason, "cannot delete the rest of a volume's transfer");

@@ -24,7 +24,8 @@ use crate::work::instance::driver::DriverError;
 /// The wait after a directory could not be deleted or renamed.
 pub(super) const TRY_AGAIN: Duration = Duration::from_secs(10);
 
-/// Whether a unit has to wait for the end of another one on its cell.
+/// Whether the `new` instance has to wait for the end of the `old` one on its cell: their fixed ports collide, or
+/// they share a volume or local data and must not overlap. Tasks never wait.
 pub(crate) fn must_wait_for_end_of(new: (&Unit, &Bindings), old: (&Unit, &Bindings)) -> bool {
     let ((Unit::Instance { key: new_key, .. }, new), (Unit::Instance { key: old_key, .. }, old)) = (new, old)
     else {
@@ -39,7 +40,8 @@ pub(crate) fn must_wait_for_end_of(new: (&Unit, &Bindings), old: (&Unit, &Bindin
     new.ports.iter().any(|port| old.ports.iter().any(|other| port.collides_with(other)))
 }
 
-/// Makes sure that a volume has its directory.
+/// Makes sure that a volume of this node has its directory. Creates it on the first use, and has the cluster record
+/// that use. If the directory of a used volume is missing, fails instead of creating an empty one.
 pub(crate) async fn ensure_directory(
     name: &VolumeName,
     drivers: &dyn Drivers,
@@ -58,6 +60,7 @@ pub(crate) async fn ensure_directory(
         volume.ok_or_else(|| DriverError::VolumeElsewhere(name.clone(), cell_name()))
     };
     let failed = |error| DriverError::Volume(name.clone(), Box::new(error));
+
     let Volume { mut was_used, revision, .. } = own_volume()?;
     mutant!("empty-volume-made", was_used = false);
     if !was_used {
@@ -66,6 +69,7 @@ pub(crate) async fn ensure_directory(
         let is_recorded = own_volume()?.was_used;
         return if is_recorded { Ok(()) } else { Err(failed(DriverError::UseNotRecorded)) };
     }
+
     if drivers.has_volume(name.as_str()).await.map_err(failed)? {
         return Ok(());
     }

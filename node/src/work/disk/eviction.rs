@@ -29,8 +29,9 @@ struct Measurement {
 }
 
 impl Measurement {
-    /// The directories whose end would help, with their sizes; the one that has grown most comes first. There are none
-    /// if other files, such as those of a volume, have taken most of the room since `before`.
+    /// Returns the directories whose work should be evicted, with their sizes, by their growth since `before`,
+    /// largest first. Returns none if other files, such as those of a volume, have taken most of the space. Each file
+    /// counts as at least `inode_bytes`, which is 0 unless inodes are scarce.
     fn culprits(&self, before: &Self, inode_bytes: u64) -> Vec<(&PathBuf, TreeSize)> {
         let are_inodes_scarce = inode_bytes > 0;
         let weight = |size: TreeSize| size.weight(inode_bytes);
@@ -47,6 +48,7 @@ impl Measurement {
         });
         let mut grown: Vec<_> = grown.collect();
         grown.sort_by_key(|(growth, ..)| std::cmp::Reverse(*growth));
+
         let total_growth: u64 = grown.iter().map(|(growth, ..)| growth).sum();
         // The earlier free space ignores inodes if they were not scarce yet.
         let free_by_inodes =
@@ -56,7 +58,9 @@ impl Measurement {
         if !is_work_the_cause {
             return Vec::new();
         }
+
         let largest_growth = grown.first().map_or(0, |(growth, ..)| *growth);
+        // Spare those that have grown much less than the first, and those too small to make a difference.
         grown.retain(|(growth, _, size)| {
             *growth > largest_growth / 2 && weight(*size) >= self.space.reserve() / 10
         });
@@ -74,7 +78,7 @@ impl DiskKeeper {
     /// Polls the disk, measures running work when the free space has moved, and ends work that takes the reserve. Never
     /// returns.
     pub(super) async fn guard_reserve(&self, drivers: Option<&dyn Drivers>) {
-        let mut last = None::<Measurement>;
+        let mut last_measurement = None::<Measurement>;
         let mut measured_at = None::<Instant>;
         let mut most_free_since_measured = 0;
         loop {
@@ -83,11 +87,12 @@ impl DiskKeeper {
                 continue;
             };
             let unknown_sizes = || self.running_directories().into_iter().map(|path| (path, None)).collect();
-            let before = last.get_or_insert_with(|| Measurement {
+            let before = last_measurement.get_or_insert_with(|| Measurement {
                 space,
                 free_inodes: self.free_inodes(),
                 sizes: unknown_sizes(),
             });
+
             most_free_since_measured = space.free.max(most_free_since_measured);
             let is_due = if space.is_low() {
                 let consumed = most_free_since_measured - space.free;
@@ -102,8 +107,9 @@ impl DiskKeeper {
                 let has_unknown_size = before.sizes.values().any(Option::is_none);
                 (has_moved || has_unknown_size) && measured_at.is_none_or(|at| at.elapsed() > MEASURE_EVERY)
             };
-            if is_due && let Some(now) = self.measure_and_evict(space, before, drivers).await {
-                *before = now;
+
+            if is_due && let Some(measurement) = self.measure_and_evict(space, before, drivers).await {
+                *before = measurement;
                 measured_at = Some(Instant::now());
                 most_free_since_measured = space.free;
             }
@@ -122,25 +128,30 @@ impl DiskKeeper {
         if !space.is_low() {
             // There is no hurry, so count all files: a partial size is no baseline for later growth.
             return tokio::select! {
-                now = self.measure_work(space, COUNT_MAX) => Some(now),
+                measurement = self.measure_work(space, COUNT_MAX) => Some(measurement),
                 () = self.await_shortage() => None,
             };
         }
         let inode_bytes = bytes_per_scarce_inode(&self.work);
         let are_inodes_scarce = inode_bytes > 0;
-        let evict = |now: &_| self.evict(now, before, drivers);
-        let mut now = self.measure_work(space, if are_inodes_scarce { COUNT_MAX } else { MEASURE_MAX }).await;
-        let mut ended = evict(&now);
-        if ended.is_none() && !are_inodes_scarce && now.sizes.values().flatten().any(|size| size.is_partial) {
-            now = self.measure_work(space, COUNT_MAX).await;
-            ended = evict(&now);
+        let evict = |measurement: &_| self.evict(measurement, before, drivers);
+        let time_limit = if are_inodes_scarce { COUNT_MAX } else { MEASURE_MAX };
+        let mut measurement = self.measure_work(space, time_limit).await;
+        let mut evicted_directory = evict(&measurement);
+
+        // A quick measurement that ran out of time may have missed the culprit, so repeat it with more time.
+        let was_cut_short =
+            !are_inodes_scarce && measurement.sizes.values().flatten().any(|size| size.is_partial);
+        if evicted_directory.is_none() && was_cut_short {
+            measurement = self.measure_work(space, COUNT_MAX).await;
+            evicted_directory = evict(&measurement);
         }
-        if let Some(ended) = ended {
+        if let Some(evicted_directory) = evicted_directory {
             // Forget its size, because a restart in place would use the same directory.
-            now.sizes.remove(&ended);
+            measurement.sizes.remove(&evicted_directory);
             self.await_room().await;
         }
-        Some(now)
+        Some(measurement)
     }
 
     async fn await_shortage(&self) {
@@ -152,19 +163,20 @@ impl DiskKeeper {
         }
     }
 
-    /// For a node that waits for room to start, and so has seen nothing grow. It ends the largest instance or task only if
-    /// the files of that one exceed the whole reserve.
+    /// Ends the largest kept instance or task, if the disk is low and its files alone exceed the reserve. This is for
+    /// a node that waits for space to start, and so has no earlier measurement to compare with.
     pub(crate) async fn evict_at_start(&self) -> io::Result<()> {
         let space = Space::at(&self.work)?;
         let guardian = self.executor.instances();
         if !space.is_low() {
             return Ok(());
         }
+
         let kept = guardian.kept().await.map_err(io::Error::other)?;
         let kept = Vec::from_iter(
-            kept.iter().filter_map(ResumableInstance::read).filter(|it| !it.is_irreplaceable()),
+            kept.iter().filter_map(ResumableInstance::read).filter(|instance| !instance.is_irreplaceable()),
         );
-        let directories = Vec::from_iter(kept.iter().map(|it| self.directories.instance(it.id)));
+        let directories = Vec::from_iter(kept.iter().map(|instance| self.directories.instance(instance.id)));
         let sizes = self.measure_with_deleted(&directories, COUNT_MAX).await?;
         let inode_bytes = bytes_per_scarce_inode(&self.work);
         let largest = kept.iter().zip(sizes).max_by_key(|(_, size)| size.weight(inode_bytes));
@@ -184,7 +196,8 @@ impl DiskKeeper {
         statvfs(&self.work).map_or(u64::MAX, |disk| disk.files_available())
     }
 
-    /// Counts each deleted file that work has open for the directory of that work.
+    /// Measures `directories` within a time limit. Adds the deleted files that a workload still has open to the size
+    /// of its directory.
     pub(super) async fn measure_with_deleted(
         &self,
         directories: &[PathBuf],
@@ -192,15 +205,15 @@ impl DiskKeeper {
     ) -> io::Result<Vec<TreeSize>> {
         let mut sizes = self.measure(directories, within).await?;
         let disk_bytes = space_at(self.work.clone()).await.map_or(0, |space| space.total);
-        for found in self.executor.instances().deleted_files(disk_bytes).await.map_err(io::Error::other)? {
-            let directory = match found.holder {
+        for deleted in self.executor.instances().deleted_files(disk_bytes).await.map_err(io::Error::other)? {
+            let directory = match deleted.holder {
                 Holder::Instance(id) => self.directories.instance(id),
                 Holder::Process(key) => scratch::root(&self.work).join(key.to_string()),
             };
             if let Some((_, size)) = directories.iter().zip(&mut sizes).find(|(path, _)| **path == directory)
             {
-                size.bytes += found.bytes;
-                size.files += found.files;
+                size.bytes += deleted.bytes;
+                size.files += deleted.files;
             }
         }
         Ok(sizes)
@@ -245,7 +258,8 @@ impl DiskKeeper {
         None
     }
 
-    /// Gives the room a moment to return, so that no second piece of work ends for the same shortage.
+    /// Waits up to [`MEASURE_MAX`] for the space of evicted work to become free, so that one shortage evicts only
+    /// once.
     async fn await_room(&self) {
         let began = Instant::now();
         while began.elapsed() < MEASURE_MAX && space_at(self.work.clone()).await.is_some_and(Space::is_low) {

@@ -45,6 +45,7 @@ pub(super) enum DiskTask {
 }
 
 impl DiskKeeper {
+    /// Measures `directories` in the helper process, in batches that share the time `within` by their length.
     pub(super) async fn measure(
         &self,
         directories: &[PathBuf],
@@ -52,9 +53,9 @@ impl DiskKeeper {
     ) -> io::Result<Vec<TreeSize>> {
         let mut sizes = Vec::new();
         for batch in directories.chunks(MEASURED_MAX) {
-            let within = within * batch.len() as u32 / directories.len() as u32;
-            let output =
-                self.run_in_helper(DiskTask::Measure { directories: batch.to_vec(), within }).await?;
+            let batch_time = within * batch.len() as u32 / directories.len() as u32;
+            let task = DiskTask::Measure { directories: batch.to_vec(), within: batch_time };
+            let output = self.run_in_helper(task).await?;
             sizes.extend(serde_json::from_str::<Vec<TreeSize>>(last_line(&output))?);
         }
         Ok(sizes)
@@ -69,7 +70,7 @@ impl DiskKeeper {
     /// Runs a task in the helper process, and returns its output.
     pub(super) async fn run_in_helper(&self, task: DiskTask) -> io::Result<String> {
         let mut user = self.user.clone();
-        // Under root, host processes may run as any user.
+        // Under root, host processes may run as any user, so only root can measure all their files.
         let runs_as_root =
             geteuid().is_root() && matches!(task, DiskTask::Measure { .. } | DiskTask::MeasureVolumes { .. });
         if runs_as_root {
@@ -91,6 +92,8 @@ pub(in crate::work) fn main() -> ExitCode {
     })
 }
 
+/// Runs `task` in the helper process, and prints measurements as JSON. With `has_containers`, it first gains access
+/// to the files of containers.
 fn execute(has_containers: bool, task: DiskTask) -> io::Result<()> {
     if has_containers {
         own_container_files()?;

@@ -59,44 +59,47 @@ pub(super) fn disk_at(path: &Path) -> Option<DiskSpace> {
 pub(super) fn sizes_of(directories: &[PathBuf], within: Duration) -> Vec<TreeSize> {
     let began = Instant::now();
     let count = directories.len();
-    let measure = |(at, directory): (usize, &PathBuf)| {
-        size_of(directory, time_share(within, began.elapsed(), at, count))
+    let measure = |(index, directory): (usize, &PathBuf)| {
+        size_of(directory, time_share(within, began.elapsed(), index, count))
     };
     directories.iter().enumerate().map(measure).collect()
 }
 
-/// The time for directory number `at`. It leaves half of the remaining time to the next ones, and a late one still gets a little.
-fn time_share(within: Duration, elapsed: Duration, at: usize, count: usize) -> Duration {
-    let least = within / 2 / count.max(10) as u32;
+/// Returns the time for measuring directory `index` of `count`. It leaves half of the remaining time to the next
+/// ones, and a late one still gets a minimum.
+fn time_share(within: Duration, elapsed: Duration, index: usize, count: usize) -> Duration {
+    let minimum = within / 2 / count.max(10) as u32;
     let remaining = within.saturating_sub(elapsed);
-    let shares = (count - at).min(2) as u32;
-    (remaining / shares).max(least)
+    let shares = (count - index).min(2) as u32;
+    (remaining / shares).max(minimum)
 }
 
-/// The largest volumes in a directory, and then the sum of the others on its disk.
+/// Measures the volumes in `directory`. Returns the largest ones on its disk, then the largest ones on other disks,
+/// and last an unnamed entry with the sum of all else on its disk.
 pub(super) fn volume_sizes(directory: &Path, within: Duration) -> Vec<VolumeSize> {
     let paths = Vec::from_iter(entries(directory));
     let inode_bytes = bytes_per_scarce_inode(directory);
-    let mut all = Vec::from_iter(paths.iter().zip(sizes_of(&paths, within)));
-    all.sort_by_key(|(_, size)| Reverse(size.weight(inode_bytes)));
-    let mut rest = VolumeSize { device: device(directory), ..VolumeSize::default() };
-    let mut here = Vec::new();
-    let mut elsewhere = Vec::new();
-    for (path, size) in all {
+    let mut by_size = Vec::from_iter(paths.iter().zip(sizes_of(&paths, within)));
+    by_size.sort_by_key(|(_, size)| Reverse(size.weight(inode_bytes)));
+
+    let mut remainder = VolumeSize { device: device(directory), ..VolumeSize::default() };
+    let mut on_this_disk = Vec::new();
+    let mut on_other_disks = Vec::new();
+    for (path, size) in by_size {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         let device = device(path);
-        let is_here = device == rest.device;
-        let named = if is_here { &mut here } else { &mut elsewhere };
+        let is_on_this_disk = device == remainder.device;
+        let named = if is_on_this_disk { &mut on_this_disk } else { &mut on_other_disks };
         if named.len() < VOLUMES_NAMED && !name.starts_with('.') {
-            let other_disk = if is_here { None } else { disk_at(path) };
+            let other_disk = if is_on_this_disk { None } else { disk_at(path) };
             named.push(VolumeSize { name: Some(name.into_owned()), size, device, other_disk });
-        } else if is_here {
-            rest.size.bytes += size.bytes;
-            rest.size.files += size.files;
-            rest.size.is_partial |= size.is_partial;
+        } else if is_on_this_disk {
+            remainder.size.bytes += size.bytes;
+            remainder.size.files += size.files;
+            remainder.size.is_partial |= size.is_partial;
         }
     }
-    here.into_iter().chain(elsewhere).chain([rest]).collect()
+    on_this_disk.into_iter().chain(on_other_disks).chain([remainder]).collect()
 }
 
 /// Counts what it can read within this time. It follows no symlink below `top`, and stays on one file system.

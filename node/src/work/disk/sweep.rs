@@ -48,25 +48,26 @@ struct SpaceShortage {
 }
 
 impl SpaceShortage {
-    /// The shortage of a disk; `None` if it has enough room. `lacking` is the number of bytes for whose lack a store
-    /// has refused a write.
+    /// Returns the shortage of a disk, or `None` if it has enough space. `lacking` is the number of bytes that a
+    /// refused write was short of, or 0. Levels are in tenths of the reserve.
     fn of(space: Space, lacking: u64) -> Option<Self> {
         let level = |tenths| space.reserve() / 10 * tenths;
-        let demand = space.free.saturating_add(lacking);
-        let can_meet_demand = lacking > 0 && demand < space.total;
-        let needed_for_write = if can_meet_demand { demand + level(5) } else { 0 };
-        let needed = needed_for_write.max(level(URGENT_AT));
-        if space.free >= needed.max(level(BEGINS_AT)) {
+        let free_bytes_for_write = space.free.saturating_add(lacking);
+        let can_meet_demand = lacking > 0 && free_bytes_for_write < space.total;
+        let needed_for_write = if can_meet_demand { free_bytes_for_write + level(5) } else { 0 };
+        let urgent_below = needed_for_write.max(level(URGENT_AT));
+        if space.free >= urgent_below.max(level(BEGINS_AT)) {
             return None;
         }
-        let urgent_bytes = (space.free < needed).then_some(needed);
-        Some(Self { free_bytes: needed.max(level(ENDS_AT)), urgent_bytes })
+        let urgent_bytes = (space.free < urgent_below).then_some(urgent_below);
+        Some(Self { free_bytes: urgent_below.max(level(ENDS_AT)), urgent_bytes })
     }
 }
 
 impl DiskKeeper {
-    /// Polls the disks, and sweeps them. The pause between sweeps doubles until the level of a disk changes, or a blob
-    /// is refused. Never returns.
+    /// Polls the data and work disks, deletes unused files, and expires old output once an hour. The pause between
+    /// sweeps doubles until the free space of a disk changes by a tenth of its reserve, or a blob is `refused`. Never
+    /// returns.
     pub(super) async fn keep_sweeping(
         &self,
         is_cell: impl Fn() -> bool,
@@ -79,29 +80,33 @@ impl DiskKeeper {
         let mut pause = Duration::ZERO;
         let mut levels = [None; 2];
         loop {
-            let lacking = tokio::select! {
+            let lacking_bytes = tokio::select! {
                 Some(bytes) = next_refusal(refused.as_mut()) => bytes,
                 () = sleep(POLL_EVERY) => 0,
             };
+
             let has_expired_lately = expired_at.elapsed().is_ok_and(|passed| passed < OUTPUT_AGE_MIN);
             if !has_expired_lately {
                 expired_at = SystemTime::now();
                 log_failure(expire_output(drivers, Bounds::default().age_max).await);
             }
+
             let spaces = [space_at(self.data.clone()).await, space_at(self.work.clone()).await];
             let level_of = |space: Space| space.free.checked_div(space.reserve() / 10);
             let new_levels = spaces.map(|space| space.and_then(level_of));
-            if new_levels != levels || lacking > 0 {
+            if new_levels != levels || lacking_bytes > 0 {
                 pause = Duration::ZERO;
             }
             levels = new_levels;
+
+            // After a reboot, no image is in use until the cluster has placed the instances again.
             if cell_since.is_none() && is_cell() {
                 cell_since = Some(Instant::now());
             }
             let knows_needed_images =
                 drivers.is_none() || cell_since.is_some_and(|at| at.elapsed() > PLACEMENT_WAIT);
-            if swept_at.elapsed() >= pause && (knows_needed_images || lacking > 0) {
-                self.sweep(drivers, lacking, SpaceShortage::of).await;
+            if swept_at.elapsed() >= pause && (knows_needed_images || lacking_bytes > 0) {
+                self.sweep(drivers, lacking_bytes, SpaceShortage::of).await;
                 swept_at = Instant::now();
                 pause = (pause * 2).clamp(POLL_EVERY, PAUSE_MAX);
             }
@@ -118,22 +123,25 @@ impl DiskKeeper {
         }
     }
 
-    /// For a node that has not begun its incarnation, and may be unable to. It deletes the files of instances that a crash
-    /// or a power cut has ended. It does not know yet which images it needs, so it frees no more than the `wanted` bytes.
+    /// Frees space on a low disk before the node begins its incarnation. Deletes the files of instances that a crash
+    /// or a power cut has ended. The node does not know yet which images it needs, so the sweep stops at `wanted`
+    /// free bytes.
     pub(crate) async fn sweep_at_start(&self, wanted: impl Fn(Space) -> u64) {
         // Another process may run this node, and its guardian then holds the lock.
         let is_only_node_process = self.executor.has_inheritance()
-            || File::open(self.data.join(LOCK_FILE)).is_ok_and(|it| it.try_lock().is_ok());
+            || File::open(self.data.join(LOCK_FILE)).is_ok_and(|lock| lock.try_lock().is_ok());
         if !is_only_node_process || !self.is_low() {
             return;
         }
+
         let guardian = self.executor.instances();
         let Ok(kept) = guardian.kept().await else { return };
         let ended = entries(&self.directories.instances)
-            .filter(|path| !kept.iter().any(|it| self.directories.instance(it.id) == *path));
+            .filter(|path| !kept.iter().any(|instance| self.directories.instance(instance.id) == *path));
         for directory in Vec::from_iter(ended) {
             log_failure(self.remove_at_start(directory).await);
         }
+
         let shortage = |space: Space, _| {
             let bytes = wanted(space);
             (space.free < bytes).then_some(SpaceShortage { free_bytes: bytes, urgent_bytes: Some(bytes) })
@@ -151,6 +159,9 @@ impl DiskKeeper {
         [&self.data, &self.work].iter().any(|path| Space::at(path).is_ok_and(Space::is_low))
     }
 
+    /// Frees space on each disk that has a `shortage`. On the work disk it deletes downloads, unused images and
+    /// caches. On the data disk it deletes old output, but only if the shortage is urgent. `lacking` is the number of
+    /// bytes that a refused blob was short of there.
     async fn sweep(
         &self,
         drivers: Option<&Arc<dyn Drivers>>,
@@ -163,12 +174,13 @@ impl DiskKeeper {
         } else {
             space_at(self.work.clone()).await.and_then(|space| shortage(space, 0))
         };
+
         if let Some(SpaceShortage { free_bytes, urgent_bytes }) = work_shortage {
             let unused_for = if urgent_bytes.is_some() { URGENT_UNUSED_MIN } else { UNUSED_MIN };
             log_failure(delete_oldest(self.directories.cached_downloads(), UNUSED_MIN, free_bytes).await);
             let images = self.images.clone();
             let caches = self.caches.clone();
-            let needed = drivers.map(|it| it.needed_images()).unwrap_or_default();
+            let needed = drivers.map(|drivers| drivers.needed_images()).unwrap_or_default();
             let task = DiskTask::Free { images, needed, unused_for, caches, free_bytes };
             log_failure(self.run_in_helper(task).await.map(drop));
         }
@@ -177,7 +189,8 @@ impl DiskKeeper {
         }
     }
 
-    /// Deletes the output of ended work, unless there is too little of it to matter, or to make room for a refused blob.
+    /// Deletes old job logs and old output of instances if the data disk has less than `free_bytes`. Skips a
+    /// directory that is smaller than a tenth of the reserve, or too small to make room for a refused blob.
     async fn delete_output(&self, drivers: Option<&Arc<dyn Drivers>>, free_bytes: u64) -> io::Result<()> {
         let is_worth_deleting = async |directory: &Path| {
             let directory = directory.to_owned();
@@ -192,6 +205,7 @@ impl DiskKeeper {
             let space = space_at(self.data.clone()).await;
             spawn_blocking(move || space.is_some_and(is_large_enough)).await
         };
+
         let logs = LogDirectory::of(&self.data);
         if is_worth_deleting(logs.path()).await? {
             let running: Vec<_> = self

@@ -42,14 +42,16 @@ impl DiskKeeper {
             ("output", LogDirectory::of(&self.data).path().to_owned()),
             ("artifacts and pushed images", self.data.join("blobs")),
         ];
-        let is_counted = |path: &PathBuf| {
+
+        let is_listed = |path: &PathBuf| {
             self.volumes.starts_with(path)
                 || node_files.iter().chain(&work_files).any(|(_, known)| known.starts_with(path))
         };
-        let rest: Vec<_> = entries(&self.data).filter(|path| !is_counted(path)).collect();
-        node_files.extend(rest.into_iter().map(|path| ("cluster state and history", path)));
+        let other_data_files: Vec<_> = entries(&self.data).filter(|path| !is_listed(path)).collect();
+        node_files.extend(other_data_files.into_iter().map(|path| ("cluster state and history", path)));
 
-        let paths = |all: &[(&str, PathBuf)]| Vec::from_iter(all.iter().map(|(_, path)| path.clone()));
+        // The node measures its own files. Those of work need the rights of the helper process.
+        let paths = |files: &[(&str, PathBuf)]| Vec::from_iter(files.iter().map(|(_, path)| path.clone()));
         let node_paths = paths(&node_files);
         let node_sizes = spawn_blocking(move || sizes_of(&node_paths, MEASURE_MAX));
         let work_paths = paths(&work_files);
@@ -66,6 +68,7 @@ impl DiskKeeper {
         for ((name, path), size) in work_files.iter().chain(&node_files).zip(sizes) {
             add(&mut disks, device(path), name, size);
         }
+
         for VolumeSize { name, size, device, other_disk } in volumes {
             let is_new = disks.iter().all(|(known, _)| *known != device);
             if is_new && let Some(disk) = other_disk {

@@ -47,6 +47,8 @@ pub fn main() -> ExitCode {
     })
 }
 
+/// Runs the command of a session: passes its streams to the node, waits for its end, and kills the processes that it
+/// leaves. Sends the exit code to the node, and returns it.
 fn run(invitation: &Invitation, command: &[String]) -> io::Result<u8> {
     let (program, args) = command.split_first().ok_or(io::ErrorKind::InvalidInput)?;
     let enters_container = program == PROGRAM;
@@ -55,20 +57,22 @@ fn run(invitation: &Invitation, command: &[String]) -> io::Result<u8> {
             "this node runs all host processes as one user, not as {user}"
         )));
     }
-    let (for_node, [stdin, stdout, stderr]) = match invitation.terminal {
+
+    let (node_descriptors, [stdin, stdout, stderr]) = match invitation.terminal {
         Some(size) => terminal(size, enters_container)?,
         None => pipes()?,
     };
-    let mut node = invitation.connect_to_node(&for_node)?;
-    drop(for_node);
+    let mut node = invitation.connect_to_node(&node_descriptors)?;
+    drop(node_descriptors);
+
     let mut command = Command::new(program);
     command.args(args).stdin(stdin).stdout(stdout).stderr(stderr.try_clone()?);
     let end = match Program::start(command, Masks::new([].into_iter())) {
         Ok(mut leader) => {
             drop(stderr);
-            let watched = node.try_clone()?;
+            let node_socket = node.try_clone()?;
             let group = leader.pid;
-            thread::Builder::new().spawn(move || hang_up_after(watched, group))?;
+            thread::Builder::new().spawn(move || hang_up_after(node_socket, group))?;
             leader.wait()?
         }
         Err(failure) => {
@@ -77,6 +81,7 @@ fn run(invitation: &Invitation, command: &[String]) -> io::Result<u8> {
             End::NotStarted(failure)
         }
     };
+
     let code = exit_code(end);
     kill_children();
     // The session may have ended.
@@ -91,10 +96,12 @@ fn runs_as(user: &str) -> bool {
     uid == Some(geteuid().as_raw())
 }
 
+/// Creates the pipes for stdin, stdout and stderr. Returns the node's ends and the command's ends, each in that
+/// order.
 fn pipes() -> io::Result<StreamEnds> {
     let pipe = || -> io::Result<(OwnedFd, OwnedFd)> {
         let (reader, writer) = io::pipe()?;
-        // One call can then move all that it may. The user may be over the kernel's limit for pipes.
+        // Size the pipe for the largest API call. That fails if the user is over the kernel's limit for pipes.
         let _ = fcntl(&reader, FcntlArg::F_SETPIPE_SZ(EXEC_BYTES_MAX as i32));
         Ok((reader.into(), writer.into()))
     };

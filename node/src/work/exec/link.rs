@@ -63,7 +63,8 @@ pub(super) enum SessionError {
     Driver(#[from] DriverError),
 }
 
-/// Starts the command of a session. `spawn` starts its helper, and returns the end of that.
+/// Starts the command of a session: listens on a socket in `directory`, starts the helper with `spawn`, and receives
+/// the streams of the command from it. `spawn` returns a future for the end of the helper.
 pub(super) async fn start<F: Future<Output = Result<BoxFuture<'static, ProcessEnd>, DriverError>>>(
     spawn: impl FnOnce(ExecProcess) -> F,
     directory: PathBuf,
@@ -76,6 +77,7 @@ pub(super) async fn start<F: Future<Output = Result<BoxFuture<'static, ProcessEn
     let directory = directory.canonicalize()?;
     let invitation = Invitation { directory, socket, token: rand::random(), terminal, user: user.clone() };
     let listening = invitation.listen()?;
+
     let json = serde_json::value::to_raw_value(&invitation).map_err(io::Error::from)?;
     let process = ExecProcess {
         command,
@@ -89,6 +91,7 @@ pub(super) async fn start<F: Future<Output = Result<BoxFuture<'static, ProcessEn
         accepted = listening.accept(invitation.token) => accepted?,
         end = &mut helper_end => return Err(DriverError::Process(reason(end)).into()),
     };
+
     // This byte tells the helper to start the command.
     helper.write_u8(0).await?;
     let end = async move {

@@ -21,6 +21,8 @@ use crate::work::cell::captures::{VolumeReader, VolumeReaders};
 const SURVEY_TIME_MAX: Duration = Duration::from_secs(20);
 
 impl VolumeReaders for HostTransfers {
+    /// Runs the helper process on a volume, and returns its findings, such as the free space and support for
+    /// reflinks.
     fn survey<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<VolumeFacts, String>> {
         async move {
             let request =
@@ -28,9 +30,9 @@ impl VolumeReaders for HostTransfers {
             let user = self.user();
             // The first helper on a cell creates the directory of the volumes, which must belong to the work user.
             self.volumes.exists(name).await.map_err(|error| error.to_string())?;
-            let printed =
+            let output =
                 user.run(PROGRAM, request.invocation(), &self.volumes.directory, SURVEY_TIME_MAX).await;
-            let survey = serde_json::from_str(&printed.map_err(|failed| failed.message)?);
+            let survey = serde_json::from_str(&output.map_err(|failed| failed.message)?);
             let VolumeSurvey { has_reflinks, is_small, is_mount_point, room_bytes } =
                 survey.map_err(|error| error.to_string())?;
             Ok(VolumeFacts { has_reflinks, is_small, is_mount_point, room_bytes })

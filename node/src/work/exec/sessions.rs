@@ -77,39 +77,42 @@ impl Sessions {
         Ok(number)
     }
 
+    /// Writes to the command's standard input for at most [`EXEC_WAIT_MAX`], or closes the session if `input` asks.
+    ///
     /// # Errors
     /// The session is unknown, or the input would leave a gap.
     pub async fn write(self, key: SessionKey, input: ExecInput) -> Result<ExecAccepted, ExecError> {
         let session = self.find(&key)?;
         let deadline = Instant::now() + EXEC_WAIT_MAX;
-        let refused = ExecAccepted { offset: 0, closed: true };
         if input.close {
             self.table.close(key.number);
-            return Ok(ExecAccepted { offset: input.offset, ..refused });
+            return Ok(ExecAccepted { offset: input.offset, closed: true });
         }
         let written = async {
             match timeout_at(deadline, session.streams.clone()).await {
                 Ok(Ok(streams)) => streams.write(&input, deadline).await,
-                Ok(Err(_)) => Ok(refused),
-                Err(_) => Ok(ExecAccepted { closed: false, ..refused }),
+                Ok(Err(_start_failure)) => Ok(ExecAccepted { offset: 0, closed: true }),
+                Err(_still_starting) => Ok(ExecAccepted { offset: 0, closed: false }),
             }
         };
         session.closed.run_until_cancelled(written).await.unwrap_or(Err(ExecError::NoSession))
     }
 
+    /// Waits for the command's output after `offset`, or for its end. After [`EXEC_WAIT_MAX`], returns empty output.
+    ///
     /// # Errors
     /// The session is unknown, or no longer has the output at this offset.
     pub async fn read(self, key: SessionKey, offset: u64) -> Result<ExecOutput, ExecError> {
         let session = self.find(&key)?;
-        let nothing = ExecOutput { offset, ..ExecOutput::default() };
+        let empty_output = ExecOutput { offset, ..ExecOutput::default() };
         let read = timeout(EXEC_WAIT_MAX, async {
             match session.streams.clone().await {
                 Ok(streams) => streams.read(offset).await,
-                Err(end) => Ok(ExecOutput { end: Some(end), ..nothing.clone() }),
+                Err(end) => Ok(ExecOutput { end: Some(end), ..empty_output.clone() }),
             }
         });
         let read = session.closed.run_until_cancelled(read).await.ok_or(ExecError::NoSession)?;
-        read.unwrap_or(Ok(nothing))
+        read.unwrap_or(Ok(empty_output))
     }
 
     /// Returns a session that the caller may use, and resets its idle timeout.
@@ -125,6 +128,8 @@ impl Sessions {
 }
 
 impl SessionTable {
+    /// Adds a session that closes itself when it is idle, and cancels an earlier one with this number. `streams`
+    /// starts the command when it is first awaited.
     pub(super) fn insert(
         &self,
         number: u128,

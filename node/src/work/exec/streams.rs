@@ -91,7 +91,8 @@ impl ExecStreams {
         }
     }
 
-    /// Waits for output after `offset`, or for the end.
+    /// Waits for output after `offset`, or for the end of the command. A call with the previous offset gets the last
+    /// response again, because the client may have lost it.
     pub(super) async fn read(&self, offset: u64) -> Result<ExecOutput, ExecError> {
         let output = &mut *self.output.lock().await;
         let last = &output.last;
@@ -100,6 +101,7 @@ impl ExecStreams {
             let error = ExecError::Offset { given: offset, expected: last.offset };
             return if is_repeat { Ok(last.clone()) } else { Err(error) };
         }
+
         let mut end = None;
         loop {
             let stdout = read_available(&mut output.stdout);

@@ -77,7 +77,8 @@ impl HostTransfers {
         self.open_session(&request, transfer.number(), None, staged)
     }
 
-    /// Opens a session that runs the helper with this request. `staged` is the directory to create first.
+    /// Opens a session that runs the volume helper with `request`. If a `staged` directory is given, it first writes
+    /// a note, by which the sweep finds that directory, and then creates it.
     pub(super) fn open_session(
         &self,
         request: &TransferRequest,
@@ -93,6 +94,7 @@ impl HostTransfers {
             command: [PROGRAM.to_owned()].into_iter().chain(args).collect(),
             ..ExecStart::default()
         };
+
         let spawn = move |process: ExecProcess| async move {
             if let Some(staged) = staged {
                 fs::create_dir_all(&notes).await?;
@@ -103,16 +105,18 @@ impl HostTransfers {
             let input = Some(helper::encode(&(process.invitation, process.command)));
             let helper = Invocation { args: Subcommand::Exec.args(), env, serves_containers };
             let end = async move {
-                let ran = user.run_with_input(PROGRAM, helper, input, &directory, Duration::MAX).await;
-                ProcessEnd::Failed(ran.unwrap_or_else(|failed| failed.message))
+                let result = user.run_with_input(PROGRAM, helper, input, &directory, Duration::MAX).await;
+                ProcessEnd::Failed(result.unwrap_or_else(|failed| failed.message))
             };
             Ok::<_, DriverError>(end.boxed())
         };
+
         let directories = self.directories.clone();
         let streams = async move {
             // The cell may never have had an instance.
-            let made = spawn_blocking(move || directories.make().map(|()| directories.downloads)).await;
-            link::start(spawn, made.map_err(io::Error::other).flatten()?, number, start).await
+            let socket_directory =
+                spawn_blocking(move || directories.make().map(|()| directories.downloads)).await;
+            link::start(spawn, socket_directory.map_err(io::Error::other).flatten()?, number, start).await
         };
         self.sessions.insert(number, owner, streams.boxed())
     }
@@ -123,6 +127,8 @@ impl Transfers for HostTransfers {
         self.open_transfer(name, transfer, None).closed.clone().cancelled_owned().boxed()
     }
 
+    /// Opens a session that stages the client's archive. Returns whether its helper succeeded before the session
+    /// closed.
     fn receive<'a>(&'a self, name: &'a str, transfer: Transfer) -> BoxFuture<'a, bool> {
         let [staged, _] = directories(transfer.number());
         let session = self.open_transfer(name, transfer, Some(staged));
@@ -135,6 +141,7 @@ impl Transfers for HostTransfers {
         .boxed()
     }
 
+    /// Replaces the directory of a volume by the staged data of `transfer`, and moves the old directory aside.
     fn install<'a>(&'a self, name: &'a str, transfer: Transfer) -> BoxFuture<'a, Result<(), DriverError>> {
         let [staged, old] = directories(transfer.number());
         // Only an import moves the old directory to a name that the sweep deletes. Otherwise it is kept: a directory
@@ -147,6 +154,8 @@ impl Transfers for HostTransfers {
         async move { self.volumes.replace(name, &staged, &old).await }.boxed()
     }
 
+    /// Deletes the staged and replaced directories of each transfer that `is_over`, and then its note. A note is a
+    /// file named after the number of its transfer.
     fn sweep<'a>(
         &'a self,
         is_over: &'a (dyn Fn(u128) -> bool + Sync),

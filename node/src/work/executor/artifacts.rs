@@ -52,25 +52,28 @@ pub(super) async fn stage(
     if tokio::fs::try_exists(&path).await? {
         return Ok(path);
     }
-    let part = path.with_extension("part");
-    let made = directory.clone();
+    let draft_path = path.with_extension("part");
+    let new_directory = directory.clone();
     let draft = blocking(move || {
-        fs::create_dir_all(&made)?;
-        fs::set_permissions(made, Permissions::from_mode(0o711))?;
-        DraftFile::create(part, 0o644, &[])?.ignore_umask()
+        fs::create_dir_all(&new_directory)?;
+        // The launcher may open a file whose name it knows, but cannot list the directory.
+        fs::set_permissions(new_directory, Permissions::from_mode(0o711))?;
+        DraftFile::create(draft_path, 0o644, &[])?.ignore_umask()
     })
     .await?;
+
     let mut file = tokio::fs::File::from_std(draft.file.try_clone()?);
-    let mut left = blob.bytes;
+    let mut bytes_left = blob.bytes;
     while let Some(chunk) = chunks.try_next().await? {
         // The Raft log may be on this disk, and other tries write to it too.
         let space = space_at(directory.clone()).await;
-        let would_take_reserve = space.is_some_and(|space| space.free.saturating_sub(left) < space.reserve());
+        let would_take_reserve =
+            space.is_some_and(|space| space.free.saturating_sub(bytes_left) < space.reserve());
         if would_take_reserve {
             return Err(ArtifactError::NoRoom);
         }
         file.write_all(&chunk).await?;
-        left = left.saturating_sub(chunk.len() as u64);
+        bytes_left = bytes_left.saturating_sub(chunk.len() as u64);
     }
     file.flush().await?;
     Ok(blocking(move || draft.rename(&path).map(|()| path)).await?)

@@ -146,16 +146,17 @@ impl Outcome {
         }
     }
 
-    /// The output after a place. All of it has the time of the end.
+    /// Returns the captured stdout and stderr from the offsets in `after` on. Each piece has the time at which the
+    /// process ended.
     pub fn output(&self, after: OutputPlace) -> Vec<OutputPiece> {
-        let rest = |stream, captured: &CapturedOutput, after: u64| {
-            let start = after.max(captured.dropped);
+        let piece_from = |stream, captured: &CapturedOutput, offset: u64| {
+            let start = offset.max(captured.dropped);
             let skipped = usize::try_from(start - captured.dropped).ok()?;
             let bytes = captured.bytes.get(skipped..).filter(|bytes| !bytes.is_empty())?.to_vec();
             Some(OutputPiece { at: self.finished_at, stream, start, bytes })
         };
-        let stdout = rest(Stream::Stdout, &self.stdout, after.stdout);
-        let stderr = rest(Stream::Stderr, &self.stderr, after.stderr);
+        let stdout = piece_from(Stream::Stdout, &self.stdout, after.stdout);
+        let stderr = piece_from(Stream::Stderr, &self.stderr, after.stderr);
         [stdout, stderr].into_iter().flatten().collect()
     }
 
@@ -178,6 +179,8 @@ impl Outcome {
         self.error = bounded(format!("{}{separator}{reason}", self.error));
     }
 
+    /// Overrides the end, the exit status and the error with those that the result file has, and takes its job data
+    /// and the output of a `create` call. A state other than a failure clears the error of the process.
     fn take_result(&mut self, result: ResultFile) {
         if let Some(end) = result.state {
             self.end = end;

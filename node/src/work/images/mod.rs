@@ -115,7 +115,8 @@ impl Images {
         }
     }
 
-    /// A container with the settings of this node, which runs the image's command and has nothing else.
+    /// Returns the launch settings for a container with the defaults of this node: it runs the image's command,
+    /// without variables, mounts, ports or a network. Callers add what they need.
     pub fn launch(&self, image: String, dir: PathBuf, name: String) -> Launch {
         Launch {
             store: self.store.clone(),
@@ -147,7 +148,8 @@ impl Images {
         }
     }
 
-    /// Lets a container call the members of a network. They cannot call it.
+    /// Returns a guest membership of `network`, with a random address. The container can call the members, but has no
+    /// name or tunnel port at which they could call it.
     pub fn membership(&self, network: &str) -> Membership {
         let address = Some(self.range.of_guest(SystemEntropy.u128()));
         Membership {
@@ -167,11 +169,11 @@ impl Images {
         Ok(())
     }
 
-    /// The present digest of a tag, or the configuration of an image.
+    /// Asks the registry for the current digest of a tag, or for the configuration of an image. A temporary failure
+    /// of the helper, or one without an exit status, counts as an unreachable registry.
     pub(crate) async fn resolve(&self, query: ImageQuery, image: String) -> Result<String, ResolveError> {
-        // The prefix is removed from errors, because the caller's message already names the image.
         let store = self.store.clone();
-        let (prefix, request) = match query {
+        let (error_prefix, request) = match query {
             ImageQuery::Digest => {
                 (format!("cannot resolve {image}: "), ImageRequest::Resolve { store, image })
             }
@@ -179,7 +181,8 @@ impl Images {
                 (format!("cannot inspect {image}: "), ImageRequest::Inspect { store, image })
             }
         };
-        let reason = |message: &str| last_line(message).trim_start_matches(&prefix).to_owned();
+        // The prefix is removed from errors, because the caller's message already names the image.
+        let reason = |message: &str| last_line(message).trim_start_matches(&error_prefix).to_owned();
         match self.run(request.invocation(), RESOLVE_MAX).await {
             Ok(output) => Ok(last_line(&output).to_owned()),
             Err(ProgramFailed { status: Some(status), message }) if status != i32::from(EXIT_TEMPORARY) => {

@@ -111,10 +111,12 @@ impl NetworkFiles {
         }
     }
 
-    /// Brings the files up to date for a container that is about to start. Programs such as nginx resolve names only then.
+    /// Brings the files up to date for a container that is about to start. Programs such as nginx resolve names only
+    /// at their start.
     ///
     /// # Errors
-    /// The container would miss rules.
+    /// The files cannot be written, and the network policy has restrictions that the container would miss. Without
+    /// restrictions, a failed write is ignored.
     pub(crate) async fn prepare_start(&self) -> io::Result<()> {
         let Err(error) = self.refresh().await else { return Ok(()) };
         let policy = self.link.get().and_then(|link| link.network_policy()).unwrap_or_default();
@@ -126,7 +128,8 @@ impl NetworkFiles {
         Ok(())
     }
 
-    /// Brings the files up to date with the link.
+    /// Rewrites the outdated files on a blocking thread, and updates `has_plain_guests`. Logs a failure. Does nothing
+    /// before [`Self::follow`] has set the link.
     async fn refresh(&self) -> io::Result<()> {
         let Some(link) = self.link.get().cloned() else { return Ok(()) };
         let written = Arc::clone(&self.written);
@@ -150,20 +153,22 @@ fn update(written: &mut WrittenFiles, directory: &Path, link: &dyn Link) -> io::
     if !assignment.status.is_admitted {
         return Ok(());
     }
-    let replace = |name: &str, json: Vec<u8>| {
+
+    let replace_file = |name: &str, json: Vec<u8>| {
         DraftFile::create(directory.join(".new"), 0o644, &json)?.ignore_umask()?.rename(&directory.join(name))
     };
     if let Some(policy) = link.network_policy().filter(|policy| written.policy.as_ref() != Some(policy)) {
-        replace(POLICY, serde_json::to_vec(&policy)?)?;
+        replace_file(POLICY, serde_json::to_vec(&policy)?)?;
         written.policy = Some(policy);
     }
     let networks = link.networks();
     for (network, members) in &networks {
         if written.networks.get(network) != Some(members) {
-            replace(network, serde_json::to_vec(&network_file(members))?)?;
+            replace_file(network, serde_json::to_vec(&network_file(members))?)?;
             written.networks.insert(Arc::clone(network), Arc::clone(members));
         }
     }
+
     // Removes no files while the assignment may lack networks that are still in use. On a worker, it lacks those of
     // instances until the cell has announced itself, those of steps until their adoption, and those of instances
     // that are stopping.
@@ -171,7 +176,8 @@ fn update(written: &mut WrittenFiles, directory: &Path, link: &dyn Link) -> io::
         return Ok(());
     }
     written.plain_guests.update(&assignment)?;
-    let has_stopping_instance = assignment.instances.values().any(|given| given.desired == DesiredState::End);
+    let has_stopping_instance =
+        assignment.instances.values().any(|instance| instance.desired == DesiredState::End);
     if !has_stopping_instance {
         written.networks = networks;
         for entry in fs::read_dir(directory)? {
@@ -188,15 +194,16 @@ fn update(written: &mut WrittenFiles, directory: &Path, link: &dyn Link) -> io::
 
 /// Builds the file of a network: the tunnel ports that serve each name, and each instance with all its names.
 fn network_file(members: &Members) -> NetworkFile {
-    let tunnel_port = |Peer { address, tunnel_port, .. }: &Peer| {
+    let tunnel_port_of = |Peer { address, tunnel_port, .. }: &Peer| {
         let actual::TunnelPort { port, token, secret } = *tunnel_port;
         Some(TunnelPort { address: address.parse().ok()?, port, token, secret })
     };
+
     let mut instances = BTreeMap::new();
     for (name, peers) in members {
         for peer in peers {
             let Some(host) = peer.host.as_deref() else { continue };
-            let Some(tunnel_port) = tunnel_port(peer) else { continue };
+            let Some(tunnel_port) = tunnel_port_of(peer) else { continue };
             let new_instance = || {
                 let Host { address, name: host, alias, is_serving, is_listed } = host.clone();
                 Instance {
@@ -212,9 +219,10 @@ fn network_file(members: &Members) -> NetworkFile {
             instances.entry(host.address).or_insert_with(new_instance).names.push(name.to_string());
         }
     }
-    let serving =
-        |peers: &[Peer]| peers.iter().filter(|peer| peer.is_serving()).filter_map(tunnel_port).collect();
-    let names = members.iter().map(|(name, peers)| (name.to_string(), serving(peers)));
+
+    let serving_ports =
+        |peers: &[Peer]| peers.iter().filter(|peer| peer.is_serving()).filter_map(tunnel_port_of).collect();
+    let names = members.iter().map(|(name, peers)| (name.to_string(), serving_ports(peers)));
     NetworkFile::V1 { names: names.collect(), instances: instances.into_values().collect() }
 }
 

@@ -78,6 +78,8 @@ impl ImageSocket {
     }
 }
 
+/// Serves one connection: reads a [`ChunkRequest`] to the end of the stream, and writes a line of JSON with the
+/// result, followed by the bytes of the chunk.
 async fn respond(mut stream: UnixStream, link: &dyn Link) -> io::Result<()> {
     let mut request = Vec::new();
     (&mut stream).take(REQUEST_BYTES).read_to_end(&mut request).await?;

@@ -59,9 +59,10 @@ impl Environment {
         number.to_string()
     }
 
+    /// Returns Diego's `CF_INSTANCE_*` variables for the addresses and ports, and a `CAPSTAN_PORT_*` for each port.
     fn network(&self) -> Vec<(String, String)> {
         let first = self.ports.first();
-        let address = match (first, self.address) {
+        let socket_address = match (first, self.address) {
             (None, _) => String::new(),
             (Some(first), IpAddr::V4(address)) => format!("{address}:{}", first.host),
             (Some(first), IpAddr::V6(address)) => format!("[{address}]:{}", first.host),
@@ -72,7 +73,7 @@ impl Environment {
             ("CF_INSTANCE_IP".to_owned(), self.address.to_string()),
             ("CF_INSTANCE_INTERNAL_IP".to_owned(), internal.to_string()),
             ("CF_INSTANCE_PORT".to_owned(), first.map(|first| first.host.to_string()).unwrap_or_default()),
-            ("CF_INSTANCE_ADDR".to_owned(), address),
+            ("CF_INSTANCE_ADDR".to_owned(), socket_address),
             ("CF_INSTANCE_PORTS".to_owned(), format!("[{}]", ports.join(","))),
         ];
         let port_variable =

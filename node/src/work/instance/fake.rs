@@ -170,8 +170,8 @@ impl Fake {
 
     fn next_program(&self, path: &str) -> Option<Program> {
         let programs = self.programs.get(path)?;
-        let before = self.started().iter().filter(|(process, _)| &*process.path == path).count();
-        programs.get(before).or(programs.last()).cloned()
+        let earlier_runs = self.started().iter().filter(|(process, _)| &*process.path == path).count();
+        programs.get(earlier_runs).or(programs.last()).cloned()
     }
 }
 
@@ -193,12 +193,15 @@ impl Driver for Fake {
         async {}.boxed()
     }
 
+    /// Returns the process that this step has started before, as the guardian would. Otherwise records the start, and
+    /// runs the next scripted program for its path.
     fn start(&self, process: Process) -> BoxFuture<'_, Result<RunningProcess, DriverError>> {
         let step = process.step.map(|step| step.0);
         let known = step.and_then(|step| self.happened.lock().unwrap().kept.processes.get(&step).cloned());
         if let Some(known) = known {
             return sleep(FINDING_TAKES).map(|()| Ok(known.into())).boxed();
         }
+
         let Some(program) = self.next_program(&process.path) else {
             return async { Err(DriverError::Process("no such program".to_owned())) }.boxed();
         };
@@ -272,6 +275,8 @@ impl Driver for Fake {
         ready(asked.elapsed()).boxed()
     }
 
+    /// Records the lines in the output, unless this step has done so before. Asserts that clients of 0.3.0 would
+    /// infer the same `event` from the text.
     fn say(
         &self,
         source: &str,
@@ -314,16 +319,18 @@ async fn run(
             changed = signals.changed() => {
                 changed.expect("the machine outlives its processes");
                 signalled = *signals.borrow_and_update();
-                let after = match signalled {
+                let time_to_exit = match signalled {
                     Some(Signal::Kill) => program.after_kill,
                     _ => program.after_term,
                 };
-                if let Some(after) = after {
-                    ends_at = Instant::now() + after;
+                if let Some(time_to_exit) = time_to_exit {
+                    ends_at = Instant::now() + time_to_exit;
                 }
             }
         }
     }
+
+    // As in a shell: 128 plus the number of SIGKILL or SIGTERM.
     let status_of = |signal| 128 + if signal == Signal::Kill { 9 } else { 15 };
     match (signalled, program.end) {
         (Some(signal), _) => {

@@ -25,6 +25,8 @@ const WORKSPACE: &str = "workspace";
 const WORKSPACE_PREFIX: &str = "workspace-";
 
 impl ExecutorState {
+    /// Returns the absolute path of the workspace of `request`. The first caller creates it, and concurrent ones
+    /// wait.
     pub(super) fn workspace(self: &Arc<Self>, request: RequestId) -> BoxFuture<'static, io::Result<String>> {
         let shared = Arc::clone(self);
         let cell = Arc::clone(shared.known().workspaces.entry(request).or_default());
@@ -48,7 +50,7 @@ impl ExecutorState {
         let call = Arc::clone(&self).call(spec, Duration::from_secs(10), keeps_directory);
         let (key, outcome) = call.await.map_err(io::Error::other)?;
         let draft = scratch::directory(self.scratch_parent(), &key);
-        let made = spawn_blocking(move || {
+        let renamed = spawn_blocking(move || {
             if outcome.end != TryEnd::Complete {
                 return Err(io::Error::other(outcome.error.to_string()));
             }
@@ -57,11 +59,13 @@ impl ExecutorState {
             let directory = draft.with_file_name(format!("{WORKSPACE_PREFIX}{request}"));
             fs::rename(draft, &directory).map(|()| directory)
         });
-        let made = made.await;
+        let renamed = renamed.await;
         self.discard(key);
-        made.map_err(io::Error::other)?
+        renamed.map_err(io::Error::other)?
     }
 
+    /// Forgets the workspaces of the requests that `is_kept` rejects, and removes their directories in the
+    /// background.
     pub(super) fn keep_workspaces(self: &Arc<Self>, is_kept: &dyn Fn(RequestId) -> bool) {
         // A workspace that a caller still holds may not have its directory yet, so it stays.
         let is_unused =

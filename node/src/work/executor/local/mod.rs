@@ -74,12 +74,13 @@ impl HostExecutor {
         let is_inherited = guardian.is_inherited();
         let Guardian { socket, process, data } = guardian;
         let (client, reports) = Client::connect(socket)?;
+        let is_service = process.is_none() && !is_inherited;
         let shared = Arc::new(ExecutorState {
             data,
             work: OnceLock::new(),
             images: OnceLock::new(),
             client,
-            is_service: AtomicBool::new(process.is_none() && !is_inherited),
+            is_service: AtomicBool::new(is_service),
             has_hung_up: AtomicBool::new(false),
             calls: AtomicU64::new(1),
             events: broadcast::Sender::new(EVENTS_MAX),

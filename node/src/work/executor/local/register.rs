@@ -71,10 +71,13 @@ impl ExecutorState {
             self.known().calls.remove(&key);
             return Err(refused);
         }
-        receiver.await.map(|outcome| (key, outcome)).map_err(|_| match self.client.is_gone() {
-            true => StartRefused::Gone(GuardianGone),
-            false => StartRefused::NotBegun,
-        })
+
+        match receiver.await {
+            Ok(outcome) => Ok((key, outcome)),
+            Err(_) if self.client.is_gone() => Err(StartRefused::Gone(GuardianGone)),
+            // The beginning of an incarnation also drops the senders of all calls.
+            Err(_) => Err(StartRefused::NotBegun),
+        }
     }
 
     pub(super) async fn start(self: Arc<Self>, spec: StartSpec) -> Result<StartOutcome, StartRefused> {

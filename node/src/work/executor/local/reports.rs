@@ -59,6 +59,7 @@ impl ExecutorState {
             let path = scratch::result_file(self.scratch_parent(), &key);
             result_of(spawn_blocking(move || result_file::read(&path))).await
         };
+
         let (outcome, call) = {
             let mut known = self.known();
             let origin = known.started.remove(&key).unwrap_or_default();
@@ -75,6 +76,7 @@ impl ExecutorState {
             }
             (outcome, known.calls.remove(&key))
         };
+
         match key {
             ProcessKey::Try(_) => {
                 // Without a receiver nothing is lost: new receivers read the register first.
@@ -90,14 +92,17 @@ impl ExecutorState {
         }
     }
 
-    /// Kills the processes that the guardian left, and fails all calls.
+    /// Handles the end of the connection to the guardian: kills the processes that it left, fails all calls, and
+    /// broadcasts [`ExecEvent::Gone`]. If this node has hung up on a guardian service, it only fails the calls.
     async fn guardian_gone(&self, reports: Reports) {
         if self.is_service() && self.has_hung_up() {
             // The instances continue. If their processes seemed to end now, this node would report crashes.
             return self.known().calls.clear();
         }
+
         let data = self.data.clone();
         let has_begun = self.known().has_begun;
+        // Before an incarnation has begun, the processes in the data directory may belong to another node.
         let kill = move || if has_begun { kill_marked(&data) } else { Ok(0) };
         match spawn_blocking(kill).await.map_err(io::Error::other) {
             Ok(Ok(0)) => {}
@@ -106,6 +111,7 @@ impl ExecutorState {
                 tracing::error!(%error, "cannot kill the processes of the dead guardian");
             }
         }
+
         reports.close();
         self.known().calls.clear();
         // Without a receiver nothing is lost: every call fails from now on.

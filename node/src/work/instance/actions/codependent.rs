@@ -7,6 +7,8 @@ use futures::stream::StreamExt;
 use super::{ActionFailure, ActionResult, Scope, perform_all};
 use crate::work::instance::driver::Driver;
 
+/// Runs all actions at once, and cancels the others when the first one ends. Always fails: even a successful end
+/// counts as a failure.
 pub(super) async fn perform(driver: &dyn Driver, list: &List, scope: Scope) -> ActionResult {
     let scope = scope.with_log_source(&list.log_source).child();
     let mut steps = perform_all(driver, list, &scope);

@@ -17,6 +17,8 @@ pub const GRACE: Duration = Duration::from_secs(10);
 /// The time to wait for the end after SIGKILL. Only a broken disk or kernel delays it.
 pub const DEATH_WAIT: Duration = Duration::from_secs(60);
 
+/// Runs a process until it exits, and writes its exit status to the output. If the scope is cancelled, stops the
+/// process with SIGTERM and then SIGKILL, and fails.
 pub(super) async fn perform(driver: &dyn Driver, run: &Run, scope: Scope) -> ActionResult {
     let scope = scope.with_log_source(&run.log_source);
     if scope.is_cancelled() {
@@ -33,6 +35,7 @@ pub(super) async fn perform(driver: &dyn Driver, run: &Run, scope: Scope) -> Act
             None => return Err(ActionFailure::plain("process did not exit")),
         },
     };
+
     match end {
         ProcessEnd::Failed(reason) => {
             scope.say(driver, Stream::Stderr, &format!("{reason}\n"), "failed");

@@ -7,6 +7,8 @@ use capstan_model::processes::lrp::action::Timeout;
 use super::{ActionFailure, ActionResult, Scope, VALIDATED, perform as perform_action};
 use crate::work::instance::{driver::Driver, go_duration};
 
+/// Runs the inner action. At the time limit, cancels it, waits for its end, and fails with a message that quotes its
+/// failure if that is allowed.
 pub(super) async fn perform(driver: &dyn Driver, timeout: &Timeout, scope: Scope) -> ActionResult {
     let scope = scope.with_log_source(&timeout.log_source).child();
     let action = timeout.action.as_deref().expect(VALIDATED);
