@@ -73,6 +73,8 @@ struct Waits {
     guardian_ms: f64,
 }
 
+/// Restarts all nodes twice under load, the second time with a new binary, and prints the figures. Fails if an
+/// instance ends, a call fails, or a line of output is lost or doubled.
 pub(crate) async fn run(args: &RestartsArgs) -> anyhow::Result<()> {
     proxy::find_haproxy()?;
     let data = &args.cluster.data;
@@ -102,13 +104,16 @@ pub(crate) async fn run(args: &RestartsArgs) -> anyhow::Result<()> {
         measured.print_errors("calls");
         cluster.check()?;
         proxy.check()?;
+
         let after = web::query_instances(&client).await?;
-        let faults = output::count_faults(&client, &with_same_pid(&first, &after)).await?;
+        let running_since_start = with_same_pid(&first, &after);
+        let faults = output::count_faults(&client, &running_since_start).await?;
+        let survivor_count = with_same_pid(&before, &after).len();
         rounds.push(Round {
             program,
             calls: measured.calls(),
             failed_calls: measured.errors,
-            ended_instances: (count - with_same_pid(&before, &after).len()) as u64,
+            ended_instances: (count - survivor_count) as u64,
             lost_lines: faults.lost.saturating_sub(faults_before.lost),
             doubled_lines: faults.doubled.saturating_sub(faults_before.doubled),
             longest,
@@ -116,6 +121,7 @@ pub(crate) async fn run(args: &RestartsArgs) -> anyhow::Result<()> {
         before = after;
         faults_before = faults;
     }
+
     print(&rounds);
     println!("{} instances on each of {} nodes", args.instances, args.cluster.nodes);
     write_json(args.json.as_deref(), &rounds)?;
@@ -141,13 +147,15 @@ fn with_same_pid(
         .collect()
 }
 
+/// Restarts the nodes one after the other, and returns the longest waits for a guardian and for an adoption.
 async fn restart_all(cluster: &mut GuardedCluster, client: &Client) -> anyhow::Result<Waits> {
     let mut longest = Waits::default();
     for node in cluster.ids() {
-        let begun = u64::try_from(SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?.as_nanos())?;
-        let guardian = cluster.restart(node).await?;
-        let adoption = wait_for_adoption(client, node, UtcTime::from_unix_nanos(begun)).await?;
-        longest.guardian_ms = longest.guardian_ms.max(ms(guardian));
+        let begun_nanos =
+            u64::try_from(SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?.as_nanos())?;
+        let guardian_wait = cluster.restart(node).await?;
+        let adoption = wait_for_adoption(client, node, UtcTime::from_unix_nanos(begun_nanos)).await?;
+        longest.guardian_ms = longest.guardian_ms.max(ms(guardian_wait));
         longest.adoption_ms = longest.adoption_ms.max(ms(adoption));
     }
     Ok(longest)
@@ -176,14 +184,14 @@ async fn wait_for_adoption(client: &Client, node: u64, begun: UtcTime) -> anyhow
 
 /// The last time at which a node joined, if that was after `begun`.
 async fn last_join_time(client: &Client, node: u64, begun: UtcTime) -> anyhow::Result<Option<UtcTime>> {
-    let of_node = EventQuery {
+    let query = EventQuery {
         kinds: vec!["node".to_owned()],
         node: Some(node),
         since: Some(begun),
         ..EventQuery::default()
     };
-    let events = client.past_events(&of_node, ReadOptions::default()).await?.events;
-    // The newest is the first.
+    let events = client.past_events(&query, ReadOptions::default()).await?.events;
+    // The events are sorted newest first.
     let joined = events.into_iter().find(|event| event.event == "node_joined");
     let joined = joined.map(|event| serde_json::from_value::<NodeEvent>(event.data)).transpose()?;
     Ok(joined.map(|joined| joined.at))

@@ -64,6 +64,7 @@ pub(crate) async fn start_on(
     for (id, listener) in &listeners {
         addresses.insert(*id, listener.local_addr()?.to_string());
     }
+
     let mut nodes = Vec::new();
     for (id, listener) in listeners {
         let data = directory.join(format!("n{id}"));
@@ -78,7 +79,11 @@ pub(crate) async fn start_on(
             invitation: None,
             resolver: Resolver::default(),
         });
+
         let others = addresses.iter().filter(|(other, _)| **other != id);
+        let known_peers = others
+            .map(|(other, address)| KnownPeer { node: *other, key: None, address: address.as_str().into() })
+            .collect();
         let options = Options {
             node: id,
             voters: addresses.keys().copied().collect(),
@@ -91,27 +96,22 @@ pub(crate) async fn start_on(
             timing: Timing::default(),
             key: key.hash(),
             newest: versions::NEWEST,
-            peers: others
-                .map(|(other, address)| KnownPeer {
-                    node: *other,
-                    key: None,
-                    address: address.as_str().into(),
-                })
-                .collect(),
+            peers: known_peers,
             seeds: Vec::new(),
         };
-        let parts = NodeEnvironment {
+        let environment = NodeEnvironment {
             clock: clock.clone(),
             entropy: Arc::new(SystemEntropy),
             disk: Arc::new(RocksDisk::open(&data)?),
             transport: Arc::new(net.clone()),
             fatal: Arc::new(ExitOnFatal),
         };
-        let StartedCluster { handle, peers } = cluster::start(options, parts).await?;
+        let StartedCluster { handle, peers } = cluster::start(options, environment).await?;
         handle.begin_reports();
         net.serve(listener, peers, None);
         nodes.push(Store { handle, net });
     }
+
     tokio::time::timeout(Duration::from_secs(30), admit_all(&nodes))
         .await
         .context("the cluster did not admit all stores within 30 s")??;

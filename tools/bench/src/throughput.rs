@@ -51,9 +51,10 @@ impl LoadArgs {
     }
 }
 
+/// Runs a load of reads or writes once for each number of clients, and reports the calls per second.
 pub(crate) async fn measure(kind: Kind, args: &ThroughputArgs) -> anyhow::Result<()> {
     let plan = args.load.plan()?;
-    let disk = disk::fsyncs_per_second(&args.cluster.data, DISK_PROBE)?;
+    let fsyncs_per_second = disk::fsyncs_per_second(&args.cluster.data, DISK_PROBE)?;
     let mut cluster = match args.addr.as_slice() {
         [] => Cluster::start(&args.cluster).await?,
         addresses => Cluster::running(addresses.to_vec()).await?,
@@ -61,17 +62,16 @@ pub(crate) async fn measure(kind: Kind, args: &ThroughputArgs) -> anyhow::Result
     if kind == Kind::Read {
         calls::fill(&cluster.addresses, 0..workload::KEYS).await?;
     }
-    let mut report = Report::new(
-        match kind {
-            Kind::Write => "writes/s",
-            Kind::Read => "reads/s",
-        },
-        disk,
-    );
+
+    let unit = match kind {
+        Kind::Write => "writes/s",
+        Kind::Read => "reads/s",
+    };
+    let mut report = Report::new(unit, fsyncs_per_second);
     for &clients in &args.load.clients {
         let callers = NodeCaller::spread(kind, clients, &cluster.addresses).await?;
-        let count = async || Counters::of(&cluster).await;
-        let (measured, before, after) = load::run(callers, plan, count).await;
+        let read_counters = async || Counters::of(&cluster).await;
+        let (measured, before, after) = load::run(callers, plan, read_counters).await;
         report.add(clients, Run::new(&measured, after.since(before), cluster.addresses.len()));
         cluster.check()?;
     }

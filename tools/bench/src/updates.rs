@@ -94,6 +94,8 @@ impl Version {
     }
 }
 
+/// Updates an LRP under load to a good version and to two bad ones, and prints the figures. Fails if a call fails, or
+/// if a bad version starts on more than `--at-once` indexes.
 pub(crate) async fn run(args: &UpdatesArgs) -> anyhow::Result<()> {
     proxy::find_haproxy()?;
     let data = &args.cluster.data;
@@ -128,17 +130,20 @@ pub(crate) async fn run(args: &UpdatesArgs) -> anyhow::Result<()> {
             seconds: took.as_secs_f64(),
         });
     }
+
     print(&rounds, args.at_once);
     println!("{} instances, {} at once", args.instances, args.at_once);
     write_json(args.json.as_deref(), &rounds)?;
-    let touched = rounds[1..].iter().map(|round| round.touched.saturating_sub(args.at_once as usize));
+    let bad_rounds = &rounds[1..];
+    let excess_indexes = bad_rounds.iter().map(|round| round.touched.saturating_sub(args.at_once as usize));
     ensure_none(&[
         ("failed calls", rounds.iter().map(|round| round.failed_calls).sum()),
-        ("indexes with a bad version beyond --at-once", touched.sum::<usize>() as u64),
+        ("indexes with a bad version beyond --at-once", excess_indexes.sum::<usize>() as u64),
     ])
 }
 
-/// Updates the LRP, and waits until all instances are good. See [`Round::seconds`] for the result.
+/// Updates the LRP, and waits until all instances are good. Returns how long that took: since the API call for the
+/// good version, and since its failure for a bad one.
 async fn update(
     args: &UpdatesArgs,
     client: &Client,
@@ -148,6 +153,7 @@ async fn update(
     let mut manifest = web::manifest(args.instances, marks, version.arguments())?;
     let within = (version == Version::NeverHealthy).then(|| WITHIN.to_owned());
     manifest.own.update = Some(UpdateRules { at_once: Some(args.at_once), within, ..UpdateRules::default() });
+
     let called = SystemTime::now();
     let failed = web::update(client, &manifest).await?.failed;
     let now = SystemTime::now();

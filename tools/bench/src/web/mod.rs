@@ -66,7 +66,7 @@ pub(crate) fn manifest(instances: usize, marks: &Path, arguments: &[&str]) -> an
 pub(crate) async fn update(client: &Client, manifest: &LrpManifest) -> anyhow::Result<LrpUpdate> {
     let (applied, _) = client.apply_lrp(manifest, None).await?;
     let mut updated = 0;
-    let mut since = Instant::now();
+    let mut last_progress = Instant::now();
     loop {
         let update = client.lrp_versions(GUID, Some(1)).await?.update;
         let has_ended = matches!(update.course_of(applied.version), Course::Complete | Course::Failed { .. });
@@ -76,9 +76,13 @@ pub(crate) async fn update(client: &Client, manifest: &LrpManifest) -> anyhow::R
         }
         if update.updated != updated {
             updated = update.updated;
-            since = Instant::now();
+            last_progress = Instant::now();
         }
-        ensure!(since.elapsed() < STALLED_AFTER, "{update} for {STALLED_AFTER:?}: {}", update.waits_for);
+        ensure!(
+            last_progress.elapsed() < STALLED_AFTER,
+            "{update} for {STALLED_AFTER:?}: {}",
+            update.waits_for
+        );
         sleep(POLL_EVERY).await;
     }
 }

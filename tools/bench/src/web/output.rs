@@ -25,12 +25,13 @@ pub(crate) struct Faults {
     pub(crate) doubled: u64,
 }
 
-/// Compares the output of instances, by index, with the lines that they have written.
+/// Counts the lost and doubled lines in the recorded output of `instances`, which are keyed by index. Waits up to
+/// [`RECORDED_WITHIN`] for the last line that each instance has written.
 pub(crate) async fn count_faults(
     client: &Client,
     instances: &BTreeMap<u32, InstanceStatus>,
 ) -> anyhow::Result<Faults> {
-    let mut all = Faults::default();
+    let mut total = Faults::default();
     for (index, response) in instances {
         let begun = Instant::now();
         let mut recorded = read_line_numbers(client, *index).await?;
@@ -39,10 +40,10 @@ pub(crate) async fn count_faults(
             recorded = read_line_numbers(client, *index).await?;
         }
         let faults = Faults::of(&recorded, response.lines);
-        all.lost += faults.lost;
-        all.doubled += faults.doubled;
+        total.lost += faults.lost;
+        total.doubled += faults.doubled;
     }
-    Ok(all)
+    Ok(total)
 }
 
 /// The numbers of the lines in the output of an index.

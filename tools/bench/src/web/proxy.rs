@@ -57,7 +57,8 @@ pub(crate) fn find_haproxy() -> anyhow::Result<&'static str> {
 }
 
 impl Proxy {
-    /// Starts HAProxy for the healthy instances, with its files below `data`.
+    /// Starts HAProxy for the healthy instances, with its files below `data`. Also starts `capstan endpoints`, which
+    /// rewrites the list of servers and reloads HAProxy when the instances change.
     pub(crate) async fn start(
         cluster: &GuardedCluster,
         data: &Path,
@@ -66,8 +67,8 @@ impl Proxy {
         let program = find_haproxy()?;
         let scratch = Scratch::below(data)?;
         let address = cluster.proxy();
-        let main = scratch.path().join("haproxy.cfg");
-        let servers = scratch.path().join("web.cfg");
+        let main_config = scratch.path().join("haproxy.cfg");
+        let servers_config = scratch.path().join("web.cfg");
         let nodes: Vec<String> = cluster.addresses().iter().map(ToString::to_string).collect();
         let endpoints = || {
             let mut command = cluster.command();
@@ -77,17 +78,18 @@ impl Proxy {
         let listed = tokio::process::Command::from(endpoints()).output().await?;
         let error = String::from_utf8_lossy(&listed.stderr);
         ensure!(listed.status.success(), "capstan endpoints has failed: {error}");
-        fs::write(&main, config(address, retries))?;
-        fs::write(&servers, &listed.stdout)?;
+        fs::write(&main_config, config(address, retries))?;
+        fs::write(&servers_config, &listed.stdout)?;
 
         let mut command = Command::new(program);
-        command.arg("-W").arg("-f").arg(main).arg("-f").arg(&servers);
+        command.arg("-W").arg("-f").arg(main_config).arg("-f").arg(&servers_config);
         let mut haproxy = Process::start(&mut command, &scratch.path().join("haproxy.log"))?;
         // The signal for a reload would end HAProxy while it starts.
         wait_until_ready(&mut haproxy, address).await?;
+
         let mut command = endpoints();
         let reload = format!("kill -s USR2 {}", haproxy.pid());
-        command.arg("--write").arg(servers).args(["--run", &reload]);
+        command.arg("--write").arg(servers_config).args(["--run", &reload]);
         let follower = Process::start(&mut command, &scratch.path().join("endpoints.log"))?;
         Ok(Self { address, follower, haproxy, _scratch: scratch })
     }

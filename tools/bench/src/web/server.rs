@@ -58,6 +58,7 @@ pub(crate) struct InstanceStatus {
     pub(crate) lines: u64,
 }
 
+/// Serves HTTP, and prints a numbered line every second. With `--crash-after`, it records a crash and fails.
 pub(crate) async fn run(args: &ServerArgs) -> anyhow::Result<()> {
     let mark = Mark::create_for_start(&args.marks, variable("CF_INSTANCE_INDEX")?)?;
     let port: u16 = variable(&format!("CAPSTAN_PORT_{}", super::PORT))?;
@@ -72,6 +73,7 @@ pub(crate) async fn run(args: &ServerArgs) -> anyhow::Result<()> {
         }
     };
     pin!(crash);
+
     loop {
         select! {
             accepted = listener.accept() => {
@@ -114,8 +116,8 @@ async fn serve(mut caller: TcpStream, status: StatusCode, lines: Arc<AtomicU64>)
         received.advance(call.bytes);
         let response = InstanceStatus { pid: process::id(), lines: lines.load(Ordering::Relaxed) };
         let body = serde_json::to_string(&response)?;
-        let end = if call.is_last { "Connection: close\r\n" } else { "" };
-        let text = format!("HTTP/1.1 {status}\r\n{end}Content-Length: {}\r\n\r\n{body}", body.len());
+        let close_header = if call.is_last { "Connection: close\r\n" } else { "" };
+        let text = format!("HTTP/1.1 {status}\r\n{close_header}Content-Length: {}\r\n\r\n{body}", body.len());
         caller.write_all(text.as_bytes()).await?;
         if call.is_last {
             return Ok(());
@@ -138,7 +140,8 @@ impl Call {
         let mut call = httparse::Request::new(&mut headers);
         let parsed = call.parse(received).map_err(io::Error::other)?;
         let httparse::Status::Complete(bytes) = parsed else { return Ok(None) };
-        let is_last = call.version != Some(1) || http_client::has_connection_close(call.headers);
+        let is_http_1_1 = call.version == Some(1);
+        let is_last = !is_http_1_1 || http_client::has_connection_close(call.headers);
         Ok(Some(Self { bytes, is_last }))
     }
 }

@@ -100,10 +100,11 @@ impl Drivers for FakeProcesses {
         &self,
         _key: &ActualKey,
         _instance: InstanceKey,
-        of: &Definition,
+        definition: &Definition,
         _has_tls: bool,
     ) -> Result<DrivenUnit, DriverError> {
-        let ports = of.ports.iter().map(|&port| PortMapping { container_port: port, host_port: port });
+        let ports =
+            definition.ports.iter().map(|&port| PortMapping { container_port: port, host_port: port });
         let net = NetInfo { address: "127.0.0.1".into(), ports: ports.collect(), ..NetInfo::default() };
         Ok(DrivenUnit { driver: self.driver(), net: Arc::new(net) })
     }

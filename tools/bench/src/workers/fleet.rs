@@ -91,12 +91,13 @@ impl Fleet {
         Ok(self.workers.iter().all(|worker| is_up(&worker.link)))
     }
 
-    /// Ends a worker without a word to the cluster, and returns the number of its instances.
+    /// Drops a worker, which aborts its tasks without telling the cluster. Returns the number of its instances.
     pub(super) fn kill_one(&mut self) -> anyhow::Result<usize> {
         let worker = self.workers.pop().context("no worker is left")?;
         Ok(worker.link.assignment().instances.len())
     }
 
+    /// Joins the cluster with a new key, and starts the worker. Retries until [`JOIN_PATIENCE`] has passed.
     async fn join(&self, token: &JoinToken, number: usize) -> anyhow::Result<Worker> {
         let dialer = TlsDialer::new(&NodeKey::generate()?, Resolver::default());
         let begun = Instant::now();
@@ -109,6 +110,7 @@ impl Fleet {
         }
     }
 
+    /// Spawns the connection and the host actors of a worker that has joined. Its processes are fakes.
     fn start(&self, dialer: TlsDialer, joined: JoinResult) -> Worker {
         let jobs = JobTypes::built_in();
         let job_types = jobs.names().map(Arc::from).collect();
@@ -124,6 +126,7 @@ impl Fleet {
             entropy: Arc::new(SystemEntropy),
             timing: Timing::default(),
         });
+
         let processes = Arc::new(FakeProcesses::new(Arc::clone(&self.starts)));
         let cell = CellTools {
             zone: "bench".into(),
@@ -146,8 +149,11 @@ impl Fleet {
             cell: Some(cell),
             alarm: Alarm::default(),
         }));
-        let refuse = |_call| ready(PeerReply::Failed("fake processes have no output".to_owned())).boxed();
-        Worker { link, connection: tokio::spawn(connection.run(Arc::new(refuse))), actors }
+
+        let refuse_peer_call =
+            |_call| ready(PeerReply::Failed("fake processes have no output".to_owned())).boxed();
+        let connection = tokio::spawn(connection.run(Arc::new(refuse_peer_call)));
+        Worker { link, connection, actors }
     }
 }
 

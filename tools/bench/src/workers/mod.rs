@@ -54,9 +54,12 @@ impl Figures {
     }
 }
 
+/// Measures a new cluster for each number of workers, and prints the figures. Fails if an instance moved needlessly.
 pub(crate) async fn run(args: &WorkersArgs) -> anyhow::Result<()> {
+    // Each worker has its own connection, so raise the limit of open files.
     let (_, files_max) = getrlimit(Resource::RLIMIT_NOFILE)?;
     setrlimit(Resource::RLIMIT_NOFILE, files_max, files_max)?;
+
     let mut all = Vec::new();
     let mut moved = 0;
     for &workers in &args.at {
@@ -70,7 +73,8 @@ pub(crate) async fn run(args: &WorkersArgs) -> anyhow::Result<()> {
     ensure_none(&[("instances moved without need", moved as u64)])
 }
 
-/// Returns the number of instances that moved although their workers ran.
+/// Runs the scenario on a new cluster, and adds its results to `figures`. Returns the number of instances that moved
+/// although their workers ran.
 async fn measure(args: &WorkersArgs, workers: usize, figures: &mut Figures) -> anyhow::Result<usize> {
     let mut scenario = Scenario::start(args, workers).await?;
     figures.add("all join, s", scenario.join().await?);

@@ -61,17 +61,19 @@ impl<'a> Scenario<'a> {
             let uses = Some(count.try_into()?);
             let labels = [("pool".to_owned(), pool.to_owned())].into();
             let invitation = InvitationCreate { uses, labels, worker: true, ..InvitationCreate::default() };
-            self.fleet.grow(&self.client.invite(&invitation).await?.token.parse()?, count).await?;
+            let token = self.client.invite(&invitation).await?.token.parse()?;
+            self.fleet.grow(&token, count).await?;
         }
         poll_until("all workers are cells", async || self.fleet.is_up()).await?;
         Ok(begun.elapsed().as_secs_f64())
     }
 
+    /// Desires `--instances` instances for each worker, split into LRPs. Returns the seconds until all of them run.
     pub(super) async fn run_instances(&self) -> anyhow::Result<f64> {
         let begun = Instant::now();
         let total = self.workers * self.args.instances;
         let desire =
-            async |first| self.desire(&format!("lrp-{first}"), INSTANCES_PER_LRP.min(total - first)).await;
+            async |offset| self.desire(&format!("lrp-{offset}"), INSTANCES_PER_LRP.min(total - offset)).await;
         let desired = stream::iter((0..total).step_by(INSTANCES_PER_LRP)).map(&desire);
         desired.buffer_unordered(DESIRING_MAX).try_collect::<()>().await?;
         poll_until("all instances have started", async || Ok(self.instance_starts() >= total)).await?;
@@ -104,6 +106,7 @@ impl<'a> Scenario<'a> {
         Ok(times.get(p99_index).copied().map_or(0.0, ms))
     }
 
+    /// Runs one job on each worker of the pool `a`, and returns the seconds until the request is complete.
     pub(super) async fn run_everywhere(&self) -> anyhow::Result<f64> {
         let text = "steps:\n  check: {run: [/bin/true], everywhere: {pool: a}}\n".to_owned();
         let files = vec![SpecText { path: "check.yaml".to_owned(), text }];
@@ -115,6 +118,7 @@ impl<'a> Scenario<'a> {
             Ok(request.finished_at.is_some())
         })
         .await?;
+
         let jobs = self.fleet.starts.jobs.load(Ordering::Relaxed);
         let wanted = self.workers.min(ITEMS_MAX);
         ensure!(
@@ -153,6 +157,7 @@ impl<'a> Scenario<'a> {
         self.moved_since(before).await
     }
 
+    /// Kills one worker, and returns the seconds until its instances run on other workers.
     pub(super) async fn kill_worker(&mut self) -> anyhow::Result<f64> {
         let mut follower = Follower::start(&self.cluster.addresses).await?;
         let begun = Instant::now();
