@@ -36,6 +36,7 @@ fn read(file: &[u8]) -> bool {
     if let Ok(summary) = reader.finish() {
         let again = BackupReader::new(&write(&header, &rows)[..]).and_then(BackupReader::finish);
         assert_eq!(again.expect("a new file is intact"), summary, "rows change when they are written again");
+        // It may refuse the file, but must not panic.
         drop(verify(file));
     }
     !rows.is_empty()
@@ -49,6 +50,8 @@ fn write(header: &Header, rows: &[Row]) -> Vec<u8> {
     writer.finish().expect("memory takes all bytes")
 }
 
+/// Returns the backup of a small cluster as [`Plain`] files: with its rows in one frame, in two frames, and without
+/// their second half.
 fn seeds() -> Vec<Seed> {
     let World { state, rows, .. } = World::small();
     let header = Header {
@@ -63,15 +66,19 @@ fn seeds() -> Vec<Seed> {
     };
     let rows: Vec<Row> = rows.into_iter().collect();
     let file = write(&header, &rows);
-    let line = file.split(|byte| *byte == b'\n').nth(1).expect("a file has two lines");
+
+    let header_line = file.split(|byte| *byte == b'\n').nth(1).expect("a file has two lines");
     let summary = BackupReader::new(&file[..]).and_then(BackupReader::finish).expect("a new file is intact");
-    let last = Bytes::from(postcard::to_extend(&summary, vec![2_u8]).expect("summaries are serialisable"));
+    // The first byte of a frame is its kind: 1 for rows, and 2 for the summary.
+    let summary_frame =
+        Bytes::from(postcard::to_extend(&summary, vec![2_u8]).expect("summaries are serialisable"));
     let stream: Vec<u8> = rows.iter().flat_map(encode_row).collect();
     let plain = |name, parts: &[&[u8]]| {
         let parts = parts.iter().map(|part| Bytes::from([&[1_u8][..], *part].concat()));
-        let frames = parts.chain([last.clone()]).collect();
-        let plain = Plain { header: String::from_utf8_lossy(line).into_owned(), frames };
+        let frames = parts.chain([summary_frame.clone()]).collect();
+        let plain = Plain { header: String::from_utf8_lossy(header_line).into_owned(), frames };
         let encoded = postcard::to_stdvec(&plain).expect("files are serialisable");
+        // The leading 1 tells `run` that a `Plain` file follows.
         Seed::new(name, [&[1][..], &encoded].concat())
     };
     let (start, end) = stream.split_at(stream.len() / 2);

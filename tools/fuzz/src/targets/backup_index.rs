@@ -10,11 +10,15 @@ use crate::{Seed, Target, Verdict};
 
 pub(crate) const TARGET: Target = Target { name: "backup_index", run, seeds };
 
+/// Reads the input both as the archive of a volume and as an index. Checks that the archive's file count is
+/// independent of the chunk size, and that no path in the index leaves its directory.
 fn run(input: &[u8]) -> Verdict {
     let files = count_files(input, input.len().max(1));
     assert_eq!(files, count_files(input, 100), "the size of the pieces changes the result");
+
     let Ok(index) = Index::decode(input) else { return Verdict::of(files.is_some()) };
     for part in &index.parts {
+        // This must not panic for a decoded index.
         part.snapshot_id();
         assert!(!part.file.contains('/'), "the name of a file has a directory");
         assert!(!part.directory.starts_with('/'), "a directory is absolute");

@@ -24,7 +24,8 @@ MC4CAQAwBQYDK2VwBCIEIEbanW4D2ImUkJzN/xqOkYR4J/Dgoq9is51N/kA8+R4J
 ";
 
 fn run(input: &[u8]) -> Verdict {
-    let read = |pem: &[u8]| check("it", "a.test", pem, Timestamp::ZERO).map(|it| (it.pem, it.expires_at));
+    let read =
+        |pem: &[u8]| check("it", "a.test", pem, Timestamp::ZERO).map(|cert| (cert.pem, cert.expires_at));
     let Ok((stored_pem, expires_at)) = read(input) else { return Verdict::Refused };
     let again = read(stored_pem.as_bytes());
     assert_eq!(again, Ok((stored_pem, expires_at)), "the stored form reads the same");

@@ -45,10 +45,12 @@ fn run(input: &[u8]) -> Verdict {
     Verdict::of(step_count > 0)
 }
 
+/// Turns a step into a log entry and applies it. Commands that cannot be encoded are left out.
 fn apply_step(world: &mut World, step: Step) {
     match step {
         Step::Commands { after_ms, settled_below, commands } => {
-            let time = Timestamp(world.state.log_time().0.saturating_add(u64::from(after_ms) * 1_000_000));
+            let after_nanos = u64::from(after_ms) * 1_000_000;
+            let time = Timestamp(world.state.log_time().0.saturating_add(after_nanos));
             let incarnation = world.state.nodes.get(&NodeId(1)).map(|node| node.incarnation);
             let settled = settled_below.zip(incarnation);
             let settled = settled.map(|(below, incarnation)| SettledMark { incarnation, below });
@@ -63,18 +65,19 @@ fn apply_step(world: &mut World, step: Step) {
     }
 }
 
+/// Returns a seed for each sample command, one with all of them in consecutive entries, and one with all in one entry.
 fn seeds() -> Vec<Seed> {
     let step = |commands| Step::Commands { after_ms: 4_000, settled_below: Some(3), commands };
     let encoded = |step: &Step| postcard::to_stdvec(step).expect("steps are serialisable");
-    let one_each = commands();
+    let samples = commands();
     let mut all = encoded(&Step::Blank { terms: 1 });
-    for (_, command) in &one_each {
+    for (_, command) in &samples {
         all.extend(encoded(&step(vec![(1, None, command.clone())])));
     }
     let together =
-        one_each.iter().map(|(_, command)| (2, Some(sample_idempotency()), command.clone())).collect();
+        samples.iter().map(|(_, command)| (2, Some(sample_idempotency()), command.clone())).collect();
     let together = Seed::new("together", encoded(&step(together)));
-    let singly = one_each
+    let singly = samples
         .iter()
         .map(|(name, command)| Seed::new(name, encoded(&step(vec![(1, None, command.clone())]))));
     singly.chain([Seed::new("all", all), together]).collect()

@@ -11,6 +11,8 @@ pub(crate) const TARGET: Target = Target { name: "compose", run, seeds };
 /// A NUL separates the files of an input.
 const FILES: [&str; 4] = ["compose.yaml", ".env", "compose.override.yaml", "conf/a"];
 
+/// Splits the input at NUL bytes into the files of a stack, and converts them. Checks that no finding has a control
+/// character, and that exactly the failed conversions have a `next:` line.
 fn run(input: &[u8]) -> Verdict {
     let paths = FILES.iter().map(|name| Path::new("/project").join(name));
     let files = paths.zip(input.split(|byte| *byte == 0).map(<[u8]>::to_vec)).collect();

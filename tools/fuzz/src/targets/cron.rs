@@ -9,7 +9,8 @@ pub(crate) const TARGET: Target = Target { name: "cron", run, seeds };
 /// In seconds: shortly before Europe's two changes of 2027, and the end of log time.
 const MOMENTS: [u64; 3] = [1_806_193_000, 1_824_941_000, u64::MAX / 1_000_000_000];
 
-/// The input is a cron expression, and may have a zone on a second line.
+/// Follows a schedule for five due times from each of the [`MOMENTS`], and checks that any moment before a due time
+/// leads to that same due time. The input is a cron expression, and may have a zone on a second line.
 fn run(input: &[u8]) -> Verdict {
     let Ok(text) = std::str::from_utf8(input) else { return Verdict::Refused };
     let (cron, zone) = text.split_once('\n').unwrap_or((text, "Europe/Berlin"));

@@ -10,6 +10,7 @@ pub(crate) const TARGET: Target = Target { name: "dns_query", run, seeds };
 /// The code of an answer to a query that cannot be read.
 const FORMAT_ERROR: u8 = 1;
 
+/// Answers the input as a DNS query. Checks that the reply has the id of the query, and gets no reply itself.
 fn run(input: &[u8]) -> Verdict {
     let table = EndpointTable::default();
     let Some(reply) = answer(Some(&table), input, Transport::Udp) else { return Verdict::Refused };

@@ -6,7 +6,8 @@ use crate::{Seed, Target, Verdict};
 
 pub(crate) const TARGET: Target = Target { name: "event_stream", run, seeds };
 
-/// The first byte is the size of each read.
+/// Checks that the events of a stream do not depend on the size of the reads, and that each survives a round trip.
+/// The first byte of the input selects that size.
 fn run(input: &[u8]) -> Verdict {
     let Some((read_size, rest)) = input.split_first() else { return Verdict::Refused };
     let whole = read_stream(rest, rest.len());

@@ -11,7 +11,8 @@ use crate::{Seed, Target, Verdict};
 
 pub(crate) const TARGET: Target = Target { name: "expression", run, seeds };
 
-/// The input is a template, and may have the value of `args.text` behind a NUL.
+/// Checks that a value is never expanded as a template, and that a template renders the same twice. The input is a
+/// template, and may have the value of `args.text` behind a NUL.
 fn run(input: &[u8]) -> Verdict {
     let Ok(text) = std::str::from_utf8(input) else { return Verdict::Refused };
     let (source, value) = text.split_once('\0').unwrap_or((text, "a,b"));
@@ -22,10 +23,11 @@ fn run(input: &[u8]) -> Verdict {
         ..Scope::default()
     };
     scope.args.insert("text".into(), JsonText::string(value));
-    let copy = Template::parse("<${{ args.text }}>").expect("it is valid").render(&scope);
-    assert!(copy.is_err() || copy == Ok(format!("<{value}>")), "a value was read as a template");
+    let echoed = Template::parse("<${{ args.text }}>").expect("it is valid").render(&scope);
+    assert!(echoed.is_err() || echoed == Ok(format!("<{value}>")), "a value was read as a template");
 
     let Ok(template) = Template::parse(source) else { return Verdict::Refused };
+    // This may fail, but must not panic.
     drop(template.render_url(&scope));
     let data = Data::Text(template);
     let rendered = data.render(&scope.clone());

@@ -49,6 +49,8 @@ pub(crate) const TARGET: Target = Target { name: "from_worker", run, seeds };
 const SENDER: Incarnation = Incarnation { node: NodeId(2), boot: 1, nonce: 7 };
 const OTHER: Incarnation = Incarnation { node: NodeId(3), ..SENDER };
 
+/// Sends the input to the gateway of a one-node cluster, as the frames of the worker [`SENDER`]. Checks that no command
+/// panics, and that the worker [`OTHER`] does not change.
 fn run(input: &[u8]) -> Verdict {
     runtime::block_on(async {
         let clock = Arc::new(VirtualClock::default());
@@ -68,15 +70,17 @@ fn run(input: &[u8]) -> Verdict {
             entropy: Arc::new(FixedEntropy::default()),
             timing: Timing::default(),
         });
+
         let other_worker_state = || {
             let view = cluster.view();
             (view.state().workers.get(OTHER.node).cloned(), Assignment::of(view.state(), OTHER).hash())
         };
         let before = other_worker_state();
-        let (mut near, far) = duplex(BUFFER_BYTES);
+        let (mut worker_end, gateway_end) = duplex(BUFFER_BYTES);
         let serving = gateway.clone();
-        spawn(async move { serving.serve(Box::new(far), key(SENDER)).await });
-        worker_wire::send(input, &mut near).await;
+        spawn(async move { serving.serve(Box::new(gateway_end), key(SENDER)).await });
+        worker_wire::send(input, &mut worker_end).await;
+
         assert_eq!(cluster.status().bugs, 0, "a command has panicked");
         assert_eq!(other_worker_state(), before, "another worker has changed");
         Verdict::of(gateway.connections() == 1)
@@ -87,6 +91,7 @@ fn key(worker: Incarnation) -> KeyHash {
     KeyHash([worker.node.0 as u8; 32])
 }
 
+/// Raises the cluster version, and lets the workers [`SENDER`] and [`OTHER`] join with one invitation.
 async fn admit_both(cluster: &ClusterHandle) {
     capstan_testing::raise(cluster, None).await;
     let invitation = InvitationId([1; 8]);
@@ -105,6 +110,7 @@ async fn admit_both(cluster: &ClusterHandle) {
             WorkersCommand::Joined { joined: joined.into(), newest },
         ]);
     }
+
     for command in commands {
         let committed = cluster.propose(Command::Workers(command), ProposeOptions::progress()).await;
         committed.expect("the only voter commits").reply.expect("the invitation admits both");

@@ -41,6 +41,7 @@ fn run(input: &[u8]) -> Verdict {
     }
 }
 
+/// Checks that the messages of a stream do not depend on `read_size`, and that each survives a round trip.
 fn check_stream<M: Serialize + DeserializeOwned + Debug + PartialEq>(
     bytes: &[u8],
     read_size: usize,
@@ -80,6 +81,8 @@ fn framed(payload: &[u8]) -> Vec<u8> {
     [&length.to_le_bytes()[..], &[PROTOCOL_VERSION], payload].concat()
 }
 
+/// Returns a stream of sample messages for each direction, a bare payload, and a start failure. The first byte of each
+/// seed is its mode for [`run`].
 fn seeds() -> Vec<Seed> {
     let key = ProcessKey::Try(TryKey {
         request: RequestId([7; 12]),
@@ -109,6 +112,7 @@ fn seeds() -> Vec<Seed> {
     };
     let process = InstanceProcess { instance: InstanceId(7), number: 2 };
     let piece = OutputPiece { at: Timestamp(1), stream: Stream::Stdout, start: 300, bytes: b"half".to_vec() };
+
     let to_guardian = [
         ToGuardian::Begin { id: 1, incarnation: INCARNATION, keeps: true },
         ToGuardian::Start { id: 2, spec },
@@ -160,6 +164,7 @@ fn seeds() -> Vec<Seed> {
         ToNode::Since { id: 11, since: Duration::from_millis(1_500) },
         ToNode::AllEnded { id: 12 },
     ];
+
     let payload = postcard::to_stdvec(&to_node[1]).expect("messages are serialisable");
     let failure = postcard::to_stdvec(&failure).expect("failures are serialisable");
     vec![

@@ -18,8 +18,8 @@ const END: u8 = 0;
 /// In a path, this stands for the id of the newest request.
 const NEWEST: &str = "{id}";
 
-/// An input is a sequence of calls. Each has a line with method and path, lines with headers, an empty line
-/// and a body.
+/// Sends the calls of the input to a new node, and checks each response. A call has a line with method and path,
+/// lines with headers, an empty line and a body.
 fn run(input: &[u8]) -> Verdict {
     runtime::block_on(async {
         let node = Node::start().await;
@@ -37,15 +37,16 @@ fn run(input: &[u8]) -> Verdict {
     })
 }
 
-/// Returns `None` if the call could not arrive over HTTP.
+/// Parses one call of the input, and replaces [`NEWEST`] in its path with `newest_id`. Returns `None` if the call
+/// could not arrive over HTTP.
 fn parse(call: &[u8], newest_id: Option<&str>) -> Option<Request<Bytes>> {
     let (head, body) = match call.windows(2).position(|pair| pair == b"\n\n") {
         Some(at) => (&call[..at], &call[at + 2..]),
         None => (call, &b""[..]),
     };
     let mut lines = head.split(|byte| *byte == b'\n');
-    let first = std::str::from_utf8(lines.next()?).ok()?;
-    let (method, path) = first.split_once(' ')?;
+    let request_line = std::str::from_utf8(lines.next()?).ok()?;
+    let (method, path) = request_line.split_once(' ')?;
     let path = newest_id.map_or_else(|| path.to_owned(), |newest_id| path.replace(NEWEST, newest_id));
     let uri = path.parse::<Uri>().ok().filter(|uri| uri.path().starts_with('/'))?;
     let mut request = Request::builder().method(method).uri(uri);

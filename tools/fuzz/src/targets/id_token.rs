@@ -19,6 +19,9 @@ fn run(input: &[u8]) -> Verdict {
     verify(input).map_or(Verdict::Refused, |()| Verdict::Understood)
 }
 
+/// Signs a token whose header and claims are the first two lines of the input, and verifies it with the key on the
+/// third line and the signing key. Checks that another key fails, and that the name of the caller is well-formed.
+/// Returns `None` if the input or the token is refused.
 fn verify(input: &[u8]) -> Option<()> {
     let mut lines = input.split(|byte| *byte == b'\n');
     let signing_key = 0;
@@ -32,6 +35,7 @@ fn verify(input: &[u8]) -> Option<()> {
         "another key fails"
     );
     token.verify(&keys, None, Timestamp::ZERO).ok()?;
+
     let issuers = [Issuer { name: "n".into(), url: "i".into(), audience: "a".into(), ..Issuer::default() }];
     let caller = token.caller(token.issuer(&issuers).ok()?).ok()?;
     let is_visible = caller.bytes().all(|byte| byte.is_ascii_graphic());

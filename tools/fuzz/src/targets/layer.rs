@@ -51,16 +51,18 @@ fn unpack_below(top: &Path, blob: &[u8]) -> io::Result<Verdict> {
     let before = outside();
     assert!(before.iter().all(Option::is_some), "{before:?}");
 
-    let mut left = LAYER_BYTES_MAX;
+    let mut bytes_left = LAYER_BYTES_MAX;
     let mut charge = |bytes| {
-        left = left.checked_sub(bytes).ok_or(io::ErrorKind::StorageFull)?;
+        bytes_left = bytes_left.checked_sub(bytes).ok_or(io::ErrorKind::StorageFull)?;
         Ok(())
     };
     // A refused layer must change nothing outside either.
     let _ = unpack(blob, Path::new("/layer"), &mut charge);
     assert_eq!(outside(), before, "the layer has changed something outside its directory");
+
     let _ = Unpacker::new(Path::new("/artifacts"))?.unpack(&mut GzEncoder::new(blob, Compression::none()));
     assert_eq!(outside(), before, "the artifacts have changed something outside their directory");
+
     let owners = Owners { work: [0; 2], containers: Some([1; 2]), is_root: true };
     let is_for_host = false;
     let _ = transfer::unpack(&mut &*blob, &fs::File::open("/volume")?, owners, is_for_host);

@@ -26,7 +26,8 @@ fn run(input: &[u8]) -> Verdict {
     })
 }
 
-/// Reads an entry of the model and applies it.
+/// Decodes an entry of the model, checks that it and its commands survive a round trip, and applies it to a small
+/// cluster. Returns whether it could be decoded.
 fn check_entry(bytes: &[u8]) -> bool {
     let Ok(entry) = postcard::from_bytes::<Entry>(bytes) else { return false };
     let written = postcard::to_stdvec(&entry).expect("entries are serialisable");
@@ -35,6 +36,7 @@ fn check_entry(bytes: &[u8]) -> bool {
         Ok(&entry),
         "an entry changes when it is written and read again"
     );
+
     let commands = match &entry {
         Entry::V1 { commands, .. } => &commands[..],
         Entry::V2 { .. } => &[],
@@ -46,24 +48,27 @@ fn check_entry(bytes: &[u8]) -> bool {
             assert_eq!(again.open(), Ok(opened), "a command changes when it is sealed and opened again");
         }
     }
+
     let mut world = World::small();
     world.apply(&entry);
     world.check();
     true
 }
 
+/// Returns sample entries of the model (mode 2 of [`run`]), and sample values of the stored log (mode 0).
 fn seeds() -> Vec<Seed> {
     let mut world = World::small();
     let mut sealed = |idempotency, command| {
         EncodedCommand::new(world.next_id(1), idempotency, command).expect("a small command")
     };
-    let singly: Vec<_> = commands().into_iter().map(|(_, command)| sealed(None, command)).collect();
+    let one_of_each: Vec<_> = commands().into_iter().map(|(_, command)| sealed(None, command)).collect();
     let (_, put) = commands().swap_remove(3);
     let called = sealed(Some(sample_idempotency()), put.clone());
     let opened =
         DecodedCommand { author: Some(author()), idempotency: Some(sample_idempotency()), command: put };
     let authored = EncodedCommand::seal(called.id, opened).expect("a small command");
     let undecodable = EncodedCommand { bytes: "no command".into(), ..called.clone() };
+
     let incarnation = called.id.incarnation;
     let time = Timestamp(1_700_000_000_000_000_001);
     let encoded =
@@ -74,12 +79,14 @@ fn seeds() -> Vec<Seed> {
     };
     let act = Act::Raise(Box::new(raise(versions::MEMBERS + 1)));
     let model = [
-        Seed::new("one-each", entry(singly)),
+        Seed::new("one-each", entry(one_of_each)),
         Seed::new("called", entry(vec![called])),
         Seed::new("authored", entry(vec![authored])),
         Seed::new("undecodable", entry(vec![undecodable])),
         Seed::new("raise", encoded(&Entry::V2 { time, act })),
     ];
+
+    // These two values belong to the target `stored_rows`.
     let stored =
         fuzzing::sample_values().into_iter().filter(|(name, _)| !matches!(*name, "applied" | "members"));
     model

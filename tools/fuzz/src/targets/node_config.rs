@@ -8,6 +8,7 @@ use crate::{Seed, Target, Verdict};
 
 pub(crate) const TARGET: Target = Target { name: "node_config", run, seeds };
 
+/// Checks that a configuration file reads the same twice, and that all other voters are the node's peers.
 fn run(input: &[u8]) -> Verdict {
     let Ok(text) = std::str::from_utf8(input) else { return Verdict::Refused };
     let read = || {

@@ -18,6 +18,8 @@ use crate::{Seed, Target, Verdict};
 
 pub(crate) const TARGET: Target = Target { name: "peer_frame", run, seeds };
 
+/// Checks that the messages of a stream do not depend on the size of the reads, and that each survives a round trip.
+///
 /// The first byte selects the size of the reads, and whether the rest is a stream of frames or a payload. A
 /// payload gets a correct header, so that mutations pass the checksum.
 fn run(input: &[u8]) -> Verdict {
@@ -41,7 +43,8 @@ fn run(input: &[u8]) -> Verdict {
     Verdict::of(!decoded.is_empty())
 }
 
-/// Decodes application messages, which the store passes on without reading them.
+/// Feeds an application message to the decoder of each kind of call. Errors are expected; only a panic is a failure.
+/// The store passes these messages on without reading them.
 fn decode_application_message(PeerMessage::V1(message): &PeerMessage) {
     match message {
         Message::Call { request: PeerRequest::Application(call), .. } => {
@@ -95,7 +98,9 @@ fn read(stream: &[u8], portion: usize) -> (Vec<PeerMessage>, ReadError) {
     }
 }
 
+/// Returns each sample message as a payload, and all of them as one stream of frames.
 fn seeds() -> Vec<Seed> {
+    // `run` reads a stream after an even first byte, and a payload after an odd one.
     let mut stream = BytesMut::from(&[6_u8][..]);
     for (_, message) in messages::all() {
         frame::encode(&message, &mut stream).expect("small messages");

@@ -98,7 +98,8 @@ fn run(input: &[u8]) -> Verdict {
     Verdict::of(runtime::block_on(run_handshake(has_dialled, tls.as_ref(), &stream)))
 }
 
-/// Runs the handshake with a peer that sends `stream`. Returns whether the peer was admitted.
+/// Runs the handshake as node 1 with a peer that sends `stream`. Checks that only known or joining nodes are admitted,
+/// and that they get the right first message. Returns whether the peer was admitted.
 async fn run_handshake(dialled: bool, tls: Option<&TlsFacts>, stream: &[u8]) -> bool {
     let this = ThisNode {
         service: Arc::new(FirstNode),
@@ -122,6 +123,7 @@ async fn run_handshake(dialled: bool, tls: Option<&TlsFacts>, stream: &[u8]) -> 
             Caller::NewMember(node) => assert!(node == JOINING_NODE && tls.is_some()),
         })
     };
+
     let mut responses = Frames::default();
     let mut sent = join(&sent[..], empty());
     match &admitted {
@@ -133,11 +135,14 @@ async fn run_handshake(dialled: bool, tls: Option<&TlsFacts>, stream: &[u8]) -> 
                 Some(_) => assert!(matches!(first, Message::Hello2(_) | Message::JoinProof { .. })),
             }
         }
+        // Formatting the error must not panic.
         Err(error) => drop(error.to_string()),
     }
     admitted.is_ok()
 }
 
+/// Returns a peer's hello for each mode of [`run`], and the messages of a machine that joins. The mode is the first
+/// byte.
 fn seeds() -> Vec<Seed> {
     let framed = |messages: &[Message]| {
         let mut frames = BytesMut::new();

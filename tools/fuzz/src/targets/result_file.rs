@@ -6,6 +6,7 @@ use crate::{Seed, Target, Verdict};
 
 pub(crate) const TARGET: Target = Target { name: "result_file", run, seeds };
 
+/// Parses a result file twice. Checks that both results agree, and that no value is longer than the file.
 fn run(input: &[u8]) -> Verdict {
     match (result_file::parse(input), result_file::parse(input)) {
         (Ok(result), Ok(again)) => {

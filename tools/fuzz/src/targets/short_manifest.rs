@@ -14,15 +14,17 @@ pub(crate) const TARGET: Target = Target { name: "short_manifest", run, seeds };
 
 type Expand<T> = fn(ShortForms, &mut T) -> Result<(), InvalidShortForm>;
 
+/// Expands the input as an LRP in YAML, an LRP in JSON and a task in JSON, and checks that each expansion is
+/// idempotent. Also checks that `without_env_map` keeps the length of every line.
 fn run(input: &[u8]) -> Verdict {
     let line_lengths = |text: &[u8]| text.split(|byte| *byte == b'\n').map(<[u8]>::len).collect::<Vec<_>>();
     assert_eq!(line_lengths(&without_env_map(input)), line_lengths(input), "errors get wrong positions");
 
-    let lrp: Expand<Extended<LrpManifest>> = |short, manifest| short.expand_lrp(&mut manifest.lrp);
+    let expand_lrp: Expand<Extended<LrpManifest>> = |short, manifest| short.expand_lrp(&mut manifest.lrp);
     let yaml = str::from_utf8(input).ok().and_then(|text| versioned_lrp_of_text(text).ok());
     let understood = [
-        check_idempotent(yaml, lrp),
-        check_idempotent(read_and_expand(input, lrp), lrp),
+        check_idempotent(yaml, expand_lrp),
+        check_idempotent(read_and_expand(input, expand_lrp), expand_lrp),
         check_idempotent(read_and_expand(input, ShortForms::expand_task), ShortForms::expand_task),
     ];
     Verdict::of(understood.contains(&true))

@@ -61,16 +61,20 @@ fn check_stream(stream: &Stream) -> bool {
     };
     let disk = VolatileDisk::default();
     let received = runtime::block_on(fuzzing::receive_snapshot(Arc::new(disk.clone()), &manifest, chunks));
+
     let names: BTreeSet<_> = files.iter().map(|(name, _)| name).collect();
     let is_plain =
         |name: &str| !matches!(name, "" | "." | "..") && !name.contains(['/', '\0']) && name.len() <= 255;
-    if stream.parts.is_none() && names.len() == files.len() && names.iter().all(|name| is_plain(name)) {
+    let arrives_in_order = stream.parts.is_none();
+    let has_unique_names = names.len() == files.len();
+    if arrives_in_order && has_unique_names && names.iter().all(|name| is_plain(name)) {
         received.as_ref().expect("a complete snapshot is accepted");
     }
     assert_eq!(disk.files(), [""; 0], "a snapshot that was not installed left files");
     received.is_ok()
 }
 
+/// Returns a snapshot of three files in each format of [`run`], whose mode is the first byte.
 fn seeds() -> Vec<Seed> {
     let files: Vec<(String, Bytes)> = vec![
         ("000012.sst".to_owned(), "rows of the state".into()),
@@ -91,6 +95,7 @@ fn seeds() -> Vec<Seed> {
     ];
     vec![
         Seed::new("manifest", [&[0][..], &manifest].concat()),
+        // The body is the manifest without its checksum.
         Seed::new("manifest-body", [&[1][..], &manifest[4..]].concat()),
         stream("whole", None),
         stream("in-parts", Some(parts)),

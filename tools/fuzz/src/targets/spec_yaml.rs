@@ -21,6 +21,8 @@ const END: char = '\0';
 /// Requests that are built from one input.
 pub(super) const BUILT_MAX: usize = 4;
 
+/// Loads the spec files of the input twice, and checks that both results agree. Then builds the first [`BUILT_MAX`]
+/// requests. Results that are ignored only check that the call does not panic.
 fn run(input: &[u8]) -> Verdict {
     let Ok(text) = std::str::from_utf8(input) else { return Verdict::Refused };
     let files =
@@ -41,6 +43,7 @@ fn run(input: &[u8]) -> Verdict {
         }
         (first, second) => panic!("the same files are valid and invalid: {first:?}, {second:?}"),
     };
+
     specs.request_list();
     let requests = specs.sequences().filter(|sequence| sequence.is_request);
     for sequence in requests.take(BUILT_MAX) {
@@ -69,6 +72,8 @@ fn check_order_independent(specs: &Arc<Specs>, sequence: &Sequence) {
     }
 }
 
+/// Builds a request with consecutive job ids. `order` decides in which order each batch of `create` calls gets its
+/// responses, which echo the args.
 pub(super) fn build_request(
     specs: &Arc<Specs>,
     sequence: &Sequence,

@@ -13,7 +13,8 @@ use crate::{Seed, Target, Verdict};
 
 pub(crate) const TARGET: Target = Target { name: "steps_yaml", run, seeds };
 
-/// A NUL separates the files of an input: 0.yaml, 1.yaml and so on.
+/// Checks that the files lint the same twice, that their steps survive storage, and that neither printing a finding
+/// nor building a request panics. A NUL separates the files of an input: 0.yaml, 1.yaml and so on.
 fn run(input: &[u8]) -> Verdict {
     let Ok(text) = std::str::from_utf8(input) else { return Verdict::Refused };
     let files = || (0_u32..).zip(text.split('\0')).map(|(number, text)| (format!("{number}.yaml"), Ok(text)));
@@ -22,6 +23,7 @@ fn run(input: &[u8]) -> Verdict {
     for finding in &linted.findings {
         finding.to_string();
     }
+
     let Ok(specs) = linted.into_specs().map(Arc::new) else { return Verdict::Refused };
     for sequence in specs.sequences().take(spec_yaml::BUILT_MAX) {
         let Some(frame) = &sequence.frame else { continue };

@@ -33,17 +33,21 @@ fn run(input: &[u8]) -> Verdict {
     })
 }
 
+/// Decodes `bytes` as rows, and runs the loader of the state and the readers of the archive on them. They may fail but
+/// must not panic, so their results are ignored. Returns whether the rows could be decoded.
 fn check_rows(bytes: &[u8]) -> bool {
     let Ok(rows) = postcard::from_bytes::<BTreeMap<Bytes, Bytes>>(bytes) else { return false };
     for (key, value) in &rows {
         let _ = KeyReader::new(key).text();
         let _ = rows::written_at(key, value);
     }
+
     let loaded = State::load(rows.clone());
     assert!(loaded == State::load(rows.clone()), "the same rows load to two States");
     if let Err(error) = &loaded {
         drop(error.to_string());
     }
+
     let state = loaded.unwrap_or_default();
     let archive = MemoryRows(&rows);
     let filters = [
@@ -73,6 +77,7 @@ fn check_rows(bytes: &[u8]) -> bool {
     true
 }
 
+/// Returns selections of a small cluster's tables (mode 2 of [`run`]), and sample values of the store (mode 0).
 fn seeds() -> Vec<Seed> {
     let world = World::small();
     let seed = |name, wanted: &dyn Fn(Table) -> bool| {

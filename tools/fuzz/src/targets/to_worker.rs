@@ -48,11 +48,13 @@ impl Dialer for SingleUseDialer {
     }
 }
 
+/// Sends the input to a worker as the frames of its gateway, and checks that the index of the worker's assignment never
+/// decreases. The input counts as understood if the worker gets a lease and an assignment.
 fn run(input: &[u8]) -> Verdict {
     runtime::block_on(async {
-        let (mut near, far) = duplex(BUFFER_BYTES);
+        let (mut gateway_end, worker_end) = duplex(BUFFER_BYTES);
         let (link, connection) = WorkerLink::new(WorkerParts {
-            dialer: Arc::new(SingleUseDialer(Mutex::new(Some(Box::new(far))))),
+            dialer: Arc::new(SingleUseDialer(Mutex::new(Some(Box::new(worker_end))))),
             incarnation: Incarnation { node: NodeId(2), boot: 1, nonce: 7 },
             disk: DiskId(1),
             facts: facts(),
@@ -65,6 +67,7 @@ fn run(input: &[u8]) -> Verdict {
         });
         spawn(connection.run(Arc::new(|call| ready(PeerReply::Application(call)).boxed())));
         spawn(link.report(HostReport::Away));
+
         let watch = async {
             let mut changes = link.changes();
             let mut index = 0;
@@ -72,11 +75,12 @@ fn run(input: &[u8]) -> Verdict {
                 let assignment = link.assignment();
                 assert!(assignment.index >= index, "the assignment has gone back");
                 index = assignment.index;
+                // Hashing must not panic.
                 assignment.hash();
             }
         };
         tokio::select! {
-            () = worker_wire::send(input, &mut near) => {}
+            () = worker_wire::send(input, &mut gateway_end) => {}
             () = watch => {}
         }
         Verdict::of(link.lease().borrow().is_some() && link.assignment().index > 0)

@@ -44,7 +44,8 @@ pub(super) async fn send(mut input: &[u8], stream: &mut DuplexStream) {
     }
 }
 
-/// The input that sends these messages.
+/// Encodes messages as an input for [`send`]. Each is split into frames of at most 255 bytes, whose kind is 1 if more
+/// follow, and 0 for the last.
 pub(super) fn input(messages: &[impl Serialize]) -> Vec<u8> {
     let mut input = Vec::new();
     for message in messages {

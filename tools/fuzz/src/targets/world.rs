@@ -390,6 +390,8 @@ fn finish(id: TryId, end: TryEnd) -> Command {
     Command::FinishTry(Box::new(FinishTry { id, report }))
 }
 
+/// Builds a request of a type in [`SPECS`] for the user Ann. `number` determines its id, and its jobs get the ids
+/// `0000`, `0001` and so on.
 fn create_request(number: u8, request_type: &str) -> Arc<CreateRequest> {
     let specs =
         Arc::new(capstan_formats::spec::load([("specs.yaml", SPECS)]).expect("these specs are valid"));
@@ -402,6 +404,7 @@ fn create_request(number: u8, request_type: &str) -> Arc<CreateRequest> {
         next += 1;
         format!("{:04}", next - 1).parse::<JobId>().expect("four digits")
     };
+
     let mut builder = Builder::new(specs, request_type, &args, next_job_id);
     let mut responses = Vec::new();
     loop {
