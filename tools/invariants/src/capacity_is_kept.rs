@@ -24,6 +24,8 @@ impl Invariant for CapacityIsKept {
         "a cell gets no more work than it has room for, and only while it takes new work"
     }
 
+    /// Tracks the cells, and fails if the entry places work on a cell that is drained, unreachable or evacuating. If
+    /// the entry places or adopts any work, also checks the capacity of all cells.
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
         let mut has_placed = false;
         for event in &committed.events {
@@ -55,6 +57,7 @@ impl Invariant for CapacityIsKept {
                 }
                 _ => None,
             };
+
             let Some(incarnation) = target_cell else { continue };
             has_placed = true;
             judged();

@@ -49,8 +49,8 @@ struct TrackedRequest {
 }
 
 impl Claims {
-    /// Takes the next event of the log. Fails if it ends a try that has ended before, or starts one a second
-    /// time.
+    /// Updates the tracked requests, hosts and claims with an event of the log entry at `index`. Fails if the event
+    /// ends or starts a try a second time.
     pub fn record(&mut self, index: u64, event: &WorkflowEvent) -> Result<(), String> {
         match event {
             WorkflowEvent::RequestCreated { request, policy, .. } => {
@@ -95,6 +95,7 @@ impl Claims {
             }
             WorkflowEvent::HostChanged { request, of: HostOf::Job(job), host } => {
                 self.set_host(*request, *job, *host);
+                // A try that has not ended follows the job to its new host.
                 let newest = self.newest_try(*request, *job).map(|(job, try_no)| (*request, job, try_no));
                 if let Some(name) = newest
                     && let Some(running) = self.tries.get_mut(&name)
@@ -106,6 +107,7 @@ impl Claims {
             }
             WorkflowEvent::JobWithdrawn { request, job } => self.set_host(*request, *job, None),
             WorkflowEvent::SequenceFailed { request, sequence } => {
+                // The jobs of the failed sequence lose their hosts.
                 if let Some(TrackedRequest { created, hosts, .. }) = self.requests.get_mut(request) {
                     hosts.retain(|job, _| {
                         !created.chain.encloses(*sequence, created.chain.job(*job).sequence)
@@ -209,7 +211,8 @@ impl Claims {
     /// Returns the claim of a try that starts at `index`. `None` if the request has no owner, or a placed job no host.
     fn new_claim(&self, request: RequestId, job: JobPlace, index: u64) -> Option<Claim> {
         let known = self.requests.get(&request)?;
-        if known.policy.part(job).is_some() {
+        let is_placed = known.policy.part(job).is_some();
+        if is_placed {
             let host @ Host { incarnation, epoch, .. } = self.host(request, job)?;
             return Some(Claim {
                 owner: incarnation,

@@ -43,6 +43,8 @@ impl Invariant for CompleteIsKept {
 }
 
 impl CompleteIsKept {
+    /// Tracks the jobs of each request that a retry would keep. Fails if a new retry keeps other jobs than those, or if
+    /// a kept job starts.
     fn record(&mut self, event: &WorkflowEvent) -> Result<(), String> {
         let request = event.request();
         let complete = self.complete.entry(request).or_default();
@@ -105,17 +107,19 @@ impl CompleteIsKept {
         if !may_be_retried {
             return Err(format!("request {original} has ended as {ended:?}"));
         }
-        let old = &self.claims.created(*original).chain;
+
+        let old_chain = &self.claims.created(*original).chain;
         let changed_list = list_frames.filter(|(old, new)| old.shape != new.shape);
         let keeps_right_jobs = if let Some((old, new)) = changed_list {
-            let complete: BTreeSet<_> = complete.iter().filter_map(|job| old.item(*job)).collect();
+            // The list has changed, so jobs are compared by their items. The first job is the opening noop.
+            let complete_items: BTreeSet<_> = complete.iter().filter_map(|job| old.item(*job)).collect();
             let mut items = chain.places().skip(1).filter_map(|job| Some((job, new.item(job)?)));
-            items.all(|(job, item)| kept.contains(&job) == complete.contains(item))
-        } else if chain == old || policy.parent.is_some() {
+            items.all(|(job, item)| kept.contains(&job) == complete_items.contains(item))
+        } else if chain == old_chain || policy.parent.is_some() {
             // A child request gets new job ids each time, so its chains differ. The positions of its jobs stay.
             kept == complete
         } else {
-            keeps_same_names(chain, kept, old, complete)
+            keeps_same_names(chain, kept, old_chain, complete)
         };
         if keeps_right_jobs { Ok(()) } else { Err(format!("request {original} has completed {complete:?}")) }
     }

@@ -34,6 +34,8 @@ impl Invariant for CrashesBackOff {
         "a crashed instance restarts at once twice, and then after growing waits"
     }
 
+    /// Checks each change of an instance record: a crashed instance restarts only after its backoff, and the crash
+    /// count changes only with a reported crash or a restart in place.
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
         let now = committed.after.log_time();
         for event in &committed.events {
@@ -52,6 +54,7 @@ impl Invariant for CrashesBackOff {
                     true
                 }
                 _ if has_crashed(committed, before) => is_crash_recorded_correctly(now, before, after),
+                // The entry reports no crash of this instance.
                 (_, InstancePhase::Crashed) => false,
                 _ => after.crash_count == before.crash_count,
             };

@@ -28,6 +28,8 @@ impl Invariant for DataIsPassedOn {
         "a job gets the data of all jobs before it"
     }
 
+    /// Computes from the events which data each job should have, and compares that with the state for each job that the
+    /// entry starts.
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
         let mut started = Vec::new();
         for event in committed.workflow_events() {
@@ -36,10 +38,10 @@ impl Invariant for DataIsPassedOn {
             let data = self.data.entry(event.request()).or_default();
             match event {
                 WorkflowEvent::RequestCreated { request, policy, .. } => {
-                    if let Some(first) =
+                    if let Some(initial_data) =
                         initial_data_of_retry(&self.finished_data, &self.claims, &request.chain, policy)
                     {
-                        *data = first;
+                        *data = initial_data;
                     }
                 }
                 WorkflowEvent::TryStarted { request, job, .. } => started.push((*request, *job)),
@@ -61,10 +63,11 @@ impl Invariant for DataIsPassedOn {
                 _ => {}
             }
         }
+
         for (request, job) in started {
             let Some(live) = committed.after.requests.get(&request) else { continue };
-            let of_request = self.data.get(&request);
-            let expected = of_request.and_then(|data| data.get(&job)).cloned().unwrap_or_default();
+            let request_data = self.data.get(&request);
+            let expected = request_data.and_then(|data| data.get(&job)).cloned().unwrap_or_default();
             let given = &*live.job_at(job).data;
             judged();
             if *given != expected {
@@ -94,11 +97,12 @@ fn initial_data_of_retry(
     if has_same_positions && policy.frame.is_none() {
         return Some(old_data.clone());
     }
+
     let frames = claims.policy(*request).frame.as_ref().zip(policy.frame.as_ref());
     let old_place_of = |job: JobPlace| match frames {
         // The machines of `everywhere` have changed, so the old job is found by its item.
-        Some((then, now)) if then.shape != now.shape => {
-            old.places().find(|place| then.item(*place) == now.item(job))
+        Some((old_frame, new_frame)) if old_frame.shape != new_frame.shape => {
+            old.places().find(|place| old_frame.item(*place) == new_frame.item(job))
         }
         _ if has_same_positions => Some(job),
         _ => old.places().find(|place| name_path(old, *place) == name_path(chain, job)),
@@ -108,6 +112,7 @@ fn initial_data_of_retry(
     if policy.data_stays {
         return Some(data);
     }
+
     for job in kept {
         let passed_on = data.get(job).cloned().unwrap_or_default();
         for next in chain.job(*job).successors.iter().filter(|next| !kept.contains(next)) {

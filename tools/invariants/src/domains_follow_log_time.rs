@@ -31,6 +31,8 @@ impl Invariant for DomainsFollowLogTime {
         "a domain stays fresh for its time to live, and only owners stop instances"
     }
 
+    /// Checks that a command has caused each renewal of a domain and each stop of an instance. Then compares each
+    /// domain's stored expiry with the tracked one.
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
         let now = committed.after.log_time();
         // A domain exists until the next entry, even if its time to live is over at once.
@@ -60,6 +62,7 @@ impl Invariant for DomainsFollowLogTime {
                 _ => {}
             }
         }
+
         // An entry without commands has no log time, so no domain expires in it.
         if committed.commands.is_empty() {
             return Ok(());
@@ -85,8 +88,8 @@ impl Invariant for DomainsFollowLogTime {
 fn requested_expiries(committed: &Committed, domain: &str) -> impl Iterator<Item = Option<Timestamp>> {
     let now = committed.after.log_time();
     committed.commands.iter().filter_map(move |(command, reply)| match command {
-        Command::Lrp(LrpCommand::UpsertDomain { domain: of, ttl_secs })
-            if **of == *domain && reply.is_ok() =>
+        Command::Lrp(LrpCommand::UpsertDomain { domain: upserted, ttl_secs })
+            if **upserted == *domain && reply.is_ok() =>
         {
             Some(ttl_secs.map(|secs| now.after(Duration::from_secs(secs))))
         }
@@ -109,7 +112,7 @@ fn has_owner_command(committed: &Committed, guid: &ProcessGuid) -> bool {
             && match command {
                 Command::Lrp(LrpCommand::Update(update)) => update.guid == *guid,
                 Command::Lrp(LrpCommand::Apply(apply)) => apply.guid == *guid,
-                Command::Lrp(LrpCommand::Remove { guid: of, .. }) => of == guid,
+                Command::Lrp(LrpCommand::Remove { guid: removed, .. }) => removed == guid,
                 Command::Lrp(LrpCommand::Kill { key, .. }) => key.guid == *guid,
                 _ => false,
             }

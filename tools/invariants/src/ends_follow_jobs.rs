@@ -39,6 +39,8 @@ impl Invariant for EndsFollowJobs {
         "the state in which a request ends follows from its jobs"
     }
 
+    /// Tracks the complete and failed jobs of each request. When a request ends, derives its final state from them, and
+    /// fails if the log has another.
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
         for event in committed.workflow_events() {
             // Only tracks the tries. `EndsAreRecordedOnce` reports the errors of `record`.
@@ -83,9 +85,11 @@ impl Invariant for EndsFollowJobs {
                     let Jobs { complete, failed, passed_over, is_stopped, is_out_of_time } = &*jobs;
                     let frame = self.claims.policy(request).frame.as_ref();
                     let has_items = frame.is_some_and(|frame| runs_items(&frame.shape));
-                    let end = if complete.len() == self.claims.created(request).chain.len() {
+                    let are_all_complete = complete.len() == self.claims.created(request).chain.len();
+                    let expected = if are_all_complete {
                         match &passed_over[..] {
                             [] => RequestState::Complete,
+                            // Before version 5, a list is complete although items have failed.
                             _ if has_items && !committed.after.allows(versions::V5) => RequestState::Complete,
                             ends if ends.contains(&AfterTry::Failed) => RequestState::Failed,
                             _ => RequestState::Stopped,
@@ -96,9 +100,9 @@ impl Invariant for EndsFollowJobs {
                         RequestState::Failed
                     };
                     judged();
-                    if *state != end {
+                    if *state != expected {
                         return Err(format!(
-                            "index {}: {event:?}, and not {end:?}: {jobs:?}",
+                            "index {}: {event:?}, and not {expected:?}: {jobs:?}",
                             committed.index
                         ));
                     }

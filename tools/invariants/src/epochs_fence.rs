@@ -15,6 +15,8 @@ impl Invariant for EpochsFence {
         "a new owner has a later epoch, and commands under earlier ones change nothing"
     }
 
+    /// Fails if a request's epoch decreases or stays the same under a new owner, or if the entry accepts a command
+    /// about a try under an outdated epoch.
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
         let index = committed.index;
         for request in committed.workflow_events().map(capstan_model::requests::event::WorkflowEvent::request)
@@ -30,6 +32,7 @@ impl Invariant for EpochsFence {
                 return Err(format!("at index {index} request {request} went from {before:?} to {after:?}"));
             }
         }
+
         for (command, reply) in &committed.commands {
             let id = match command {
                 Command::FinishTry(finish) => finish.id,

@@ -40,6 +40,8 @@ impl Invariant for ExpansionsAreBounded {
         "no more expansions run at a time than the spec allows"
     }
 
+    /// Tracks the expansions of each request. Fails if one begins beyond the limits, or if a request that was neither
+    /// stopped nor given up ends while one could still begin.
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
         let mut result = Ok(());
         for event in committed.workflow_events() {
@@ -61,6 +63,7 @@ impl Invariant for ExpansionsAreBounded {
                     result = result.and(self.check_job_start(request, *job));
                 }
                 WorkflowEvent::TryEnded(ended) => {
+                    // A noop ends without a `TryStarted` event, so its end counts as its start.
                     if &*self.claims.spec(request, ended.job).job_type == "noop" {
                         result = result.and(self.check_job_start(request, ended.job));
                     }
@@ -86,9 +89,9 @@ impl Invariant for ExpansionsAreBounded {
                     };
                     let may_end_early =
                         self.stopped.contains(&request) || committed.commands.iter().any(is_given_up);
-                    let left = self.expansions_of(request).find(|expansions| expansions.could_begin());
-                    if !may_end_early && let Some(left) = left {
-                        let begun = left.begun.len();
+                    let unfinished = self.expansions_of(request).find(|expansions| expansions.could_begin());
+                    if !may_end_early && let Some(unfinished) = unfinished {
+                        let begun = unfinished.begun.len();
                         result = result.and(Err(format!("request {request} has ended, {begun} have begun")));
                     }
                     self.requests.remove(&request);

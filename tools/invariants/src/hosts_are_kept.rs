@@ -26,11 +26,13 @@ impl Invariant for HostsAreKept {
         "a host leads only to the domain that named it first"
     }
 
+    /// Checks the routes after an entry that changes LRPs: each host leads to one domain, and an unchanged LRP loses no
+    /// host. The second rule holds only once the cluster stores the order of the claims, from version 5.
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
         let Committed { before, after, index, .. } = committed;
         let changed = committed.events.iter().filter_map(|event| match event {
-            Event::Lrp(DesiredCreated(it) | DesiredRemoved(it) | DesiredChanged { after: it, .. }) => {
-                Some(&it.guid)
+            Event::Lrp(DesiredCreated(lrp) | DesiredRemoved(lrp) | DesiredChanged { after: lrp, .. }) => {
+                Some(&lrp.guid)
             }
             _ => None,
         });
@@ -38,6 +40,7 @@ impl Invariant for HostsAreKept {
         if changed.is_empty() {
             return Ok(());
         }
+
         // An LRP that the entry does not change must keep the hosts that it had before.
         let mut held_hosts = BTreeSet::new();
         for (desired, route) in routes::all(&before.lrps) {
@@ -50,6 +53,7 @@ impl Invariant for HostsAreKept {
             }
         }
         self.has_order = before.allows(versions::V5);
+
         let mut owners = BTreeMap::new();
         for (desired, route) in routes::all(&after.lrps) {
             let domain = &desired.definition.domain;

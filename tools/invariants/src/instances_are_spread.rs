@@ -34,13 +34,16 @@ impl Invariant for InstancesAreSpread {
         "an index is placed where its LRP has the fewest instances"
     }
 
+    /// Checks the placement in the entry, if any, and then notes what the entry changes for later auctions.
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
         let is_server = |cell: &Cell| !committed.before.is_worker(cell.incarnation.node);
         self.was_braked |= committed.follows_brake;
         let result = match self.check_placement(committed, |_| true) {
+            // An auction under the brake considers only servers, so the best server is right too.
             Err(_) if self.was_braked && self.check_placement(committed, is_server).is_ok() => Ok(()),
             result => result,
         };
+
         for event in &committed.events {
             if let Event::Lrp(
                 LrpEvent::ActualCreated { key, presence: Presence::Ordinary, .. }
@@ -65,6 +68,7 @@ impl InstancesAreSpread {
         committed: &Committed,
         is_considered: impl Fn(&Cell) -> bool,
     ) -> Result<(), String> {
+        // Only an entry with a single placement, and nothing else that matters to an auction, can be checked.
         let mut auction_events = committed.events.iter().filter(|event| matters_to_auction(event));
         let (Some(event), None) = (auction_events.next(), auction_events.next()) else { return Ok(()) };
         let Event::Lrp(LrpEvent::ActualChanged { key, before, after, .. }) = event else { return Ok(()) };
@@ -78,6 +82,7 @@ impl InstancesAreSpread {
             return Ok(());
         }
         judged();
+
         let state = &committed.before;
         let siblings = siblings(state, key);
         let siblings_on = |incarnation: Incarnation| siblings.get(&incarnation).copied().unwrap_or(0);
@@ -92,6 +97,7 @@ impl InstancesAreSpread {
         let Some(chosen) = candidates.iter().find(|cell| cell.incarnation == instance.cell) else {
             return Err(format!("at {} {key} goes to {instance:?}, which cannot take it", committed.index));
         };
+        // The lowest rank is the best.
         let rank = |cell: &Cell| (siblings_in_zone(&cell.zone), siblings_on(cell.incarnation));
         match candidates.iter().find(|cell| rank(cell) < rank(chosen)) {
             Some(better) => Err(format!(

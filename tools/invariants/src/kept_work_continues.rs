@@ -17,6 +17,8 @@ impl Invariant for KeptWorkContinues {
         "a node continues the instances and tasks that its guardian has kept"
     }
 
+    /// Fails if a restarted node announces its kept work in time, but some of that work is not adopted although it
+    /// fits.
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
         for (command, _) in &committed.commands {
             let Command::Lrp(LrpCommand::AnnounceKept { announcement, kept }) = command else { continue };
@@ -42,7 +44,8 @@ fn has_returned_in_time(committed: &Committed, me: Incarnation) -> bool {
     })
 }
 
-/// An instance or a task of the earlier incarnation that was kept and would fit.
+/// Returns the guid of an instance or task that is still on the incarnation `before`, although it is in `kept` and
+/// would fit on the cell of the new incarnation `me`.
 fn wrongly_dropped(state: &State, before: Incarnation, me: Incarnation, kept: &[u128]) -> Option<u128> {
     let host = state.lrps.cell_of(me)?;
     judged();

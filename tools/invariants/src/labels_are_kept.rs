@@ -25,6 +25,8 @@ impl Invariant for LabelsAreKept {
         "instances and tasks run only on matching machines, and within per_cell"
     }
 
+    /// Checks that each placement matches its selector and `per_cell`, and that a change of labels leaves no movable
+    /// instance on a machine that it may not use. An event passes if a later event of the entry changes labels or LRPs.
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
         let state = &committed.after;
         for (position, event) in committed.events.iter().enumerate() {

@@ -195,6 +195,7 @@ pub fn used(state: &State, cell: &Cell) -> UsedResources {
 /// Whether the labels, pins, egress rules and fixed ports of a waiting record allow a cell. Reads every record.
 pub fn satisfies_constraints(state: &State, key: &ActualKey, actual: &ActualRecord, cell: &Cell) -> bool {
     let node = cell.incarnation.node;
+    // An index with a home node must go there, whatever the labels say.
     let home = match state.lrps.program(&key.guid, actual.version) {
         Some(program) if !actual.is_pinned() => instance::home(state, key, &program.definition),
         _ => None,
@@ -209,6 +210,7 @@ pub fn satisfies_constraints(state: &State, key: &ActualKey, actual: &ActualReco
     {
         return false;
     }
+
     let Some(bindings) = &actual.bindings else { return true };
     let attached = instance::attached(&state.volumes, key);
     let can_stay_on = |home| {
@@ -223,6 +225,7 @@ pub fn satisfies_constraints(state: &State, key: &ActualKey, actual: &ActualReco
     if is_held_elsewhere || lacks_restart_rules {
         return false;
     }
+
     let mut volumes = bindings.volumes.iter().map(|name| state.volumes.get(name.as_str()));
     let has_volumes = volumes.all(|volume| {
         let Some(volume) = volume else { return false };
@@ -230,9 +233,10 @@ pub fn satisfies_constraints(state: &State, key: &ActualKey, actual: &ActualReco
     });
     let records = state.lrps.groups().flat_map(|(_, group)| group.records()).map(|(_, actual)| actual);
     let on_node = records.filter(|other| other.instance().is_some_and(|instance| instance.cell.node == node));
-    let mut taken = on_node.flat_map(|other| other.fixed_ports());
-    let has_ports = !taken.any(|taken| bindings.ports.iter().any(|port| port.collides_with(taken)));
-    has_volumes && has_ports && bindings.cell.is_none_or(|pinned| pinned == node)
+    let mut taken_ports = on_node.flat_map(|other| other.fixed_ports());
+    let are_ports_free =
+        !taken_ports.any(|taken| bindings.ports.iter().any(|port| port.collides_with(taken)));
+    has_volumes && are_ports_free && bindings.cell.is_none_or(|pinned| pinned == node)
 }
 
 /// Whether the record needs an egress filter that the node cannot provide.

@@ -43,6 +43,8 @@ impl Invariant for MembersAreUnique {
         "ids, keys and uses of join tokens are given once, and members change only as their callers saw them"
     }
 
+    /// Checks the accepted commands that join, admit or change servers and workers, and that no forgotten worker joins.
+    /// For an entry without commands, checks its events instead.
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
         let index = committed.index;
         for (sent, (command, reply)) in committed.sent.iter().zip(&committed.commands) {
@@ -56,6 +58,7 @@ impl Invariant for MembersAreUnique {
             };
             result.map_err(|violation| format!("at {index}: {violation}: {command:?}"))?;
         }
+
         for event in &committed.events {
             match event {
                 Event::WorkerChanged { node, now: None } => _ = self.forgotten.insert(*node),
@@ -65,6 +68,7 @@ impl Invariant for MembersAreUnique {
                 _ => {}
             }
         }
+
         if committed.commands.is_empty() {
             for event in &committed.events {
                 self.observe_commandless_event(index, event)
@@ -76,8 +80,9 @@ impl Invariant for MembersAreUnique {
 }
 
 impl MembersAreUnique {
-    /// Takes an event of an entry without commands. The first members come with the cluster version, and a
-    /// new cluster has other members than the old one.
+    /// Tracks the members and join tokens that an entry without commands changes: the first members come with the
+    /// cluster version, and a new cluster has other members than the old one. Fails if a key changes its node, or a
+    /// removed node returns.
     fn observe_commandless_event(&mut self, index: u64, event: &Event) -> Result<(), &'static str> {
         match event {
             Event::Members(MembersEvent::Changed { node, member }) => {
@@ -106,6 +111,8 @@ impl MembersAreUnique {
         if self.removed.contains(&node) { Err("a removed node has joined") } else { Ok(()) }
     }
 
+    /// Records an accepted command about servers. Fails if an admission is illegal, or if a change rests on an outdated
+    /// view of the members.
     fn observe_server_command(
         &mut self,
         index: u64,
@@ -132,6 +139,7 @@ impl MembersAreUnique {
         Ok(())
     }
 
+    /// Records the admission of a server, and spends a use of its join token. Fails if its id or key was used before.
     fn check_admission(&mut self, index: u64, admit: &Admit, node: NodeId) -> Result<(), &'static str> {
         if self.removed.contains(&node) {
             return Err("a removed node was admitted");
@@ -149,6 +157,8 @@ impl MembersAreUnique {
         self.use_invitation(admit.invitation, Kind::Server)
     }
 
+    /// Records an accepted invitation or admission of workers. Fails if an admission reuses a node id, or if its join
+    /// token does not allow it.
     fn observe_worker_command(
         &mut self,
         sent: &Sent,

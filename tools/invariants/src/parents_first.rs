@@ -32,6 +32,7 @@ impl Invariant for ParentsFirst {
         "a job starts after its parents, and no more often than its retries allow"
     }
 
+    /// Tracks the complete jobs and the spent retries, and checks each try that starts. Returns the first violation.
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
         let mut result = Ok(());
         for event in committed.workflow_events() {
@@ -48,6 +49,7 @@ impl Invariant for ParentsFirst {
                 WorkflowEvent::TryEnded(ended) => {
                     let request = ended.request;
                     let job = ended.job;
+                    // A noop ends without a `TryStarted` event, so its end counts as its start.
                     let is_noop = &*self.claims.spec(request, job).job_type == "noop";
                     if is_noop {
                         result = result.and(self.check_try_start(request, job, ended.try_no));

@@ -51,6 +51,9 @@ impl Invariant for PartsStayOnHosts {
 }
 
 impl PartsStayOnHosts {
+    /// Tracks the hosts of workspaces and the slots in use. Fails if a workspace moves, a try starts on an unsuitable
+    /// host, or a try ends although its host is alive and has not reported the end. An open offer may end without a
+    /// report only as stopped.
     fn record(&mut self, committed: &Committed, event: &WorkflowEvent) -> Result<(), &'static str> {
         match *event {
             WorkflowEvent::HostChanged { request, of: HostOf::Workspace, host } => {
@@ -111,6 +114,7 @@ impl PartsStayOnHosts {
         }
     }
 
+    /// Takes a slot of `host` for a try. Fails if the host has no free slot, or does not match a placed job's selector.
     fn check_try_start(
         &mut self,
         committed: &Committed,
@@ -132,6 +136,7 @@ impl PartsStayOnHosts {
         if !holds_before_or_after(&has_slot) {
             return Err("its node has no free slot");
         }
+
         let Some(part) = self.claims.policy(request).part(job) else { return Ok(()) };
         let label_changes = committed
             .events

@@ -39,6 +39,7 @@ impl Invariant for PausedStartNothing {
         "no job of a paused request starts, and the remaining jobs start after the pause"
     }
 
+    /// Checks each event against the pause of its request, and then that each resumed request has started its jobs.
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
         let index = committed.index;
         for event in committed.workflow_events() {
@@ -56,6 +57,7 @@ impl Invariant for PausedStartNothing {
                 self.requests.remove(&request);
             }
         }
+
         let mut resumed = committed.workflow_events().filter_map(|event| match event {
             WorkflowEvent::RequestResumed { request, .. } => Some(*request),
             _ => None,
@@ -90,6 +92,8 @@ impl PausedStartNothing {
 }
 
 impl Jobs {
+    /// Updates the request's pause and the progress of its jobs. Fails if a pause or a resume is repeated, a job starts
+    /// during the pause, or the request ends during it although a job could still start.
     fn record(
         &mut self,
         index: u64,

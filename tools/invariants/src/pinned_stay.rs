@@ -19,6 +19,8 @@ impl Invariant for PinnedStay {
         "a pinned instance is not replaced while its cell is only silent"
     }
 
+    /// Fails if the entry gives up a pinned instance and waits for a new cell, although its cell is only unreachable
+    /// and has not reported its end.
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
         for event in &committed.events {
             let Event::Lrp(LrpEvent::ActualRemoved { key, presence: Presence::Ordinary, actual }) = event

@@ -41,7 +41,8 @@ impl Invariant for RecordsAreUnique {
 }
 
 impl RecordsAreUnique {
-    /// Takes an event of the log, and returns the index that it concerns.
+    /// Applies an event to the tracked records, and returns the key of the index that it changes, if any. Fails if the
+    /// event contradicts those records, or reuses an instance id.
     fn record(&mut self, event: &LrpEvent) -> Result<Option<ActualKey>, &'static str> {
         match event {
             LrpEvent::ActualCreated { key, presence, actual } => {

@@ -27,6 +27,8 @@ impl Invariant for RecordsChangeLegally {
         "a record changes its phase only as allowed, under the next tag"
     }
 
+    /// Checks each record that the entry creates or changes. From version 6, also remembers the serving instances that
+    /// it removes, because they may return with their node.
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
         for event in &committed.events {
             let violation = match event {
@@ -56,13 +58,13 @@ impl Invariant for RecordsChangeLegally {
 
 /// The guid, node and version of the record's instance.
 fn identity(actual: &ActualRecord) -> Option<(u128, NodeId, u32)> {
-    actual.instance().map(|it| (it.instance_guid, it.cell.node, actual.version))
+    actual.instance().map(|instance| (instance.instance_guid, instance.cell.node, actual.version))
 }
 
 impl RecordsChangeLegally {
-    /// Whether a new record continues an instance whose node was unreachable.
+    /// Whether a new record continues an instance whose node was unreachable. Takes that instance out of `removed`.
     fn has_returned(&mut self, actual: &ActualRecord) -> bool {
-        identity(actual).is_some_and(|it| self.removed.remove(&it))
+        identity(actual).is_some_and(|identity| self.removed.remove(&identity))
     }
 
     /// Records the epoch of a new record. Returns what is wrong with the record, if anything.
@@ -93,9 +95,11 @@ impl RecordsChangeLegally {
 /// Whether a new record continues the old copy of its index, because an update was taken back.
 fn was_evacuating(committed: &Committed, key: &ActualKey, actual: &ActualRecord) -> bool {
     committed.events.iter().any(|event| match event {
-        Event::Lrp(LrpEvent::ActualRemoved { key: of, presence: Presence::Evacuating, actual: copy }) => {
-            of == key && copy.instance().is_some() && copy.instance() == actual.instance()
-        }
+        Event::Lrp(LrpEvent::ActualRemoved {
+            key: removed_key,
+            presence: Presence::Evacuating,
+            actual: copy,
+        }) => removed_key == key && copy.instance().is_some() && copy.instance() == actual.instance(),
         _ => false,
     })
 }
@@ -121,14 +125,14 @@ fn change_violation(before: &ActualRecord, after: &ActualRecord) -> Option<&'sta
             !placement_error.is_empty() || notes_first_run
         }
         (
-            InstancePhase::Claimed { instance: was, stopping: None }
-            | InstancePhase::Running { instance: was, stopping: None, .. },
-            InstancePhase::Running { instance: is, stopping: None, .. },
+            InstancePhase::Claimed { instance: old_instance, stopping: None }
+            | InstancePhase::Running { instance: old_instance, stopping: None, .. },
+            InstancePhase::Running { instance: new_instance, stopping: None, .. },
         )
         | (
-            InstancePhase::Running { instance: was, stopping: Some(_), .. },
-            InstancePhase::Claimed { instance: is, stopping: Some(_) },
-        ) => was == is,
+            InstancePhase::Running { instance: old_instance, stopping: Some(_), .. },
+            InstancePhase::Claimed { instance: new_instance, stopping: Some(_) },
+        ) => old_instance == new_instance,
         (
             InstancePhase::Claimed { stopping: None, .. }
             | InstancePhase::Running { stopping: None, .. }

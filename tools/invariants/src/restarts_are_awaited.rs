@@ -33,6 +33,8 @@ impl Invariant for RestartsAreAwaited {
         "the cluster waits for a node that restarts, for a bounded time"
     }
 
+    /// Checks that each wait for a restarting node has the right deadline and does not end early, and that no instance
+    /// of an awaited cell is replaced unless the cell has reported its end.
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
         let now = committed.after.log_time();
         for event in &committed.events {
@@ -85,7 +87,7 @@ impl RestartsAreAwaited {
     }
 }
 
-/// Whether the node was removed, or the cluster is a new one.
+/// Whether the entry may remove a node, or begins a new cluster. The latter is an entry without commands.
 fn is_gone_for_good(committed: &Committed) -> bool {
     let may_remove = |(command, _): &(Command, _)| {
         matches!(command, Command::Members(_) | Command::Workers(WorkersCommand::Forget))

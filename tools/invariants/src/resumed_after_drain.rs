@@ -31,6 +31,7 @@ impl Invariant for ResumedAfterDrain {
         "a try that does not count was not accepted, or stopped by a drain or a shutdown"
     }
 
+    /// Tracks until when each node was drained or shutting down, and checks the events of requests against that.
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
         for event in &committed.events {
             match event {
@@ -59,6 +60,8 @@ impl Invariant for ResumedAfterDrain {
 }
 
 impl ResumedAfterDrain {
+    /// Tracks the tries and their child requests. Fails if a try ends as `Resumed`, which does not count, although it
+    /// was accepted and its node has been available ever since the claim.
     fn record(&mut self, index: u64, event: &WorkflowEvent) -> Result<(), String> {
         // Only tracks the tries. `EndsAreRecordedOnce` reports the errors of `record`.
         drop(self.claims.record(index, event));
@@ -67,6 +70,7 @@ impl ResumedAfterDrain {
         {
             self.delegated.insert((*request, job_id, try_no));
         }
+
         let WorkflowEvent::TryEnded(ended) = event else { return Ok(()) };
         if ended.then != AfterTry::Resumed {
             return Ok(());

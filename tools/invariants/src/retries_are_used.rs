@@ -73,6 +73,8 @@ impl Invariant for RetriesAreUsed {
 }
 
 impl Progress {
+    /// Tracks the retries and waits of a request. Fails if a try starts before its wait is over, if a retry of a job or
+    /// sequence has the wrong wait, or if the end of a try breaks the rules of retries.
     fn record(
         &mut self,
         created: &RequestDefinition<'_>,
@@ -120,6 +122,8 @@ impl Progress {
         Ok(())
     }
 
+    /// Counts the retry that a try spends, and notes its wait. Fails if that wait is wrong, if the job gives up with
+    /// retries left, or if it runs again for free without being idempotent.
     fn record_try_end(
         &mut self,
         created: &RequestDefinition<'_>,
@@ -142,6 +146,7 @@ impl Progress {
             AfterTry::RunAgain if !spec.idempotent => Err("it is not idempotent".to_owned()),
             _ => Ok(()),
         };
+
         match ended.then {
             AfterTry::RetryAt(until) => {
                 self.waits.insert(job, until);

@@ -61,6 +61,8 @@ impl Invariant for SequencesRetry {
 }
 
 impl Progress {
+    /// Tracks the running jobs and failing sequences of a request. When a job has failed for good, `self.due` names the
+    /// sequence to retry, and the very next event must be the `SequenceFailed` of that sequence.
     fn record(&mut self, chain: &ValidChain, event: &WorkflowEvent) -> Result<(), String> {
         let due = self.due.take();
         match event {
@@ -116,20 +118,22 @@ impl Progress {
         Ok(())
     }
 
+    /// Counts a reset of a sequence, and forgets the failures and resets inside it. Fails unless it is the outermost
+    /// failed sequence, has a retry left and runs no job, and the request is not stopped.
     fn reset(&mut self, chain: &ValidChain, sequence: SequencePlace) -> Result<(), String> {
         let is_outermost =
             !self.failing.iter().any(|other| *other != sequence && chain.encloses(*other, sequence));
         let has_failed = self.failing.contains(&sequence);
-        let runs = chain.members(sequence).iter().find(|job| self.running.contains(job)).copied();
+        let running_job = chain.members(sequence).iter().find(|job| self.running.contains(job)).copied();
         let resets = self.resets_of(sequence) + 1;
         self.failing.retain(|inner| !chain.encloses(sequence, *inner));
         self.resets.retain(|inner, _| !chain.encloses(sequence, *inner));
         self.resets.insert(sequence, resets);
         let retry = chain.sequence(sequence).retry;
         judged();
-        if !has_failed || !is_outermost || runs.is_some() || self.is_stopped || resets > retry {
+        if !has_failed || !is_outermost || running_job.is_some() || self.is_stopped || resets > retry {
             return Err(format!(
-                "reset {resets} of {retry}; failed: {has_failed}, outermost: {is_outermost}, runs: {runs:?}, stopped: {}",
+                "reset {resets} of {retry}; failed: {has_failed}, outermost: {is_outermost}, runs: {running_job:?}, stopped: {}",
                 self.is_stopped
             ));
         }

@@ -14,6 +14,7 @@ impl Invariant for SilentCells {
         "a cell is silent exactly if the leader's last report says so"
     }
 
+    /// Compares the `silent` flag of each cell with the last accepted report about it in this entry.
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
         let mut reports = BTreeMap::<Incarnation, bool>::new();
         for (command, reply) in &committed.commands {

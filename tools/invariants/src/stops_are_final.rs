@@ -27,6 +27,7 @@ impl Invariant for StopsAreFinal {
         "an instance that was killed or removed is never wanted again"
     }
 
+    /// Notes the instances that the entry kills or retires. Fails if an index that it changes wants a noted instance.
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
         let mut changed = self.note_kills(committed);
         for event in &committed.events {
@@ -43,6 +44,7 @@ impl Invariant for StopsAreFinal {
                 _ => {}
             }
         }
+
         for key in changed {
             for guid in wanted_instances(&committed.after, &key) {
                 if let Some((cause, index)) = self.stopped.get(&guid) {
@@ -59,7 +61,8 @@ impl Invariant for StopsAreFinal {
 }
 
 impl StopsAreFinal {
-    /// Returns the killed indexes. A kill spares an evacuating copy, which ends when the next instance runs.
+    /// Adds the instances that the entry kills to `stopped`, and returns their indexes. Repeated commands do not count.
+    /// A kill spares an evacuating copy, which ends when the next instance runs.
     fn note_kills(&mut self, committed: &Committed) -> Vec<ActualKey> {
         let Committed { before, after, .. } = committed;
         let mut killed = Vec::new();
@@ -80,7 +83,7 @@ impl StopsAreFinal {
         killed
     }
 
-    /// Returns the indexes of an LRP that are no longer desired.
+    /// Returns the indexes of an LRP that are no longer desired, and adds their instances to `stopped`.
     fn note_retired(&mut self, committed: &Committed, desired: &DesiredRecord) -> Vec<ActualKey> {
         let keys = committed.before.lrps.groups_of(&desired.guid).map(|(key, _)| key);
         let retired: Vec<ActualKey> =

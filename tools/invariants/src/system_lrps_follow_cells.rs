@@ -17,6 +17,8 @@ impl Invariant for SystemLrpsFollowCells {
         "each matching cell has one index of a system LRP, and no other cell has one"
     }
 
+    /// If LRPs or labels have changed, checks that each system LRP has an index on every available, matching cell, and
+    /// that its indexes elsewhere are retired. The number of such an index is the id of its node.
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
         let state = &committed.after;
         let lrps = &committed.after.lrps;
@@ -35,6 +37,7 @@ impl Invariant for SystemLrpsFollowCells {
                     return Err(format!("at {} {guid} has no index on node {node}", committed.index));
                 }
             }
+
             for (key, group) in lrps.groups_of(guid) {
                 let node = NodeId(key.index.into());
                 let is_kept = group

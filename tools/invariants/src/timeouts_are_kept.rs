@@ -70,6 +70,8 @@ impl Invariant for TimeoutsAreKept {
         "tries, approvals and requests fail at their timeouts"
     }
 
+    /// Checks that nothing in the entry times out early, and that the leader has not ignored a passed timeout for too
+    /// long. Running tries have a longer limit for that than requests and approvals.
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
         let now = committed.after.log_time();
         for event in committed.workflow_events() {
@@ -85,6 +87,7 @@ impl Invariant for TimeoutsAreKept {
                 self.requests.remove(&request);
             }
         }
+
         let requests = || self.requests.iter();
         let request_timeouts = requests().filter_map(|(request, times)| {
             times.due(self.claims.policy(*request).timeout.as_ref()).map(|due| (due, *request))
@@ -101,6 +104,7 @@ impl Invariant for TimeoutsAreKept {
 }
 
 impl Times {
+    /// Tracks the deadlines of a request and its tries. Fails if an event reports a timeout that is not due.
     fn record(&mut self, claims: &Claims, now: Timestamp, event: &WorkflowEvent) -> Result<(), String> {
         match event {
             WorkflowEvent::RequestOwned { .. } => {
@@ -148,6 +152,8 @@ impl Times {
         Ok(())
     }
 
+    /// Forgets the deadline of a try. Fails if an overdue try escapes its failure, or if an undecided approval fails
+    /// before its timeout. `then` is the try's real end.
     fn record_try_end(
         &mut self,
         is_approval: bool,

@@ -57,6 +57,8 @@ impl Invariant for TrimmedLeaveNothing {
         "a request that has been trimmed has no rows left"
     }
 
+    /// Tracks the rows and children of requests. After a trim, checks that no row of a trimmed request or its children
+    /// is left, and that there are as many `ByEnd` rows as kept requests.
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
         for row in &committed.rows {
             self.apply_row_change(row);
@@ -68,14 +70,15 @@ impl Invariant for TrimmedLeaveNothing {
                 self.children.entry(parent.root).or_default().push(request.id);
             }
         }
+
         for event in &committed.events {
             let Event::RequestsTrimmed(trimmed) = event else { continue };
             let family = |root| self.children.remove(&root).into_iter().flatten().chain([root]);
             for id in trimmed.whole.iter().map(|whole| whole.indexed.id).flat_map(family) {
                 judged();
-                if let Some(left) = self.rows.get(&id.0) {
+                if let Some(rows_left) = self.rows.get(&id.0) {
                     return Err(format!(
-                        "index {}: request {id} still has the rows {left:?}",
+                        "index {}: request {id} still has the rows {rows_left:?}",
                         committed.index
                     ));
                 }

@@ -37,6 +37,8 @@ impl Invariant for UnavailableGetNothing {
         "a node that is drained, shuts down or is lost gets no work"
     }
 
+    /// Tracks the availability of nodes, and the owners and workspaces of requests. Fails if an unavailable node gets a
+    /// request, a job or a new workspace.
     fn observe(&mut self, committed: &Committed) -> Result<(), String> {
         for event in &committed.events {
             if let Event::Workflow(event) = event {
@@ -86,7 +88,8 @@ impl Invariant for UnavailableGetNothing {
                     WorkflowEvent::TryStarted { request, job, .. } | WorkflowEvent::JobReady { request, job },
                 ) => {
                     let is_bound_to_workspace = self.is_owner_on_workspace_host(committed, *request);
-                    if self.claims.policy(*request).part(*job).is_none() {
+                    let runs_on_owner = self.claims.policy(*request).part(*job).is_none();
+                    if runs_on_owner {
                         self.check_available(
                             committed.index,
                             *request,

@@ -117,8 +117,8 @@ impl File {
         texts
     }
 
-    /// The same with the keys of cluster version 6, which must not change what runs. The requests of one family do not
-    /// supersede each other.
+    /// Returns [`Self::texts`] with keys and forms of cluster version 6 added, which must not change what runs.
+    /// `supersede` is harmless, because the requests of one family do not supersede each other.
     pub fn texts_of_v6(&self) -> BTreeMap<String, String> {
         let changes = [
             ("limit: 999", "limit: {max: 999, supersede: running}"),
@@ -134,6 +134,7 @@ impl File {
 }
 
 impl Options {
+    /// Returns a line of YAML for each option that is set.
     fn lines(&self) -> Vec<String> {
         let mut lines: Vec<String> = self.neutral.iter().map(ToString::to_string).collect();
         lines.extend(self.timeout.map(|timeout| format!("timeout: {}ns", timeout.as_nanos())));
@@ -164,6 +165,7 @@ impl Step {
         [self].into_iter().chain(inner.iter().flat_map(Self::with_inner)).collect()
     }
 
+    /// Returns the YAML of the step: its name, and indented below it its options and its action.
     fn lines(&self) -> Vec<String> {
         let mut lines = self.options.lines();
         lines.extend(self.needs.iter().map(|needs| format!("needs: {needs:?}")));
@@ -216,6 +218,7 @@ impl Step {
                 let compose = format!("compose: {{project: {project}, file: \"<{values}>\"}}");
                 return [self.options.lines(), vec![compose]].concat();
             }
+            // A `compose` step is modelled as a group of two jobs, and the first one has all its YAML.
             Action::Group(steps) if matches!(steps[0].action, Action::ComposeJob) => {
                 return steps[0].action_lines();
             }

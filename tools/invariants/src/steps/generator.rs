@@ -55,10 +55,12 @@ impl Visible {
 }
 
 impl Generator<'_> {
+    /// Generates a file with up to `depth` levels of groups and requests, and sometimes with `finally` steps.
     fn file(&mut self, depth: u32) -> File {
         let name = format!("r{}", self.count);
         let conditions = vec![Expression::ArgIs(ARG), Expression::ArgIs("(")];
         let mut visible = Visible { values: vec![Expression::Arg], conditions, depth, ..Visible::default() };
+        // Only the root file is generated before any step.
         visible.runs_once = self.count == 0;
         let mut options = self.options(&Action::Group(Vec::new()), &mut visible);
         options.neutral.extend(self.dice.pick(&["limit: 999", "priority: 7", "description: d"]));
@@ -66,6 +68,8 @@ impl Generator<'_> {
             options.neutral.push("title: of ${{ args.a }}");
         }
         let steps = self.steps(&visible);
+
+        // The steps of `finally` see all other steps, and the state of the request.
         for step in &steps {
             visible.add(step);
         }
@@ -75,6 +79,7 @@ impl Generator<'_> {
         File { name, options, steps, finally }
     }
 
+    /// Generates the steps of one group. Each sees `outer`, and the results of the steps that it waits for.
     fn steps(&mut self, outer: &Visible) -> Vec<Step> {
         let mut steps: Vec<Step> = Vec::new();
         // The steps that each one waits for, directly or not.
@@ -97,6 +102,7 @@ impl Generator<'_> {
         steps
     }
 
+    /// Generates a step with a random action, list, condition, options and retries. The caller sets its `needs`.
     fn step(&mut self, mut visible: Visible) -> Step {
         self.count += 1;
         let name = format!("s{}", self.count);
@@ -113,6 +119,7 @@ impl Generator<'_> {
             _ => Action::Run,
         };
         let each = self.dice.percent(30).then(|| self.each(&action, continues, &mut visible));
+
         let mut condition = self.dice.pick(&visible.conditions);
         if condition.is_some() && !self.dice.percent(25) {
             condition = None;
@@ -120,11 +127,13 @@ impl Generator<'_> {
         if self.dice.percent(1) {
             condition = Some(Expression::Broken);
         }
+
         let mut options = self.options(&action, &mut visible);
         let is_everywhere = each.as_ref().is_some_and(|each| each.items.is_none());
         if is_everywhere {
             options.defaults.remove("where");
         }
+
         let is_compose = matches!(action, Action::Apply) && visible.runs_once && !self.is_calm;
         let mut reads = Vec::new();
         match &mut action {
@@ -139,6 +148,7 @@ impl Generator<'_> {
                 }
             }
         }
+
         let retries = self.dice.pick(&[0, 0, 0, 1, 1, 3]).unwrap();
         let wait = self.dice.percent(50).then(|| self.dice.time(40));
         let step =
@@ -146,6 +156,7 @@ impl Generator<'_> {
         if is_compose { as_compose(step) } else { step }
     }
 
+    /// Generates the `each` or `everywhere` of a step, and makes the item visible to that step.
     fn each(&mut self, action: &Action, continues: bool, visible: &mut Visible) -> Each {
         let output = self.dice.pick(&visible.values).filter(|value| matches!(value, Expression::Output(_)));
         let is_everywhere = matches!(action, Action::Run | Action::Group(_))
@@ -161,6 +172,7 @@ impl Generator<'_> {
         }
     }
 
+    /// Generates the options that `action` accepts. If they include a workspace, notes that in `visible`.
     fn options(&mut self, action: &Action, visible: &mut Visible) -> Options {
         let dice = &mut *self.dice;
         let is_group = matches!(action, Action::Group(_));
@@ -175,6 +187,7 @@ impl Generator<'_> {
             let keys = ["lock: {name: l, max: 999}", "idempotent: true"];
             options.neutral.extend(keys.into_iter().filter(|_| dice.percent(30)));
         }
+
         if is_group || matches!(action, Action::Run) {
             let keys = ["secrets: {S: s}", "secret_files: {f: s}"];
             options.neutral.extend(keys.into_iter().filter(|_| dice.percent(10)));
@@ -197,6 +210,7 @@ impl Generator<'_> {
                 }
             }
         }
+
         if matches!(action, Action::Run) && !self.is_calm && dice.percent(20) {
             options.defaults.extend(dice.pick(&[("memory_mb", "64"), ("cpu_millis", "500")]));
             options.neutral.extend(dice.pick(&["grace: 0", "grace: 5m"]));

@@ -79,6 +79,8 @@ pub fn run(file: &File, scenario: &Scenario, memory: &mut Memory) -> Option<Outc
 }
 
 impl Interpreter<'_> {
+    /// Runs the steps of a file within its timeout, and then its `finally`. If `finally` completes, the file has the
+    /// state of the main steps; otherwise it has that of `finally`.
     fn run_file(
         &mut self,
         file: &File,
@@ -94,12 +96,14 @@ impl Interpreter<'_> {
             let result = self.run_steps(&file.steps, context, start, continues_after_failure, memory);
             context.finish_after_pause(result)
         });
+        // The workspace is gone, so a retry runs its steps again.
         if file.options.has_workspace && (file.finally.is_empty() || main.state != COMPLETE) {
             *memory = Memory::default();
         }
         if file.finally.is_empty() {
             return main;
         }
+
         // A pause ends early at a stop. If it delays `finally`, it also ends at the timeout of the request.
         let is_held_back = context.pause.contains(&main.at);
         let pause_deadline = if is_held_back { deadline } else { NEVER };
@@ -108,13 +112,13 @@ impl Interpreter<'_> {
         context.request_state = Some(main.state);
         context.outputs = main.outputs;
         let continues_after_failure = true;
-        let last =
+        let finally =
             self.run_steps(&file.finally, &context, main.at, continues_after_failure, &mut Memory::default());
-        let state = if last.state == COMPLETE { main.state } else { last.state };
-        let artifacts = [main.artifacts, last.artifacts].concat();
-        match context.start_time(last.at) {
+        let state = if finally.state == COMPLETE { main.state } else { finally.state };
+        let artifacts = [main.artifacts, finally.artifacts].concat();
+        match context.start_time(finally.at) {
             Ok(at) => StepResult {
-                is_rejected: main.is_rejected || last.is_rejected,
+                is_rejected: main.is_rejected || finally.is_rejected,
                 artifacts,
                 ..StepResult::new(state, at)
             },
@@ -162,6 +166,7 @@ impl Interpreter<'_> {
         group
     }
 
+    /// Runs a step, or each of its items, unless its `if` is false. It stays pending if a stop comes before its start.
     fn run_step(
         &mut self,
         step: &Step,
@@ -196,6 +201,7 @@ impl Interpreter<'_> {
         start: Duration,
         memory: &mut Memory,
     ) -> StepResult {
+        // A retry keeps the items of the first run.
         if memory.items.is_empty() {
             let items = each.items.as_ref().map_or(json!(MACHINES), |items| outer.evaluate(items).unwrap());
             memory
@@ -205,7 +211,7 @@ impl Interpreter<'_> {
         let fails_fast = each.fails_fast && !step.continues;
         // The time at which each slot is free again.
         let mut free_at = vec![start; each.parallel.unwrap_or(memory.items.len())];
-        let mut all = StepResult::new(COMPLETE, start);
+        let mut list_result = StepResult::new(COMPLETE, start);
         let mut ends = Vec::new();
         let mut failed_at = NEVER;
         for (item, memory) in &mut memory.items {
@@ -236,20 +242,22 @@ impl Interpreter<'_> {
                 ended
             });
             memory.kept = ended.has_succeeded().then(|| ended.clone());
-            all.include(&ended, ended.has_succeeded());
+            list_result.include(&ended, ended.has_succeeded());
             ends.push(ended);
         }
+
         // Without `fail_fast`, a step counts as failed only if all its items have run.
         if !fails_fast && ends.iter().any(|ended| [STOPPED, PENDING].contains(&ended.state)) {
-            all.state = STOPPED;
+            list_result.state = STOPPED;
         }
+        // Each output becomes a list with one element for each item.
         for Step { name, .. } in step.with_inner() {
             for key in [format!("{name}.v"), format!("{name}.state"), format!("{name}.artifact")] {
                 let list = ends.iter().map(|ended| ended.outputs.get(&key).cloned()).collect();
-                all.outputs.insert(key, list);
+                list_result.outputs.insert(key, list);
             }
         }
-        all
+        list_result
     }
 
     /// Runs a step or one of its items, with its retries.
@@ -266,6 +274,7 @@ impl Interpreter<'_> {
         let mut failures = 0;
         loop {
             let ended = self.run_action(step, &values.join(";"), &context, start, memory);
+            // The workspace ends with the try, so nothing in it is kept.
             if step.options.has_workspace {
                 *memory = Memory::default();
             }
@@ -289,6 +298,7 @@ impl Interpreter<'_> {
         }
     }
 
+    /// Runs one try of a step's action within its timeout: a group, another request, or a single process or job.
     fn run_action(
         &mut self,
         step: &Step,
@@ -321,6 +331,8 @@ impl Interpreter<'_> {
         }
     }
 
+    /// Records the start of a try, and returns its end as the scenario decides it. A try that outlasts its deadline or
+    /// a stop gets SIGTERM. It then fails, unless the stop has come by its end; after a stop it may still complete.
     fn run_process(
         &mut self,
         step: &Step,
@@ -341,6 +353,7 @@ impl Interpreter<'_> {
         let behaviour = self.scenario.behaviour(&started);
         let is_approval = matches!(step.action, Action::Approve);
         self.tries.push(started);
+
         let sigterm_at = deadline.min(context.stop);
         let mut ended = if start + behaviour.takes < sigterm_at {
             let state = if behaviour.fails { FAIL } else { COMPLETE };
@@ -354,6 +367,7 @@ impl Interpreter<'_> {
             let state = if at < context.stop { FAIL } else { STOPPED };
             StepResult::new(if is_complete { COMPLETE } else { state }, at)
         };
+
         if step.options.has_artifacts {
             ended.artifacts.push(behaviour.artifact());
             ended.outputs.insert(format!("{}.artifact", step.name), json!(behaviour.artifact()));
@@ -481,7 +495,7 @@ fn preview_file(file: &File, memory: &Memory) -> Vec<(String, bool)> {
 /// unless the retry continues it.
 fn preview_steps(steps: &[Step], suffix: &str, outer: &Memory, is_kept: bool) -> Vec<(String, bool)> {
     let nothing = Memory::default();
-    let of_action = |step: &Step, suffix: &str, memory: &Memory| {
+    let rows_of_action = |step: &Step, suffix: &str, memory: &Memory| {
         let is_kept = is_kept || memory.kept.is_some();
         match &step.action {
             Action::Group(steps) => preview_steps(steps, suffix, memory, is_kept),
@@ -489,22 +503,24 @@ fn preview_steps(steps: &[Step], suffix: &str, outer: &Memory, is_kept: bool) ->
             _ => vec![(format!("{}{suffix}", step.name), is_kept)],
         }
     };
-    let of_step = |step: &Step| {
+    let rows_of_step = |step: &Step| {
         let memory = outer.steps.get(&step.name).unwrap_or(&nothing);
         let is_kept = is_kept || memory.kept.is_some();
         match step.each {
-            None => of_action(step, suffix, memory),
+            None => rows_of_action(step, suffix, memory),
             Some(_) if is_kept || memory.items.is_empty() => {
                 vec![(format!("{}{suffix}", step.name), is_kept)]
             }
             Some(_) => memory
                 .items
                 .iter()
-                .flat_map(|(item, memory)| of_action(step, &format!("[{:.100}]", unquoted(item)), memory))
+                .flat_map(|(item, memory)| {
+                    rows_of_action(step, &format!("[{:.100}]", unquoted(item)), memory)
+                })
                 .collect(),
         }
     };
-    steps.iter().flat_map(of_step).collect()
+    steps.iter().flat_map(rows_of_step).collect()
 }
 
 /// All numbers in a value, which may be a nested array.

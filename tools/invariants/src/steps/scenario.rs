@@ -80,6 +80,8 @@ pub struct Outcome {
 }
 
 impl Scenario {
+    /// Generates the failure rate, and the times of a pause, a stop and a forced stop. A calm scenario has none of
+    /// those three.
     pub fn generate(dice: &mut Dice, is_calm: bool) -> Self {
         let [pause, stop, forced_stop] =
             [45, 35, 10].map(|chance| if !is_calm && dice.percent(chance) { dice.time(200) } else { NEVER });
@@ -110,6 +112,7 @@ impl Scenario {
         }
     }
 
+    /// Returns what a try does. It is derived from a hash of the try, so the same try always behaves the same.
     pub fn behaviour(&self, started: &StartedTry) -> Behaviour {
         let cause = match self.is_timeless {
             true => format!("{:?}", (&started.step, &started.values, started.environment.get("item"))),
@@ -119,13 +122,13 @@ impl Scenario {
         // Long tries reach the default timeout of `finally`.
         let is_long = dice.percent(5) && !self.is_timeless;
         let secs_max = if is_long { 1_200 } else { 60 };
-        let first = dice.below(1_000);
+        let first_output = dice.below(1_000);
         Behaviour {
             takes: dice.time(secs_max),
             fails: dice.percent(self.failure_percent),
             lingers: dice.time(10),
             finishes_anyway: dice.percent(self.finishing_percent),
-            output: (first..=first + dice.below(2)).collect(),
+            output: (first_output..=first_output + dice.below(2)).collect(),
         }
     }
 }
