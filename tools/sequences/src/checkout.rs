@@ -128,11 +128,12 @@ impl Checkout {
         Ok(format!(
             "edit {}: {:?}, {} is optional",
             self.dir.display(),
-            SERVICES.map(|it| self.spec(it)),
+            SERVICES.map(|service| self.spec(service)),
             self.optional
         ))
     }
 
+    /// Writes the checkout's `compose.yaml`, in which all services use `image`, and the `.env` with its secret.
     pub(crate) fn save(&self, image: &str) -> io::Result<()> {
         let services = ["db", "web", "cache"].map(|name| {
             let spec = self.spec(name);

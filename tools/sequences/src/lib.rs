@@ -147,6 +147,7 @@ pub fn run(seed: u64, length: usize, image: &str, top: &Path, engine: &mut dyn E
     Ok(oracle.found)
 }
 
+/// Picks a random action for `checkouts[chosen]`. A project that is not deployed gets only `up`, `run` and `down`.
 fn next_action(
     checkouts: &[Checkout],
     chosen: usize,
@@ -167,7 +168,9 @@ fn next_action(
     let up = Verb::Up { yes: dice.below(3) == 0, replace_data: dice.below(4) == 0 };
     let service = dice.pick(&checkout::SERVICES);
     let run = Verb::Run { service, path: checkout.shared_path(service, dice), line: format!("run-{step}") };
-    let verb = match dice.below(if oracle.is_deployed(checkout.project) { 22 } else { 10 }) {
+
+    let choice_count = if oracle.is_deployed(checkout.project) { 22 } else { 10 };
+    let verb = match dice.below(choice_count) {
         0..=6 => up,
         7 | 10 | 11 => run,
         8 | 12 => Verb::Down { volumes: true },

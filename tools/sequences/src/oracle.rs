@@ -86,6 +86,8 @@ impl Oracle {
         services.join("; ")
     }
 
+    /// Reads the running services of each project after `action`, and checks that they and their data have changed only
+    /// as the action allows. Adds the marks that it finds to `self.found`.
     pub(crate) fn check(
         &mut self,
         action: &Action,
@@ -100,7 +102,7 @@ impl Oracle {
             let is_partial = !has_succeeded || calls.len() > 1;
             let mut allowed = AllowedEffects { drains, is_partial, ..AllowedEffects::default() };
             for call in calls.iter().filter(|call| call.project == *name) {
-                for checkout in checkouts.iter().filter(|it| it.dir == call.dir) {
+                for checkout in checkouts.iter().filter(|checkout| checkout.dir == call.dir) {
                     project.record_command(call, checkout, self.is_docker, &mut allowed);
                 }
             }
@@ -113,6 +115,8 @@ impl Oracle {
         Ok(())
     }
 
+    /// Lets each running service append a unique line to about a third of its writable files, and remembers those
+    /// marks.
     pub(crate) fn write_marks(
         &mut self,
         step: usize,
@@ -149,7 +153,9 @@ impl Project {
         allowed: &mut AllowedEffects,
     ) {
         let selected = Vec::from_iter(
-            ["db", "web", "cache"].into_iter().filter(|it| call.has_profile || *it != checkout.optional),
+            ["db", "web", "cache"]
+                .into_iter()
+                .filter(|service| call.has_profile || *service != checkout.optional),
         );
         match &call.verb {
             Verb::Up { yes, replace_data } => {
@@ -190,6 +196,7 @@ impl Project {
                         !matches!(at.source, Source::Named(_)) || !deleted.contains(&at.source)
                     });
                 }
+                // Keeps the marks that survive `down`.
                 self.marks.retain(|at, _| match &at.source {
                     Source::Directory => true,
                     Source::Instance(service) => {
@@ -216,7 +223,8 @@ impl Project {
         Ok(())
     }
 
-    /// A service may stop mounting a file with marks only with consent, or if another service may still mount it.
+    /// Fails if a service stops mounting a file with marks without consent, unless another service may still mount it.
+    /// Updates `writable`, and forgets the marks of unshared files that are no longer mounted.
     fn check_data_stays_mounted(&mut self, allowed: &AllowedEffects) -> io::Result<()> {
         for (service, view) in &self.running {
             let writable = locations(service, &view.spec).filter(|(.., is_writable)| *is_writable);
@@ -248,7 +256,8 @@ impl Project {
         Ok(())
     }
 
-    /// Each service has all marks of the files that it mounts. Returns their number.
+    /// Checks that each service has all marks of the files that it mounts, and returns their number. Forgets the
+    /// missing marks that the action was allowed to remove.
     fn check_marks(&mut self, allowed: &AllowedEffects) -> io::Result<usize> {
         let mut found = 0;
         let mut seen = BTreeSet::new();
@@ -260,7 +269,7 @@ impl Project {
                     continue;
                 }
                 let Some(marks) = self.marks.get_mut(&location) else { continue };
-                let has = |mark: &String| {
+                let has_mark = |mark: &String| {
                     let Some(text) = view.files.get(path) else { return false };
                     text.lines().any(|line| line == mark)
                 };
@@ -269,10 +278,12 @@ impl Project {
                 let may_be_replaced = is_local && allowed.may_replace_data;
                 let may_be_dropped = is_own && (allowed.drains || allowed.may_hide_data);
                 if may_be_replaced || may_be_dropped {
-                    marks.retain(has);
+                    marks.retain(has_mark);
                 }
                 for mark in &*marks {
-                    ensure(has(mark), || format!("{service} lacks the mark {mark} at {path}: {view:?}"))?;
+                    ensure(has_mark(mark), || {
+                        format!("{service} lacks the mark {mark} at {path}: {view:?}")
+                    })?;
                 }
                 found += marks.len();
                 seen.insert(location);

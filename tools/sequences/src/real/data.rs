@@ -32,6 +32,7 @@ impl Programs {
         Ok(Self { is_docker: env::var_os("DOCKER_HOST").is_some(), supports_replace_data })
     }
 
+    /// Returns the shell command for a call. Docker gets neither `--yes` nor `--replace-data`.
     fn command_line(&self, call: &Call) -> String {
         let flag = |is_set: bool, flag| if is_set && !self.is_docker { flag } else { "" };
         let words = match &call.verb {
@@ -52,6 +53,7 @@ impl Programs {
         format!("exec $COMPOSE {} {words}", if call.has_profile { "--profile extra" } else { "" })
     }
 
+    /// Runs the calls concurrently, kills those with `killed_at`, and returns whether all have succeeded.
     fn compose(&self, calls: &[Call]) -> io::Result<bool> {
         let mut children = Vec::new();
         let mut has_succeeded = true;
@@ -107,6 +109,8 @@ fn append_script(path: &str, line: &str) -> String {
 }
 
 impl Engine for Programs {
+    /// Runs an action as shell commands, waits until the cluster is stable, and returns whether it has succeeded.
+    /// Docker has only the compose commands, so other actions count as failed there.
     fn perform(&mut self, action: &Action) -> io::Result<bool> {
         let while_stopped = |project: &str, script: String| {
             format!("names=$($COMPOSE -p {project} ps -o json | jq -r '.[] | select(.state == \"healthy\").service')
@@ -145,6 +149,7 @@ impl Engine for Programs {
         output(&script).and_then(|_| Self::wait_until_stable()).map(|_| true)
     }
 
+    /// Reads the `SPEC` variable, the secret and the marked files in the container of each running service.
     fn views(&mut self, project: &str) -> io::Result<BTreeMap<String, View>> {
         let list = if self.is_docker {
             "--services --status running"
@@ -156,6 +161,7 @@ impl Engine for Programs {
             let script =
                 format!("echo $SPEC; cat /run/secrets/key; echo; grep -s . {} || true", PATHS.join(" "));
             let text = retried(&format!("$COMPOSE -p {project} exec -T {service} sh -c '{script}'"))?;
+            // The script prints the spec, the secret, and then `PATH:LINE` for each line of the files.
             let mut lines = text.lines();
             let [spec, secret] = [(); 2].map(|()| lines.next().unwrap_or_default().to_owned());
             let mut view = View { spec, secret, ..View::default() };

@@ -20,6 +20,8 @@ fn run_data(seed: u64, length: usize, top: &Path) -> io::Result<usize> {
     capstan_sequences::run(seed, length, &image, top, &mut programs)
 }
 
+/// Runs one sequence for each seed that the command line names, and prints a summary. Fails if a sequence fails, or if
+/// nothing was checked.
 fn run() -> Result<(), Box<dyn Error>> {
     let sequence: Sequence = match env::args().nth(1).as_deref() {
         Some("data") => run_data,
@@ -34,7 +36,7 @@ fn run() -> Result<(), Box<dyn Error>> {
         let top = Path::new(&env::var("HOME")?).join(seed.to_string());
         fs::create_dir(&top)?;
         match sequence(seed, length.try_into()?, &top) {
-            Ok(count) => checks += count,
+            Ok(passed) => checks += passed,
             Err(error) => {
                 println!("{error}");
                 failed.push(seed.to_string());

@@ -33,6 +33,8 @@ struct Sequence {
     checks: usize,
 }
 
+/// Runs `length` generated commands on a new stack, takes it down, and returns the number of checks. An error lists the
+/// commands so far.
 pub(crate) fn run(seed: u64, length: usize, top: &Path) -> io::Result<usize> {
     let image = env::var("REGISTRY").map_err(io::Error::other)? + "/busybox";
     let stack = format!("s{seed}");
@@ -58,6 +60,8 @@ fn summary(service: &Service) -> String {
 }
 
 impl Sequence {
+    /// Writes the compose file, runs the command, and waits until the stack is stable. Then fails if a program has left
+    /// evidence of two writers or of an aborted start in a volume.
     fn perform(&mut self, file: &StackFile, command: Command) -> io::Result<()> {
         let yaml = file.yaml(|service| self.program_keys(service));
         fs::write(self.directory.join("compose.yaml"), format!("x-capstan: {{cell: m1}}\n{yaml}"))?;
@@ -81,6 +85,8 @@ impl Sequence {
         Ok(())
     }
 
+    /// Runs `compose up`, and checks its result: the migration ran at most once, a success deployed everything, and an
+    /// atomic or abandoned `up` left no mixed stack. After a success, remembers the manifests for rollbacks.
     fn up(&mut self, file: &StackFile, flags: UpFlags, interruption: Option<Interruption>) -> io::Result<()> {
         let before = self.manifests()?;
         let migrations_before = self.migrations()?;
@@ -95,7 +101,8 @@ impl Sequence {
             let variable = format!(r#"{{"name":"VERSION","value":"{}"}}"#, service.version);
             after.get(service.name).is_some_and(|manifest| manifest.contains(&variable))
         };
-        let is_fully_deployed = file.works() && file.services().filter(|it| !it.is_task()).all(is_deployed);
+        let is_fully_deployed =
+            file.works() && file.services().filter(|service| !service.is_task()).all(is_deployed);
         let is_caller_killed = matches!(interruption, Some(Interruption::Vanishes(_)));
         let must_be_all_or_nothing = flags.atomic || (is_caller_killed && file.works());
         let must_succeed = file.works() && flags.yes && interruption.is_none();
@@ -116,6 +123,8 @@ impl Sequence {
         Ok(())
     }
 
+    /// Rolls back to the good release that is `back` before the newest, modulo their number. Checks that this restores
+    /// the release's manifests, unless the rollback was interrupted.
     fn rollback(&mut self, back: usize, interruption: Option<Interruption>) -> io::Result<()> {
         let kept = self.releases(r#".result == "succeeded""#)?;
         let targets = Vec::from_iter(self.good.keys().rev().filter(|number| kept.contains(number)).copied());
@@ -140,6 +149,7 @@ impl Sequence {
         })
     }
 
+    /// Returns the compose keys `image`, `entrypoint` and `healthcheck` that act out the service's program in a shell.
     fn program_keys(&self, service: &Service) -> String {
         let serve = "touch /tmp/ok; sleep 9999 & wait";
         let script = match service.program {
@@ -156,7 +166,7 @@ impl Sequence {
         format!("image: '{}', entrypoint: [sh, -c, {script:?}]{check}", self.image)
     }
 
-    /// Returns whether the command has succeeded.
+    /// Runs a compose command on the stack, interrupts it as `interruption` says, and returns whether it has succeeded.
     fn compose(&self, words: &str, interruption: Option<Interruption>) -> io::Result<bool> {
         let limit = match interruption {
             Some(Interruption::GivesUp(after)) => format!("--wait-max {}ms", after.as_millis()),
@@ -195,6 +205,7 @@ impl Sequence {
         .map(drop)
     }
 
+    /// Reads the manifest of the target version of each service that has instances, without its annotation.
     fn manifests(&self) -> io::Result<Manifests> {
         let stack = &self.stack;
         let lines = output(&format!(

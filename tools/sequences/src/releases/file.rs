@@ -102,13 +102,15 @@ impl StackFile {
         }
     }
 
+    /// Makes one random change: renames or updates a writer, swaps the volumes, changes or breaks `web`, adds or
+    /// removes the worker, or sets a migration.
     fn change(&mut self, dice: &mut Dice) {
         let version = self.version;
-        let at = dice.below(2);
-        let writer = &mut self.writers[at];
+        let writer_index = dice.below(2);
+        let writer = &mut self.writers[writer_index];
         match dice.below(12) {
             0 | 1 => {
-                let [first_name, second_name] = WRITER_NAMES[at];
+                let [first_name, second_name] = WRITER_NAMES[writer_index];
                 writer.name = if writer.name == first_name { second_name } else { first_name };
             }
             2 | 3 => {
@@ -132,7 +134,8 @@ impl StackFile {
         }
     }
 
-    /// `program_keys` gives the keys `image`, `entrypoint` and `healthcheck` of a service, in flow style.
+    /// Returns the compose file. `program_keys` gives the keys `image`, `entrypoint` and `healthcheck` of a service, in
+    /// flow style.
     pub fn yaml(&self, program_keys: impl Fn(&Service) -> String) -> String {
         let mut text = format!("volumes: {{{}: , {}: }}\nservices:\n", VOLUMES[0], VOLUMES[1]);
         for service in self.services() {
