@@ -58,6 +58,7 @@ impl Imports {
         wrong.map(|(module, used)| format!("{} uses {}", module.join("::"), used.join("::"))).collect()
     }
 
+    /// Adds the imports of all Rust files below `directory`, which holds the module with the path `parent`.
     fn read(&mut self, directory: &Path, parent: &[&str]) {
         for entry in fs::read_dir(directory).expect("the sources exist") {
             let path = entry.expect("the sources are readable").path();
@@ -71,6 +72,8 @@ impl Imports {
         }
     }
 
+    /// Adds each `crate::` and `super::` path in `code` as an import of `module`, ignoring comment lines. Inline tests
+    /// count as the child module `tests`.
     fn add(&mut self, module: &[&str], code: &str) {
         if let Some((code, tests)) = code.split_once("mod tests {") {
             self.add(module, code);

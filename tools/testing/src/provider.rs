@@ -28,6 +28,8 @@ pub struct FakeProvider {
 }
 
 impl ProviderCalls for FakeProvider {
+    /// Counts the call, and responds as the discovery, keys, token or user info endpoint. Any other call, and every
+    /// call while the provider is down, gets "connection refused".
     fn call(
         &self,
         url: &str,

@@ -176,6 +176,8 @@ impl NodeTransport {
 }
 
 impl Transport for NodeTransport {
+    /// Hands a request to the service of node `to`, and applies the faults of the [`Net`]: cut links, muted channels,
+    /// size limits and a faked non-empty directory.
     fn call(
         &self,
         to: NodeId,
@@ -188,17 +190,18 @@ impl Transport for NodeTransport {
         let wire = self.clone();
         Box::pin(async move {
             let unreachable = |reason: String| Err(PeerError::Unreachable { node: to, reason });
-            let frame = postcard::to_stdvec(&request).expect("requests are serialisable").len();
-            assert!(frame < FRAME_BYTES_MAX, "a frame of {frame} bytes");
+            let frame_bytes = postcard::to_stdvec(&request).expect("requests are serialisable").len();
+            assert!(frame_bytes < FRAME_BYTES_MAX, "a frame of {frame_bytes} bytes");
             let bytes_max = net.call_bytes_max.lock().expect("no holder panics").get(&(from, to)).copied();
             let is_muted = net.muted.lock().expect("no holder panics").contains(&channel);
-            let is_too_large = bytes_max.is_some_and(|max| frame > max);
+            let is_too_large = bytes_max.is_some_and(|max| frame_bytes > max);
             if net.is_cut(from, to) || is_muted || is_too_large {
                 // A dropped call fails as soon as the link is healed. If it waited for its deadline, that would race
                 // with the timeouts of the test.
                 let _ = tokio::time::timeout(deadline, net.healed.notified()).await;
                 return Err(PeerError::NoAnswer { node: to, reason: "the link is cut".to_owned() });
             }
+
             let here = wire.local_node();
             let address = here.as_ref().and_then(|here| here.service.address_of(to));
             let (Some(here), Some(there)) = (here, address.and_then(|address| net.node_at(&address))) else {
@@ -208,6 +211,7 @@ impl Transport for NodeTransport {
             if let Err(reason) = dialled.and_then(|()| net.connect(&here, &there)) {
                 return unreachable(reason.to_string());
             }
+
             if request == PeerRequest::IsEmpty && *net.not_empty.lock().expect("no holder panics") == Some(to)
             {
                 net.told_not_empty.fetch_add(1, Ordering::Relaxed);
@@ -353,6 +357,8 @@ impl Cluster {
         self.up.insert(node, (started.handle, admitting));
     }
 
+    /// Starts the store of a node on its directory, with the options that `change` has adjusted. Nodes 1 to 3 are
+    /// configured as the initial voters; other nodes have joined later, and get no configured peers.
     async fn open(&mut self, node: u64, change: impl Fn(&mut Options)) -> Result<StartedCluster, StartError> {
         self.starts += 1;
         let Machine { key, address } = self.machines[&node].clone();
