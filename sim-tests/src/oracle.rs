@@ -295,6 +295,7 @@ impl Oracle {
         Ok(oracle)
     }
 
+    /// Creates an oracle that checks `invariants`, and has observed nothing yet.
     fn with(trace: Arc<Trace>, invariants: Vec<Box<dyn Invariant>>, ledger: Ledger) -> Arc<Self> {
         let inner = Inner {
             invariants,
@@ -418,6 +419,7 @@ impl Oracle {
             }
             _ => {}
         }
+
         for invariant in &mut inner.invariants {
             if let Err(found) = invariant.observe(observation) {
                 record_violation(&mut inner.violations, &self.trace, invariant.name(), found);
@@ -429,7 +431,8 @@ impl Oracle {
         }
     }
 
-    /// Takes a step of a node's storage. Steps after the crash of the node have no effect, and do not count.
+    /// Records a change of a node's storage, and reports an entry that it commits or applies. Changes after the crash
+    /// of the node have no effect, and do not count.
     pub fn stepped(&self, node: u64, step: &StorageChange<'_>) {
         if !self.lock().alive.contains(&node) {
             return;
@@ -442,6 +445,7 @@ impl Oracle {
             // An entry with two sets of voters begins a joint consensus.
             self.voters_change.notify_waiters();
         }
+
         let newly_committed = self.lock().ledger.heed(step);
         match newly_committed {
             Ok(Some(mut committed)) => {
@@ -459,6 +463,7 @@ impl Oracle {
             Ok(None) => {}
             Err((invariant, found)) => self.violated(invariant, format!("node {node}: {found}")),
         }
+
         if let StorageChange::Applying { at, .. } = step {
             self.observe(&Observation::Applied { node, index: at.index, at_us: self.trace.now_us() });
         }

@@ -126,13 +126,13 @@ impl Pipelines {
 }
 
 impl PipelineClient {
+    /// Makes random calls of this kind of load, with pauses between them, until the clients are closed.
     async fn run(mut self, kind: Kind) {
         while !self.shared.is_closed.get() {
             tokio::time::sleep(self.rng.random_range(Duration::ZERO..=self.shared.load.think_max)).await;
+            let uses_existing_request = self.rng.random_bool(0.35) || self.state().requests.len() >= LIVE_MAX;
             match kind {
-                _ if self.rng.random_bool(0.35) || self.state().requests.len() >= LIVE_MAX => {
-                    self.control_or_read_request().await;
-                }
+                _ if uses_existing_request => self.control_or_read_request().await,
                 Kind::Steps => steps_load::act(&mut self).await,
                 Kind::Locks => lock_load::act(&mut self).await,
                 Kind::Secrets => secret_load::act(&mut self).await,
@@ -163,6 +163,7 @@ impl PipelineClient {
         if load.triggers > 0 {
             files.extend(trigger_load::files(&mut self.rng));
         }
+
         let files: Vec<Value> =
             files.iter().map(|(path, text)| json!({ "path": path, "text": text })).collect();
         let call =
@@ -180,7 +181,8 @@ impl PipelineClient {
         self.started.extend(response.and_then(|response| created(&response)));
     }
 
-    /// Changes or reads one of its requests.
+    /// Makes one random call about a request that this client has started: reads, retries, stops, pauses or resumes
+    /// it, or decides on one of its approvals. It prefers live requests to the five newest of those that have ended.
     async fn control_or_read_request(&mut self) {
         let state = self.state();
         let (live, ended): (Vec<RequestId>, Vec<RequestId>) =
@@ -188,10 +190,11 @@ impl PipelineClient {
         let picks_live = !live.is_empty() && self.rng.random_bool(0.7);
         let candidates = if picks_live { &live } else { &ended[ended.len().saturating_sub(5)..] };
         let Some(id) = candidates.choose(&mut self.rng).copied() else { return };
+
         let path = format!("/cluster/v1/requests/{id}");
-        let mut awaiting = state.requests.family(id).flat_map(LiveRequest::awaiting);
+        let mut awaiting_approval = state.requests.family(id).flat_map(LiveRequest::awaiting);
         let is_paused = state.requests.get(&id).is_some_and(|live| live.control.paused.is_some());
-        let (method, path) = match (self.rng.random_range(0..12), awaiting.next()) {
+        let (method, path) = match (self.rng.random_range(0..12), awaiting_approval.next()) {
             (0, _) => (Method::GET, path),
             (1, _) => (Method::GET, format!("{path}/outline")),
             (2, _) => (Method::GET, format!("{path}/tries")),

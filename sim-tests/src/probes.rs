@@ -161,7 +161,7 @@ fn take_triggered_ambush(name: &'static str) -> Option<(Place, Ambush)> {
         }
         let node = current_node()?;
         let is_waiting_here =
-            |ambush: &Ambush| ambush.name == name && ambush.node.is_none_or(|it| it == node);
+            |ambush: &Ambush| ambush.name == name && ambush.node.is_none_or(|target| target == node);
         let (fault, ambush) = ambushes.iter_mut().find(|(_, ambush)| is_waiting_here(ambush))?;
         if ambush.spares > 0 {
             ambush.spares -= 1;

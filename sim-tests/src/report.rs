@@ -19,19 +19,19 @@ pub(crate) const FOUND_MAX: usize = 1_500;
 pub fn failure(plan: &Plan, replay: &str) -> String {
     let options = Options { keeps_timeline: true, ends_at_violation: true, ..Options::default() };
     let report = run_as(plan, &options);
-    let Some(first) = report.violations.first() else {
+    let Some(first_violation) = report.violations.first() else {
         return format!("seed {}: the second run violated nothing\n{replay}", plan.seed);
     };
-    let whole = report.timeline.until(Duration::from_micros(first.at_us));
-    let shown = whole.about(&first.found).shortened();
+    let whole_timeline = report.timeline.until(Duration::from_micros(first_violation.at_us));
+    let excerpt = whole_timeline.about(&first_violation.found).shortened();
     let headline = format!(
         "{}; {} of the {} lines of its timeline follow, and --timeline prints all",
         summary(plan),
-        shown.len(),
-        whole.len()
+        excerpt.len(),
+        whole_timeline.len()
     );
     let headline = painted(&headline, Style::new().bold());
-    format!("{headline}\n{shown}\n{}\n{}", violation(first), painted(replay, Style::new().cyan()))
+    format!("{headline}\n{excerpt}\n{}\n{}", violation(first_violation), painted(replay, Style::new().cyan()))
 }
 
 /// The violated property, and the observation below it.

@@ -188,6 +188,7 @@ impl RequestClient {
         stored.rev().take(RECENT_MAX).collect()
     }
 
+    /// Starts a request of a random kind, with a random program, running time and number of failures.
     async fn start(&mut self) {
         let program = match self.rng.random_range(0..24) {
             0 => "missing",
@@ -200,15 +201,18 @@ impl RequestClient {
             _ => "work",
         };
         let Kind { name, has_many_jobs, has_items } = KINDS[self.rng.random_range(0..KINDS.len())];
-        let run_max = match self.rng.random_bool(self.load.long_odds) {
-            _ if has_many_jobs => CROWD_RUN_MAX.min(self.load.run_max),
-            true => LONG_MAX,
-            false => self.load.run_max,
+        let is_long = self.rng.random_bool(self.load.long_odds);
+        let run_max = if has_many_jobs {
+            CROWD_RUN_MAX.min(self.load.run_max)
+        } else if is_long {
+            LONG_MAX
+        } else {
+            self.load.run_max
         };
-        let runs = self.rng.random_range(Duration::ZERO..run_max);
-        let fails = if self.rng.random_bool(0.4) { self.rng.random_range(0..4) } else { 0 };
-        let items = self.rng.random_range(0..=ITEMS_MAX);
-        self.start_request(name, program, (runs, fails), has_items.then_some(items)).await;
+        let run_time = self.rng.random_range(Duration::ZERO..run_max);
+        let failure_count = if self.rng.random_bool(0.4) { self.rng.random_range(0..4) } else { 0 };
+        let item_count = self.rng.random_range(0..=ITEMS_MAX);
+        self.start_request(name, program, (run_time, failure_count), has_items.then_some(item_count)).await;
     }
 
     /// Stops many requests at once, through any nodes.
@@ -227,7 +231,8 @@ impl RequestClient {
         self.start_request(kind, program, (runs, fails), None).await
     }
 
-    /// Like [`Self::ask`]. `items` is the length of the list, for the kinds that take one.
+    /// Starts a request whose processes run for `runs` and fail `fails` times, and records the outcome in `asked`.
+    /// `items` is the length of the list, for the kinds that take one. Returns its id if it is surely stored.
     async fn start_request(
         &mut self,
         kind: &str,
@@ -237,17 +242,19 @@ impl RequestClient {
     ) -> Option<String> {
         self.started += 1;
         let tag = format!("tag-{}-{}", self.id, self.started);
-        let place = {
+        let position = {
             let mut asked = self.requests.asked.borrow_mut();
             asked.push(Asked { tag: tag.clone(), start: Start::Unknown, end: None, retry_of: None });
             asked.len() - 1
         };
-        let words = format!("{} {fails} {tag}", runs.as_millis());
-        let mut body = json!({ "type": kind, "args": { "cmd": program, "args": words } });
+
+        let program_args = format!("{} {fails} {tag}", runs.as_millis());
+        let mut body = json!({ "type": kind, "args": { "cmd": program, "args": program_args } });
         if let Some(items) = items {
             body["args"]["items"] = (0..items).map(|item| format!("item-{item}")).collect();
         }
         let answer = self.call(Method::POST, "/api/v1/requests".to_owned(), &body.to_string()).await;
+
         let (start, id) = match answer {
             Answer::Response(response) => {
                 let stored: Option<RequestBody> =
@@ -268,19 +275,19 @@ impl RequestClient {
             Answer::NotDone => (Start::NotDone, None),
             Answer::Unknown => (Start::Unknown, None),
         };
-        self.requests.asked.borrow_mut()[place].start = start;
+        self.requests.asked.borrow_mut()[position].start = start;
         id
     }
 
     /// Reads a request. It must be there, and if it had ended, it must still have the same end. A stale read
     /// may miss both, unless it asks for a later index.
-    async fn poll_request(&mut self, (place, id): (usize, String)) {
+    async fn poll_request(&mut self, (position, id): (usize, String)) {
         let freshness = match self.rng.random_range(0..10) {
             0..6 => Freshness::Newest,
             6..8 => Freshness::Stale,
             _ => Freshness::From(self.requests.seen.get()),
         };
-        let ended_before = self.requests.asked.borrow()[place].end;
+        let ended_before = self.requests.asked.borrow()[position].end;
         let Answer::Response(response) = self.read_request(&id, freshness).await else { return };
         if freshness == Freshness::Stale && response.status() == StatusCode::NOT_FOUND {
             sometimes!("a stale read misses a request that was acknowledged");
@@ -292,7 +299,9 @@ impl RequestClient {
         let Some(request) = self.parse_or_report::<RequestBody>("a look at a request", &response) else {
             return;
         };
-        if !matches!(request.state, State::Complete | State::Fail | State::Stopped) {
+
+        let has_ended = matches!(request.state, State::Complete | State::Fail | State::Stopped);
+        if !has_ended {
             if freshness == Freshness::Stale {
                 sometimes!("a stale read misses the end of a request", ended_before.is_some());
                 return;
@@ -303,10 +312,11 @@ impl RequestClient {
             }
             return;
         }
-        self.note_end(place, request.state);
+        self.note_end(position, request.state);
     }
 
-    /// Notes the final state that a response has shown.
+    /// Records the final state that a response has shown for the request at this position in `asked`. A different
+    /// earlier one is a violation.
     fn note_end(&self, place: usize, end: State) {
         let asked = &mut self.requests.asked.borrow_mut()[place];
         let before = asked.end.replace(end);
@@ -326,6 +336,7 @@ impl RequestClient {
         }
     }
 
+    /// Lists all requests, and records the list, which is compared with the log at the end of the run.
     async fn list(&mut self) {
         let Answer::Response(response) = self.call(Method::GET, "/api/v1/requests".to_owned(), "").await
         else {
@@ -334,12 +345,14 @@ impl RequestClient {
         let index = index_of(&response);
         let listed = self.parse_or_report::<Vec<RequestBody>>("a list of requests", &response);
         if let (Some(index), Some(listed)) = (index, listed) {
-            let requests = listed.into_iter().map(|it| (it.id, it.state.name().to_owned())).collect();
+            let requests =
+                listed.into_iter().map(|request| (request.id, request.state.name().to_owned())).collect();
             let upto = self.requests.oracle.committed_state().index();
             self.requests.listings.borrow_mut().push(Listing { index, upto, requests });
         }
     }
 
+    /// Reads the log of a request, and checks that no try is in it twice.
     async fn read_log(&mut self, (_, id): (usize, String)) {
         let answer = self.call(Method::GET, format!("/api/v1/requests/{id}/log"), "").await;
         let Answer::Response(response) = answer else { return };

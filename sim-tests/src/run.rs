@@ -127,7 +127,8 @@ pub fn run(plan: &Plan) -> Report {
     run_as(plan, &Options::default())
 }
 
-/// Panics if the trace file cannot be created.
+/// Runs a plan with these options. A plan without faults must also pass the checks of a healthy run. Panics if the
+/// trace file cannot be created.
 pub fn run_as(plan: &Plan, options: &Options) -> Report {
     let mut report = run_story(plan, options, |_, _| std::future::ready(()));
     if plan.is_faultless() {
@@ -147,6 +148,8 @@ where
     run_story(plan, &Options::default(), scenario)
 }
 
+/// Runs a plan and a scenario on a new, seeded runtime with virtual time. Panics and tasks that outlive all nodes
+/// become violations in the report.
 fn run_story<S, F>(plan: &Plan, options: &Options, scenario: S) -> Report
 where
     S: FnOnce(World, Workload) -> F,
@@ -162,12 +165,14 @@ where
         .rng_seed(RngSeed::from_bytes(&plan.seed.to_le_bytes()))
         .build()
         .expect("a runtime without IO needs nothing");
+
     let root = LocalSet::new();
     let mut report = root.block_on(&tokio, one_run(plan, options, scenario));
     let leaked_tasks = {
         drop(root);
         tokio.metrics().num_alive_tasks()
     };
+
     witness::set_witness(None);
     (report.counts, report.verdicts) = counting.end();
     for panic in PANICS.take().unwrap_or_default() {
@@ -179,6 +184,8 @@ where
     report
 }
 
+/// Builds the world and the clients of a plan, boots all nodes, and plays the phases or the trial. The caller fills
+/// in the counts and the verdicts of the report.
 async fn one_run<S, F>(plan: &Plan, options: &Options, scenario: S) -> Report
 where
     S: FnOnce(World, Workload) -> F,
@@ -214,6 +221,7 @@ where
     if plan.backups.is_on() {
         oracle.keep_log();
     }
+
     let workload = Workload::new(Arc::clone(&net), Arc::clone(&oracle), Arc::clone(&trace));
     let lrps = Lrps::new(Arc::clone(&net), Arc::clone(&oracle));
     let rollouts = Rollouts::new(Arc::clone(&net), Arc::clone(&oracle));
@@ -221,8 +229,9 @@ where
     let auth = AuthClients::new(Arc::clone(&net), Arc::clone(&oracle));
     let specs = SpecClients::new(Arc::clone(&net), Arc::clone(&oracle), plan.specs_seed);
     let requests = Requests::new(net, Arc::clone(&oracle));
-    let seen = Arc::clone(&oracle);
-    witness::set_witness(Some(Box::new(move |node, step| seen.stepped(node, step))));
+
+    let witness_oracle = Arc::clone(&oracle);
+    witness::set_witness(Some(Box::new(move |node, step| witness_oracle.stepped(node, step))));
     world.boot_all();
 
     let participants = Participants {
@@ -255,7 +264,10 @@ where
     }
 
     let history = workload.history();
-    let unknown = history.iter().filter(|one| one.is_write() && one.outcome == Outcome::Unknown).count();
+    let unknown = history
+        .iter()
+        .filter(|operation| operation.is_write() && operation.outcome == Outcome::Unknown)
+        .count();
     // Taken before `world.end()` kills all nodes, so that those crashes are not in the timeline.
     let timeline = trace.take_timeline();
     world.end();
@@ -287,9 +299,10 @@ where
 fn catch_panics() {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
-        let before = std::panic::take_hook();
+        let previous_hook = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |panic| {
-            let is_kept = PANICS.try_with(|panics| match &mut *panics.borrow_mut() {
+            let is_handled = PANICS.try_with(|panics| match &mut *panics.borrow_mut() {
+                // A panic that the simulator causes on purpose is neither reported nor printed.
                 Some(_) if panic.payload().is::<OnPurpose>() => true,
                 Some(panics) => {
                     tracing::error!("{panic}");
@@ -297,10 +310,11 @@ fn catch_panics() {
                     PANICKED.with(|panicked| panicked.notify_waiters());
                     true
                 }
+                // This thread runs no simulation.
                 None => false,
             });
-            if !is_kept.unwrap_or(false) {
-                before(panic);
+            if !is_handled.unwrap_or(false) {
+                previous_hook(panic);
             }
         }));
     });

@@ -130,6 +130,7 @@ impl<T: FnMut(&Plan)> Search<'_, T> {
                 if self.try_plan(|plan| drop(plan.schedule.drain(from..to))) {
                     is_smaller = true;
                 } else {
+                    // These faults are needed. After a removal `from` stays, because the next ones have moved up.
                     from = to;
                 }
             }
@@ -138,7 +139,8 @@ impl<T: FnMut(&Plan)> Search<'_, T> {
         is_smaller
     }
 
-    /// Halves the duration of each fault.
+    /// Tries to halve the duration of each fault that lasts for more than 200 ms. Returns whether any such plan still
+    /// fails.
     fn shorten_faults(&mut self) -> bool {
         let mut is_smaller = false;
         for number in 0..self.best.plan.schedule.len() {
@@ -151,7 +153,8 @@ impl<T: FnMut(&Plan)> Search<'_, T> {
         is_smaller
     }
 
-    /// Keeps a change if the plan is different and still fails.
+    /// Applies a change to the best plan, and runs it with up to `SEEDS_TRIED` seeds. If one of them still fails,
+    /// that plan becomes the best one, and the result is true.
     fn try_plan(&mut self, change: impl FnOnce(&mut Plan)) -> bool {
         let mut plan = self.best.plan.clone();
         change(&mut plan);

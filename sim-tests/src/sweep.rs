@@ -137,6 +137,8 @@ pub fn sweep(sweep: &Sweep, mut tell: impl FnMut(&Report)) -> Summary {
     let seeds = Arc::new(Mutex::new(plan::seeds(&sweep.areas, sweep.from).take(sweep.count)));
     let running: Arc<Mutex<BTreeMap<u64, Instant>>> = Arc::default();
     let (reports, finished) = mpsc::channel();
+
+    // Each thread takes the next seed until the seeds or the time are used up.
     for _ in 0..sweep.jobs.max(1) {
         let seeds = Arc::clone(&seeds);
         let running = Arc::clone(&running);
@@ -148,12 +150,12 @@ pub fn sweep(sweep: &Sweep, mut tell: impl FnMut(&Report)) -> Summary {
                     return;
                 };
                 running.lock().expect("nothing panics while holding it").insert(seed, Instant::now());
-                let before = cpu_time();
+                let cpu_before = cpu_time();
                 let report = run_as(
                     &Plan::from_seed(seed),
                     &Options { ends_at_violation: true, ..Options::default() },
                 );
-                let cpu = cpu_time().saturating_sub(before);
+                let cpu = cpu_time().saturating_sub(cpu_before);
                 running.lock().expect("nothing panics while holding it").remove(&seed);
                 if reports.send((report, cpu)).is_err() {
                     return;
@@ -161,11 +163,14 @@ pub fn sweep(sweep: &Sweep, mut tell: impl FnMut(&Report)) -> Summary {
             }
         });
     }
+    // The channel closes once all threads have dropped their senders.
     drop(reports);
-    let all = [invariants::of_any_run(), invariants::of_loads(), invariants::of_new_cluster()]
+
+    // Every invariant is in the summary, also one that never judges anything.
+    let all_invariants = [invariants::of_any_run(), invariants::of_loads(), invariants::of_new_cluster()]
         .into_iter()
         .flatten();
-    let verdicts = all.map(|invariant| (invariant.name(), Verdicts::default())).collect();
+    let verdicts = all_invariants.map(|invariant| (invariant.name(), Verdicts::default())).collect();
     let mut summary = Summary { verdicts, ..Summary::default() };
     loop {
         match finished.recv_timeout(Duration::from_secs(1)) {

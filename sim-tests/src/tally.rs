@@ -100,10 +100,10 @@ impl LogCounter {
                 Event::NodeLost { .. } => {
                     tally.lost += 1;
                     let term = committed.after.term();
-                    let before = self.lost_in.replace(term);
+                    let previous_term = self.lost_in.replace(term);
                     sometimes!(
                         "a second leader declares an incarnation lost",
-                        before.is_some_and(|it| it != term)
+                        previous_term.is_some_and(|previous| previous != term)
                     );
                 }
                 Event::NodeLeaving { .. } => tally.left += 1,
@@ -114,6 +114,8 @@ impl LogCounter {
         }
     }
 
+    /// Counts an event of a request. A move to another node is a takeover if the incarnation of the previous owner is
+    /// gone, and otherwise a handover.
     fn count_workflow(&mut self, tally: &mut Tally, event: &WorkflowEvent, nodes: &Nodes) {
         match event {
             WorkflowEvent::RequestCreated { .. } => tally.requests += 1,
@@ -124,11 +126,11 @@ impl LogCounter {
                 sometimes!("another node retries a sequence", has_moved);
             }
             WorkflowEvent::RequestOwned { request, owner, .. } => {
-                let Some(before) = self.owners.insert(*request, *owner) else { return };
-                let record = nodes.get(&before.node);
+                let Some(previous_owner) = self.owners.insert(*request, *owner) else { return };
+                let record = nodes.get(&previous_owner.node);
                 let is_old_owner_gone =
-                    record.is_none_or(|record| record.incarnation != before || record.lost);
-                if before.node != owner.node {
+                    record.is_none_or(|record| record.incarnation != previous_owner || record.lost);
+                if previous_owner.node != owner.node {
                     self.moved.insert(*request);
                     if is_old_owner_gone {
                         tally.taken_over += 1;

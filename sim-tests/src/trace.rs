@@ -133,7 +133,8 @@ impl Trace {
         u64::try_from(self.start.elapsed().as_micros()).expect("a run is shorter than 500 years")
     }
 
-    /// Adds an event of a node, or of none if `node` is 0.
+    /// Adds an event of a node, or of none if `node` is 0, to the rolling hash. Also writes or keeps the event, if
+    /// the trace was started so.
     pub fn event(&self, node: u64, kind: &str, ids: &[u64], payload: &[u8]) {
         let at = self.now_us();
         let mut inner = self.lock();
@@ -147,7 +148,9 @@ impl Trace {
         if inner.events.is_multiple_of(HASH_EVERY) {
             inner.hashes.push(hash);
         }
+
         if inner.file.is_some() || inner.kept.is_some() {
+            // A payload that is not printable text is shown as its hash.
             let text = std::str::from_utf8(payload).ok().filter(|text| text.chars().all(|c| !c.is_control()));
             let payload =
                 text.map_or_else(|| format!("{:016x}", xxh3_64_with_seed(payload, 0)), ToOwned::to_owned);

@@ -18,6 +18,8 @@ use super::{
 use crate::disk::flipped;
 
 impl Net {
+    /// Acts on a parcel that has arrived: hands a call to its receiver, or a response or an error to the waiting
+    /// caller.
     pub(super) fn deliver(&self, parcel: Parcel) {
         match parcel {
             Parcel::Call(arrived) => {
@@ -89,6 +91,8 @@ impl Net {
         }
     }
 
+    /// Delivers a call between nodes: exchanges the hello, checks that the receiver can read the request, lets faults
+    /// damage it, and queues a job on the receiver that handles it and sends the reply.
     fn deliver_call(&self, arrived: Arrived) {
         let Arrived { call, from, to, channel, from_incarnation, to_incarnation: incarnation_no, .. } =
             arrived;
@@ -96,6 +100,7 @@ impl Net {
             return self.lock().post.lose(&Parcel::Call(arrived));
         };
         self.lock().heard.insert(from, self.trace.started_at().elapsed());
+
         if let Err(refusal) = self.introduce(&arrived) {
             let inner = &mut *self.lock();
             match refusal {
@@ -111,11 +116,12 @@ impl Net {
         if channel == Channel::Snapshot {
             self.oracle.snapshot_step(to);
         }
+
         let mut request: PeerRequest = decode(&arrived.bytes);
-        let known = self.known_version(to);
+        let receiver_version = self.known_version(to);
         {
             let inner = &mut *self.lock();
-            if let Err(found) = old_readers::check_request(&request, &arrived.bytes, known) {
+            if let Err(found) = old_readers::check_request(&request, &arrived.bytes, receiver_version) {
                 // A message may have been queued before the hello showed that the node went back to its old
                 // program, which then closes the connection.
                 let is_first_time = inner.got_unreadable.insert((from_incarnation, incarnation_no));
@@ -136,6 +142,7 @@ impl Net {
                 *bytes = flipped(bytes, &mut inner.post.rng);
             }
         }
+
         let net = self.arc();
         let job: Job = Box::new(move || {
             let handled = services.peers.handle(NodeId(from), request);
@@ -175,6 +182,8 @@ impl Net {
         if newest < versions::NEWEST { newest.max(self.oracle.committed_state().version()) } else { newest }
     }
 
+    /// Queues a job on node `to` that serves the HTTP request of a client and sends the response. The job tells the
+    /// oracle of an acknowledged write, and a fault may replay such a write.
     fn deliver_client_call(&self, call: u64, to: Place, incarnation_no: u64, request: Request<Bytes>) {
         let Some((services, jobs)) = self.addressee(CLIENTS, to, incarnation_no) else {
             return self.lock().refuse_if_starting(to, incarnation_no, call);
@@ -184,17 +193,19 @@ impl Net {
             let _ = jobs.send(self.stream_job(call, (to, incarnation_no), services.api, request));
             return;
         }
+
         let net = self.arc();
         let is_write = is_write(&request);
         let job: Job = Box::new(move || {
             Box::pin(async move {
-                let again = is_repeatable(&request).then(|| request.clone());
+                let copy_for_replay = is_repeatable(&request).then(|| request.clone());
                 let response = services.api.call(request).await;
                 let is_acknowledged = is_write && response.status().is_success();
                 let index =
                     response.headers().get(INDEX_HEADER).and_then(|value| value.to_str().ok()?.parse().ok());
+
                 net.answer(to, incarnation_no, |inner| {
-                    if is_acknowledged && let Some(request) = again {
+                    if is_acknowledged && let Some(request) = copy_for_replay {
                         inner.maybe_replay(Parcel::ClientCall {
                             call,
                             to,

@@ -66,10 +66,10 @@ impl Party {
         self.services.peers.admit(&other.introduction(is_plain)).map_err(|error| error.to_string())
     }
 
-    /// Checks an admission against the members that this node knows.
+    /// Fails if this node should not have admitted `other`: by its own state, `other` was removed or has another key.
     fn check_admission(&self, other: &Self) -> Result<(), String> {
         let view = self.services.cluster.view();
-        let found = match view.state().members.get(NodeId(other.place)) {
+        let objection = match view.state().members.get(NodeId(other.place)) {
             Some(Member::Removed(_)) => "which was removed",
             Some(Member::Present(member))
                 if !self.is_plain_with(other) && member.key != other.endpoint.key =>
@@ -78,7 +78,7 @@ impl Party {
             }
             _ => return Ok(()),
         };
-        Err(format!("node {} admitted node {}, {found}", self.place, other.place))
+        Err(format!("node {} admitted node {}, {objection}", self.place, other.place))
     }
 
     /// Whether this node cannot know the other one yet.
@@ -108,21 +108,24 @@ impl Net {
             let Some(receiver) = inner.party(arrived.to) else { return Ok(()) };
             (sender, receiver)
         };
+
         if let Err(reason) = receiver.admits(&sender).and_then(|()| sender.admits(&receiver)) {
-            let newest = self.oracle.committed_state();
-            let is_removed =
-                |party: &Party| matches!(newest.members.get(NodeId(party.place)), Some(Member::Removed(_)));
+            let committed = self.oracle.committed_state();
+            let is_removed = |party: &Party| {
+                matches!(committed.members.get(NodeId(party.place)), Some(Member::Removed(_)))
+            };
             if is_removed(&sender) {
                 // The first byte is the variant of the request: 1 and 2 are a vote and a pre-vote.
                 let is_vote = matches!(arrived.bytes.first(), Some(1 | 2));
                 capstan_model::sometimes!("a removed node asks for votes", is_vote);
             }
-            let is_right = is_removed(&sender)
+            let is_refusal_justified = is_removed(&sender)
                 || is_removed(&receiver)
-                || sender.is_behind(&receiver, &newest)
-                || receiver.is_behind(&sender, &newest);
-            return Err(if is_right { Refusal::Right } else { Refusal::Wrong(reason) });
+                || sender.is_behind(&receiver, &committed)
+                || receiver.is_behind(&sender, &committed);
+            return Err(if is_refusal_justified { Refusal::Right } else { Refusal::Wrong(reason) });
         }
+
         for (host, guest) in [(&receiver, &sender), (&sender, &receiver)] {
             if let Err(found) = host.check_admission(guest) {
                 self.oracle.violated("a node admits only members, by their keys", found);
@@ -167,9 +170,12 @@ impl Net {
             let other = inner.listener(&address).and_then(|place| inner.party(place));
             (endpoint, other.ok_or("no node answers at its address")?)
         };
+
         if other.endpoint.newest < versions::MEMBERS {
             return Err(format!("node {to} does not encrypt its connections"));
         }
+
+        // Each side must admit the other.
         let Endpoint { address, key, newest } = endpoint;
         let introduction =
             Introduction { identity: this.identity(), key: Some(key), newest, address: Some(address) };

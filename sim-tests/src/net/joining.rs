@@ -47,7 +47,7 @@ impl Net {
         .await
     }
 
-    /// The same for a machine that wants to become a worker.
+    /// Asks the member at `address` to admit a machine as a worker.
     pub(crate) async fn join_as_worker(
         &self,
         address: &str,
@@ -60,7 +60,8 @@ impl Net {
         .await
     }
 
-    /// Lets the member at an address decide on a machine, as one of its tasks.
+    /// Sends a join request to the member at `address`, runs `decide` as a task of that member, and returns its
+    /// decision. The request and the response take time, and either may be lost.
     async fn request_join_at<F>(
         &self,
         address: &str,
@@ -71,14 +72,16 @@ impl Net {
     {
         let Some((to, arrives_after)) = self.route_to(address) else { return Err(NotJoined::Unanswered) };
         tokio::time::sleep(arrives_after).await;
-        let (response, answered) = oneshot::channel();
+
+        let (decision_sender, decision) = oneshot::channel();
         let services = self.lock().stations.get(&to).and_then(|station| station.services.clone());
         let services = services.ok_or(NotJoined::Unanswered)?;
         // The machine may have given up.
-        let respond = move |joined: Result<JoinResult, JoinRefusal>| drop(response.send(joined));
+        let respond = move |joined: Result<JoinResult, JoinRefusal>| drop(decision_sender.send(joined));
         self.give(to, Box::new(move || Box::pin(decide(services).map(respond))));
-        let answered = tokio::time::timeout(RESPONSE_TIMEOUT, answered).await;
-        let Ok(Ok(joined)) = answered else { return Err(NotJoined::Unanswered) };
+        let decided = tokio::time::timeout(RESPONSE_TIMEOUT, decision).await;
+        let Ok(Ok(joined)) = decided else { return Err(NotJoined::Unanswered) };
+
         let Some(arrives_after) = self.transit_time(to, CLIENTS, Leg::Answer) else {
             sometimes!("the answer to a machine that has joined is lost", joined.is_ok());
             return Err(NotJoined::Unanswered);

@@ -24,14 +24,16 @@ pub(super) fn check_request(request: &PeerRequest, bytes: &[u8], known: u32) -> 
     }
 }
 
-/// The same for a reply. A node that has sent a request of a later version can also read its reply.
+/// Fails unless a binary that knows versions up to `known` can read the reply. A node that has sent a request of a
+/// later version can also read its reply.
 pub(super) fn check_reply(request: &[u8], reply: &PeerReply, bytes: &[u8], known: u32) -> Result<(), String> {
     match reply {
         _ if known >= NEWEST => Ok(()),
         PeerReply::Application(call) => check_call(Root::CallReply(call.number), &call.content, known),
         _ => {
-            let of_request = SCHEMA.requirement(Root::PeerRequest, request).map_or(known, |it| it.version);
-            check(Root::PeerReply, bytes, known.max(of_request))
+            let request_version =
+                SCHEMA.requirement(Root::PeerRequest, request).map_or(known, |required| required.version);
+            check(Root::PeerReply, bytes, known.max(request_version))
         }
     }
 }
@@ -44,6 +46,7 @@ fn check_call(root: Root, content: &[u8], known: u32) -> Result<(), String> {
     check(root, content, known.max(released_in.unwrap_or(known)))
 }
 
+/// Fails unless a binary that knows versions up to `known` can decode `bytes` as a message of type `root`.
 fn check(root: Root, bytes: &[u8], known: u32) -> Result<(), String> {
     if known >= NEWEST {
         return Ok(());

@@ -121,14 +121,14 @@ impl Dialer for SimDialer {
         async move {
             let Self { net, worker, .. } = &dialer;
             let handshake = server.and_then(|server| {
-                let there = net.transit_time(*worker, server, Leg::Call)?;
-                Some((server, there + net.transit_time(server, *worker, Leg::Answer)?))
+                let outbound = net.transit_time(*worker, server, Leg::Call)?;
+                Some((server, outbound + net.transit_time(server, *worker, Leg::Answer)?))
             });
-            let Some((server, takes)) = handshake else {
+            let Some((server, round_trip)) = handshake else {
                 sleep(NOTICED_WITHIN).await;
                 return Err(io::Error::other("the connection has timed out"));
             };
-            sleep(takes).await;
+            sleep(round_trip).await;
             dialer.connect(server).ok_or_else(|| io::Error::other("connection refused"))
         }
         .boxed()
@@ -136,15 +136,17 @@ impl Dialer for SimDialer {
 }
 
 impl SimDialer {
-    /// Opens a pipe, and gives its other end to the gateway of a server.
+    /// Opens a pipe, and gives its other end to the gateway of a server. Returns the worker's end and the server's
+    /// key, or `None` if the server does not serve.
     fn connect(&self, server: Place) -> Option<(Box<dyn Stream>, KeyHash)> {
         let (pipe, gateway, jobs, key) = {
             let inner = &mut *self.net.lock();
             let station = inner.stations.get(&server)?;
             let gateway = station.services.as_ref()?.gateway.clone();
-            let room = 1 << inner.post.rng.random_range(8..17);
+            let window_bytes = 1 << inner.post.rng.random_range(8..17);
             inner.pipes.count += 1;
-            let mut ends = [self.worker, server].map(|place| End { place, room, ..End::default() });
+            let mut ends =
+                [self.worker, server].map(|place| End { place, room: window_bytes, ..End::default() });
             ends[WORKER].tap = Tap::new(Root::FromWorker, station.endpoint.newest);
             ends[SERVER].tap = Tap::new(Root::ToWorker, self.newest);
             inner.pipes.open.insert(inner.pipes.count, ends);
@@ -152,6 +154,7 @@ impl SimDialer {
         };
         self.net.trace.event(self.worker, "connected", &[server, pipe], &[]);
         self.net.oracle.observe(&Observation::WorkerDialled { worker: self.worker });
+
         let [worker_end, server_end] =
             [WORKER, SERVER].map(|side| Box::new(PipeEnd { dialer: self.clone(), pipe, side }));
         let peer = self.key;
@@ -188,27 +191,30 @@ impl Net {
         pipes.flatten().for_each(End::reset);
     }
 
+    /// Hands a segment to the other end of its pipe. The segment is lost if that machine is off or the link is cut.
     pub(super) fn deliver_segment(&self, segment: Segment) {
         let inner = &mut *self.lock();
         let Some(ends) = inner.pipes.open.get_mut(&segment.pipe) else { return };
         let from = ends[segment.from].place;
-        let end = &mut ends[1 - segment.from];
-        let is_off = end.state == EndState::Powerless && !inner.stations.contains_key(&end.place);
-        if is_off || inner.post.rules.is_cut(from, end.place) {
+        let receiver = &mut ends[1 - segment.from];
+        let is_off = receiver.state == EndState::Powerless && !inner.stations.contains_key(&receiver.place);
+        if is_off || inner.post.rules.is_cut(from, receiver.place) {
             return inner.post.lose(&Parcel::Segment(segment));
         }
-        match (end.state, segment.bytes.clone()) {
+
+        match (receiver.state, segment.bytes.clone()) {
             (EndState::Open | EndState::Shut, Some(bytes)) => {
-                self.trace.event(end.place, "bytes", &[from, segment.pipe, segment.number], &bytes);
-                end.receive(segment.number, bytes);
+                self.trace.event(receiver.place, "bytes", &[from, segment.pipe, segment.number], &bytes);
+                receiver.receive(segment.number, bytes);
                 if segment.from == WORKER {
                     inner.heard.insert(from, self.trace.started_at().elapsed());
                     let heard = inner.pipes.heard.entry(from).or_default();
                     *heard = segment.worker_clock.max(*heard);
                 }
             }
+            // An end that cannot read responds with a reset, which is a segment without bytes.
             (_, Some(_)) => inner.send_segment(Segment { from: 1 - segment.from, bytes: None, ..segment }),
-            (_, None) => end.reset(),
+            (_, None) => receiver.reset(),
         }
     }
 }
@@ -219,12 +225,14 @@ impl Inner {
         let Some(ends) = self.pipes.open.get_mut(&segment.pipe) else { return };
         let from = ends[segment.from].place;
         let to = ends[1 - segment.from].place;
+        // A machine without power resends no data. It sends only resets, once it runs again.
         if ends[segment.from].state == EndState::Powerless && segment.bytes.is_some() {
             return;
         }
         if segment.sent_at.elapsed() > GIVEN_UP_AFTER {
             return ends[segment.from].reset();
         }
+
         let leg = if segment.from == WORKER { Leg::Call } else { Leg::Answer };
         let bytes = segment.bytes.as_ref().map_or(0, Bytes::len);
         // Use the heartbeat channel, because on it segments may overtake each other.
@@ -248,7 +256,8 @@ impl Inner {
         }
     }
 
-    /// Ends the stream of one end, after the bytes that it has written.
+    /// Moves one end to `state`, and ends its stream after the bytes that it has written. Removes the pipe once both
+    /// ends are gone.
     fn close_end(&mut self, pipe: u64, side: usize, state: EndState) {
         let Some(ends) = self.pipes.open.get_mut(&pipe) else { return };
         let before = ends[side].state;
@@ -260,10 +269,12 @@ impl Inner {
         if ends.iter().all(|end| end.state.is_gone()) {
             self.pipes.open.remove(&pipe);
         } else if before == EndState::Open {
+            // An empty segment ends the stream.
             self.write_segment(pipe, side, Bytes::new(), Duration::ZERO);
         }
     }
 
+    /// Sends `bytes` as the next segment of the end `from`, and subtracts them from its window.
     fn write_segment(&mut self, pipe: u64, from: usize, bytes: Bytes, worker_clock: Duration) {
         let Some(ends) = self.pipes.open.get_mut(&pipe) else { return };
         let end = &mut ends[from];
@@ -289,6 +300,7 @@ impl EndState {
 }
 
 impl End {
+    /// Stores a segment unless it is a duplicate, and passes all segments that are now in order to the reader.
     fn receive(&mut self, number: u64, bytes: Bytes) {
         if number >= self.next {
             self.early.insert(number, bytes);
@@ -327,6 +339,7 @@ impl PipeEnd {
 }
 
 impl AsyncRead for PipeEnd {
+    /// Reads from the oldest unread segment, and gives the other end as much room to write.
     fn poll_read(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -342,12 +355,15 @@ impl AsyncRead for PipeEnd {
             end.reader = Some(context.waker().clone());
             return Poll::Pending;
         };
+
         let count = bytes.len().min(buffer.remaining());
         buffer.put_slice(&bytes[..count]);
         bytes.advance(count);
+        // The empty segment that ends the stream stays, so that every later read sees the end too.
         if count > 0 && bytes.is_empty() {
             end.unread.pop_front();
         }
+
         let other = &mut ends[1 - self.side];
         other.room += count;
         wake(&mut other.writer);
@@ -356,9 +372,10 @@ impl AsyncRead for PipeEnd {
 }
 
 impl AsyncWrite for PipeEnd {
+    /// Sends at most one segment, or waits while the window is full. A fault may break the connection first.
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let SimDialer { net, worker, clock, .. } = &self.dialer;
-        let (count, checked) = {
+        let (count, readability) = {
             let inner = &mut *net.lock();
             let ends = inner.pipes.open.get_mut(&self.pipe);
             let Some(ends) = ends.filter(|ends| ends[self.side].state == EndState::Open) else {
@@ -374,8 +391,9 @@ impl AsyncWrite for PipeEnd {
                 end.writer = Some(context.waker().clone());
                 return Poll::Pending;
             }
+
             let count = bytes.len().min(end.room).min(SEGMENT_BYTES_MAX);
-            let checked = end.tap.as_mut().map_or(Ok(()), |tap| tap.check(&bytes[..count]));
+            let readability = end.tap.as_mut().map_or(Ok(()), |tap| tap.check(&bytes[..count]));
             if count > 0 {
                 inner.write_segment(
                     self.pipe,
@@ -384,9 +402,10 @@ impl AsyncWrite for PipeEnd {
                     clock.monotonic(),
                 );
             }
-            (count, checked)
+            (count, readability)
         };
-        if let Err(found) = checked {
+
+        if let Err(found) = readability {
             net.oracle.violated(READABLE, format!("on the connection of worker {worker}, {found}"));
         }
         net.posted.notify_one();

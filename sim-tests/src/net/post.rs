@@ -83,24 +83,27 @@ impl Post {
         if fate.is_held {
             return self.held.push((way, parcel));
         }
-        let mut at = Instant::now() + fate.takes;
+
+        let mut arrives_at = Instant::now() + fate.takes;
         if let Some(bandwidth) = fate.bandwidth {
-            let free_at = self.free_at.entry((way.from, way.to)).or_insert(at);
-            at = transmit(free_at, at, way.bytes, bandwidth);
+            let free_at = self.free_at.entry((way.from, way.to)).or_insert(arrives_at);
+            arrives_at = transmit(free_at, arrives_at, way.bytes, bandwidth);
         }
         if let Some(rate) = fate.rate {
-            let free_at = self.connection_free_at.entry((way.from, way.to, way.channel)).or_insert(at);
-            at = transmit(free_at, at, way.bytes, rate);
+            let free_at =
+                self.connection_free_at.entry((way.from, way.to, way.channel)).or_insert(arrives_at);
+            arrives_at = transmit(free_at, arrives_at, way.bytes, rate);
         }
+
         let copies = fate.copies.min(way.copies_max);
         for copy in 1..=copies {
             if copy > 1 && may_come_late(&parcel) {
-                at += self.rng.random_range(Duration::ZERO..COPY_LATE_MAX);
+                arrives_at += self.rng.random_range(Duration::ZERO..COPY_LATE_MAX);
             }
             if copy == copies {
-                return self.put(&way, at, parcel);
+                return self.put(&way, arrives_at, parcel);
             }
-            self.put(&way, at, parcel.clone());
+            self.put(&way, arrives_at, parcel.clone());
         }
     }
 
@@ -126,14 +129,17 @@ impl Post {
             return;
         }
         let is_call = |parcel: &Parcel| matches!(parcel, Parcel::Call(arrived) if arrived.call == call);
-        let found = self.parcels.iter().find(|(_, (_, parcel))| is_call(parcel));
-        let Some((&key, &(Some(way), _))) = found else { return };
+        let queued_call = self.parcels.iter().find(|(_, (_, parcel))| is_call(parcel));
+        let Some((&key, &(Some(way), _))) = queued_call else { return };
         let connection_of = |way: Way| (way.from, way.to, way.channel);
         let Some(free_at) = self.connection_free_at.get_mut(&connection_of(way)) else { return };
         self.parcels.remove(&key);
+
+        // The connection is free again once its last remaining message has arrived.
         let mut newest_first = self.parcels.iter().rev();
-        let last = newest_first.find(|(_, (other, _))| other.map(connection_of) == Some(connection_of(way)));
-        *free_at = last.map_or_else(Instant::now, |((at, _), _)| *at);
+        let last_on_connection =
+            newest_first.find(|(_, (other, _))| other.map(connection_of) == Some(connection_of(way)));
+        *free_at = last_on_connection.map_or_else(Instant::now, |((at, _), _)| *at);
         if let Some(channel) = way.channel {
             self.in_order.insert((way.from, way.to, channel, way.leg), *free_at);
         }
@@ -175,12 +181,15 @@ impl Post {
         self.free_at.clear();
         self.connection_free_at.clear();
         self.in_order.clear();
-        let (late, fixed): (Vec<_>, Vec<_>) =
+
+        // Faults do not affect parcels without a way, so these keep their time of arrival.
+        let (in_transit, unaffected): (Vec<_>, Vec<_>) =
             std::mem::take(&mut self.parcels).into_iter().partition(|(_, (way, _))| way.is_some());
-        self.parcels.extend(fixed);
-        let late = late.into_iter().filter_map(|(_, (way, parcel))| Some((way?, parcel)));
+        self.parcels.extend(unaffected);
+        let in_transit = in_transit.into_iter().filter_map(|(_, (way, parcel))| Some((way?, parcel)));
         // Delayed messages were sent before the held ones.
-        let waiting: Vec<_> = late.chain(std::mem::take(&mut self.held)).collect();
+        let waiting: Vec<_> = in_transit.chain(std::mem::take(&mut self.held)).collect();
+
         for (way, parcel) in waiting {
             if self.rules.is_holding(&way) {
                 self.held.push((way, parcel));

@@ -164,22 +164,22 @@ impl Rules {
         let link = (way.from, way.to);
         for rule in self.all() {
             match rule {
-                Rule::Cut(a, b) => is_lost |= (*a, *b) == link,
-                Rule::CutChannel(a, b, channel) => {
-                    is_lost |= (*a, *b) == link && way.channel == Some(*channel);
+                Rule::Cut(from, to) => is_lost |= (*from, *to) == link,
+                Rule::CutChannel(from, to, channel) => {
+                    is_lost |= (*from, *to) == link && way.channel == Some(*channel);
                 }
                 Rule::Clog(..) | Rule::HalfOpen(_) => fate.is_held |= rule.is_holding(way),
                 Rule::PortClosed(node) => {
                     is_lost |= way.to == *node && way.leg == Leg::Call && way.channel.is_some();
                 }
-                Rule::Mtu(a, b, bytes) => is_lost |= (*a, *b) == link && way.bytes > *bytes,
-                Rule::Loss(p) => is_lost |= rng.random_bool(*p),
-                Rule::AnswerLoss(p) => is_lost |= rng.random_bool(*p) && way.is_outcome(),
-                Rule::Duplicate(p) => fate.copies += u32::from(rng.random_bool(*p)),
+                Rule::Mtu(from, to, bytes) => is_lost |= (*from, *to) == link && way.bytes > *bytes,
+                Rule::Loss(odds) => is_lost |= rng.random_bool(*odds),
+                Rule::AnswerLoss(odds) => is_lost |= rng.random_bool(*odds) && way.is_outcome(),
+                Rule::Duplicate(odds) => fate.copies += u32::from(rng.random_bool(*odds)),
                 Rule::Delay(most) => fate.takes += rng.random_range(Duration::ZERO..=*most),
-                Rule::Lag(a, b, most) => {
+                Rule::Lag(from, to, most) => {
                     let longer = rng.random_range(Duration::ZERO..=*most);
-                    fate.takes += if (*a, *b) == link { longer } else { Duration::ZERO };
+                    fate.takes += if (*from, *to) == link { longer } else { Duration::ZERO };
                 }
                 Rule::Late { odds, by } => {
                     let is_late = rng.random_bool(*odds);
@@ -189,8 +189,9 @@ impl Rules {
                 Rule::Bandwidth(bytes) => {
                     fate.bandwidth = Some(fate.bandwidth.map_or(*bytes, |least| least.min(*bytes)));
                 }
-                Rule::Rate(a, b, bytes) if (*a, *b) == link => fate.rate = Some(*bytes),
-                Rule::Distance(a, b, delay) if (*a, *b) == link => fate.takes += *delay,
+                Rule::Rate(from, to, bytes) if (*from, *to) == link => fate.rate = Some(*bytes),
+                Rule::Distance(from, to, delay) if (*from, *to) == link => fate.takes += *delay,
+                // These are about another link, or other methods apply them.
                 Rule::Rate(..)
                 | Rule::Distance(..)
                 | Rule::Replay(_)

@@ -138,12 +138,14 @@ impl Net {
             Pieces { net: self.arc(), call, items, taken: 0 }
         };
         self.posted.notify_one();
-        let waiting = Expected { net: self, call: pieces.call };
+
+        let remove_on_drop = Expected { net: self, call: pieces.call };
         let response = match tokio::time::timeout(patience, response).await {
             Ok(Ok(response)) => response?,
             Ok(Err(_)) | Err(_) => return Err(NoResponse::Silence),
         };
-        drop(waiting);
+        drop(remove_on_drop);
+
         if self.lock().is_whole(pieces.call) {
             return Ok(Opened::Whole(response));
         }
@@ -155,7 +157,8 @@ impl Net {
         self.lock().lines.contains_key(&call)
     }
 
-    /// The work of a node for such a call.
+    /// Returns the job in which a node serves a call made with [`Self::open`]. A complete body is sent with the head.
+    /// Any other body is streamed after the head.
     pub(super) fn stream_job(
         &self,
         call: u64,
@@ -168,11 +171,12 @@ impl Net {
             Box::pin(async move {
                 let (head, mut body) = api.open(request).await.into_parts();
                 let is_whole = body.is_whole();
-                let mut whole = Vec::new();
+                let mut whole_body = Vec::new();
                 while is_whole && let Some(Ok(piece)) = body.next().await {
-                    whole.extend_from_slice(&piece);
+                    whole_body.extend_from_slice(&piece);
                 }
-                let response = Response::from_parts(head, Bytes::from(whole));
+                let response = Response::from_parts(head, Bytes::from(whole_body));
+
                 net.answer(to, incarnation_no, |inner| {
                     if is_whole {
                         inner.lines.remove(&call);
@@ -193,10 +197,11 @@ impl Net {
     /// Sends the pieces of a response until the reader leaves.
     async fn write(&self, call: u64, node: Place, incarnation_no: u64, mut body: ResponseBody) {
         loop {
-            let Some(moved) = self.lock().writer_wakeup(call) else { return };
+            let Some(wakeup) = self.lock().writer_wakeup(call) else { return };
             let item = tokio::select! {
                 biased;
-                () = moved.notified() => continue,
+                // The reader may have left, which the start of the loop checks.
+                () = wakeup.notified() => continue,
                 piece = body.next() => match piece {
                     Some(Ok(piece)) => Item::Piece(piece),
                     Some(Err(_)) => Item::Broken,
@@ -208,9 +213,11 @@ impl Net {
             if is_last {
                 return;
             }
+
+            // Wait for room in the window, and reset the connection if the reader stalls.
             loop {
-                let Some(moved) = self.lock().writer_wakeup_if_full(call) else { break };
-                if tokio::time::timeout(STALLED_MAX, moved.notified()).await.is_err() {
+                let Some(wakeup) = self.lock().writer_wakeup_if_full(call) else { break };
+                if tokio::time::timeout(STALLED_MAX, wakeup.notified()).await.is_err() {
                     sometimes!("a node closes a stream that stands still");
                     return self.answer(node, incarnation_no, |inner| inner.close_writer(call, true));
                 }
@@ -347,7 +354,7 @@ impl Inner {
         self.post.send(way, Parcel::Streamed { call, part });
     }
 
-    /// Gives the reader the next items that have arrived.
+    /// Stores an item unless it is a duplicate, and passes all items that are now in order to the reader.
     fn arrived(&mut self, call: u64, number: u64, item: Item) {
         let Some(reader) = self.reader(call) else { return };
         if number >= reader.next {
@@ -382,9 +389,9 @@ impl Inner {
     /// Ends the streams of a node that is gone. Its machine resets half of the connections, and the others go
     /// silent.
     pub(super) fn break_streams_of(&mut self, node: Place) {
-        let is_of = |line: &Line| line.node == node && line.writer.is_some();
+        let is_written_by_node = |line: &Line| line.node == node && line.writer.is_some();
         let calls: Vec<u64> =
-            self.lines.iter().filter(|(_, line)| is_of(line)).map(|(call, _)| *call).collect();
+            self.lines.iter().filter(|(_, line)| is_written_by_node(line)).map(|(call, _)| *call).collect();
         for call in calls {
             if self.post.rng.random_bool(0.5) {
                 let after = self.post.moment(NOTICED_WITHIN);

@@ -69,6 +69,7 @@ impl Transport for NodeTransport {
         self.exchange(to, AddressSource::ById, channel, request, deadline)
     }
 
+    /// Asks the node that listens at `address` for the members of its cluster.
     fn members_at(&self, address: &str) -> BoxFuture<'static, Result<Vec<KnownPeer>, SeedError>> {
         let listener = self.net.lock().listener(address).filter(|listener| *listener != self.node);
         let Some(listener) = listener else {
@@ -158,19 +159,23 @@ impl NodeTransport {
                 let found = format!("node {from} gives node {to} {deadline:?} for an answer");
                 net.oracle.violated("every call to a peer has a deadline", found);
             }
+
             let call = {
                 let inner = &mut *net.lock();
+                // An incarnation that has ended sends nothing.
                 let is_alive = inner.incarnation_of(from) == Some(from_incarnation);
                 let dialled = if is_alive { Some(inner.dial(from, to.0, source, channel)) } else { None };
                 if let Some(Dialled::Failed(reason)) = dialled {
                     return Err(PeerError::Unreachable { node: to, reason: reason.into() });
                 }
+
                 let waiting = PeerWaiting { from, to: to.0, channel, answer, moves_until: None };
                 let call = inner.expect(Waiting::Peer(waiting));
                 if inner.count_waiting_calls(from, to.0) > WAITING_MAX {
                     let found = format!("{WAITING_MAX} calls of node {from} wait for node {to} already");
                     net.oracle.violated("calls that wait for a peer are bounded", found);
                 }
+
                 match dialled {
                     Some(Dialled::Through(to_incarnation)) => {
                         let bytes = encode(&request);
@@ -197,9 +202,10 @@ impl NodeTransport {
                 call
             };
             net.posted.notify_one();
+
             let _remove_on_drop = Expected { net: &net, call };
-            if let Some(Ok(reply)) = progress::timeout(deadline, || net.lock().moves_until(call), reply).await
-            {
+            let makes_progress_until = || net.lock().moves_until(call);
+            if let Some(Ok(reply)) = progress::timeout(deadline, makes_progress_until, reply).await {
                 return reply;
             }
             Err(PeerError::NoAnswer { node: to, reason: format!("nothing came back within {deadline:?}") })
@@ -283,26 +289,32 @@ impl Inner {
     ) -> Result<(), String> {
         // A node that does not serve yet has no services that could check the hello.
         let Some(caller) = self.party(from) else { return Ok(()) };
-        let (theirs, admission) = match stranger {
+        let (stranger_hello, stranger_admits_caller) = match stranger {
             Stranger::Node(node) => {
                 let Some(other) = self.party(node) else { return Ok(()) };
                 (other.introduction(other.is_plain_with(&caller)), other.admits(&caller))
             }
             Stranger::OtherCluster => {
-                let mine = caller.introduction(caller.is_plain_with(&caller));
+                let own_hello = caller.introduction(caller.is_plain_with(&caller));
                 // A node without a cluster cannot tell the difference.
-                let Some(cluster) = mine.identity.cluster else { return Ok(()) };
+                let Some(cluster) = own_hello.identity.cluster else { return Ok(()) };
                 (
-                    introduction_from_other_cluster(NodeId(dialled), cluster, &mine, self.endpoint(dialled)),
+                    introduction_from_other_cluster(
+                        NodeId(dialled),
+                        cluster,
+                        &own_hello,
+                        self.endpoint(dialled),
+                    ),
                     Ok(()),
                 )
             }
         };
-        if admission.is_ok()
-            && theirs.identity.check_dialled(NodeId(dialled)).is_ok()
-            && caller.services.peers.admit(&theirs).is_ok()
-        {
-            return Err(format!("node {from} dialled node {dialled} and admitted {theirs:?}"));
+
+        let is_connected = stranger_admits_caller.is_ok()
+            && stranger_hello.identity.check_dialled(NodeId(dialled)).is_ok()
+            && caller.services.peers.admit(&stranger_hello).is_ok();
+        if is_connected {
+            return Err(format!("node {from} dialled node {dialled} and admitted {stranger_hello:?}"));
         }
         capstan_model::sometimes!("another node answers at an address, and is refused");
         Ok(())
@@ -324,6 +336,7 @@ fn introduction_from_other_cluster(
         incarnation: Incarnation { node, boot: 1, nonce: !mine.identity.incarnation.nonce },
         cluster_version: mine.identity.cluster_version,
     };
+    // A plain hello has neither a key nor an address.
     let dialled_endpoint = if mine.key.is_some() { dialled_endpoint } else { None };
     Introduction {
         identity,

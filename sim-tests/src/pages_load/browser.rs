@@ -56,7 +56,8 @@ impl Browser {
         }
     }
 
-    /// The address of the next page.
+    /// Chooses the next page at random: one that shows only the state, a view of the newest request, or any other.
+    /// Once the pages stay open it is always of the first kind, because only those can be compared.
     fn choose_path(&mut self) -> String {
         let state_only_page = *STATE_ONLY_PAGES.choose(&mut self.rng).expect("there are some");
         if self.shared.keep_pages_open() || self.rng.random_bool(0.5) {
@@ -72,7 +73,7 @@ impl Browser {
         }
     }
 
-    /// Compares a page with the state at its index.
+    /// Checks that the page of variables names every variable of the state at `index`. Other pages are not checked.
     fn check_page(&self, path: &str, index: u64, document: &str) {
         if path != VARIABLES {
             return;
@@ -88,8 +89,8 @@ impl Browser {
 
     /// Follows a page until it is time to leave, or the stream ends.
     async fn follow(&mut self, mut open: Open) {
-        let page = open.path.replace('/', "%2F").replace('?', "%3F").replace('=', "%3D");
-        let address = format!("/ui/live?page={page}&version={}", open.shown.version);
+        let encoded_path = open.path.replace('/', "%2F").replace('?', "%3F").replace('=', "%3D");
+        let address = format!("/ui/live?page={encoded_path}&version={}", open.shown.version);
         let request = Request::get(address).body(Bytes::new()).expect("its parts are legal");
         match self.shared.net.open(open.node, request, PATIENCE).await {
             Ok(Opened::GoesOn(head, pieces)) if head.status() == StatusCode::OK => {
@@ -104,6 +105,7 @@ impl Browser {
                 StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS => {}
                 status => self.report_unexpected(&open, &format!("{status} {:?}", response.body())),
             },
+            // Faults may keep the response from arriving.
             Err(_) => {}
         }
     }
@@ -111,21 +113,24 @@ impl Browser {
     /// Applies the lines of a stream to the open page, until the browser leaves or the stream fails.
     async fn read(&mut self, open: &mut Open, mut pieces: Pieces) {
         let leaves_at = Instant::now() + self.rng.random_range(Duration::ZERO..=self.stay_max);
-        let mut rest = String::new();
+        let mut unparsed = String::new();
         loop {
+            // Only a page that shows nothing but the state can be compared at the end, so leave any other.
             let shows_only_state = STATE_ONLY_PAGES.contains(&&*open.path);
             if self.shared.keep_pages_open() && !shows_only_state {
                 return;
             }
+
             let silent_at = Instant::now() + SILENCE_MAX;
-            let until = if self.shared.keep_pages_open() { silent_at } else { silent_at.min(leaves_at) };
-            let Ok(item) = timeout_at(until, pieces.next()).await else { return };
+            let deadline = if self.shared.keep_pages_open() { silent_at } else { silent_at.min(leaves_at) };
+            let Ok(item) = timeout_at(deadline, pieces.next()).await else { return };
             match item {
-                Item::Piece(piece) => rest.push_str(&String::from_utf8_lossy(&piece)),
+                Item::Piece(piece) => unparsed.push_str(&String::from_utf8_lossy(&piece)),
                 Item::Broken => return,
                 Item::End => return self.report_unexpected(open, "a stream that has come to its end"),
             }
-            while let Some((line, later)) = rest.split_once('\n') {
+
+            while let Some((line, after_line)) = unparsed.split_once('\n') {
                 if !line.is_empty() {
                     sometimes!("an open page changes", line.starts_with("[["));
                     if let Err(found) = open.shown.follow(line) {
@@ -133,8 +138,9 @@ impl Browser {
                         return;
                     }
                 }
-                rest = later.to_owned();
+                unparsed = after_line.to_owned();
             }
+
             open.heard_at = Instant::now();
             self.set_open_page(Some(open));
             if self.is_slow && !self.shared.keep_pages_open() {

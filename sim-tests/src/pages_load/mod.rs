@@ -109,6 +109,7 @@ impl Browsers {
     /// Waits until every browser shows the same as a new one, and checks that draining a node ends its pages.
     /// Nothing may change meanwhile.
     pub(crate) async fn settle(&self) {
+        // For each browser, the time since which its page is out of date.
         let mut late_since = vec![None; self.open.borrow().len()];
         let deadline = Instant::now() + CURRENT_WITHIN;
         loop {
@@ -122,9 +123,11 @@ impl Browsers {
                 if is_current {
                     *since = None;
                 } else if open.as_ref().is_some_and(|open| open.heard_at > changes_due_at) {
+                    // Its stream still works after the changes were due, but has not brought them.
                     return self.oracle.violated("an open page gets all changes", format!("{open:?}"));
                 }
             }
+
             if late_since.iter().all(Option::is_none) {
                 return self.drain_one().await;
             }
@@ -135,7 +138,8 @@ impl Browsers {
         }
     }
 
-    /// Whether an open page shows the same as a new one.
+    /// Whether an open page has the version of a freshly loaded one. Reports a violation if the versions are equal
+    /// but the contents are not.
     async fn is_current(&self, open: &Open) -> bool {
         let document = self.document(open.node, &open.path).await;
         let Some(newest) = document.and_then(|(_, html)| Shown::of(&html)) else { return false };
@@ -147,7 +151,8 @@ impl Browsers {
         is_current
     }
 
-    /// Drains a node with open pages, unless that would move any work.
+    /// Drains a node with open pages, checks that these end, and undrains it. Does nothing if that would move any
+    /// work, or if there is only one node.
     async fn drain_one(&self) {
         let state = self.oracle.committed_state();
         let has_work = state.lrps.all_desired().next().is_some() || !state.tasks.is_empty();
@@ -156,6 +161,7 @@ impl Browsers {
         if has_work || state.nodes.len() <= 1 {
             return;
         }
+
         self.change_drain(node, "drain").await;
         let has_open_pages = || self.open.borrow().iter().flatten().any(|open| open.node == node);
         let deadline = Instant::now() + ENDED_WITHIN;

@@ -35,8 +35,8 @@ impl Shown {
         Some(Self { version, content: document[main.content..main.end_tag].to_owned() })
     }
 
-    /// Makes the steps of one line, as the script of the pages does. The error names a step that does not fit
-    /// the page.
+    /// Applies the steps in one line of the stream to the page, as the script of the pages does. The error names a
+    /// step that does not fit the page.
     pub(super) fn follow(&mut self, line: &str) -> Result<(), String> {
         let Ok(Value::Array(line)) = serde_json::from_str(line) else {
             return Err(format!("{line:?} is no list of steps"));
@@ -47,7 +47,7 @@ impl Shown {
             let parts: Option<Vec<&str>> =
                 step.as_array().map(|parts| parts.iter().filter_map(Value::as_str).collect());
             let parts = parts.unwrap_or_default();
-            let changed = match parts[..] {
+            let new_content = match parts[..] {
                 ["title", _] | ["state"] => None,
                 ["version", version] => {
                     self.version = version.to_owned();
@@ -59,8 +59,8 @@ impl Shown {
                     Some([&self.content[..old.start], html, &self.content[old.end..]].concat())
                 }
                 ["add", id, html] => {
-                    let around = self.element(id)?;
-                    let (before, after) = self.content.split_at(around.end_tag);
+                    let parent = self.element(id)?;
+                    let (before, after) = self.content.split_at(parent.end_tag);
                     Some([before, html, after].concat())
                 }
                 ["cut", id] => {
@@ -69,8 +69,8 @@ impl Shown {
                 }
                 _ => return Err(format!("{step} is no step")),
             };
-            if let Some(changed) = changed {
-                self.content = changed;
+            if let Some(new_content) = new_content {
+                self.content = new_content;
             }
         }
         Ok(())
@@ -88,26 +88,27 @@ impl Shown {
 }
 
 impl Element {
-    /// The element with this id.
+    /// Finds the element with this id, and the end tag that matches its start tag.
     fn find(html: &str, id: &str) -> Option<Self> {
         let id_attribute = html.find(&format!(" id=\"{id}\""))?;
         let start = html[..id_attribute].rfind('<')?;
         let name = html[start + 1..].split([' ', '>']).next()?;
         let content = start + html[start..].find('>')? + 1;
-        let opens = format!("<{name}");
-        let closes = format!("</{name}>");
-        let mut at = content;
+
+        let start_tag_prefix = format!("<{name}");
+        let end_tag_text = format!("</{name}>");
+        let mut offset = content;
         let mut depth = 1;
         loop {
-            let end_tag = at + html[at..].find(&closes)?;
+            let end_tag = offset + html[offset..].find(&end_tag_text)?;
             let ends_name = |after: &str| after.starts_with([' ', '>']);
-            let after_opens = html[at..end_tag].split(&*opens).skip(1);
+            let after_opens = html[offset..end_tag].split(&*start_tag_prefix).skip(1);
             // Nested elements of the same name have end tags of their own.
             depth += after_opens.filter(|after| ends_name(after)).count();
             depth -= 1;
-            at = end_tag + closes.len();
+            offset = end_tag + end_tag_text.len();
             if depth == 0 {
-                return Some(Self { start, content, end_tag, end: at });
+                return Some(Self { start, content, end_tag, end: offset });
             }
         }
     }

@@ -41,6 +41,7 @@ use crate::{
 
 const NODES: u64 = 3;
 
+/// Generates the narrow plan of a seed, with only the loads and the faults that `moment` needs.
 pub(super) fn draw(seed: u64, moment: Moment) -> Plan {
     let mut rng = SmallRng::seed_from_u64(seed);
     let safety = Duration::from_secs(match moment {
@@ -57,6 +58,7 @@ pub(super) fn draw(seed: u64, moment: Moment) -> Plan {
     let timing = timing(&mut rng, moment);
     let swarm = Swarm { seed: rng.random(), time: safety, nodes: NODES, timing: timing.clone() };
     let heal = if rng.random_bool(0.5) { Heal::All } else { Heal::CoreFirst };
+
     let members = members(&mut SmallRng::seed_from_u64(seed ^ MEMBERS), moment);
     let versions = match moment {
         // One in four of these plans also replaces the programs of nodes.
@@ -72,7 +74,9 @@ pub(super) fn draw(seed: u64, moment: Moment) -> Plan {
     };
     let restarts = restarts(seed ^ RESTARTS, moment);
     let rollouts = rollouts(seed, moment);
+    // A calm plan has no faults.
     let is_calm = rollouts.is_calm;
+
     Plan {
         seed,
         nodes: match moment {
@@ -149,7 +153,7 @@ pub(super) fn with_learners(mut plan: Plan) -> Plan {
     Plan { nodes: 5, heal: Heal::All, ..plan }
 }
 
-/// Short leases, so that a run has time to lose several nodes.
+/// Returns the periods of the nodes for `moment`. Leases are short, so that a run has time to lose several nodes.
 fn timing(rng: &mut SmallRng, moment: Moment) -> Timing {
     let mut timing = Timing {
         node_heartbeat: Duration::from_millis(300),
@@ -174,8 +178,8 @@ fn timing(rng: &mut SmallRng, moment: Moment) -> Timing {
         timing.election_max = Duration::from_secs(4);
     }
     // The shortest time that `Timing::check` allows.
-    let needed = (timing.ack_age_max + timing.lease + timing.kill).mul_f64(1.1 / 0.9);
-    timing.owner_lost_after = Duration::from_millis(needed.as_millis() as u64 + 2);
+    let shortest_allowed = (timing.ack_age_max + timing.lease + timing.kill).mul_f64(1.1 / 0.9);
+    timing.owner_lost_after = Duration::from_millis(shortest_allowed.as_millis() as u64 + 2);
     timing.check().expect("the periods fit together");
     timing
 }
@@ -189,6 +193,7 @@ fn load(moment: Moment) -> Load {
     Load { clients, keys: 3, think_max: Duration::from_millis(think_ms) }
 }
 
+/// Returns the load of the clients of requests that `moment` needs.
 fn requests(rng: &mut SmallRng, moment: Moment) -> RequestLoad {
     let (clients, think_ms, run_ms, long_odds) = match moment {
         Moment::Claim => (3, 1_000, 400, 0.0),
@@ -215,14 +220,17 @@ fn requests(rng: &mut SmallRng, moment: Moment) -> RequestLoad {
     }
 }
 
+/// Returns the load of the clients that approve, pause and retry requests. Most moments need none.
 fn control(moment: Moment) -> ControlLoad {
-    let nothing = control::Mix { start: 0, decide: 0, pause: 0, resume: 0, retry: 0, plan: 0, stop: 0 };
+    let zero_weights = control::Mix { start: 0, decide: 0, pause: 0, resume: 0, retry: 0, plan: 0, stop: 0 };
     let (clients, think_ms, mix) = match moment {
-        Moment::Decision => (4, 500, control::Mix { start: 2, decide: 14, retry: 1, ..nothing }),
-        Moment::Pause => {
-            (3, 600, control::Mix { start: 4, decide: 3, pause: 5, resume: 7, retry: 1, stop: 1, ..nothing })
-        }
-        Moment::Takeover | Moment::Clock => (1, 2_000, control::Mix { start: 3, decide: 2, ..nothing }),
+        Moment::Decision => (4, 500, control::Mix { start: 2, decide: 14, retry: 1, ..zero_weights }),
+        Moment::Pause => (
+            3,
+            600,
+            control::Mix { start: 4, decide: 3, pause: 5, resume: 7, retry: 1, stop: 1, ..zero_weights },
+        ),
+        Moment::Takeover | Moment::Clock => (1, 2_000, control::Mix { start: 3, decide: 2, ..zero_weights }),
         Moment::Claim
         | Moment::Lease
         | Moment::Snapshot
@@ -245,6 +253,7 @@ fn control(moment: Moment) -> ControlLoad {
     ControlLoad { clients, think_max: Duration::from_millis(think_ms), long_odds: 0.1, mix }
 }
 
+/// Returns the load of the clients of LRPs, and the size of the cells. Most moments need no such clients.
 fn lrps(moment: Moment) -> LrpLoad {
     let (clients, mix) = match moment {
         Moment::Drain | Moment::Backups => {
@@ -304,6 +313,7 @@ fn rollouts(seed: u64, moment: Moment) -> RolloutLoad {
     }
 }
 
+/// Returns the load of the operators that add and remove nodes. Only three moments need any.
 fn members(rng: &mut SmallRng, moment: Moment) -> MembersLoad {
     match moment {
         Moment::Members => MembersLoad::draw_some(rng),

@@ -35,6 +35,7 @@ pub(super) fn draw(seed: u64, focus: Kind) -> Plan {
     if focus == Kind::Steps && !seed.is_multiple_of(4) {
         plan.restarts.services = RestartLoad::ALL_NODES;
     }
+
     let swarm =
         Swarm { seed: rng.random(), time: fault_time, nodes: plan.nodes, timing: plan.timing.clone() };
     let mut schedule = Vec::new();
@@ -48,6 +49,7 @@ pub(super) fn draw(seed: u64, focus: Kind) -> Plan {
         }
         schedule.sort_by_key(|planned| planned.at);
     }
+
     let mut versions = VersionsLoad::default();
     let mut backups = BackupLoad::default();
     let has_faults = !schedule.is_empty();
@@ -60,14 +62,15 @@ pub(super) fn draw(seed: u64, focus: Kind) -> Plan {
             _ => {}
         }
     }
+
     let requires_tokens = rng.random_ratio(1, 3);
     let auth = AuthLoad { clients: if requires_tokens { 1 } else { 0 }, think_max: Duration::from_secs(1) };
     // Steps have to survive the restarts of an operator.
     let has_operator = is_narrow && has_faults && rng.random_bool(0.4);
-    let restarts =
+    let restarts_by_operator =
         RestartLoad { services: RestartLoad::ALL_NODES, operators: 1, think_max: Duration::from_secs(8) };
     Plan {
-        restarts: if has_operator { restarts } else { plan.restarts },
+        restarts: if has_operator { restarts_by_operator } else { plan.restarts },
         // A node with an old binary may not belong to the healed majority.
         heal: if versions.is_on() { Heal::All } else { plan.heal },
         safety: fault_time,

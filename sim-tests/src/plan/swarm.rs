@@ -57,6 +57,8 @@ pub(super) const RESTARTS: u64 = 0x2e57;
 /// The same for the clients that update LRPs.
 pub(super) const ROLLOUTS: u64 = 0x2011;
 
+/// Generates a plan in which the size of the cluster, the loads and the faults are all random. One plan in ten has no
+/// faults.
 pub(super) fn draw(seed: u64) -> Plan {
     let mut rng = SmallRng::seed_from_u64(seed);
     let nodes = match rng.random_range(0..100) {
@@ -73,6 +75,7 @@ pub(super) fn draw(seed: u64) -> Plan {
         _ => Latency::Spiky,
     };
     let timing = timing(&mut rng, latency);
+
     let is_faultless = rng.random_bool(0.1);
     // To heal only a majority, the simulator breaks the other nodes.
     let heal = if is_faultless { Heal::All } else { heal };
@@ -80,6 +83,7 @@ pub(super) fn draw(seed: u64) -> Plan {
         if is_faultless || rng.random_bool(0.3) { Buggify::Off } else { Buggify::Seeded(rng.random()) };
     let swarm = Swarm { seed: rng.random(), time: safety, nodes, timing: timing.clone() };
     let mut schedule = if is_faultless { Vec::new() } else { faults::schedule(&swarm) };
+
     let specs = SpecLoad::draw(seed ^ SPECS);
     let may_have_operators = nodes > 1 && !is_faultless;
     let members = if may_have_operators { MembersLoad::draw(seed ^ MEMBERS) } else { MembersLoad::default() };
@@ -92,12 +96,15 @@ pub(super) fn draw(seed: u64) -> Plan {
         false => BackupLoad::draw(seed ^ BACKUPS),
     };
     let restarts = RestartLoad::draw(seed ^ RESTARTS);
+
+    // Add the faults that aim at changes of members and of versions.
     for (is_on, moment) in [(members.is_on(), Moment::Members), (versions.is_on(), Moment::Versions)] {
         if is_on {
             schedule.extend(moment.schedule(&swarm));
             schedule.sort_by_key(|planned| planned.at);
         }
     }
+
     Plan {
         seed,
         // If the members change, the cluster begins small, because its operators add nodes.
@@ -163,9 +170,11 @@ fn requests(rng: &mut SmallRng) -> RequestLoad {
     }
 }
 
-/// A third of the runs have no clients of LRPs.
+/// Generates the load of the clients of LRPs, and the size of the cells. A third of the runs have no such clients.
 fn lrps(rng: &mut SmallRng, nodes: u64) -> LrpLoad {
-    let mut weight = |odds, most| if rng.random_bool(odds) { rng.random_range(1..=most) } else { 0 };
+    let mut weight = |odds_of_use, weight_max| {
+        if rng.random_bool(odds_of_use) { rng.random_range(1..=weight_max) } else { 0 }
+    };
     let mix = Mix {
         desire: 8,
         scale: weight(0.8, 8),
@@ -192,28 +201,31 @@ fn lrps(rng: &mut SmallRng, nodes: u64) -> LrpLoad {
     }
 }
 
-/// Half of the runs have the default periods.
+/// Generates periods of the nodes that fit each other and the latency. Half of the runs on a LAN keep the default
+/// heartbeats and election timeouts.
 fn timing(rng: &mut SmallRng, latency: Latency) -> Timing {
     let mut timing = Timing::default();
     if latency != Latency::Lan || rng.random_bool(0.5) {
-        let heartbeat = match latency {
+        let heartbeat_secs = match latency {
             Latency::Lan => log_uniform(rng, 0.05, 0.5),
             Latency::Wan | Latency::Spiky => log_uniform(rng, 0.2, 0.5),
         };
         let millis = |secs: f64| Duration::from_millis((secs * 1_000.0).round() as u64);
-        timing.raft_heartbeat = millis(heartbeat);
-        timing.election_min = millis(heartbeat * rng.random_range(2.0..3.0));
-        timing.election_max = millis(heartbeat * rng.random_range(4.0..10.0));
-        timing.ack_age_max = millis(heartbeat * rng.random_range(5.0..6.0));
+        timing.raft_heartbeat = millis(heartbeat_secs);
+        timing.election_min = millis(heartbeat_secs * rng.random_range(2.0..3.0));
+        timing.election_max = millis(heartbeat_secs * rng.random_range(4.0..10.0));
+        timing.ack_age_max = millis(heartbeat_secs * rng.random_range(5.0..6.0));
         timing.node_heartbeat = millis(rng.random_range(0.2..0.8));
     }
+
     // A lease lasts for a heartbeat, its response, and another one if that is lost.
     let lease_least = 3 * (timing.node_heartbeat + latency.most());
     timing.lease = lease_least + Duration::from_millis(rng.random_range(0..=4_000));
     // From the shortest time that `Timing::check` allows to a third more.
-    let needed =
+    let lost_after =
         (timing.ack_age_max + timing.lease + timing.kill).mul_f64(1.1 / 0.9 * rng.random_range(1.001..1.3));
-    timing.owner_lost_after = Duration::from_millis(needed.as_millis() as u64 + 1);
+    timing.owner_lost_after = Duration::from_millis(lost_after.as_millis() as u64 + 1);
+
     // If a message of a snapshot is lost and the connection stays, the sender waits this long.
     timing.snapshot_step = Duration::from_millis(rng.random_range(1_000..=5_000));
     timing.snapshot_bytes = 1 << rng.random_range(12..18);

@@ -32,7 +32,8 @@ pub(super) fn draw(seed: u64) -> Plan {
     Plan { workers, buggify: plan.buggify.including(SMALL_PIECE), ..plan }
 }
 
-/// The cluster begins with version 6, whose containers have neither TLS nor a filter.
+/// Generates a plan with workers and container networks, in which an operator upgrades the cluster. The cluster
+/// begins with version 6, whose containers have neither TLS nor a filter.
 pub(super) fn with_networks(seed: u64) -> Plan {
     let mut plan = draw(seed);
     let mut rng = SmallRng::seed_from_u64(!seed ^ WORKERS);
@@ -66,7 +67,7 @@ pub(super) fn add(mut plan: Plan) -> Plan {
     if has_faults {
         let swarm =
             Swarm { seed: rng.random(), time: plan.safety, nodes: plan.nodes, timing: plan.timing.clone() };
-        // Half of them, because the plan has others.
+        // Take only every second fault of workers, because the plan already has other faults.
         plan.schedule.extend(Moment::Workers.schedule(&swarm).into_iter().step_by(2));
         plan.schedule.sort_by_key(|planned| planned.at);
     }

@@ -33,20 +33,22 @@ fn list(view: &View, filter: Filter) -> Vec<RequestSummary> {
     archive::requests(view.state(), view, &filter, Page::default()).expect("what nodes store can be read")
 }
 
-/// Compares the list of all requests with those by state and by type.
+/// Compares the list of all requests with the lists that are filtered by state and by type. Returns a description of
+/// each difference.
 fn missing_in_lists(view: &View, all: &[RequestSummary]) -> Vec<String> {
     let ids = |summaries: &mut dyn Iterator<Item = &RequestSummary>| -> BTreeSet<RequestId> {
         summaries.map(|summary| summary.id).collect()
     };
-    let mut missing = Vec::new();
-    let mut compare = |what: String, filter: Filter, belongs: &dyn Fn(&RequestSummary) -> bool| {
+    let mut differences = Vec::new();
+    let mut compare = |list_name: String, filter: Filter, belongs: &dyn Fn(&RequestSummary) -> bool| {
         let listed = ids(&mut list(view, filter).iter());
         let expected = ids(&mut all.iter().filter(|summary| belongs(summary)));
         if listed != expected {
-            let differ: Vec<_> = listed.symmetric_difference(&expected).collect();
-            missing.push(format!("the list of {what} and that of all differ in {differ:?}"));
+            let differing_ids: Vec<_> = listed.symmetric_difference(&expected).collect();
+            differences.push(format!("the list of {list_name} and that of all differ in {differing_ids:?}"));
         }
     };
+
     for state in RequestState::ALL {
         let filter = Filter { states: vec![state], ..Filter::default() };
         compare(format!("{state:?}"), filter, &|summary| summary.state == state);
@@ -56,7 +58,7 @@ fn missing_in_lists(view: &View, all: &[RequestSummary]) -> Vec<String> {
         let filter = Filter { request_type: Some(kind.to_owned()), ..Filter::default() };
         compare(kind.to_owned(), filter, &|summary| &*summary.request_type == kind);
     }
-    missing
+    differences
 }
 
 /// Describes what is wrong with the logs of a request, or returns `None`. They must have all tries, numbered from one.
@@ -77,11 +79,13 @@ fn wrong_logs(view: &View, id: RequestId) -> Result<Option<String>, LoadError> {
 
 /// Describes how the list of tries differs from their logs, or returns `None` if they agree.
 fn wrong_tries(view: &View, id: RequestId, logs: &[JobLog]) -> Result<Option<String>, LoadError> {
+    // The list of tries leaves out no-op jobs that have completed.
     let is_listed = |log: &&JobLog| !is_noop(&log.job_type) || log.state != JobState::Complete;
     let logged: Vec<_> =
         logs.iter().filter(is_listed).map(|log| (log.job, log.try_no, log.state, log.exit)).collect();
     let tries = archive::tries(view.state(), view, id)?.unwrap_or_default();
-    let mut listed: Vec<_> = tries.iter().map(|it| (it.job, it.try_no, it.state, it.exit)).collect();
+    let mut listed: Vec<_> =
+        tries.iter().map(|tried| (tried.job, tried.try_no, tried.state, tried.exit)).collect();
     listed.sort();
     if listed == logged {
         return Ok(None);

@@ -48,7 +48,8 @@ impl RequestClient {
             && self.requests.oracle.with_lifetimes(Lifetimes::any_trimmed)
     }
 
-    /// Reads a request once, through any node.
+    /// Reads a request once, through any node. Checks that the response has at least the index that `freshness` asks
+    /// for.
     pub(super) async fn read_request(&mut self, id: &str, freshness: Freshness) -> Answer {
         *self.requests.calls.borrow_mut() += 1;
         let node = self.requests.net.any(&mut self.rng);
@@ -58,10 +59,10 @@ impl RequestClient {
             call.headers_mut().insert(INDEX_HEADER, index.into());
         }
         let answer = self.attempt(node, call).await;
-        if let (Answer::Response(response), Freshness::From(asked)) = (&answer, freshness)
-            && index_of(response) < Some(asked)
+        if let (Answer::Response(response), Freshness::From(min_index)) = (&answer, freshness)
+            && index_of(response) < Some(min_index)
         {
-            let found = format!("index {asked} was asked for, and {:?} answered", index_of(response));
+            let found = format!("index {min_index} was asked for, and {:?} answered", index_of(response));
             self.requests.oracle.violated("an answer is as fresh as it was asked for", found);
         }
         answer
@@ -72,16 +73,18 @@ impl RequestClient {
         *self.requests.calls.borrow_mut() += 1;
         let key = (method != Method::GET).then(|| format!("{}-{}", self.id, self.requests.calls()));
         let mut may_have_happened = false;
-        let begun = self.requests.oracle.committed_state().log_time();
+        let started_at = self.requests.oracle.committed_state().log_time();
         for _ in 0..ATTEMPTS_MAX {
             let node = self.requests.net.any(&mut self.rng);
-            let sent = || request(&method, &path, key.as_deref(), body);
+            let build_request = || request(&method, &path, key.as_deref(), body);
             let answer = if key.is_some() && self.rng.random_bool(TWICE_ODDS) {
-                let other = self.requests.net.any(&mut self.rng);
-                let both = join(self.attempt(node, sent()), self.attempt(other, sent())).await;
+                let second_node = self.requests.net.any(&mut self.rng);
+                let both =
+                    join(self.attempt(node, build_request()), self.attempt(second_node, build_request()))
+                        .await;
                 self.merge_duplicate_answers(both)
             } else {
-                self.attempt(node, sent()).await
+                self.attempt(node, build_request()).await
             };
             match answer {
                 Answer::Unknown => may_have_happened = true,
@@ -91,7 +94,7 @@ impl RequestClient {
                 Answer::Response(response)
                     if may_have_happened
                         && response.status() == StatusCode::CONFLICT
-                        && self.is_key_forgotten(begun) =>
+                        && self.is_key_forgotten(started_at) =>
                 {
                     return Answer::Unknown;
                 }
@@ -109,7 +112,8 @@ impl RequestClient {
         state.log_time().since(begun) >= state.settings.idempotency_window()
     }
 
-    /// The common response to two copies of one call. They must not have started two requests.
+    /// Merges the outcomes of two copies of one call. If both have a response, these must have the same status and
+    /// id, so that the copies have not started two requests.
     fn merge_duplicate_answers(&self, both: (Answer, Answer)) -> Answer {
         match both {
             (Answer::Response(one), Answer::Response(other)) => {
@@ -136,6 +140,7 @@ impl RequestClient {
         }
     }
 
+    /// Sends a request to one node, and classifies the outcome. Also records the highest log index in any response.
     async fn attempt(&self, node: Place, request: Request<Bytes>) -> Answer {
         match self.requests.net.http(node, request, PATIENCE).await {
             Ok(response) => {

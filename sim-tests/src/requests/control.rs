@@ -89,7 +89,9 @@ impl ControlLoad {
         if rng.random_bool(0.4) {
             return Self::default();
         }
-        let mut weight = |odds, most| if rng.random_bool(odds) { rng.random_range(1..=most) } else { 0 };
+        let mut weight = |odds_of_use, weight_max| {
+            if rng.random_bool(odds_of_use) { rng.random_range(1..=weight_max) } else { 0 }
+        };
         let mix = Mix {
             start: 6,
             decide: weight(0.8, 8),
@@ -133,7 +135,7 @@ impl Requests {
     /// All such clients of a run. Their choices follow from the seed.
     pub fn control_clients(&self, load: &ControlLoad, seed: u64, run_max: Duration) -> Vec<ControlClient> {
         let mut rng = SmallRng::seed_from_u64(seed ^ CLIENTS);
-        let of_caller = RequestLoad {
+        let caller_load = RequestLoad {
             clients: load.clients,
             think_max: load.think_max,
             run_max,
@@ -143,7 +145,7 @@ impl Requests {
         let numbers = FIRST_CLIENT..FIRST_CLIENT + load.clients;
         numbers
             .map(|id| {
-                let caller = self.client(id, rng.random(), &of_caller);
+                let caller = self.client(id, rng.random(), &caller_load);
                 ControlClient { load: load.clone(), caller, decided: 0 }
             })
             .collect()
@@ -177,6 +179,7 @@ impl ControlClient {
         }
     }
 
+    /// Starts a request of a random kind. Only a kind with timeouts gets processes that run for long.
     async fn start(&mut self) {
         let rng = &mut self.caller.rng;
         let program = match rng.random_range(0..8) {
@@ -187,13 +190,14 @@ impl ControlClient {
         let kind = KINDS[rng.random_range(0..KINDS.len())];
         let is_long = rng.random_bool(self.load.long_odds) && TIMED.contains(&kind);
         let run_max = if is_long { LONG_MAX } else { self.caller.load.run_max };
-        let runs = rng.random_range(Duration::ZERO..run_max);
-        let fails = if rng.random_bool(0.5) { rng.random_range(0..4) } else { 0 };
-        let items = (kind == WITH_ITEMS).then(|| self.caller.rng.random_range(2..=ITEMS_MAX));
-        self.caller.start_request(kind, program, (runs, fails), items).await;
+        let run_time = rng.random_range(Duration::ZERO..run_max);
+        let failure_count = if rng.random_bool(0.5) { rng.random_range(0..4) } else { 0 };
+        let item_count = (kind == WITH_ITEMS).then(|| self.caller.rng.random_range(2..=ITEMS_MAX));
+        self.caller.start_request(kind, program, (run_time, failure_count), item_count).await;
     }
 
-    /// Decides the first waiting approval of a request, if there is one.
+    /// Approves or rejects the first waiting approval of a request, if there is one. Records the decision and its
+    /// outcome in `decided`, for the checks at the end. `place` is the position of the request in `asked`.
     async fn decide(&mut self, place: usize, id: &str) {
         let Some(detail) = self.poll_request(place, id).await else { return };
         let Some(awaited) = detail.awaiting.first() else { return };
@@ -202,12 +206,13 @@ impl ControlClient {
             let thought = self.caller.rng.random_range(Duration::ZERO..=THOUGHT_MAX);
             tokio::time::sleep(thought).await;
         }
+
         self.decided += 1;
         let approved = self.caller.rng.random_bool(0.6);
         let comment = format!("word-{}-{}", self.caller.id, self.decided);
         let verb = if approved { "approve" } else { "reject" };
         let path = format!("/cluster/v1/requests/{id}/jobs/{}/{verb}", awaited.job_id);
-        let place = {
+        let decision_position = {
             let mut decided = self.caller.requests.decided.borrow_mut();
             let request = id.to_owned();
             let job = awaited.job_id.clone();
@@ -215,10 +220,12 @@ impl ControlClient {
             decided.push(Decided { request, job, try_no, approved, comment, is_done: None });
             decided.len() - 1
         };
+
         let body = Decide { comment, try_no };
         let body = serde_json::to_string(&body).expect("wire types are plain data");
         let answer = self.caller.call(Method::POST, path, &body).await;
         let is_done = match answer {
+            // The request was deleted, so the response does not tell whether the decision was stored.
             Answer::Response(response) if self.caller.is_trimmed(id, &response) => None,
             Answer::Response(response) => match response.status() {
                 StatusCode::OK => Some(true),
@@ -234,7 +241,7 @@ impl ControlClient {
             Answer::NotDone => Some(false),
             Answer::Unknown => None,
         };
-        self.caller.requests.decided.borrow_mut()[place].is_done = is_done;
+        self.caller.requests.decided.borrow_mut()[decision_position].is_done = is_done;
     }
 
     /// Pauses or resumes a request.
@@ -248,7 +255,8 @@ impl ControlClient {
         }
     }
 
-    /// Retries a request that has failed or was stopped.
+    /// Retries a request that has failed or was stopped, and records the new request in `asked`. One call in five
+    /// only asks for a preview.
     async fn retry(&mut self) {
         let Some((tag, id)) = self.choose_failed() else { return };
         let path = format!("/cluster/v1/requests/{id}/retry");
@@ -261,6 +269,7 @@ impl ControlClient {
         };
         let has_args = args != json!({});
         let body = json!({ "args": args, "preview": is_preview }).to_string();
+
         if is_preview {
             if let Answer::Response(response) = self.caller.call(Method::POST, path, &body).await
                 && !(has_args && are_args_refused(response.status()))
@@ -270,7 +279,8 @@ impl ControlClient {
             }
             return;
         }
-        let place = {
+
+        let position = {
             let mut asked = self.caller.requests.asked.borrow_mut();
             asked.push(Asked { tag, start: Start::Unknown, end: None, retry_of: Some(id.clone()) });
             asked.len() - 1
@@ -280,11 +290,14 @@ impl ControlClient {
             // The failed request may be deleted, or the new one, before the response.
             Answer::Response(response) if self.caller.may_be_trimmed(&response) => Start::Unknown,
             Answer::Response(response) => {
-                let new = self.caller.parse_body::<RequestDetail>(&response);
-                match new {
-                    Some(new) if response.status() == StatusCode::CREATED => {
-                        sometimes!("a retry keeps complete jobs", new.jobs.iter().any(|job| job.kept));
-                        Start::Done(new.id)
+                let new_request = self.caller.parse_body::<RequestDetail>(&response);
+                match new_request {
+                    Some(new_request) if response.status() == StatusCode::CREATED => {
+                        sometimes!(
+                            "a retry keeps complete jobs",
+                            new_request.jobs.iter().any(|job| job.kept)
+                        );
+                        Start::Done(new_request.id)
                     }
                     _ => {
                         self.caller.report_unexpected("a retry", &response);
@@ -295,7 +308,7 @@ impl ControlClient {
             Answer::NotDone => Start::NotDone,
             Answer::Unknown => Start::Unknown,
         };
-        self.caller.requests.asked.borrow_mut()[place].start = start;
+        self.caller.requests.asked.borrow_mut()[position].start = start;
     }
 
     async fn dry_run(&mut self) {
@@ -311,7 +324,8 @@ impl ControlClient {
         }
     }
 
-    /// Reads a request, which must be there.
+    /// Reads a request, which must be there unless it was deleted. If it has ended, records its final state at
+    /// `place` in `asked`.
     async fn poll_request(&mut self, place: usize, id: &str) -> Option<RequestDetail> {
         let answer = self.caller.call(Method::GET, format!("/cluster/v1/requests/{id}"), "").await;
         let Answer::Response(response) = answer else { return None };

@@ -39,7 +39,7 @@ pub(crate) struct Listing {
 }
 
 impl Lifetimes {
-    /// Takes the next entry.
+    /// Records the requests that a committed entry creates, ends or deletes.
     pub(crate) fn heed(&mut self, committed: &Committed) {
         let index = committed.index;
         for event in committed.workflow_events() {
@@ -98,7 +98,7 @@ impl Lifetimes {
         let is_there = move |lifetime: &Lifetime| {
             lifetime.stored <= first && lifetime.trimmed.is_none_or(|trimmed| trimmed > upto)
         };
-        self.requests.iter().filter(move |(_, it)| is_there(it)).map(|(id, _)| id.to_string())
+        self.requests.iter().filter(move |(_, lifetime)| is_there(lifetime)).map(|(id, _)| id.to_string())
     }
 
     /// Compares a list with the state at its index. Fails if a request is missing, does not belong there, or
@@ -115,6 +115,7 @@ impl Lifetimes {
         };
         for (id, lifetime) in self.requests.iter().filter(|(_, lifetime)| is_there(lifetime)) {
             let Some(state) = listed.remove(id.to_string().as_str()) else {
+                // A request that was deleted while the node read the list may be missing.
                 if lifetime.trimmed.is_some_and(|trimmed| trimmed <= *upto) {
                     continue;
                 }
@@ -126,6 +127,8 @@ impl Lifetimes {
                 return Err(format!("a list at index {index} has {id} as {state}: {lifetime:?}"));
             }
         }
+
+        // The loop has removed every request that belongs in the list.
         match listed.first_key_value() {
             Some((id, state)) => {
                 Err(format!("a list at index {index} has {id} as {state}, which is not stored"))

@@ -40,7 +40,8 @@ pub(crate) fn files(seed: u64) -> [(String, String); 4] {
     .map(|(path, text)| (path.to_owned(), text.to_owned()))
 }
 
-/// Generates three sequences. The last one is the request. Each may contain the one before it.
+/// Generates the YAML of three sequences with random nodes. The last one is the request. Each may contain the one
+/// before it.
 fn draw(request: &str, rng: &mut SmallRng) -> String {
     let mut text = "sequences:\n".to_owned();
     let inmost = format!("{request}-inmost");
@@ -56,10 +57,11 @@ fn draw(request: &str, rng: &mut SmallRng) -> String {
         };
         writeln!(text, "  {name}:\n    request: {is_request}{timeout}\n    {args}\n    nodes:")
             .expect("a String takes all");
-        let count = rng.random_range(1..=nodes_max);
+
+        let node_count = rng.random_range(1..=nodes_max);
         let calls_sequence = level > 0 && rng.random_bool(0.8);
-        let sequence_node = if calls_sequence { Some(rng.random_range(0..count)) } else { None };
-        for node in 0..count {
+        let sequence_node = if calls_sequence { Some(rng.random_range(0..node_count)) } else { None };
+        for node in 0..node_count {
             let is_sequence = sequence_node == Some(node);
             let kind = match is_sequence {
                 true => format!("category: sequence, type: {}", names[level - 1]),
@@ -87,18 +89,22 @@ fn draw(request: &str, rng: &mut SmallRng) -> String {
 
 /// Generates the retry keys of a node, each after a comma. With `may_grow` they may include a backoff.
 fn retry(may_grow: bool, rng: &mut SmallRng) -> String {
-    let wait = match rng.random_range(0..4) {
+    let retry_keys = match rng.random_range(0..4) {
         0 | 1 => return String::new(),
         2 => return format!(", retry: {}", rng.random_range(1..=2)),
         _ => format!(", retry: 1, retryWait: {}ms", rng.random_range(1..=600)),
     };
     if !may_grow || rng.random_bool(0.3) {
-        return wait;
+        return retry_keys;
     }
-    let wait = wait.replace("retry: 1", "retry: 3");
-    let most = match rng.random_bool(0.5) {
+    let retry_keys = retry_keys.replace("retry: 1", "retry: 3");
+    let wait_max_key = match rng.random_bool(0.5) {
         true => format!(", retryWaitMax: {}ms", rng.random_range(600..=1_500)),
         false => String::new(),
     };
-    format!("{wait}, retryBackoff: {}.{}{most}", rng.random_range(1..=2), rng.random_range(0..10))
+    format!(
+        "{retry_keys}, retryBackoff: {}.{}{wait_max_key}",
+        rng.random_range(1..=2),
+        rng.random_range(0..10)
+    )
 }

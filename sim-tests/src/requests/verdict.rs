@@ -42,6 +42,6 @@ fn check_request_is_stored(asked: &Asked, stored: &[RequestId]) -> Result<(), St
 fn list_all(view: &View) -> Listing {
     let all = archive::requests(view.state(), view, &Filter::default(), Page::default());
     let all = all.expect("what nodes store can be read").into_iter();
-    let requests = all.map(|it| (it.id.to_string(), it.state.name().to_owned())).collect();
+    let requests = all.map(|summary| (summary.id.to_string(), summary.state.name().to_owned())).collect();
     Listing { index: view.index(), upto: view.index(), requests }
 }

@@ -40,6 +40,7 @@ impl Started {
         world.machines.handle(node).map(Self::Server).or_else(|| world.machines.link(node).map(Self::Worker))
     }
 
+    /// Hands over the work of a stopping server or worker. With `keeps_instances` its instances stay.
     async fn hand_over(self, keeps_instances: bool) {
         match self {
             Self::Server(handle) => leave::as_server(&handle, keeps_instances).await,
@@ -47,9 +48,11 @@ impl Started {
                 let mut is_connected = link.is_connected();
                 // Ends when a lost connection does not come back in time.
                 let unreachable = async {
-                    while is_connected.wait_for(|it| !it).await.is_ok() {
+                    while is_connected.wait_for(|connected| !connected).await.is_ok() {
                         let has_reconnected =
-                            timeout(RECONNECT_PATIENCE, is_connected.wait_for(|it| *it)).await.is_ok();
+                            timeout(RECONNECT_PATIENCE, is_connected.wait_for(|connected| *connected))
+                                .await
+                                .is_ok();
                         if !has_reconnected {
                             break;
                         }
@@ -107,24 +110,29 @@ pub(crate) async fn restart(world: &World, node: Place, how: &Restart) {
     else {
         return;
     };
-    let (before, version_allows_keeping) = match &started {
+    let (old_incarnation, version_allows_keeping) = match &started {
         Started::Server(handle) => (handle.incarnation(), handle.view().state().allows(UPDATES)),
         Started::Worker(link) => (link.incarnation(), true),
     };
     let keeps_instances = world.has_service(node) && version_allows_keeping;
+
+    // Let the node hand over its work, unless the mishap kills it earlier.
     match how.mishap {
         Mishap::Killed => {}
         Mishap::KilledAway => {
             tokio::select! {
                 () = stop(world, node, started, keeps_instances) => {}
-                () = until(|| machines.oracle.committed_state().lrps.is_away(before)) => {}
+                () = until(|| machines.oracle.committed_state().lrps.is_away(old_incarnation)) => {}
             }
         }
         _ => stop(world, node, started, keeps_instances).await,
     }
+    // Another fault may have ended this incarnation meanwhile.
     if !machines.is_current(node, incarnation_no) {
         return;
     }
+
+    // End the process of the node, and the instances that do not outlive it.
     machines.strike(node, Loss::Process);
     match how.mishap {
         Mishap::PowerLoss => machines.strike(node, Loss::Power),
@@ -133,21 +141,18 @@ pub(crate) async fn restart(world: &World, node: Place, how: &Restart) {
         _ if keeps_instances => {}
         _ => machines.end_units(node),
     }
+
     if let Some(newest) = how.newest {
         machines.machine(node).set_up(|setup| setup.endpoint.newest = newest);
     }
     start_after(world, node, how.down).await;
-    if how.mishap == Mishap::KilledJoined && await_admitted_without_cell(world, before).await {
+    if how.mishap == Mishap::KilledJoined && await_admitted_without_cell(world, old_incarnation).await {
         sometimes!("a node is killed before it announces what its guardian has kept");
         machines.strike(node, Loss::Process);
         // In half of the cases the node stays down until the cluster has stopped waiting for its cell.
         let outlasts_cell_wait = how.down.as_millis().is_multiple_of(2);
-        start_after(
-            world,
-            node,
-            if outlasts_cell_wait { how.down + LONGER_THAN_CELL_WAIT } else { how.down },
-        )
-        .await;
+        let downtime = if outlasts_cell_wait { how.down + LONGER_THAN_CELL_WAIT } else { how.down };
+        start_after(world, node, downtime).await;
     }
 }
 
@@ -171,7 +176,7 @@ pub(crate) async fn leave(world: &World, node: Place, down: Duration) {
 /// Makes a node hand over its work, except for the instances that its guardian keeps. Returns when it has
 /// done so, when it has crashed, or when all faults have ended.
 async fn stop(world: &World, node: Place, started: Started, keeps_instances: bool) {
-    let (sender, left) = oneshot::channel();
+    let (sender, handed_over) = oneshot::channel();
     let job: Job = Box::new(move || {
         Box::pin(async move {
             started.hand_over(keeps_instances).await;
@@ -182,7 +187,7 @@ async fn stop(world: &World, node: Place, started: Started, keeps_instances: boo
     world.machines.net.give(node, job);
     tokio::select! {
         // The node may crash before.
-        _ = left => {}
+        _ = handed_over => {}
         () = world.wait_until_faults_end() => {}
     }
 }

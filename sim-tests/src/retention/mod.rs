@@ -136,12 +136,13 @@ impl Reader {
         let call = Call::new(Method::GET, "/cluster/v1/requests/export");
         let Some((index, bytes)) = self.shared.calls.stream(&mut self.rng, &call).await else { return };
         let lines = bytes.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
-        let read: Result<Vec<ExportedRequest>, _> = lines.map(serde_json::from_slice).collect();
+        let parsed: Result<Vec<ExportedRequest>, _> = lines.map(serde_json::from_slice).collect();
         let oracle = self.shared.calls.oracle();
-        match read {
+        match parsed {
             Ok(lines) => {
-                let requests =
-                    lines.into_iter().map(|it| (it.request.id, it.request.state.name().to_owned()));
+                let requests = lines
+                    .into_iter()
+                    .map(|exported| (exported.request.id, exported.request.state.name().to_owned()));
                 let upto = oracle.committed_state().index();
                 let listing = Listing { index, upto, requests: requests.collect() };
                 if let Err(found) = oracle.with_lifetimes(|lifetimes| lifetimes.check(&listing)) {
@@ -156,7 +157,7 @@ impl Reader {
     /// none twice.
     async fn read_all_pages(&mut self) {
         let limit = self.rng.random_range(1..=PAGE_MAX);
-        let mut shown: Vec<String> = Vec::new();
+        let mut listed_ids: Vec<String> = Vec::new();
         let mut first_index = None;
         let mut after = None;
         loop {
@@ -164,47 +165,51 @@ impl Reader {
             let call = Call::new(Method::GET, format!("/api/v1/requests?limit={limit}{query}"));
             let Some((index, requests, next)) = self.page(&call).await else { return };
             first_index.get_or_insert(index);
-            shown.extend(requests);
+            listed_ids.extend(requests);
             match next {
                 Some(next) => after = Some(next),
                 None => break,
             }
         }
+
         let oracle = self.shared.calls.oracle();
         let upto = oracle.committed_state().index();
-        let is_trimmed = oracle.with_lifetimes(Lifetimes::any_trimmed);
+        let any_trimmed = oracle.with_lifetimes(Lifetimes::any_trimmed);
         sometimes!(
             "a client reads a list by pages while requests are deleted",
-            is_trimmed && shown.len() > 7
+            any_trimmed && listed_ids.len() > 7
         );
-        let seen: BTreeSet<&str> = shown.iter().map(String::as_str).collect();
-        if seen.len() != shown.len() {
-            return oracle.violated("a list read by pages shows nothing twice", format!("{shown:?}"));
+        let distinct_ids: BTreeSet<&str> = listed_ids.iter().map(String::as_str).collect();
+        if distinct_ids.len() != listed_ids.len() {
+            return oracle.violated("a list read by pages shows nothing twice", format!("{listed_ids:?}"));
         }
+
         let first = first_index.expect("a walk that ends has read a page");
         let missed = oracle.with_lifetimes(|lifetimes| {
-            lifetimes.existing_throughout(first, upto).find(|id| !seen.contains(id.as_str()))
+            lifetimes.existing_throughout(first, upto).find(|id| !distinct_ids.contains(id.as_str()))
         });
         if let Some(missed) = missed {
-            let found = format!("{missed} was there from index {first} to {upto}, and shown was {shown:?}");
+            let found =
+                format!("{missed} was there from index {first} to {upto}, and shown was {listed_ids:?}");
             oracle.violated("a list read by pages shows what is there all the time", found);
         }
     }
 
-    /// Reads a page: its index, its requests, and the start of the next page.
+    /// Reads one page of the list, in up to `ATTEMPTS_MAX` attempts. Returns its log index, the ids of its requests,
+    /// and the cursor of the next page, if there is one.
     async fn page(&mut self, call: &Call) -> Option<(u64, Vec<String>, Option<String>)> {
         for _ in 0..ATTEMPTS_MAX {
             let Answer::Response(response) = self.shared.calls.read(&mut self.rng, call).await else {
                 continue;
             };
-            let read: Option<Vec<RequestBody>> = serde_json::from_slice(response.body()).ok();
-            let (Some(index), Some(read)) = (index_of(&response), read) else {
+            let requests: Option<Vec<RequestBody>> = serde_json::from_slice(response.body()).ok();
+            let (Some(index), Some(requests)) = (index_of(&response), requests) else {
                 self.shared.calls.misunderstood("a page of requests", &response);
                 return None;
             };
             let next = response.headers().get(NEXT_HEADER).and_then(|value| value.to_str().ok());
             let next = next.map(str::to_owned);
-            return Some((index, read.into_iter().map(|it| it.id).collect(), next));
+            return Some((index, requests.into_iter().map(|request| request.id).collect(), next));
         }
         None
     }

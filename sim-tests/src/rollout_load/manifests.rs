@@ -16,7 +16,8 @@ const CRASHES_WITHIN_MS: u64 = 8_000;
 /// After this many seconds, an instance that is not healthy counts as crashed.
 const START_TIMEOUT: u64 = 4;
 
-/// Generates a manifest with a new version.
+/// Generates a manifest with a new version, which may be faulty, and random update rules. `mark` makes the version
+/// unique. A faulty one is labelled in its `log_guid`.
 pub(super) fn draw(rng: &mut SmallRng, guid: &str, mark: &str, load: &RolloutLoad) -> Value {
     let is_faulty = rng.random_bool(FAULTY_ODDS);
     let (program, health) = if is_faulty { faulty_program(rng, mark) } else { good_program(rng, mark) };

@@ -148,7 +148,8 @@ pub(crate) struct RolloutClient {
 }
 
 impl RolloutClient {
-    /// Calls until the workload is closed.
+    /// Makes random calls about random LRPs until the workload is closed. In a calm cluster it compares plans with
+    /// their updates instead.
     pub(crate) async fn run(mut self) {
         if self.load.is_calm {
             return self.follow_plans().await;
@@ -161,9 +162,10 @@ impl RolloutClient {
                 8 => self.change(&guid, "restart", &Value::Null).await,
                 9..12 => self.change(&guid, "promote", &Value::Null).await,
                 12..14 => {
-                    let earlier = self.known.get(&guid).map(|(version, _)| version.saturating_sub(1));
-                    let body = match earlier {
-                        Some(to) if to > 0 && self.rng.random_bool(0.5) => json!({ "to": to }),
+                    let previous_version =
+                        self.known.get(&guid).map(|(version, _)| version.saturating_sub(1));
+                    let body = match previous_version {
+                        Some(version) if version > 0 && self.rng.random_bool(0.5) => json!({ "to": version }),
                         _ => Value::Null,
                     };
                     self.change(&guid, "revert", &body).await;
@@ -223,7 +225,7 @@ impl RolloutClient {
         Some(applied)
     }
 
-    /// Restarts, promotes or reverts an LRP.
+    /// Restarts, promotes or reverts an LRP, as `how` says, and remembers the version in the response.
     async fn change(&mut self, guid: &str, how: &str, body: &Value) {
         let body = if body.is_null() { String::new() } else { body.to_string() };
         let call = Call::new(Method::POST, path(guid, how)).with_body(body);

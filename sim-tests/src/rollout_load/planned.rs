@@ -40,32 +40,36 @@ enum End {
 }
 
 impl RolloutClient {
-    /// Plans and applies one manifest after the other, until the workload is closed.
+    /// Plans and applies one manifest after the other, and checks that each update does what its plan says, until the
+    /// workload is closed.
     pub(super) async fn follow_plans(&mut self) {
         while !self.shared.is_closed.get() {
             self.think().await;
             let state = self.state();
             let nodes = self.shared.net.nodes().len();
-            if !state.allows(UPDATES) || state.lrps.cells().count() < nodes {
+            let is_cluster_ready = state.allows(UPDATES) && state.lrps.cells().count() >= nodes;
+            if !is_cluster_ready {
                 continue;
             }
+
             let guid = self.random_guid();
             let mark = self.next_mark();
             let manifest = manifests::draw_calm(&mut self.rng, &guid, &mark, &self.load);
             let Some(plan) = self.plan(&guid, &manifest).await else { continue };
             let Ok(id) = guid.parse::<ProcessGuid>() else { continue };
-            let before = instances(&self.state(), &id);
+            let instances_before = instances(&self.state(), &id);
             let began = Instant::now();
             let Some(applied) = self.apply(&guid, manifest).await else { continue };
             let end = self.follow(&id, Duration::from_secs(plan.lasts_secs)).await;
+
             let mut difference = match end {
                 None => Some("it has not ended".to_owned()),
-                Some(end) => first_difference(&plan, &applied, end, &before, &self.state(), &id),
+                Some(end) => first_difference(&plan, &applied, end, &instances_before, &self.state(), &id),
             };
             let lasted = began.elapsed();
             // The plan has whole seconds.
-            let least = Duration::from_secs(plan.lasts_secs.saturating_sub(1));
-            let is_short = end == Some(End::Complete) && lasted < least;
+            let duration_min = Duration::from_secs(plan.lasts_secs.saturating_sub(1));
+            let is_short = end == Some(End::Complete) && lasted < duration_min;
             if difference.is_none() && is_short {
                 difference = Some(format!("it took only {lasted:?}"));
             }
@@ -93,7 +97,8 @@ impl RolloutClient {
         plan
     }
 
-    /// Waits for the end of an update.
+    /// Waits for the end of an update that is planned to take `lasts`. Returns `None` if it has not ended
+    /// `LONGER_MAX` after that.
     async fn follow(&self, guid: &ProcessGuid, lasts: Duration) -> Option<End> {
         let start = Instant::now();
         while start.elapsed() < lasts + LONGER_MAX {
@@ -105,7 +110,8 @@ impl RolloutClient {
         None
     }
 
-    /// Promotes an update that waits, and removes an LRP that finds no room.
+    /// Prepares an LRP for the next manifest: promotes its update if that waits. If the update is still not complete,
+    /// removes the LRP and waits until its instances are gone.
     async fn finish(&mut self, guid: &str, id: &ProcessGuid, end: Option<End>) {
         sometimes!("an update does what its plan says", end == Some(End::Complete));
         sometimes!("a plan foresees a wait for a promotion", end == Some(End::Waits));
@@ -134,15 +140,15 @@ fn end(state: &State, guid: &ProcessGuid) -> Option<End> {
         let is_final = !frees_room && work_that_fits(state, 1).is_empty();
         return is_final.then_some(End::Unplaced);
     }
+
     let is_waiting = waits(state, desired);
     let is_complete = state.lrps.rollout(guid.as_str())?.stage == RolloutStage::Complete;
     let has_all = instances(state, guid).len() == desired.instances() as usize;
     let has_no_old_copies = state.lrps.groups_of(guid).all(|(_, group)| group.records().count() == 1);
-    match (has_all && has_no_old_copies, is_complete, is_waiting) {
-        (true, true, _) => Some(End::Complete),
-        (true, _, true) => Some(End::Waits),
-        _ => None,
+    if !has_all || !has_no_old_copies {
+        return None;
     }
+    if is_complete { Some(End::Complete) } else { is_waiting.then_some(End::Waits) }
 }
 
 /// The indexes that find no cell.
@@ -166,7 +172,8 @@ fn instances(state: &State, guid: &ProcessGuid) -> BTreeMap<u32, InstanceKey> {
     healthy.collect()
 }
 
-/// The first difference between a plan and its update.
+/// Describes the first difference between a plan and its update: in the version, the kind of end, the unplaced index,
+/// the replaced indexes or the cells. `before` has the healthy instances from before the update.
 fn first_difference(
     plan: &LrpPlan,
     applied: &LrpApplied,
@@ -178,6 +185,7 @@ fn first_difference(
     if applied.version != plan.version {
         return Some(format!("version {} followed", applied.version));
     }
+
     // With several at once, the places depend on the order in which instances become healthy.
     let rules = state.lrps.rollout(guid.as_str())?.rules;
     let is_placement_predictable = rules.at_once == 1;
@@ -199,21 +207,23 @@ fn first_difference(
         }
         return None;
     }
+
     let after = instances(state, guid);
-    let new = || after.iter().filter(|(index, instance)| before.get(*index) != Some(*instance));
-    let replaced: BTreeSet<u32> = new().map(|(index, _)| *index).collect();
+    let new_instances = || after.iter().filter(|(index, instance)| before.get(*index) != Some(*instance));
+    let replaced: BTreeSet<u32> = new_instances().map(|(index, _)| *index).collect();
     if replaced != plan.replaced.iter().copied().collect::<BTreeSet<_>>() {
         return Some(format!("it replaced {replaced:?}"));
     }
-    let name = |instance: &InstanceKey| format!("cell-{}", instance.cell.node);
-    let cells: BTreeSet<String> = new().map(|(_, instance)| name(instance)).collect();
+
+    let cell_name = |instance: &InstanceKey| format!("cell-{}", instance.cell.node);
+    let cells: BTreeSet<String> = new_instances().map(|(_, instance)| cell_name(instance)).collect();
     let planned: BTreeSet<String> = plan.cells.iter().cloned().collect();
     // The plan expects a removed index to have ended before the next placement. It may still take room on the planned
     // cell if another index stops its old instance at the same time, or if its stop is delayed for a whole step.
     let mut removed = before.iter().filter(|(index, _)| !after.contains_key(index));
     let may_stop_late =
         rules.order == ReplacementOrder::StopFirst || rules.stop_after_ms >= rules.healthy_for_ms;
-    let may_differ = may_stop_late && removed.any(|(_, it)| planned.contains(&name(it)));
+    let may_differ = may_stop_late && removed.any(|(_, instance)| planned.contains(&cell_name(instance)));
     let is_expected = cells == planned || may_differ;
     if is_placement_predictable && !before.is_empty() && !is_expected {
         return Some(format!("it used {cells:?}"));

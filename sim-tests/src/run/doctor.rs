@@ -40,12 +40,13 @@ pub(super) async fn examine(world: &World) {
     if probes::excused(NAME, !rest::must_be_healthy(world)) {
         return;
     }
-    let first = findings(world).await;
-    if first.is_empty() {
+    let first_findings = findings(world).await;
+    if first_findings.is_empty() {
         return;
     }
+    // Only a finding that a second examination confirms counts.
     tokio::time::sleep(doctor::LASTS_MIN).await;
-    let found = doctor::lasting(&first, findings(world).await);
+    let found = doctor::lasting(&first_findings, findings(world).await);
     if !found.is_empty() {
         let found = format!("{found:?}");
         world.machines.oracle.violated(NAME, found);
@@ -116,7 +117,8 @@ fn without_filter(state: &State) -> impl Iterator<Item = &ProcessGuid> {
     lacking.map(|(key, _)| &key.guid)
 }
 
-/// The problems of the cluster that faults have left, and that the doctor must report.
+/// Returns the problems of the cluster that faults have left, and that the doctor must report. The clock counts as
+/// wrong if log time is at least `ahead_min` ahead of the true time.
 fn left_by_faults(world: &World, ahead_min: Duration) -> impl Iterator<Item = Problem> {
     let state = world.machines.oracle.committed_state();
     // Log time stays ahead if most clocks were ahead at once. `log_time_is_true.rs` checks that a single wrong clock
@@ -138,6 +140,7 @@ fn left_by_faults(world: &World, ahead_min: Duration) -> impl Iterator<Item = Pr
     problems.into_iter()
 }
 
+/// Whether the simulator itself causes this problem, so that the doctor may report it in a healthy cluster.
 fn is_on_purpose(world: &World, problem: Problem) -> bool {
     match problem {
         // Only some clusters require tokens, and no node makes backups by itself.

@@ -105,7 +105,8 @@ pub(super) struct Participants<'a> {
 }
 
 impl Participants<'_> {
-    /// Runs all phases.
+    /// Runs all phases: starts the clients, injects the faults, heals the cluster, waits until all work has settled,
+    /// and judges the results.
     pub(super) async fn run_phases<S, F>(&self, mut rng: SmallRng, scenario: S)
     where
         S: FnOnce(World, Workload) -> F,
@@ -118,6 +119,8 @@ impl Participants<'_> {
         if plan.auth.clients > 0 || plan.scenario.is_some() {
             auth.set_up(newer_rng.random()).await;
         }
+
+        // Start the clients, and let the workers join.
         let mut clients: Vec<_> = (1..=plan.load.clients)
             .map(|id| tokio::task::spawn_local(workload.client(id, rng.random()).run(plan.load.clone())))
             .collect();
@@ -129,7 +132,7 @@ impl Participants<'_> {
         clients.extend((0..plan.retention.clients).map(|_| {
             tokio::task::spawn_local(readers.client(newer_rng.random()).run(plan.retention.think_max))
         }));
-        let keeper = plan
+        let trimming = plan
             .retention
             .keeps_few()
             .then(|| tokio::task::spawn_local(retention::keep_few(world.clone(), plan.retention.clone())));
@@ -149,6 +152,8 @@ impl Participants<'_> {
                 scenario::Cluster::set_up(world.clone(), Arc::clone(trace), plan.seed, has_faults).await,
             );
         }
+
+        // Inject the faults while the operators and the scenario run.
         let fault_injector = tokio::task::spawn_local(faults::carry_out(
             world.clone(),
             Arc::clone(trace),
@@ -166,6 +171,7 @@ impl Participants<'_> {
         // this instant would outlast the healing.
         drop(fault_injector.await);
 
+        // Heal a majority first if the plan says so, and then all nodes.
         let mut undraining = None;
         if plan.heal == Heal::CoreFirst {
             let core = faults::heal_majority(world, &mut rng);
@@ -185,20 +191,24 @@ impl Participants<'_> {
         }
         self.settle_servers().await;
         worker_load::settle(world, joining).await;
+
+        // Stop the clients, and check that every node serves.
         browsing.browsers.stay(world.serving());
         self.close_loads();
-        if let Some(keeper) = keeper {
-            keeper.abort();
+        if let Some(trimming) = trimming {
+            trimming.abort();
         }
         for client in clients {
             client.await.expect("clients do not panic");
         }
         self.check_writes_succeed(&world.serving(), self.election_time(), CHECKER, rng.random()).await;
         self.read_everything(&plan.load, rng.random()).await;
+
+        // Let the remaining work of each load end, and check the cluster at rest.
         data_load::settle(world).await;
         stack_load::settle(world).await;
         let cleaning = tokio::task::spawn_local(cleaner::clean(world.clone()));
-        let deciding = tokio::task::spawn_local(control::cleaner::clean(world.clone()));
+        let approving = tokio::task::spawn_local(control::cleaner::clean(world.clone()));
         trigger_load::settle(&mut self.pipelines.client(plan.seed)).await;
         if plan.pipelines.secrets > 0 {
             certificate_load::settle(&mut self.pipelines.client(plan.seed)).await;
@@ -209,7 +219,7 @@ impl Participants<'_> {
         drop(cleaning_up);
         log_load::settle(world, plan.seed ^ LOGS).await;
         blob_load::settle(world).await;
-        deciding.abort();
+        approving.abort();
         tailing.tailers.settle(world.serving()).await;
         drop(tailing);
         undraining.abort();
@@ -219,6 +229,7 @@ impl Participants<'_> {
         doctor::examine(world).await;
         cleaning.abort();
         polling.abort();
+
         if plan.scenario.is_none() {
             self.judge_loads();
         }
@@ -414,7 +425,8 @@ impl Participants<'_> {
     }
 }
 
-/// Waits until every request has ended and all desired instances run. Judges the rest if that takes too long.
+/// Waits until every request has ended and all desired instances run, or until `SETTLED_WITHIN` has passed. Then
+/// gives the final state to the invariants, which judge whatever is left.
 pub(crate) async fn settle(world: &World) {
     let start = Instant::now();
     let Machines { oracle, processes, instances, .. } = &*world.machines;
@@ -424,13 +436,13 @@ pub(crate) async fn settle(world: &World) {
         let serving = [world.serving(), world.machines.workers()].concat();
         let state = oracle.committed_state();
         let running = processes.running();
-        let are_back =
+        let are_nodes_available =
             serving.iter().filter_map(|node| state.record(NodeId(*node))).all(NodeRecord::is_available);
         let units = instances.running();
         let is_settled = state.requests.is_empty()
             && state.triggers.pending().next().is_none()
             && running.is_empty()
-            && are_back
+            && are_nodes_available
             && convergence_leaves_nothing::away(&state).is_none()
             && instances_match_desires::difference(&state, &units).is_none()
             && volumes_keep_their_data::pending_removal_or_transfer(&state).is_none()
@@ -447,6 +459,8 @@ pub(crate) async fn settle(world: &World) {
     }
 }
 
+/// Compares what the clients were told with the newest view of any serving node, and checks that the history of every
+/// key is linearizable.
 fn judge(world: &World, workload: &Workload, requests: &Requests) {
     let oracle = &world.machines.oracle;
     let history = workload.history();
@@ -461,6 +475,7 @@ fn judge(world: &World, workload: &Workload, requests: &Requests) {
         verdict::check(requests, oracle, &view);
         auth_load::verdict::check(oracle, &view);
     }
+
     let name = "every key is linearizable";
     if !probes::excused(name, !keys_were_remembered(oracle))
         && let Err(found) = linearizable::check(&history)

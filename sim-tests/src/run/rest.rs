@@ -32,18 +32,19 @@ pub(super) async fn await_rest(world: &World) {
     }
     let start = Instant::now();
     loop {
-        let before = oracle.committed_state().index();
+        let index_before = oracle.committed_state().index();
         tokio::time::sleep(WATCHED_FOR).await;
         let state = oracle.committed_state();
-        let entries = state.index() - before;
+        let new_entries = state.index() - index_before;
         // Instances without a cell are tried again, and so are the callbacks of tasks.
         let waiting = state.lrps.unplaced().count() + state.tasks.len();
-        if entries <= (ENTRIES_MAX + waiting) as u64 {
+        if new_entries <= (ENTRIES_MAX + waiting) as u64 {
             return;
         }
         if start.elapsed() > RESTS_WITHIN {
-            let found =
-                format!("{entries} entries within {WATCHED_FOR:?}, and {waiting} instances and tasks wait");
+            let found = format!(
+                "{new_entries} entries within {WATCHED_FOR:?}, and {waiting} instances and tasks wait"
+            );
             return oracle.violated(NAME, found);
         }
     }

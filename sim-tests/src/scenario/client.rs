@@ -61,19 +61,26 @@ impl<'a> Client<'a> {
         Self { cluster, name, rng, variables, headers: HeaderMap::new(), server: None, matched: 0 }
     }
 
+    /// Executes a statement after substituting its variables. The prefixes `in`, `after` and `for` take a time, and
+    /// repeat the statement that follows it.
     pub(super) async fn execute(&mut self, statement: &str) -> anyhow::Result<()> {
         let statement = pattern::substitute(statement, &self.variables)?;
-        let (word, rest) = first_word(&statement);
-        let (time, inner) = first_word(rest);
-        match (word, time.split_once("..")) {
-            ("in", _) => self.poll(Duration::ZERO, seconds(time)?, inner).await,
+        let (keyword, rest) = first_word(&statement);
+        let (time, timed_statement) = first_word(rest);
+        match (keyword, time.split_once("..")) {
+            ("in", _) => self.poll(Duration::ZERO, seconds(time)?, timed_statement).await,
             ("after", Some((earliest, latest))) => {
-                self.poll(seconds(earliest)?, seconds(latest)?, inner).await
+                self.poll(seconds(earliest)?, seconds(latest)?, timed_statement).await
             }
             ("after", None) => {
-                self.poll(seconds(time)?.saturating_sub(TOLERANCE), seconds(time)? + TOLERANCE, inner).await
+                self.poll(
+                    seconds(time)?.saturating_sub(TOLERANCE),
+                    seconds(time)? + TOLERANCE,
+                    timed_statement,
+                )
+                .await
             }
-            ("for", _) => self.check_holds_for(seconds(time)?, inner).await,
+            ("for", _) => self.check_holds_for(seconds(time)?, timed_statement).await,
             ("started" | "running", _) => self.poll(Duration::ZERO, STARTED_WITHIN, &statement).await,
             _ => self.attempt(&statement).await,
         }
@@ -114,71 +121,87 @@ impl<'a> Client<'a> {
         Ok(())
     }
 
+    /// Executes a statement once. It has the form `KEYWORD ARGUMENTS`, and may end with ` -> ` and the expected
+    /// response.
     async fn attempt(&mut self, statement: &str) -> anyhow::Result<()> {
         let (action, expected) = statement.split_once(" -> ").unwrap_or((statement, ""));
-        let (word, rest) = first_word(action);
-        let (first, last) = first_word(rest);
-        match word {
+        let (keyword, arguments) = first_word(action);
+        let (first_argument, other_arguments) = first_word(arguments);
+        match keyword {
             "GET" | "PUT" | "POST" | "PATCH" | "DELETE" => {
-                let is_body = last.starts_with(['{', '[']) || !last.contains([' ', ';', '>']);
-                let takes_body = !matches!(word, "GET" | "DELETE");
-                ensure!(last.is_empty() || (is_body && takes_body), "`{last}` is no body of this call");
-                self.call(word, first, &value(last)?, expected).await?;
+                let is_body =
+                    other_arguments.starts_with(['{', '[']) || !other_arguments.contains([' ', ';', '>']);
+                let takes_body = !matches!(keyword, "GET" | "DELETE");
+                ensure!(
+                    other_arguments.is_empty() || (is_body && takes_body),
+                    "`{other_arguments}` is no body of this call"
+                );
+                self.call(keyword, first_argument, &value(other_arguments)?, expected).await?;
             }
             "run" => {
                 let path = format!("{}.yaml", self.name);
-                let body = json!({ "spec": path, "files": [{ "path": path, "text": rest }] });
+                let body = json!({ "spec": path, "files": [{ "path": path, "text": arguments }] });
                 self.call("POST", "runs", &body, expected).await?;
             }
-            "spec" => self.push(first, last, expected).await?,
+            "spec" => self.push(first_argument, other_arguments, expected).await?,
             "apply" => {
-                let (name, manifest) = self.manifest(rest, "process_guid")?;
+                let (name, manifest) = self.manifest(arguments, "process_guid")?;
                 self.call("PUT", &format!("lrps/{name}"), &manifest, expected).await?;
             }
             "desire" => {
-                let (_, manifest) = self.manifest(rest, "process_guid")?;
+                let (_, manifest) = self.manifest(arguments, "process_guid")?;
                 self.call("POST", "/v1/desired_lrps", &manifest, expected).await?;
             }
             "task" => {
-                let (_, manifest) = self.manifest(rest, "task_guid")?;
+                let (_, manifest) = self.manifest(arguments, "task_guid")?;
                 self.call("POST", "/v1/tasks", &manifest, expected).await?;
             }
             "join" if matches!(expected, "" | "refused") => {
-                let is_admitted = self.join(&rest.parse()?).await;
+                let is_admitted = self.join(&arguments.parse()?).await;
                 let expects_admission = expected != "refused";
                 ensure!(is_admitted == expects_admission, "the server decides otherwise");
             }
-            _ if !expected.is_empty() => bail!("`{word}` has no such response"),
-            "started" | "running" if rest.is_empty() => bail!("name the processes, or write `nothing`"),
+            _ if !expected.is_empty() => bail!("`{keyword}` has no such response"),
+            "started" | "running" if arguments.is_empty() => bail!("name the processes, or write `nothing`"),
             "started" => {
                 let started = self.cluster.processes.started(&self.name).split_off(self.matched);
-                ensure!(pattern::matches_processes(rest, &started), "{started:?}");
+                ensure!(pattern::matches_processes(arguments, &started), "{started:?}");
                 self.matched += started.len();
             }
             "running" => {
                 let running = self.cluster.processes.running(&self.name);
-                ensure!(pattern::matches_processes(rest, &running), "{running:?}");
+                ensure!(pattern::matches_processes(arguments, &running), "{running:?}");
             }
-            "with" if rest.is_empty() => self.headers.clear(),
+            "with" if arguments.is_empty() => self.headers.clear(),
             "with" => {
-                _ = self.headers.insert(first.trim_end_matches(':').parse::<HeaderName>()?, last.parse()?);
+                _ = self.headers.insert(
+                    first_argument.trim_end_matches(':').parse::<HeaderName>()?,
+                    other_arguments.parse()?,
+                );
             }
             "via" => {
-                let position = MACHINES.iter().position(|name| *name == rest).context("no such machine")?;
+                let position =
+                    MACHINES.iter().position(|name| *name == arguments).context("no such machine")?;
                 self.server = Some(position as u64 + 1);
             }
             "let" => {
-                self.variables.insert(first.to_owned(), last.to_owned());
-                self.cluster.variables.borrow_mut().insert(first.to_owned(), last.to_owned());
+                self.variables.insert(first_argument.to_owned(), other_arguments.to_owned());
+                self.cluster
+                    .variables
+                    .borrow_mut()
+                    .insert(first_argument.to_owned(), other_arguments.to_owned());
             }
             "time" => {
-                let time = self.cluster.world.machines.machine(1).clock.wall().after(seconds(last)?);
-                self.variables
-                    .insert(first.to_owned(), pattern::plain(&json!(UtcTime::from_unix_nanos(time.0))));
+                let time =
+                    self.cluster.world.machines.machine(1).clock.wall().after(seconds(other_arguments)?);
+                self.variables.insert(
+                    first_argument.to_owned(),
+                    pattern::plain(&json!(UtcTime::from_unix_nanos(time.0))),
+                );
             }
-            "sign" => _ = self.variables.insert("jwt".to_owned(), provider::id_token(0, &value(rest)?)),
-            "wait" => sleep(seconds(rest)?).await,
-            "fault" => self.inject(seconds(first)?, last)?,
+            "sign" => _ = self.variables.insert("jwt".to_owned(), provider::id_token(0, &value(arguments)?)),
+            "wait" => sleep(seconds(arguments)?).await,
+            "fault" => self.inject(seconds(first_argument)?, other_arguments)?,
             _ => bail!("there is no such statement"),
         }
         Ok(())
@@ -193,10 +216,12 @@ impl<'a> Client<'a> {
             .uri(format!("{prefix}{path}"))
             .body(Bytes::from(pattern::plain(body)))?;
         *request.headers_mut() = self.headers.clone();
+        // `Authorization: none` asks for a call without any token.
         if self.headers.get(header::AUTHORIZATION).is_some_and(|token| token == "none") {
             request.headers_mut().remove(header::AUTHORIZATION);
             request.extensions_mut().insert(Anonymous);
         }
+
         let (head, body) = self.send(request).await?.into_parts();
         for (variable, name) in FROM_HEADERS {
             if let Some(value) = head.headers.get(name) {
@@ -209,14 +234,16 @@ impl<'a> Client<'a> {
         {
             self.variables.insert("id".to_owned(), id.to_owned());
         }
-        let (has_status, pattern) = match first_word(expected) {
+
+        let (status_matches, pattern) = match first_word(expected) {
             (status, pattern) if status.parse::<StatusCode>().is_ok() => {
                 (head.status.as_str() == status, pattern)
             }
             _ => (head.status.is_success(), expected),
         };
-        let has_body = pattern.is_empty() || pattern::matches(&value(pattern)?, &body, &mut self.variables);
-        ensure!(has_status && has_body, "{} {body}", head.status);
+        let body_matches =
+            pattern.is_empty() || pattern::matches(&value(pattern)?, &body, &mut self.variables);
+        ensure!(status_matches && body_matches, "{} {body}", head.status);
         Ok(())
     }
 
@@ -230,7 +257,7 @@ impl<'a> Client<'a> {
         for _ in 0..repeats {
             let is_refusal =
                 |status| [StatusCode::SERVICE_UNAVAILABLE, StatusCode::TOO_MANY_REQUESTS].contains(&status);
-            if response.as_ref().is_ok_and(|it| !is_refusal(it.status())) {
+            if response.as_ref().is_ok_and(|response| !is_refusal(response.status())) {
                 break;
             }
             sleep(POLL_EVERY).await;
@@ -239,13 +266,15 @@ impl<'a> Client<'a> {
         response
     }
 
-    /// Adds or replaces one spec.
+    /// Adds or replaces one spec, by pushing all specs on the condition that their current version has not changed.
+    /// Remembers the new spec unless the statement expects a refusal.
     async fn push(&mut self, name: &str, text: &str, expected: &str) -> anyhow::Result<()> {
         let mut specs = self.cluster.specs.lock().await;
         let mut pushed = specs.clone();
         pushed.insert(format!("{name}.yaml"), text.to_owned());
         let files: Vec<Value> =
             pushed.iter().map(|(path, text)| json!({ "path": path, "text": text })).collect();
+
         let (condition, version) =
             match self.cluster.world.machines.oracle.committed_state().specs.current_id() {
                 Some(current) => (header::IF_MATCH, format!("\"{current}\"")),
@@ -262,7 +291,8 @@ impl<'a> Client<'a> {
         Ok(())
     }
 
-    /// Completes a manifest, and returns it with its name.
+    /// Parses a manifest, fills in the defaults, and expands its `run` commands. Its `name`, by default that of the
+    /// case, moves to the field `name_field`. Returns the name and the manifest.
     fn manifest(&self, text: &str, name_field: &str) -> anyhow::Result<(String, Value)> {
         let Value::Object(mut fields) = value(text)? else { bail!("a manifest is a mapping") };
         let name = fields.remove("name").map_or_else(|| self.name.clone(), |name| pattern::plain(&name));
@@ -277,7 +307,8 @@ impl<'a> Client<'a> {
         Ok((name, fields.into()))
     }
 
-    /// Whether the cluster admits a new machine. A server then starts, but a worker does not.
+    /// Asks the cluster to admit a new machine with this token, and returns whether it did. A server then starts, but
+    /// a worker does not.
     async fn join(&mut self, token: &JoinToken) -> bool {
         let world = &self.cluster.world;
         if !token.is_worker {

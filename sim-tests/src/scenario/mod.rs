@@ -117,6 +117,8 @@ impl Cluster {
         }
     }
 
+    /// Executes the statements of a case after `delay`, and removes its LRPs. The first statement that fails violates
+    /// the promise of the case.
     async fn check(&self, file: &str, case: &Case, delay: Duration) {
         sleep(delay).await;
         let mut client = Client::new(self, case);

@@ -23,7 +23,8 @@ pub(super) fn substitute(text: &str, variables: &Variables) -> anyhow::Result<St
     Ok(replaced)
 }
 
-/// Whether a value has all that the pattern names. `=name` matches any value but null, and stores it.
+/// Whether a value has all that the pattern names; an object may have more fields. `=name` matches any value but
+/// null, and stores it in `variables`. `+word -other` matches a value whose text contains `word` and not `other`.
 pub(super) fn matches(pattern: &Value, found: &Value, variables: &mut Variables) -> bool {
     match (pattern, found) {
         (Value::Object(fields), Value::Object(_)) => {
@@ -50,18 +51,21 @@ pub(super) fn matches(pattern: &Value, found: &Value, variables: &mut Variables)
 /// Whether each pattern matches a process of its own, and no process is left. Commas separate the patterns, and
 /// `>` the groups of them that must be in order.
 pub(super) fn matches_processes(patterns: &str, processes: &[String]) -> bool {
-    let mut left = processes;
+    let mut unmatched = processes;
     let groups = patterns.split(" > ").filter(|group| *group != "nothing");
     for group in groups.map(|group| group.split(", ").collect::<Vec<_>>()) {
-        let Some(mut candidates) = left.split_off(..group.len()).map(Vec::from_iter) else { return false };
+        let Some(mut candidates) = unmatched.split_off(..group.len()).map(Vec::from_iter) else {
+            return false;
+        };
         for pattern in group {
-            let is_match =
-                |process: &&String| has_words(pattern, |word| process.split(' ').any(|own| own == word));
-            let Some(at) = candidates.iter().position(is_match) else { return false };
-            candidates.remove(at);
+            let is_match = |process: &&String| {
+                has_words(pattern, |word| process.split(' ').any(|process_word| process_word == word))
+            };
+            let Some(position) = candidates.iter().position(is_match) else { return false };
+            candidates.remove(position);
         }
     }
-    left.is_empty()
+    unmatched.is_empty()
 }
 
 /// Whether `has` is false for each `-word`, and true for each `+word` and each plain word.

@@ -92,6 +92,8 @@ impl Invariant for Observer {
 }
 
 impl Observer {
+    /// Adds the process of a try to the log, described by its step, its machine and all that it was given. Also
+    /// remembers which try makes its archive, so that later steps can name their inputs.
     fn log_try(&mut self, process: &Process) {
         let key = process.key;
         let given = &process.given;
@@ -100,6 +102,7 @@ impl Observer {
         let try_no = key.try_no.0;
         let name = given.env.get("item").map_or_else(|| name.to_string(), |item| format!("{name}[{item}]"));
         self.archives.insert(artifact_of(&process.try_id()), format!("{name}.{try_no}"));
+
         let mut words = vec![format!(
             "{name} @{} try={try_no} epoch={} {}",
             machine(process.node),
@@ -120,6 +123,7 @@ impl Observer {
             .map(|archive| self.archives.get(archive).unwrap_or(archive).as_str())
             .collect();
         words.push(format!("inputs={}", inputs.join("+")));
+
         let root = self.claims.policy(key.request).parent.map_or(key.request, |parent| parent.root);
         let owner = self.claims.created(root).request_type.to_string();
         self.log.lock().push(Entry { owner, words: words.join(" "), running: Some(key.to_string()) });

@@ -36,7 +36,8 @@ impl Case {
     }
 }
 
-/// Returns the cases of each part.
+/// Parses a scenario, and returns the cases of each part. `---` separates parts, `# PROMISE` begins a case, `; `
+/// separates statements, and an indented line continues the last statement.
 pub(super) fn parse(text: &str) -> anyhow::Result<Vec<Vec<Case>>> {
     let mut parts = Vec::new();
     let mut cases = Vec::<Case>::new();
@@ -62,6 +63,7 @@ pub(super) fn parse(text: &str) -> anyhow::Result<Vec<Vec<Case>>> {
             }
         }
     }
+
     parts.push(cases);
     ensure!(parts.iter().all(|cases| !cases.is_empty()), "each part needs a case");
     match parts.iter().flatten().find(|case| case.statements.is_empty()) {
@@ -78,11 +80,11 @@ fn expand(statement: &str) -> Vec<String> {
         let takes_argument = long.concat().contains('%');
         *short == word && (rest.is_empty() || takes_argument)
     });
-    let Some((_, [before @ .., last])) = short_form else {
+    let Some((_, [earlier_statements @ .., last_statement])) = short_form else {
         return vec![statement.to_owned()];
     };
-    let mut statements: Vec<String> = before.iter().map(|long| long.replace('%', rest)).collect();
-    statements.push(last.replace('%', rest) + expected);
+    let mut statements: Vec<String> = earlier_statements.iter().map(|long| long.replace('%', rest)).collect();
+    statements.push(last_statement.replace('%', rest) + expected);
     statements
 }
 

@@ -37,6 +37,8 @@ fn time_of(parts: &[Vec<Case>]) -> Duration {
 }
 
 impl Cluster {
+    /// Runs all cases without checking their expectations. A part starts every `PART_INTERVAL`, and its cases start
+    /// one after the other at random intervals.
     pub(super) async fn play_parts(&self, parts: &[Vec<Case>]) {
         let mut cases = Vec::new();
         for (part, number) in parts.iter().zip(0..) {
@@ -66,6 +68,8 @@ pub(crate) async fn clean_up(world: World) {
     join(cleaner::clean(world.clone()), end_work(&world)).await;
 }
 
+/// Resets the settings, cancels tasks, and ends requests, in rounds and for ever. Requests first get time to end by
+/// themselves, are then stopped, and are finally force-stopped.
 async fn end_work(world: &World) {
     let start = Instant::now();
     loop {

@@ -43,6 +43,8 @@ pub(crate) fn check_response(oracle: &Oracle, response: &Response<Bytes>) {
     }
 }
 
+/// Makes one random call: deletes, lists or sets secrets, rotates their key during a write, or runs a step that uses
+/// a secret.
 pub(crate) async fn act(client: &mut PipelineClient) {
     let variable = VARIABLES[client.rng.random_range(0..VARIABLES.len())];
     let secret = secret_of(variable);
@@ -55,13 +57,13 @@ pub(crate) async fn act(client: &mut PipelineClient) {
         1 => drop(client.send(&Call::new(Method::GET, "/cluster/v1/secrets")).await),
         2..5 => {
             // The new key may become current while the value is on its way.
-            let mut other = client.shared.client(client.rng.random());
+            let mut second_client = client.shared.client(client.rng.random());
             let wait = Duration::from_millis(client.rng.random_range(0..15));
-            let late = async {
+            let delayed_put = async {
                 tokio::time::sleep(wait).await;
-                other.write(&put).await
+                second_client.write(&put).await
             };
-            futures::future::join(client.send(&rotate), late).await;
+            futures::future::join(client.send(&rotate), delayed_put).await;
         }
         5..8 => drop(client.write(&put).await),
         _ => {
@@ -73,7 +75,8 @@ pub(crate) async fn act(client: &mut PipelineClient) {
     }
 }
 
-/// Now and then deletes the keys of a node and restarts it, if two other nodes and all the rest have them.
+/// Now and then deletes the keys of a node and restarts it. It does so only if at least three nodes serve and each of
+/// them has these keys, so that no key is lost for good.
 pub(crate) async fn lose_keys(world: World, seed: u64) {
     let machines = &world.machines;
     let mut rng = SmallRng::seed_from_u64(seed);

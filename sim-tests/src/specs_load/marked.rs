@@ -31,21 +31,24 @@ pub(crate) fn files(specs_seed: u64, mark: &str) -> Vec<SpecFile> {
     files
 }
 
-/// The text of the marked file. A mark consists of lower-case letters, digits and hyphens.
+/// Returns the text of the marked file. The mark decides the ACL of the guarded request, and the names and the number
+/// of the nodes of the marked one. A mark consists of lower-case letters, digits and hyphens.
 fn text(mark: &str) -> String {
     let args = "args: {required: [{name: cmd, desc: Program}, {name: args, desc: Its words}]}";
-    let sum = mark.bytes().map(usize::from).sum::<usize>();
-    let acl = match sum / NODES_MAX % 3 {
+    let byte_sum = mark.bytes().map(usize::from).sum::<usize>();
+    let acl = match byte_sum / NODES_MAX % 3 {
         0 => "    acl:\n      - {role: deploy, ops: [start]}\n      - {role: oncall, admin: true}\n",
         1 => "    acl:\n      - {role: oncall, ops: [start, stop]}\n      - {role: deploy, ops: [stop]}\n",
         _ => "",
     };
+
     let mut text = "sequences:\n".to_owned();
     let guard = "{category: job, type: shell-command, args: [{expected: cmd}, {expected: args}], deps: []}";
     write!(text, "  {GUARDED}:\n    request: true\n{acl}    {args}\n    nodes:\n      guard: {guard}\n")
         .expect("a String takes all");
+
     write!(text, "  {MARKED}:\n    request: true\n    {args}\n    nodes:\n").expect("a String takes all");
-    let count = 1 + sum % NODES_MAX;
+    let count = 1 + byte_sum % NODES_MAX;
     for node in 0..count {
         let args = "args: [{expected: cmd}, {expected: args}]";
         writeln!(

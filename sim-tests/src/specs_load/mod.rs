@@ -134,6 +134,8 @@ impl SpecClient {
         }
     }
 
+    /// Pushes a version of the specs, on the condition that the version which this client knows is still current. A
+    /// few pushes have a syntax error, and exactly those must get a 400.
     async fn push(&mut self) {
         if self.rng.random_bool(LIST_FIRST_ODDS) {
             self.list_versions().await;
@@ -146,10 +148,11 @@ impl SpecClient {
         let files = marked::files(self.shared.specs_seed, &mark).into_iter();
         let mut files: Vec<SpecText> =
             files.map(|file| SpecText { path: file.path.to_string(), text: file.text.to_string() }).collect();
-        let is_wrong = self.rng.random_bool(WRONG_ODDS);
-        if is_wrong {
+        let has_syntax_error = self.rng.random_bool(WRONG_ODDS);
+        if has_syntax_error {
             files.push(SpecText { path: "wrong.yaml".to_owned(), text: "sequences: [".to_owned() });
         }
+
         let body = serde_json::to_string(&SpecsPush { files }).expect("wire types are plain data");
         let call = self.conditional(Call::new(Method::PUT, PATH).with_body(body));
         let Answer::Response(response) =
@@ -157,19 +160,20 @@ impl SpecClient {
         else {
             return;
         };
-        if is_wrong != (response.status() == StatusCode::BAD_REQUEST) {
+        if has_syntax_error != (response.status() == StatusCode::BAD_REQUEST) {
             self.shared.calls.misunderstood("a push", &response);
         }
         self.handle_push_response("a push", &response);
     }
 
+    /// Reverts the specs to a random version from the last list that this client has read.
     async fn revert(&mut self) {
         if self.rng.random_bool(LIST_FIRST_ODDS) {
             self.list_versions().await;
         }
         let chosen = self.rng.random_range(0..self.kept.len().max(1));
-        let Some(to) = self.kept.get(chosen).cloned() else { return };
-        let call = self.conditional(Call::new(Method::POST, format!("{PATH}/{to}/revert")));
+        let Some(version) = self.kept.get(chosen).cloned() else { return };
+        let call = self.conditional(Call::new(Method::POST, format!("{PATH}/{version}/revert")));
         let Answer::Response(response) =
             self.shared.calls.write(&mut self.rng, &call, &Bearer::Everybody).await
         else {
@@ -186,6 +190,7 @@ impl SpecClient {
         }
     }
 
+    /// Remembers the new version after a push or a revert, and reports an unexpected status. `what` names the call.
     fn handle_push_response(&mut self, what: &str, response: &Response<Bytes>) {
         match response.status() {
             StatusCode::OK => match serde_json::from_slice::<SpecsPushed>(response.body()) {
@@ -215,6 +220,7 @@ impl SpecClient {
             let found = format!("index {highest_seen_index} had been answered before, and then {index}");
             oracle.violated("an acknowledged push is seen by every later read", found);
         }
+
         let shown: Vec<(u64, String)> =
             list.versions.iter().map(|version| (version.number, version.version.clone())).collect();
         let stored = oracle.state_at(index).map(|state| {
@@ -226,14 +232,17 @@ impl SpecClient {
             let found = format!("index {index} has {stored:?}, and {list:?} was shown");
             oracle.violated("a list of specs is the state at its index", found);
         }
+
         self.current = list.current;
         self.kept = shown.into_iter().map(|(_, id)| id).collect();
     }
 
+    /// Starts a marked request, and tells the oracle from which version of the specs the response says it was built.
     async fn start(&mut self) {
         self.marks += 1;
-        let words = format!("{} 0 mark-{}-{}", self.rng.random_range(0..RUN_MS_MAX), self.id, self.marks);
-        let body = json!({ "type": marked::MARKED, "args": { "cmd": "work", "args": words } });
+        let program_args =
+            format!("{} 0 mark-{}-{}", self.rng.random_range(0..RUN_MS_MAX), self.id, self.marks);
+        let body = json!({ "type": marked::MARKED, "args": { "cmd": "work", "args": program_args } });
         let call = Call::new(Method::POST, "/api/v1/requests").with_body(body.to_string());
         let Answer::Response(response) =
             self.shared.calls.write(&mut self.rng, &call, &Bearer::Everybody).await

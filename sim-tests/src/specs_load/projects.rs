@@ -13,6 +13,7 @@ use crate::calls::{Answer, Bearer, Call};
 const ROUNDS: u64 = 3;
 
 impl SpecClients {
+    /// In each of a few rounds, lets two projects push at the same time, both on the condition of the same version.
     pub(crate) async fn push_for_projects(self, pause: Duration) {
         for round in (0..ROUNDS).take_while(|_| !self.is_closed.get()) {
             tokio::time::sleep(pause).await;
@@ -29,7 +30,8 @@ impl SpecClients {
         }
     }
 
-    /// Returns whether the push is known to be stored.
+    /// Creates the project if it is missing, and pushes one spec for it on the condition of `etag`. `mark` makes the
+    /// name of the file unique. Returns whether the push is known to be stored.
     async fn push_for(&self, project: &str, etag: &str, mark: u64) -> bool {
         let rng = &mut SmallRng::seed_from_u64(self.specs_seed ^ mark);
         if self.calls.oracle().committed_state().auth.policy().projects.get(project).is_none() {
@@ -37,6 +39,8 @@ impl SpecClients {
                 .with_body(json!({ "name": project }).to_string());
             self.calls.write(rng, &create, &Bearer::Everybody).await;
         }
+
+        // The schedule fires only on 29 February.
         let text = "{schedule: '0 0 29 2 *', steps: {a: {sleep: 1s}}}";
         let push = Call::new(Method::PUT, PATH)
             .with_body(json!({ "files": [{ "path": format!("leap{mark}.yaml"), "text": text }] }).to_string())

@@ -63,7 +63,7 @@ impl StackFile {
     /// Whether the target version of an LRP has a mistake.
     pub(super) fn is_never_healthy(state: &State, lrp: &DesiredRecord) -> bool {
         let rollout = state.lrps.rollout(lrp.guid.as_str());
-        let health = rollout.and_then(|it| state.lrps.program(&lrp.guid, it.wanted)?.health);
+        let health = rollout.and_then(|rollout| state.lrps.program(&lrp.guid, rollout.wanted)?.health);
         // The mistake is an argument of the health check.
         let mistake = format!("\"{}\"", Service::NEVER_HEALTHY);
         format!("{health:?}{:?}", lrp.definition).contains(&mistake)

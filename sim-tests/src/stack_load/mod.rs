@@ -105,6 +105,7 @@ impl StackClient {
             if !self.state().allows(versions::V7) {
                 continue;
             }
+            // A caller that vanishes drops its command in the middle.
             let lifetime = self.interruption().unwrap_or(Duration::MAX);
             let has_vanished = timeout(lifetime, Box::pin(self.act())).await.is_err();
             sometimes!(
@@ -120,6 +121,7 @@ impl StackClient {
         let user = &mut User { interrupts_after: self.interruption() };
         let wait_max = self.interruption().unwrap_or(RELEASE_TIME_MAX);
         let targets = &Targets { wait_max, ..Targets::default() };
+        // Until the stack exists, the command is always `up`.
         let choice = if self.state().compose.get(STACK).is_some() { self.rng.random_range(0..20) } else { 0 };
         match choice {
             0..11 => self.up(wait_max, client, user).await,
@@ -138,6 +140,7 @@ impl StackClient {
         }
     }
 
+    /// Edits the compose file at random, deploys it with random options, and checks the result.
     async fn up(&mut self, wait_max: Duration, client: &Client, user: &mut User) -> Result<(), Error> {
         self.file.borrow_mut().edit(&mut self.rng);
         let options = UpOptions {
@@ -155,16 +158,19 @@ impl StackClient {
 
     /// Checks that the release with this message has the result that `up` has returned.
     fn check_result(&self, message: &str, result: &Result<(), Error>) {
-        let told = match result {
+        let returned = match result {
             Ok(()) => ReleaseResult::Succeeded,
             Err(Error::Release(_)) => ReleaseResult::Failed,
+            // Other errors say nothing about the result of the release.
             Err(_) => return,
         };
         let state = self.state();
         let releases = state.compose.get(STACK).map(Stack::entries).unwrap_or_default();
-        if let Some(release) = releases.iter().find(|it| it.message == message && it.result != told) {
+        if let Some(release) =
+            releases.iter().find(|release| release.message == message && release.result != returned)
+        {
             let found =
-                format!("up was told {told:?}, and release {} is {:?}", release.number, release.result);
+                format!("up was told {returned:?}, and release {} is {:?}", release.number, release.result);
             self.world.machines.oracle.violated("the caller of a release learns its result", found);
         }
     }
@@ -183,8 +189,9 @@ impl StackClient {
     fn any_release(&mut self) -> Option<u32> {
         let state = self.state();
         let releases = state.compose.get(STACK).map(Stack::entries).unwrap_or_default();
-        let good = Vec::from_iter(releases.into_iter().filter(|it| it.result == ReleaseResult::Succeeded));
-        let number = good.choose(&mut self.rng)?.number;
+        let succeeded =
+            Vec::from_iter(releases.into_iter().filter(|release| release.result == ReleaseResult::Succeeded));
+        let number = succeeded.choose(&mut self.rng)?.number;
         let names_target: bool = self.rng.random();
         if names_target { Some(number) } else { None }
     }

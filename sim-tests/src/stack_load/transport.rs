@@ -53,6 +53,7 @@ impl Transport for SimTransport {
     }
 }
 
+/// Converts a complete or streamed response of the simulated network into one whose body is a stream of chunks.
 fn with_body(opened: Opened) -> Response<TransportBody> {
     let (head, pieces) = match opened {
         Opened::Whole(response) => return response.map(|body| stream::iter([Ok(body)]).boxed()),

@@ -32,6 +32,8 @@ struct Source {
     is_listed: bool,
 }
 
+/// Generates the YAML of a random steps file. Its steps may start the request types in `callable`. Only with `is_v5`
+/// may they use artifacts and compose steps.
 pub(super) fn draw(rng: &mut SmallRng, callable: &[&str], is_v5: bool) -> String {
     let has_artifacts = is_v5 && rng.random_bool(0.4);
     let mut generator = Generator { rng, callable, has_artifacts, steps: 0 };
@@ -48,16 +50,16 @@ pub(super) fn draw(rng: &mut SmallRng, callable: &[&str], is_v5: bool) -> String
     keys.join("\n") + "\n"
 }
 
-/// Steps that outlast a fault, and often their grace periods.
+/// Generates a file with two steps that outlast a fault, and often their grace periods.
 pub(super) fn long(rng: &mut SmallRng) -> String {
     let [a, b] = [(); 2].map(|()| {
         let ms = rng.random_range(3_000..25_000);
         let grace = [0, 1, 1, 3, 8, 30][rng.random_range(0..6)];
         let retry = rng.random_range(0..2);
         let timeout = rng.random_range(2..40);
-        let grace =
+        let grace_keys =
             format!("grace: {grace}s, env: {{SENT_GRACE: '{grace}'}}, idempotent: {}", rng.random_bool(0.4));
-        format!("{{run: [work, '{ms}', '0'], needs: [], {grace}, retry: {retry}, timeout: {timeout}s}}")
+        format!("{{run: [work, '{ms}', '0'], needs: [], {grace_keys}, retry: {retry}, timeout: {timeout}s}}")
     });
     // The owner of the request runs these sleeps itself, so one of them is running whenever the owner is drained.
     let ticks = "{each: [1, 2, 3, 4, 5, 6, 7, 8, 9, 10], parallel: 1, sleep: 1s, needs: []}";
@@ -68,24 +70,28 @@ pub(super) fn long(rng: &mut SmallRng) -> String {
 }
 
 impl Generator<'_> {
-    /// A mapping of steps, and the sources in it. Its steps may read those of `outer`.
+    /// Generates a YAML mapping of random steps, and returns it with the steps in it whose outputs later steps may
+    /// read. Its steps may read those of `outer`.
     fn group(&mut self, depth: usize, outer: &[Source]) -> (String, Vec<Source>) {
         let mut steps = Vec::new();
-        let mut inner = Vec::new();
+        let mut inner_sources = Vec::new();
         for _ in 0..self.rng.random_range(1..=4 - depth) {
             self.steps += 1;
             let name = format!("s{}", self.steps);
-            let at_once = self.maybe(0.2, "needs: []");
-            let visible = if at_once.is_some() { outer.to_vec() } else { [outer, &inner].concat() };
+            let empty_needs = self.maybe(0.2, "needs: []");
+            // A step with `needs: []` does not wait for the steps before it, so it cannot read their outputs.
+            let visible =
+                if empty_needs.is_some() { outer.to_vec() } else { [outer, &inner_sources].concat() };
             let (mut keys, sources) = self.step(&name, depth, &visible);
-            keys.extend(at_once);
+            keys.extend(empty_needs);
             steps.push(format!("{name}: {{{}}}", keys.join(", ")));
-            inner.extend(sources);
+            inner_sources.extend(sources);
         }
-        (format!("{{{}}}", steps.join(", ")), inner)
+        (format!("{{{}}}", steps.join(", ")), inner_sources)
     }
 
-    /// The keys of a step, and the sources in it.
+    /// Generates the keys of a random step, which may read the outputs of `visible`. Also returns the steps in it
+    /// whose outputs later steps may read.
     fn step(&mut self, name: &str, depth: usize, visible: &[Source]) -> (Vec<String>, Vec<Source>) {
         let mut keys = Vec::new();
         let mut sources = Vec::new();
@@ -113,6 +119,8 @@ impl Generator<'_> {
                 sources.push(Source { name: name.to_owned(), is_listed: false });
             }
         }
+
+        // Add the optional keys that any kind of step may have.
         if self.rng.random_bool(0.2) {
             keys.push(match visible.choose(self.rng).filter(|source| !source.is_listed) {
                 Some(source) => format!("each: \"${{{{ steps.{}.lines | default([]) }}}}\"", source.name),
@@ -136,6 +144,8 @@ impl Generator<'_> {
         (keys, sources)
     }
 
+    /// Generates the `run` key of a step: a program, its running time and its number of failures, followed by the
+    /// name and the output of up to three steps in `visible`.
     fn run(&mut self, visible: &[Source]) -> String {
         let program = ["work", "work", "work", "moody", "moody", "deaf"][self.rng.random_range(0..6)];
         let ms = 50 << self.rng.random_range(0..7);

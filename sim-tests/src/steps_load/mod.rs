@@ -30,6 +30,8 @@ pub(crate) fn files(specs_seed: u64) -> Vec<(String, String)> {
     PUSHED.iter().enumerate().map(file).collect()
 }
 
+/// Starts a random pushed or ad hoc request, or proposes a child twice. Before that it may stop a request with an
+/// adopted process, and change the retention of artifacts.
 pub(crate) async fn act(client: &mut PipelineClient) {
     if let Some(root) = with_adopted_try(client)
         && client.rng.random_bool(0.3)
@@ -37,6 +39,7 @@ pub(crate) async fn act(client: &mut PipelineClient) {
         client.send(&Call::new(Method::PUT, format!("/api/v1/requests/{root}/stop"))).await;
     }
     change_retention(client).await;
+
     let args = json!({ "flag": client.rng.random_bool(0.7) });
     match client.rng.random_range(0..14) {
         10.. if client.state().allows(versions::V5) => {
@@ -71,9 +74,9 @@ async fn change_retention(client: &mut PipelineClient) {
         let mut originals = state.requests.iter().filter_map(|live| live.policy.retry_of.as_ref());
         originals.any(|original| original.request == request)
     };
-    let keeps_none = state.blobs.iter().any(|(_, blob)| blob.requests.iter().copied().any(is_retried));
-    if keeps_none != state.settings.artifact_age_max().is_zero() {
-        let days = if keeps_none { 0 } else { 7 };
+    let wants_zero_days = state.blobs.iter().any(|(_, blob)| blob.requests.iter().copied().any(is_retried));
+    if wants_zero_days != state.settings.artifact_age_max().is_zero() {
+        let days = if wants_zero_days { 0 } else { 7 };
         let setting = Setting::ArtifactDays(days);
         let node = client.shared.calls.any_node(&mut client.rng);
         console::propose(&client.shared.world, node, Command::SetSetting(setting)).await;
@@ -100,6 +103,7 @@ async fn start_child_again(client: &mut PipelineClient) {
     let Some((child, parent)) = children.choose(&mut client.rng) else { return };
     let Some(progress) = state.requests.get(&parent.request).map(|live| &live.progress) else { return };
     let Some(incarnation) = progress.owner else { return };
+
     let request = parent.request;
     let job = parent.job_id;
     let try_no = parent.try_no;

@@ -45,7 +45,8 @@ pub(crate) fn seed_of(request_type: &str) -> Option<u64> {
     request_type.strip_prefix("run:")?.strip_prefix(PREFIX)?.parse().ok()
 }
 
-/// A process of such a file as the reference sees it, without its inputs, and what it does.
+/// Converts what a process was given into the try that the reference interpreter would see, without its inputs, and
+/// returns it with the behaviour of that process. `None` if the process is not from a file of the reference.
 pub(crate) fn observe(given: &Given) -> Option<(StartedTry, Behaviour)> {
     let (PROGRAM, [seed, values, step]) = (&*given.program, &given.args[..]) else { return None };
     let mut environment: BTreeMap<String, String> = given.env.clone();

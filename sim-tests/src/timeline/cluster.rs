@@ -29,6 +29,8 @@ pub(super) fn of_event(event: &Event, committed: &Committed) -> Option<Line> {
     }
 }
 
+/// Describes an event about nodes, settings or the cluster as a whole. `before` is the state before its entry.
+/// Returns `None` for events that the timeline leaves out.
 fn of_cluster(event: &Event, before: &State) -> Option<String> {
     Some(match event {
         Event::NodeJoined(joined) if before.record(joined.node()).is_some() => {
@@ -51,6 +53,7 @@ fn of_cluster(event: &Event, before: &State) -> Option<String> {
     })
 }
 
+/// Describes the new status of a server in the list of members.
 fn of_member(node: NodeId, member: &Member, before: &State) -> Option<String> {
     let news = match member {
         // The bootstrap nodes become members with the second cluster version.
@@ -63,6 +66,7 @@ fn of_member(node: NodeId, member: &Member, before: &State) -> Option<String> {
     Some(format!("node {node} {news}"))
 }
 
+/// Describes how the record of a worker has changed from the state `before`. `now` is `None` after its removal.
 fn of_worker(node: NodeId, now: Option<&Worker>, before: &State) -> Option<String> {
     let news = match (before.workers.get(node), now) {
         (None, Some(_)) => "is admitted as a worker",
@@ -103,11 +107,14 @@ fn of_secret(event: &SecretsEvent) -> Line {
     Line::about(name, format!("secret {name} {news}"))
 }
 
+/// Describes an event of a trigger or of an incident. The subject of the line is the pipeline of the trigger, or the
+/// object of the incident. Returns `None` for events that the timeline leaves out.
 fn of_trigger(event: &TriggerEvent, before: &State) -> Option<Line> {
     let (name, news) = match event {
         TriggerEvent::Incident { name, reason } => {
-            let news =
-                reason.as_ref().map_or("ends".to_owned(), |it| format!("begins{}", because(&it.summary)));
+            let news = reason
+                .as_ref()
+                .map_or("ends".to_owned(), |reason| format!("begins{}", because(&reason.summary)));
             let subject = name.split_once('/').map_or(&**name, |(_, subject)| subject);
             return Some(Line::about(&subject, format!("the incident {name} {news}")));
         }

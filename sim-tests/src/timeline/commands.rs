@@ -72,6 +72,8 @@ impl Summary {
         summary
     }
 
+    /// Adds the words for the JSON value of a field, recursively: the name of each variant, and `field=value` for
+    /// each scalar. Leaves out `OMITTED` fields, null, false, and zero except as an index or a number of instances.
     fn add(&mut self, field: &str, value: &Value) {
         match value {
             _ if OMITTED.contains(&field) => {}

@@ -15,8 +15,9 @@ use capstan_model::processes::{
 use super::{Line, because};
 use crate::{instances::short_guid, ledger::Committed};
 
+/// Describes an event of an LRP, an instance or a cell. Returns `None` for events that the timeline leaves out.
 pub(super) fn of_event(event: &LrpEvent, committed: &Committed) -> Option<Line> {
-    let of_index = |key: &ActualKey, presence: &Presence, news: String| {
+    let instance_line = |key: &ActualKey, presence: &Presence, news: String| {
         let copy = if *presence == Presence::Evacuating { "the old copy of " } else { "" };
         Line::about(&key.guid, format!("{copy}{key} {news}"))
     };
@@ -32,10 +33,10 @@ pub(super) fn of_event(event: &LrpEvent, committed: &Committed) -> Option<Line> 
         LrpEvent::DesiredRemoved(lrp) => Line::about(&lrp.guid, format!("LRP {} is removed", lrp.guid)),
         LrpEvent::ActualCreated { key, presence, actual }
         | LrpEvent::ActualChanged { key, presence, after: actual, .. } => {
-            of_index(key, presence, of_phase(actual))
+            instance_line(key, presence, of_phase(actual))
         }
         LrpEvent::ActualRemoved { key, presence, actual } => {
-            of_index(key, presence, format!("loses its record{}", of_instance(actual)))
+            instance_line(key, presence, format!("loses its record{}", of_instance(actual)))
         }
         LrpEvent::StopAsked { key, presence, cause } => {
             let cause = match cause {
@@ -43,17 +44,17 @@ pub(super) fn of_event(event: &LrpEvent, committed: &Committed) -> Option<Line> 
                 StopCause::Killed => "was killed",
                 StopCause::Renewed => "makes way for another version",
             };
-            of_index(key, presence, format!("has to stop, because it {cause}"))
+            instance_line(key, presence, format!("has to stop, because it {cause}"))
         }
         LrpEvent::Stranded { key, now } => {
             let news = match now {
                 Some(actual) => format!("may still run on an unreachable node{}", of_instance(actual)),
                 None => "is no longer expected on an unreachable node".to_owned(),
             };
-            of_index(key, &Presence::Ordinary, news)
+            instance_line(key, &Presence::Ordinary, news)
         }
         LrpEvent::Prepared { key, version } => {
-            of_index(key, &Presence::Ordinary, format!("has the image of version {version}"))
+            instance_line(key, &Presence::Ordinary, format!("has the image of version {version}"))
         }
         LrpEvent::Updated(news) => Line::about(&news.guid, of_update(news)),
         LrpEvent::CellChanged(cell) => Line::context(of_cell(cell, committed)?),
@@ -70,6 +71,7 @@ pub(super) fn of_event(event: &LrpEvent, committed: &Committed) -> Option<Line> 
     })
 }
 
+/// Describes the phase of an instance, as the end of a sentence whose subject is that instance.
 fn of_phase(actual: &ActualRecord) -> String {
     let instance = of_instance(actual);
     match &actual.phase {

@@ -110,11 +110,12 @@ impl Timeline {
         self.select(|line| line.at <= end)
     }
 
-    /// Omits old lines, so that the rest fits on a few screens.
+    /// Omits old lines, so that the rest fits on a few screens. Keeps the newest lines of context, and the first and
+    /// the newest of the other lines.
     pub(crate) fn shortened(&self) -> Self {
-        let all_context = self.lines.iter().filter(|line| line.topic == Topic::Context).count();
-        let omitted_context = 0..all_context.saturating_sub(CONTEXT_LINES);
-        let omitted_details = OPENING_LINES..(self.lines.len() - all_context).saturating_sub(DETAIL_LINES);
+        let context_count = self.lines.iter().filter(|line| line.topic == Topic::Context).count();
+        let omitted_context = 0..context_count.saturating_sub(CONTEXT_LINES);
+        let omitted_details = OPENING_LINES..(self.lines.len() - context_count).saturating_sub(DETAIL_LINES);
         let mut context_seen = 0;
         let mut details_seen = 0;
         self.select(|line| {
@@ -140,11 +141,11 @@ impl Timeline {
 /// One line for each moment, with its virtual time. Equal lines in a row appear once.
 impl fmt::Display for Timeline {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for equal in self.lines.chunk_by(|one, next| one.text == next.text) {
-            let Line { at, text, .. } = &equal[0];
+        for repeats in self.lines.chunk_by(|one, next| one.text == next.text) {
+            let Line { at, text, .. } = &repeats[0];
             write!(f, "{:>9.3} s  {text}", at.as_secs_f64())?;
-            if let [_, .., last] = equal {
-                write!(f, " ({} times, until {:.3} s)", equal.len(), last.at.as_secs_f64())?;
+            if let [_, .., last] = repeats {
+                write!(f, " ({} times, until {:.3} s)", repeats.len(), last.at.as_secs_f64())?;
             }
             writeln!(f)?;
         }

@@ -28,6 +28,7 @@ pub(crate) struct Narrator {
 }
 
 impl Narrator {
+    /// Returns the lines of the timeline for an observation, and one more if it changes the voters.
     pub(crate) fn lines(&mut self, observation: &Observation<'_>) -> Vec<Line> {
         let voter_change =
             self.memberships.heed(observation).filter(|(before, next)| before.voters != next.voters);
@@ -62,6 +63,8 @@ impl Narrator {
         lines
     }
 
+    /// Describes an observation about a node as a whole, such as a start, a crash or a wrong clock. Also remembers
+    /// which nodes hang or have lost their gateway.
     fn of_node(&mut self, observation: &Observation<'_>) -> Option<Line> {
         let text = match *observation {
             Observation::Booted { node, .. } => format!("node {node} starts"),
@@ -90,6 +93,7 @@ impl Narrator {
         Some(Line::context(text))
     }
 
+    /// Describes an observation about a process of a job, an instance or a task, or about the directory of a volume.
     fn of_work(&self, observation: &Observation<'_>) -> Option<Line> {
         Some(match *observation {
             Observation::ProcessStarted { process } => self.requests.of_process(process, "starts"),
@@ -140,6 +144,8 @@ fn of_unit_process(process: &UnitProcess, news: &str) -> Line {
     Line::about(process.unit.guid(), format!("{process} {news}"))
 }
 
+/// Describes a change of the vote, the log or the snapshot of a node. Returns `None` for changes that the timeline
+/// leaves out.
 fn of_storage(node: u64, step: &StorageChange<'_>) -> Option<Line> {
     let news = match step {
         StorageChange::LogOpened { vote, rows, .. } => {

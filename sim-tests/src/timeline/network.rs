@@ -33,6 +33,8 @@ pub(crate) fn describe_rules(rules: &[Rule]) -> Option<String> {
     for ((effect, from), to) in receivers {
         senders.entry((effect, to)).or_default().insert(from);
     }
+
+    // An effect in both directions appears twice, and gets one sentence.
     for ((effect, to), from) in &senders {
         let is_mutual = senders.get(&(effect.clone(), from.clone())) == Some(to);
         if !is_mutual {

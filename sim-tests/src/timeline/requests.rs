@@ -26,6 +26,8 @@ struct KnownRequest {
 }
 
 impl RequestNames {
+    /// Describes an event of a request, and remembers each new request for later lines. Returns `None` for events
+    /// that the timeline leaves out, such as those of no-op jobs.
     pub(super) fn of_event(&mut self, event: &WorkflowEvent, committed: &Committed) -> Option<Line> {
         let request = event.request();
         if let WorkflowEvent::RequestCreated { request: created, policy, .. } = event {
@@ -112,6 +114,7 @@ impl RequestNames {
     }
 }
 
+/// Describes how a try has ended and what its job does next, as the end of a sentence whose subject is that try.
 fn of_end(ended: &EndedTry, committed: &Committed) -> String {
     let end = match ended.report.end {
         TryEnd::Complete if ended.report.skipped => return "is skipped".to_owned(),

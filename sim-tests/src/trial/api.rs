@@ -56,6 +56,8 @@ impl ApiCall {
         }
     }
 
+    /// Sends the call once. Returns the status and the body, as a string unless it is JSON. `None` without a
+    /// response.
     async fn attempt(&self, world: &World, server: Place) -> Option<(StatusCode, Value)> {
         let mut request = Request::builder().method(&self.method).uri(&self.path);
         if self.only_creates {

@@ -129,6 +129,7 @@ impl FaultInjector {
     }
 }
 
+/// Chooses the machine for a fault: mostly one that runs a step or an instance, and otherwise any.
 fn choose_machine(world: &World, rng: &mut SmallRng) -> Place {
     let machines = &world.machines;
     let of_steps = machines.processes.running().into_iter().map(|process| process.node);

@@ -19,6 +19,8 @@ pub(in crate::requests) fn check(requests: &Requests, oracle: &Oracle, end: &Vie
             oracle.violated("a decision is stored as its client was told, and once", found);
         }
     }
+
+    // Compare the retries that clients asked for with those in the log.
     let stored = oracle.with_lifetimes(|lifetimes| lifetimes.retries().clone());
     let mut starts_by_original = BTreeMap::<&str, Vec<&Start>>::new();
     let all_asked = requests.asked.borrow();
@@ -35,6 +37,8 @@ pub(in crate::requests) fn check(requests: &Requests, oracle: &Oracle, end: &Vie
             oracle.violated("a retry is stored as its client was told, and once", found);
         }
     }
+
+    // Each remaining request must name exactly its remaining retries.
     for (original, stored) in stored.iter().filter(|(original, _)| !is_trimmed(&original.to_string())) {
         let extras = archive::extras(end.state(), end, *original).expect("what nodes store can be read");
         let retried_by = extras.retried_by;
@@ -46,17 +50,19 @@ pub(in crate::requests) fn check(requests: &Requests, oracle: &Oracle, end: &Vie
     }
 }
 
+/// Checks that a successful decision is stored once, a refused one never, and one with an unknown outcome at most
+/// once. Its unique comment identifies it.
 fn check_decision_is_stored(decided: &Decided, end: &View) -> Result<(), String> {
     let id = decided.request.parse().expect("clients were told ids");
     let stored = archive::extras(end.state(), end, id).expect("what nodes store can be read").decisions;
     let with_same_comment: Vec<_> =
         stored.iter().filter(|(.., decision)| *decision.comment == *decided.comment).collect();
-    let is_right = with_same_comment.iter().all(|(job, try_no, decision)| {
+    let has_same_fields = with_same_comment.iter().all(|(job, try_no, decision)| {
         let is_of_named_try = decided.try_no.is_none_or(|named| named == try_no.0);
         is_of_named_try && job.to_string() == decided.job && decision.approved == decided.approved
     });
     let holds = match (decided.is_done, with_same_comment.len()) {
-        (Some(true), 1) | (Some(false), 0) | (None, 0 | 1) => is_right,
+        (Some(true), 1) | (Some(false), 0) | (None, 0 | 1) => has_same_fields,
         _ => false,
     };
     if holds { Ok(()) } else { Err(format!("{with_same_comment:?} are stored: {decided:?}")) }

@@ -74,6 +74,8 @@ impl Pipeline {
     }
 }
 
+/// Reads and lints the specs of a request, and derives the cluster and the stand-in programs that its steps need.
+/// Fails if the stand-in file names an unknown step, or if a step sleeps for too long.
 pub(super) fn read(files: &TrialFiles, stand_in_file: &StandInFile) -> Result<TrialInput, TrialError> {
     let specs = LintedSpecs::read(&files.file)?;
     let request_type = specs.request_type(&files.file, files.request_type.as_deref())?;
@@ -134,6 +136,8 @@ impl<'a> Collector<'a> {
         }
     }
 
+    /// Collects the secrets, machines and stand-ins that a sequence needs. Its expressions are rendered with `args`
+    /// and the defaults of the sequence.
     fn add_sequence(&mut self, sequence: &Sequence, args: &Map<String, Value>) {
         let defaults = sequence
             .args
@@ -141,6 +145,7 @@ impl<'a> Collector<'a> {
             .filter_map(|arg| Some((arg.name.clone(), JsonText::string(arg.default.as_ref()?))));
         let given = args.iter().map(|(name, value)| (name.as_str().into(), JsonText::from(value)));
         self.scope = Scope { args: defaults.chain(given).collect(), ..Scope::default() };
+
         self.layout.secrets.extend(sequence.secrets().iter().map(ToString::to_string));
         self.layout.secrets.extend(sequence.deployed_secrets().iter().map(ToString::to_string));
         self.add_selector(sequence.selector.as_ref());
@@ -166,7 +171,9 @@ impl<'a> Collector<'a> {
         for inner in step.inner() {
             self.add_step(inner, selector);
         }
+
         let job_type: &str = match &step.action {
+            // These get a stand-in, but have no job type.
             Action::Script(_) | Action::Program(_) | Action::Approve(_) => "",
             Action::Job { job_type, .. } if runs_process(job_type) || is_approval(job_type) => {
                 self.add_plugin(job_type, JsonMap::new());
@@ -175,6 +182,7 @@ impl<'a> Collector<'a> {
             Action::Sleep(duration) => return self.add_sleep(step, duration),
             Action::Job { .. } | Action::Request { .. } | Action::Group { .. } => return,
         };
+
         let name = written_name(&step.name);
         self.read_outputs.extend(step.outputs.iter().map(|output| (name.to_owned(), Arc::clone(output))));
         let outputs = self.add_stand_in(name, &step.name, job_type, step.timeout.as_ref());
@@ -192,6 +200,8 @@ impl<'a> Collector<'a> {
         }
     }
 
+    /// Collects the machines and the stand-in that a node of a sequence needs. An arg that the node sets counts as a
+    /// missing output unless it is passed to the node or the stand-in provides it.
     fn add_node(&mut self, node: &Node) {
         if let Some(Placement::Where(selector) | Placement::Everywhere { selector, .. }) = &node.placement {
             self.add_selector(Some(selector));
@@ -200,6 +210,7 @@ impl<'a> Collector<'a> {
         if !runs_process(job_type) && !is_approval(job_type) {
             return;
         }
+
         let outputs = self.add_stand_in(&node.name, &node.name, job_type, node.timeout.as_ref());
         let is_passed = |arg: &Arc<str>| node.args.iter().any(|passed| passed.to == *arg);
         let set_args = node.sets.iter().map(|set| &set.from);
@@ -221,6 +232,7 @@ impl<'a> Collector<'a> {
         let entry = if only_packs { None } else { self.stand_in_file.step(name) };
         let given = entry.cloned().unwrap_or_default();
         let usual_time = if only_packs || job_type == HTTP_REQUEST { SHORT_STEP_TIME } else { STEP_TIME };
+        // The default duration must not make a step time out.
         let default_time = timeout.map_or(usual_time, |timeout| usual_time.min(timeout.duration() / 2));
         let takes = given.duration.unwrap_or(default_time);
         let mut outputs = default_outputs(job_type);
