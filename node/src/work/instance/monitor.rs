@@ -68,7 +68,7 @@ impl Monitor<'_> {
         // `None` once the instance has been healthy.
         let mut on_first_success = if self.was_healthy { None } else { Some(healthy) };
         let mut wait = if self.was_healthy { Duration::ZERO } else { UNHEALTHY_INTERVAL };
-        let mut failures = 0_u32;
+        let mut failures_in_a_row = 0_u32;
         let mut reported_failure = None;
         scope.say(driver, Stream::Stdout, "Starting health monitoring of container\n", "start");
         loop {
@@ -77,41 +77,44 @@ impl Monitor<'_> {
                 () = scope.cancelled() => return Err(ActionFailure::cancelled()),
                 () = sleep(wait) => {}
             }
-            let begun = Instant::now();
-            let held = HeldOutput::default();
-            let result = self.check(driver, scope.clone().for_health_check(held.clone())).await;
+
+            let check_started_at = Instant::now();
+            let check_output = HeldOutput::default();
+            let result = self.check(driver, scope.clone().for_health_check(check_output.clone())).await;
             if scope.is_cancelled() {
                 return Err(ActionFailure::cancelled());
             }
+
             let has_been_healthy = on_first_success.is_none();
-            let is_start_overdue = start_deadline.is_some_and(|deadline| begun >= deadline);
+            let is_start_overdue = start_deadline.is_some_and(|deadline| check_started_at >= deadline);
             match result {
                 Ok(()) => {
-                    failures = 0;
+                    failures_in_a_row = 0;
                     if let Some(announce) = on_first_success.take() {
                         announce();
                         scope.say(driver, Stream::Stdout, "Container became healthy\n", "healthy");
                     }
                 }
                 Err(failure) if has_been_healthy => {
-                    failures += 1;
-                    if failures >= self.check.failures_max() {
-                        print_check_output(driver, &scope, &held);
+                    failures_in_a_row += 1;
+                    if failures_in_a_row >= self.check.failures_max() {
+                        print_check_output(driver, &scope, &check_output);
                         scope.say(driver, Stream::Stdout, "Container became unhealthy\n", "unhealthy");
                         return Err(failure);
                     }
                 }
                 Err(failure) if is_start_overdue => {
-                    print_check_output(driver, &scope, &held);
+                    print_check_output(driver, &scope, &check_output);
                     let waited = go_duration::format(i64::from(self.start_timeout_secs) * 1_000_000_000);
                     let text = format!("Timed out after {waited}: health check never passed.\n");
                     scope.say(driver, Stream::Stderr, &text, "late");
                     return Err(failure);
                 }
                 Err(failure) => {
-                    failures = failures.saturating_add(1);
-                    if failures > QUIET_FAILURES_MAX && reported_failure.as_ref() != Some(&failure) {
-                        let output = held.text();
+                    failures_in_a_row = failures_in_a_row.saturating_add(1);
+                    let is_new_failure = reported_failure.as_ref() != Some(&failure);
+                    if failures_in_a_row > QUIET_FAILURES_MAX && is_new_failure {
+                        let output = check_output.text();
                         let reason = if output.is_empty() { failure.text() } else { output.trim_end() };
                         let text = format!("Health check fails: {reason}\n");
                         let reason = bounded(reason.lines().next().unwrap_or_default());
@@ -150,6 +153,7 @@ impl Monitor<'_> {
         }
     }
 
+    /// Runs the health check once, after waiting for one of the cell's permits.
     async fn check_once(&self, driver: &dyn Driver, scope: Scope) -> ActionResult {
         let _permit = tokio::select! {
             biased;
@@ -189,6 +193,7 @@ impl Check<'_> {
     }
 }
 
+/// Lets the driver make an HTTP or TCP health check, which fails after [`CALL_MAX`].
 async fn call(driver: &dyn Driver, health: &Health, scope: &Scope) -> ActionResult {
     let answered = tokio::select! {
         biased;

@@ -89,31 +89,31 @@ impl HostPorts {
     ///
     /// # Errors
     /// Too few ports are free. None is leased then.
-    pub fn lease(&self, containers: &[u16]) -> Result<PortLease, NoPorts> {
+    pub fn lease(&self, container_ports: &[u16]) -> Result<PortLease, NoPorts> {
         let mut pool = self.pool();
-        let mut hosts = Vec::with_capacity(containers.len());
+        let mut host_ports = Vec::with_capacity(container_ports.len());
         // Tries each port of the range once.
         for _ in 0..pool.range.len() {
-            if hosts.len() == containers.len() {
+            if host_ports.len() == container_ports.len() {
                 break;
             }
             if let Some(port) = pool.try_next_port() {
-                hosts.push(port);
+                host_ports.push(port);
             }
         }
-        if hosts.len() < containers.len() {
+        if host_ports.len() < container_ports.len() {
             let first = *pool.range.start();
             let last = *pool.range.end();
-            return Err(NoPorts { wanted: containers.len(), free: hosts.len(), first, last });
+            return Err(NoPorts { wanted: container_ports.len(), free: host_ports.len(), first, last });
         }
-        pool.taken.extend(&hosts);
-        if !hosts.is_empty()
+        pool.taken.extend(&host_ports);
+        if !host_ports.is_empty()
             && let Some(file) = &pool.file
         {
-            // A full disk must not keep an instance from starting.
+            // Saves the position in the range for `resume`. A full disk must not keep an instance from starting.
             let _ = file.write_all_at(&pool.next.to_be_bytes(), 0);
         }
-        let pairs = containers.iter().zip(hosts);
+        let pairs = container_ports.iter().zip(host_ports);
         let ports = pairs.map(|(container, host)| PortMapping { container: *container, host }).collect();
         Ok(PortLease { pool: self.clone(), ports })
     }

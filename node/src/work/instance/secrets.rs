@@ -43,6 +43,7 @@ impl Secrets {
         }
     }
 
+    /// Decrypts the secrets for all variables and files. The value of a variable must be UTF-8 without NUL.
     async fn reveal_all(refs: &SecretRefs, link: &dyn Link) -> Result<Self, OpenError> {
         let mut secrets = Self::default();
         for (variable, name) in &refs.env {
@@ -84,6 +85,7 @@ impl Secrets {
     }
 }
 
+/// Decrypts one secret. Retries for up to [`KEY_WAIT_MAX`] while this node lacks the key.
 async fn reveal(name: &SecretName, link: &dyn Link) -> Result<Vec<u8>, OpenError> {
     let began = Instant::now();
     loop {

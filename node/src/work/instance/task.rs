@@ -74,8 +74,8 @@ impl TaskRun {
         }
     }
 
-    /// Reads a text file as the task's own user: the result must not show more of the machine than its
-    /// processes see.
+    /// Reads the result file as the task's own user, because the result must not show more of the machine than its
+    /// processes see. Returns `None` if the file is unreadable, not UTF-8, or larger than [`RESULT_BYTES_MAX`].
     async fn read(&self, file: &str) -> Option<String> {
         // With secrets this reads far beyond the limit: masking shortens the text, and a file that was cut here must
         // still be too large afterwards.

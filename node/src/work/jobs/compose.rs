@@ -78,6 +78,7 @@ impl JobType for ComposeJob {
             args: Subcommand::Compose.args(),
             // Temporary files go to the scratch directory, which is deleted even after a stop.
             env: vec![("TMPDIR".to_owned(), "..".to_owned())],
+            // Only the job that deploys gets the user and the token of the server.
             is_trusted: api_config.is_some(),
             stdin: helper::encode(&Input {
                 step: String::from_utf8_lossy(&input.bytes).into_owned(),
@@ -88,7 +89,8 @@ impl JobType for ComposeJob {
     }
 }
 
-/// Moves the variables and the directory of a step into its args, and returns the rest of its surroundings.
+/// Moves the variables, the secret variables and the working directory of a step into its args, so that they reach
+/// the compose job only as data. Drops its secret files. Returns a process with only the workspace and the files.
 pub(crate) fn detach(args: &mut JsonMap, process: Process, secrets: &mut SecretValues) -> Process {
     let Process { mut env, dir, workspace, files, .. } = process;
     env.extend(secrets.variables.iter().map(|(name, value)| (name.to_string(), value.clone())));
@@ -104,22 +106,25 @@ pub(crate) fn main() -> ExitCode {
     helper::serve(|input| helper::end_job(run(&input)))
 }
 
+/// Packs the files of a compose step, or carries out its command. `up` writes the URLs of the stack to the outputs
+/// of the step.
 fn run(input: &Input) -> Result<(), Box<dyn std::error::Error>> {
     let step = ComposeStep::parse(&input.step)?;
-    let top = env::current_dir()?;
+    let top_dir = env::current_dir()?;
     // The file of the outputs is in the scratch directory.
-    let outputs = PathBuf::from(env::var_os(OUTPUT).ok_or("only a compose step can use this job type")?);
+    let outputs_file = PathBuf::from(env::var_os(OUTPUT).ok_or("only a compose step can use this job type")?);
     let Some(api_config) = &input.api_config else {
         // Only the job that deploys has an API configuration. This is the one that packs the files.
-        return Ok(step.pack(&top, &outputs.with_file_name(PACKED), &mut io::stderr())?);
+        return Ok(step.pack(&top_dir, &outputs_file.with_file_name(PACKED), &mut io::stderr())?);
     };
+
     let client = &api_config.client()?;
     let urls = match step.command() {
-        StepCommand::Up => step.deploy(&top, client, &mut io::stderr())?,
+        StepCommand::Up => step.deploy(&top_dir, client, &mut io::stderr())?,
         StepCommand::Run => return Ok(step.run(client, &mut io::stdout())?),
         StepCommand::Rollback => return Ok(step.roll_back(client, &mut io::stderr())?),
         StepCommand::Down => return Ok(step.remove(client, &mut io::stderr())?),
     };
-    let first = urls.values().flatten().next().map_or("", String::as_str);
-    Ok(fs::write(outputs, format!("url:={}\nurls:={}\n", json!(first), json!(urls)))?)
+    let first_url = urls.values().flatten().next().map_or("", String::as_str);
+    Ok(fs::write(outputs_file, format!("url:={}\nurls:={}\n", json!(first_url), json!(urls)))?)
 }

@@ -92,7 +92,8 @@ impl JobType for Container {
 pub(crate) fn work(args: &JsonMap) -> Result<(Vec<String>, Process), ArgError> {
     let image = JobImage::new(&text_arg(args, "image")?, optional_text_arg(args, "network")?)?;
     let program = optional_text_arg(args, "cmd")?.filter(|cmd| !cmd.trim().is_empty());
-    let words: Vec<String> = match args.get("args").map(JsonText::to_value) {
+    // The arg `args` is a list, or a string that is split at whitespace.
+    let program_args: Vec<String> = match args.get("args").map(JsonText::to_value) {
         Some(list @ Value::Array(_)) => serde_json::from_value(list)
             .map_err(|_| ArgError::content("args", "expected a list of strings"))?,
         _ => optional_text_arg(args, "args")?
@@ -101,10 +102,11 @@ pub(crate) fn work(args: &JsonMap) -> Result<(Vec<String>, Process), ArgError> {
             .map(str::to_owned)
             .collect(),
     };
-    if program.is_none() && !words.is_empty() {
+    if program.is_none() && !program_args.is_empty() {
         return Err(ArgError::ArgsWithoutCommand);
     }
-    let command = program.map(|program| program.trim_end().to_owned()).into_iter().chain(words).collect();
+    let command =
+        program.map(|program| program.trim_end().to_owned()).into_iter().chain(program_args).collect();
     Ok((command, Process { image: Some(image), ..Process::default() }))
 }
 

@@ -16,6 +16,7 @@ use super::JobTypes;
 const CALLS_AT_ONCE: usize = 32;
 
 impl ports::JobTypes for JobTypes {
+    /// Lets the type of each job check its args, several at once. The responses come in any order.
     fn create(&self, calls: Vec<CreateCall>) -> BoxFuture<'static, Vec<CreateResponse>> {
         let types = self.clone();
         let create = move |call: CreateCall| {
@@ -30,8 +31,8 @@ impl ports::JobTypes for JobTypes {
                 let result = match job_type {
                     Err(error) => Err(error),
                     Ok(job_type) => {
-                        let made = job_type.create(call.args).await;
-                        made.map(|output| CreateOutput {
+                        let created = job_type.create(call.args).await;
+                        created.map(|output| CreateOutput {
                             idempotent: job_type.describe().idempotent,
                             ..output
                         })

@@ -51,24 +51,26 @@ impl JobType for Sleep {
 fn parse_millis(text: &str) -> Result<u64, ArgError> {
     const NANOS_PER_MILLI: u64 = 1_000_000;
     const FRACTION_DIGITS: usize = 6;
-    let refused = |why| {
+    let invalid = |why| {
         ArgError::value("duration", quoted(text), format!("{why}, expected milliseconds such as \"1000\""))
     };
     if text.starts_with('-') {
-        return Err(refused("negative"));
+        return Err(invalid("negative"));
     }
     let (whole, fraction) = text.split_once('.').unwrap_or((text, "0"));
     let is_number = |digits: &str| !digits.is_empty() && digits.bytes().all(|digit| digit.is_ascii_digit());
     if !is_number(whole) || !is_number(fraction) {
-        return Err(refused("not a number"));
+        return Err(invalid("not a number"));
     }
+
+    // The first six digits of the fraction, padded with zeros, are its nanoseconds.
     let fraction_nanos: String =
         fraction.chars().chain(std::iter::repeat('0')).take(FRACTION_DIGITS).collect();
     let nanos = whole.parse::<u64>().ok().and_then(|millis| millis.checked_mul(NANOS_PER_MILLI));
     let nanos =
         nanos.and_then(|nanos| nanos.checked_add(fraction_nanos.parse().expect("six digits are a number")));
     // The longest duration in Go, which may read these bytes, is 292 years.
-    nanos.filter(|nanos| i64::try_from(*nanos).is_ok()).ok_or_else(|| refused("too long"))
+    nanos.filter(|nanos| i64::try_from(*nanos).is_ok()).ok_or_else(|| invalid("too long"))
 }
 
 #[cfg(test)]

@@ -52,8 +52,8 @@ pub(super) fn unpack(inputs: &[StagedInput], top: &Path) -> Result<(), TransferE
     Ok(())
 }
 
-/// Packs the artifacts of a try. Each archive replaces the one before. If a pattern matches nothing or a file cannot be
-/// kept, the others still are.
+/// Packs the artifacts of a try into one archive in `scratch`, which replaces any earlier one. A pattern without a
+/// match, a symlink without its target, or a skipped file is an error, but the other files are still packed.
 pub(super) fn pack(launch: &JobLaunch, scratch: &Path, top: &Path) -> Result<(), TransferError> {
     if launch.artifacts.is_empty() {
         return Ok(());
@@ -62,22 +62,24 @@ pub(super) fn pack(launch: &JobLaunch, scratch: &Path, top: &Path) -> Result<(),
         // Outside this namespace, the work user may be unable to read the files of containers.
         enter_launcher_namespace().map_err(ArchiveError::Io)?;
     }
+
     let mut selection = Selection::new(&launch.artifacts);
     let mut link_without_target = None;
     // A second selection checks links, so that this does not mark any pattern of the first as matched.
     let mut link_selection = Selection::new(&launch.artifacts);
     let top = &top.canonicalize().map_err(ArchiveError::Io)?;
     let mut select = |path: &Path| {
-        let is_taken = selection.select(&path.to_string_lossy());
-        if is_taken == Some(true)
+        let is_selected = selection.select(&path.to_string_lossy());
+        if is_selected == Some(true)
             && link_without_target.is_none()
             && is_link_without_target(&mut link_selection, top, path)
         {
             link_without_target = Some(path.display().to_string());
         }
-        is_taken
+        is_selected
     };
     write_archive(&mut select, top, &scratch.join(PACKED))?;
+
     if let Some(link) = link_without_target {
         return Err(TransferError::ThroughLink(link));
     }
@@ -103,19 +105,23 @@ fn write_archive(
     skipped.map_or(Ok(()), Err)
 }
 
-/// Whether a selected path is a link that comes without its directory and without its target.
+/// Whether the selected `path` is a symlink that would dangle in the archive: its target is below `top`, but is not
+/// selected. A symlink in a directory that is selected as a whole does not count.
 fn is_link_without_target(selection: &mut Selection<'_>, top: &Path, path: &Path) -> bool {
     let mut is_selected = |path: &Path| selection.select(&path.to_string_lossy()) == Some(true);
     let link = top.join(path);
     if path.parent().is_some_and(&mut is_selected) || !link.is_symlink() {
         return false;
     }
-    link.canonicalize().is_ok_and(|target| target.strip_prefix(top).is_ok_and(|target| !is_selected(target)))
+    let Ok(target) = link.canonicalize() else { return false };
+    target.strip_prefix(top).is_ok_and(|relative_target| !is_selected(relative_target))
 }
 
+/// Builds the error for a pattern that matches no file, with a hint at the likely cause.
 fn missing(pattern: &PathPattern, top: &Path, has_dir: bool) -> TransferError {
     let text = pattern.to_string();
-    if Path::new(&text).ancestors().skip(1).any(|above| top.join(above).is_symlink()) {
+    let leads_through_link = Path::new(&text).ancestors().skip(1).any(|parent| top.join(parent).is_symlink());
+    if leads_through_link {
         TransferError::ThroughLink(text)
     } else if has_dir {
         TransferError::MissingAboveDir(text)

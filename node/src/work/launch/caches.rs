@@ -63,6 +63,7 @@ pub(super) enum CacheUse {
 }
 
 impl CacheUse {
+    /// Classifies a try by the end of its process. `is_stopped` says whether it got SIGTERM.
     pub(super) fn of(end: End, is_stopped: bool) -> Self {
         // Shells and containers report a signal as 128 plus its number.
         const KILLED: u8 = 128 + 9;
@@ -91,7 +92,8 @@ impl CacheUse {
 #[error("cannot provide the cache at {0}: {1}")]
 pub(super) struct NoCache(Arc<str>, io::Error);
 
-/// Moves the caches of a step whose files are in `top` into its scratch directory.
+/// Moves each cache of a step from the store into the scratch directory, or creates an empty one. For a cache in a
+/// workspace it also takes a shared lock, which shows other steps that the cache is in use.
 pub(super) fn take<'a>(
     launch: &'a JobLaunch,
     scratch: &Path,
@@ -107,6 +109,7 @@ pub(super) fn take<'a>(
             lock_file.lock_shared()?;
             workspace_lock = Some(lock_file);
         }
+
         let directory = entry_for(scratch, path);
         fs::create_dir(&directory)?;
         let files = directory.join(FILES);
@@ -120,6 +123,7 @@ pub(super) fn take<'a>(
         let top = File::open(top)?;
         Ok(TakenCache { caches, name, path: Path::new(path), directory, top, workspace_lock, condition })
     };
+
     let mut taken = Vec::new();
     for (name, path) in paths {
         let cache = take_one(name, path).map_err(|error| NoCache(path.clone(), error))?;
@@ -133,11 +137,14 @@ pub(super) fn place(scratch: &Path, top: &Path, path: &Arc<str>) -> Result<(), N
     move_into_place(scratch, top, path).map_err(|error| NoCache(path.clone(), error))
 }
 
+/// Moves a cache from the scratch directory to `path` below `top`. If a directory exists there, it stays, and the
+/// step is told so.
 fn move_into_place(scratch: &Path, top: &Path, path: &str) -> io::Result<()> {
     let top = File::open(top)?;
     let source = files(scratch, path);
     let (_parent, target) = open_target(&top, Path::new(path))?;
     rename_new(&source, &target)?;
+    // `rename_new` leaves the source alone if the target exists.
     let was_occupied = source.exists();
     if was_occupied {
         // Fails unless the path is a real directory.
@@ -174,7 +181,8 @@ pub(super) fn save(caches: &[TakenCache<'_>], cache_use: CacheUse, masks: &Masks
     }
 }
 
-/// Explains two mistakes with relative paths, which only the end of the step shows.
+/// Prints a hint if the end of the step suggests a mistake with a relative cache path: `git clone` has failed
+/// because the cache was in its directory, or the cache stayed empty because its path ignores `dir`.
 pub(super) fn print_hints(launch: &JobLaunch, top: &Path, end: End) {
     let has_clone_failed = || launch.command.join(" ").contains("git clone") && !top.join(".git").exists();
     let is_empty = |path: &str| fs::read_dir(top.join(path)).is_ok_and(|mut files| files.next().is_none());
@@ -209,6 +217,7 @@ impl TakenCache<'_> {
         let Caches { store, user, .. } = self.caches;
         let mut files = self.directory.join(FILES);
         if self.path.is_relative() {
+            // The cache is among the files of the step, so this first brings it back to the scratch directory.
             files.set_file_name("saved");
             let source = open_directory(&self.top, self.path)?;
             match self.workspace_lock.as_ref().map(File::try_lock) {
@@ -224,12 +233,15 @@ impl TakenCache<'_> {
                             .current_dir(path_of(&source)),
                     )?;
                 }
+                // Without a workspace, no other step needs the files.
                 None => {
                     let (_parent, target) = open_target(&self.top, self.path)?;
                     fs::rename(target, &files)?;
                 }
             }
         }
+
+        // `du` prints the size in KiB, a tab, and the path.
         let usage = output_of(Command::new("du").arg("-sk").arg(&files))?;
         let kib = usage.split('\t').next().unwrap_or_default().parse().map_err(io::Error::other)?;
         let size = ByteSize::kib(kib);

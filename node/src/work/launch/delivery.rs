@@ -43,6 +43,8 @@ pub(super) enum DeliveryError {
     HelperFailed(String),
 }
 
+/// Puts the inputs and caches of a step into `top`. If the user of a container owns the workspace, a helper process
+/// does this in the namespace of launchers, and prints the reason of a failure to standard output.
 pub(super) fn deliver(launch: &JobLaunch, scratch: &Path, top: &Path) -> Result<(), DeliveryError> {
     let caches = caches::relative_paths(launch).cloned().collect();
     let delivery =
@@ -51,6 +53,7 @@ pub(super) fn deliver(launch: &JobLaunch, scratch: &Path, top: &Path) -> Result<
     if !launch.lends_workspace() || is_empty {
         return delivery.run();
     }
+
     let request = memory_file::with(&helper::encode(&LaunchRequest::Delivery(delivery)));
     let mut command = Command::new(PROGRAM);
     command.args(Subcommand::Launch.args()).stderr(Stdio::inherit());

@@ -43,7 +43,8 @@ pub(super) enum DirectoryError {
     Missing(String),
 }
 
-/// Writes the files, and returns their directory.
+/// Creates the top directory of a step with its files, unless an earlier step of the workspace has done so, and
+/// returns its path. Links the volumes into it for a step without a container.
 pub(super) fn prepare_top(launch: &JobLaunch, scratch: &Path) -> Result<PathBuf, DirectoryError> {
     let top = launch.workspace.as_ref().map_or(scratch, Path::new).join(WORK_DIRECTORY);
     // This marker file tells a workspace whose files a step has deleted from a new one.
@@ -57,6 +58,8 @@ pub(super) fn prepare_top(launch: &JobLaunch, scratch: &Path) -> Result<PathBuf,
             fs::write(used_marker, "").map_err(DirectoryError::Write)?;
         }
     }
+
+    // Looking up `.` also fails if a step has removed the permission to enter the directory.
     if top.is_symlink() || !top.join(".").is_dir() {
         return Err(DirectoryError::WorkspaceLost);
     }
@@ -82,6 +85,7 @@ fn write_files(launch: &JobLaunch, directory: &Path) -> io::Result<()> {
     Ok(())
 }
 
+/// Returns the working directory of a step: `dir` below `top`, or else `top`. Fails if it is known to be missing.
 pub(super) fn working_directory(launch: &JobLaunch, top: &Path) -> Result<PathBuf, DirectoryError> {
     let directory = launch.dir.as_ref().map_or(top.to_owned(), |dir| top.join(dir));
     let may_exist = match directory.metadata() {

@@ -31,6 +31,9 @@ pub(super) struct ExecutionResult {
     pub(super) cache_use: CacheUse,
 }
 
+/// Starts the command of a try, and waits for its end. Meanwhile it masks the secrets in its status, and packs the
+/// artifacts early if the program hangs after SIGTERM. Kills the remaining processes after a stop, or if the step
+/// has caches.
 pub(super) fn execute(
     command: &Command,
     launch: &JobLaunch,
@@ -54,8 +57,9 @@ pub(super) fn execute(
     };
     program.stdout_bytes_max = if keeps_stdout { JOB_DATA_BYTES_MAX + 1 } else { 0 };
     program.stops_descendants = launch.container.is_none();
-    let mut status = String::new();
-    let mut copied_at = Instant::now();
+
+    let mut last_status = String::new();
+    let mut status_copied_at = Instant::now();
     let mut needs_packing = !launch.artifacts.is_empty();
     // Polls only while there is a status to mask, or an archive to pack if the program hangs.
     while needs_packing || !masks.is_empty() {
@@ -63,9 +67,9 @@ pub(super) fn execute(
         if has_ended {
             break;
         }
-        if !masks.is_empty() && copied_at.elapsed().as_millis() >= STATUS_PERIOD_MS.into() {
-            copy_status(status_file, launch.variable(STATUS), &mut status, masks);
-            copied_at = Instant::now();
+        if !masks.is_empty() && status_copied_at.elapsed().as_millis() >= STATUS_PERIOD_MS.into() {
+            copy_status(status_file, launch.variable(STATUS), &mut last_status, masks);
+            status_copied_at = Instant::now();
         }
         if needs_packing && program.stopped_at.is_some_and(|at| at.elapsed() >= HANGS_AFTER) {
             needs_packing = false;
@@ -75,6 +79,7 @@ pub(super) fn execute(
             }
         }
     }
+
     let end = program.wait()?;
     // A daemon must not write to a cache that the next try has, or to the artifacts of a stopped one.
     let must_kill_descendants = launch.caches.is_some() || program.stopped_at.is_some();
@@ -87,16 +92,19 @@ pub(super) fn execute(
     };
     program.flush()?;
     if needs_packing && program.stopped_at.is_some() {
+        // The caller packs them next.
         eprintln!("{PACKING_NOTICE}");
     }
     Ok(ExecutionResult { end, stdout: program.stdout, cache_use })
 }
 
-/// Masks a new real-time status for the node.
+/// Copies the newest status line of the program from `from` to the node's file `to`, with secrets masked. Does
+/// nothing if it equals `last`, which this updates.
 fn copy_status(from: &Path, to: Option<&OsStr>, last: &mut String, masks: &Masks) {
     if let (Ok(Some(status)), Some(to)) = (result_file::last_status(from), to)
         && status != *last
     {
+        // A truncated status may end in the middle of a secret.
         let is_whole = status.chars().count() < STATUS_CHARS_MAX;
         // The try does not depend on its status.
         let _ = fs::write(to, masks.drain_masked(&mut status.clone().into_bytes(), is_whole));

@@ -36,12 +36,13 @@ pub(super) fn command(
     reports: [(&str, &Path); 3],
 ) -> io::Result<Command> {
     let mut request = request::Launch { dir: scratch.join("container"), ..container.clone() };
+    // An empty program stands for the command of the image.
     let has_command = launch.command != [""];
-    let mut words = launch.command.clone();
+    let mut entrypoint = launch.command.clone();
     if is_bare_script {
-        words.insert(0, "sh".to_owned());
+        entrypoint.insert(0, "sh".to_owned());
     }
-    request.container.entrypoint = has_command.then_some(words);
+    request.container.entrypoint = has_command.then_some(entrypoint);
     // Adds an init, because process 1 gets no signal that it has no handler for. A shell would ignore a stop.
     request.container.init = true;
     request.step.umask = launch.umask;
@@ -80,8 +81,10 @@ pub(super) fn command(
         request.env.push((SECRETS_DIRECTORY.to_owned(), SECRET_FILES.to_owned()));
     }
     for (variable, path) in reports {
-        let inside = format!("/capstan/{}", variable.trim_start_matches("CAPSTAN_").to_lowercase());
-        if path.parent() != Some(Path::new("/dev")) {
+        let path_in_container =
+            format!("/capstan/{}", variable.trim_start_matches("CAPSTAN_").to_lowercase());
+        let is_device = path.parent() == Some(Path::new("/dev"));
+        if !is_device {
             // The container has another user. Only the node and the work user can enter the directory of the try.
             File::options()
                 .append(true)
@@ -89,8 +92,8 @@ pub(super) fn command(
                 .open(path)?
                 .set_permissions(Permissions::from_mode(0o666))?;
         }
-        mount(BindSource::Host(path.canonicalize()?), &inside);
-        request.env.push((variable.to_owned(), inside));
+        mount(BindSource::Host(path.canonicalize()?), &path_in_container);
+        request.env.push((variable.to_owned(), path_in_container));
     }
 
     let invocation = if let Some(build) = launch.build.clone() {

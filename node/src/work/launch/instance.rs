@@ -55,21 +55,23 @@ pub(super) fn main(launch: &InstanceLaunch) -> ExitCode {
     fork_supervisor(launch).unwrap_or_else(|error| helper::fail(EXIT_NOT_FOUND, error)).into()
 }
 
-/// Forks into the stand-in and the supervisor. Returns the exit code in each of them.
+/// Forks. The parent stands in for the program towards the keeper. The child supervises the program, and sends its
+/// exit code to the parent through a pipe. Returns the exit code of whichever process this is.
 #[expect(unsafe_code, reason = "the second process needs the request, and the pipe of the keeper")]
 fn fork_supervisor(launch: &InstanceLaunch) -> io::Result<u8> {
-    let start = StartReport::inherit()?;
-    let (status, status_end) = io::pipe()?;
+    let start_report = StartReport::inherit()?;
+    let (status_reader, status_writer) = io::pipe()?;
     SigSet::from(Signal::SIGTERM).thread_block()?;
     // SAFETY: the launcher has one thread.
     match unsafe { fork() }? {
         ForkResult::Parent { child } => {
-            drop((start, status_end));
-            run_stand_in(child, status)
+            drop((start_report, status_writer));
+            run_stand_in(child, status_reader)
         }
         ForkResult::Child => {
-            if let Err(error) = supervise(launch, start, &status_end) {
-                (&status_end).write_all(&[helper::fail(EXIT_NOT_FOUND, error)])?;
+            if let Err(error) = supervise(launch, start_report, &status_writer) {
+                let code = helper::fail(EXIT_NOT_FOUND, error);
+                (&status_writer).write_all(&[code])?;
             }
             Ok(0)
         }
@@ -107,25 +109,31 @@ fn supervise(launch: &InstanceLaunch, start: StartReport, mut status: &PipeWrite
     if launch.secrets.is_empty() {
         return Err(io::Error::other("the node cannot read the secrets of this process"));
     }
+
     let mut command = Command::new(&launch.program);
     let stdin = launch.stdin.as_ref().map(|request| memory_file::with(request.as_bytes())).transpose()?;
     command.stdin(stdin.map_or_else(Stdio::null, Stdio::from));
     command.args(&launch.args).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let links = env::current_dir()?.join(format!("{SECRETS_PREFIX}{}", process::id()));
+
+    let secrets_dir = env::current_dir()?.join(format!("{SECRETS_PREFIX}{}", process::id()));
     // A killed process with the same id may have left its links. A failed removal is ignored, because the directory of
     // the instance is removed in the end.
-    let remove_links = || drop(fs::remove_dir_all(&links));
+    let remove_links = || drop(fs::remove_dir_all(&secrets_dir));
     remove_links();
-    let _files = launch.secrets.provide(&mut command, &links, launch.is_container).or_else(|error| {
-        // On a full disk, a health check or a command of `capstan exec` uses the files of the instance's first process.
-        remove_links();
-        command.env(SECRETS_DIRECTORY, oldest_secrets_directory().ok_or(error)?);
-        io::Result::Ok(Vec::new())
-    })?;
+    let _files =
+        launch.secrets.provide(&mut command, &secrets_dir, launch.is_container).or_else(|error| {
+            // On a full disk, a health check or a command of `capstan exec` uses the files of the instance's first
+            // process.
+            remove_links();
+            command.env(SECRETS_DIRECTORY, oldest_secrets_directory().ok_or(error)?);
+            io::Result::Ok(Vec::new())
+        })?;
+
     let entered = if launch.directory.is_empty() { Ok(()) } else { env::set_current_dir(&launch.directory) };
     let entered = entered.map_err(failed_io(StartStep::Directory));
     match entered.and_then(|()| Program::start(command, launch.secrets.masks())) {
         Ok(mut program) => {
+            // Closing the pipe of the report tells the keeper that the program has started.
             drop(start);
             status.write_all(&[exit_code(program.wait()?)])?;
             program.wait_for_descendants()?;

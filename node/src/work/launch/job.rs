@@ -105,10 +105,13 @@ impl JobLaunch {
             || self.has_transfers();
         spec.serves_containers = self.container.is_some() || !self.services.is_empty();
         let uses_streams = self.outputs().is_some() || !self.secrets.is_empty() || self.lacks_grace;
-        if !spec.serves_containers && !has_directory && !uses_streams && self.umask.is_none() {
+        let needs_launcher = spec.serves_containers || has_directory || uses_streams || self.umask.is_some();
+        if !needs_launcher {
+            // No step reads its outputs, but the program may still write them.
             self.env.push((OUTPUT.to_owned(), "/dev/null".to_owned()));
             return StartSpec { env: self.env, ..spec };
         }
+
         self.command = [spec.program].into_iter().chain(spec.args).collect();
         self.stdin = String::from_utf8_lossy(&spec.stdin).into_owned();
         let args =
@@ -132,8 +135,9 @@ impl JobLaunch {
         self.inherited.iter().rfind(|(known, _)| known == name).map(|(_, value)| &**value)
     }
 
+    /// Builds the masks that hide the secrets of this try in its output.
     pub fn masks(&self) -> Masks {
-        // An HTTP call reports its URL without the login.
+        // An HTTP request prints its URL without the login, so the rest of a secret URL needs its own mask.
         let is_http =
             self.command.get(1).is_some_and(|argument| argument == Subcommand::HttpRequest.argument());
         let urls = self.secrets.strings().filter(|value| is_http && value.contains('/'));
@@ -180,6 +184,7 @@ fn run(launch: &JobLaunch, masks: &Masks) -> Result<ExitCode, Box<dyn std::error
     let directory = working_directory(launch, &top)?;
     // The program may write elsewhere, so it gets the operator's umask.
     drop(umask);
+
     // The kernel cannot run a script without `#!`.
     let is_bare_script = launch.files.iter().any(|(file, text)| {
         let is_program = program.contains('/') && directory.join(program).ends_with(&**file);
@@ -187,6 +192,7 @@ fn run(launch: &JobLaunch, masks: &Masks) -> Result<ExitCode, Box<dyn std::error
     });
     let output_file = scratch.join("output");
     let result_file = scratch.join("own-result");
+    // With secrets, the program writes its status to a separate file, which `execute` masks for the node.
     let status_file = match launch.variable(STATUS) {
         Some(path) if masks.is_empty() => PathBuf::from(path),
         _ => scratch.join("own-status"),
@@ -208,12 +214,14 @@ fn run(launch: &JobLaunch, masks: &Masks) -> Result<ExitCode, Box<dyn std::error
         command.envs(launch.env.iter().cloned()).envs(reports);
         command
     };
+
     let _files =
         launch.secrets.provide(&mut command, &scratch.join("secrets"), launch.container.is_some())?;
     let ExecutionResult { end, stdout, cache_use } =
         execute(&command, launch, masks, &status_file, (&scratch, &top))
             .map_err(|error| format!("cannot run {program}: {error}"))?;
-    let packed = artifacts::pack(launch, &scratch, &top).map_err(|error| error.to_string());
+
+    let pack_result = artifacts::pack(launch, &scratch, &top).map_err(|error| error.to_string());
     caches::print_hints(launch, &top, end);
     let has_lent_caches = launch.lends_workspace() && caches::relative_paths(launch).next().is_some();
     if launch.build.is_some() || has_lent_caches {
@@ -221,26 +229,29 @@ fn run(launch: &JobLaunch, masks: &Masks) -> Result<ExitCode, Box<dyn std::error
         enter_launcher_namespace()?;
     }
     caches::save(&caches, cache_use, masks);
-    let written = read(&result_file, "the result file")?;
-    let reported = result_file::parse(written.as_bytes())?.unwrap_or_default();
-    let mut result = JsonText::normalised(&written).ok().and_then(|json| json.fields()).unwrap_or_default();
-    let mut data = result.get("jobData").and_then(JsonText::fields).unwrap_or_default();
+
+    let result_text = read(&result_file, "the result file")?;
+    let reported = result_file::parse(result_text.as_bytes())?.unwrap_or_default();
+    let mut result =
+        JsonText::normalised(&result_text).ok().and_then(|json| json.fields()).unwrap_or_default();
+    let mut job_data = result.get("jobData").and_then(JsonText::fields).unwrap_or_default();
     let is_complete = reported.state.map_or(end == End::Exited(0), |state| state == TryEnd::Complete);
-    match packed {
+    match pack_result {
         // The failure of the step itself is the more useful error.
         Err(reason) if !is_complete => _ = helper::fail(1, masks.text(&reason)),
-        packed => packed?,
+        pack_result => pack_result?,
     }
     if is_complete && let Some(step) = launch.outputs() {
-        data.extend(outputs::parse(&read(&output_file, "$CAPSTAN_OUTPUT")?)?);
-        data = step.job_data(data, &stdout, masks)?;
+        job_data.extend(outputs::parse(&read(&output_file, "$CAPSTAN_OUTPUT")?)?);
+        job_data = step.job_data(job_data, &stdout, masks)?;
     } else if launch.step.is_some() {
         // A step passes on no job data unless it has succeeded and another step reads its outputs.
-        data.clear();
-    } else if let Some((name, _)) = data.iter().find(|(_, value)| masks.withhold_json(value) != **value) {
+        job_data.clear();
+    } else if let Some((name, _)) = job_data.iter().find(|(_, value)| masks.withhold_json(value) != **value) {
         let reason = format!("the job data '{name}' contains a secret; give later jobs the secret itself");
         return Err(reason.into());
     }
+
     let error = match end {
         End::NotStarted(failure) => Some(start_failure::text(failure, program, &directory.to_string_lossy())),
         End::Signalled(signal) if reported.error.is_none() && !is_complete => {
@@ -251,12 +262,13 @@ fn run(launch: &JobLaunch, masks: &Masks) -> Result<ExitCode, Box<dyn std::error
     if let Some(error) = error {
         result.insert("error".into(), JsonText::string(&masks.text(&error)));
     }
-    write_result(launch, result, &data).map_err(|error| format!("cannot write the result: {error}"))?;
+    write_result(launch, result, &job_data).map_err(|error| format!("cannot write the result: {error}"))?;
     // Without the launcher, a try that cannot start has the exit code 1.
     Ok(if matches!(end, End::NotStarted(_)) { ExitCode::FAILURE } else { exit_code(end).into() })
 }
 
-/// A file of the process; empty if it has written none.
+/// Reads a text file that the process may have written. A missing file is empty, and one above [`RESULT_BYTES_MAX`]
+/// is an error. `what` names the file in errors.
 fn read(path: &Path, what: &str) -> Result<String, String> {
     let mut bytes = Vec::new();
     match File::open(path).and_then(|file| file.take(RESULT_BYTES_MAX + 1).read_to_end(&mut bytes)) {

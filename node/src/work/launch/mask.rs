@@ -54,32 +54,34 @@ impl Masks {
         rest.unwrap_or_else(|_| JsonText::string(WITHHELD))
     }
 
-    /// Takes bytes out of a stream's buffer, and masks them. Unless the stream has ended, an end that may be
-    /// the beginning of a secret stays.
+    /// Removes bytes from the front of a stream's buffer, and returns them with each secret replaced by `***`.
+    /// Unless the stream has ended, a suffix that may be the beginning of a secret stays in the buffer.
     pub(crate) fn drain_masked(&self, buffer: &mut Vec<u8>, has_ended: bool) -> Vec<u8> {
-        let longest = self.patterns.iter().map(Vec::len).max().unwrap_or(0);
+        let longest_pattern = self.patterns.iter().map(Vec::len).max().unwrap_or(0);
         // The first offset at or after `from` where an incomplete secret may begin, or else the end of the buffer.
         let find_held_start = |from: usize| {
             if has_ended {
                 return buffer.len();
             }
-            let mut starts = from.max(buffer.len().saturating_sub(longest))..buffer.len();
+            let mut starts = from.max(buffer.len().saturating_sub(longest_pattern))..buffer.len();
             starts.find(|start| self.is_prefix_of_secret(&buffer[*start..])).unwrap_or(buffer.len())
         };
+
         let mut masked = Vec::new();
-        let mut copied = 0;
+        let mut copied_until = 0;
         let mut held_start = find_held_start(0);
         for secret in self.finder.find_iter(&buffer) {
             if secret.start() >= held_start {
                 break;
             }
-            masked.extend([&buffer[copied..secret.start()], b"***"].concat());
-            copied = secret.end();
-            if copied > held_start {
-                held_start = find_held_start(copied);
+            masked.extend([&buffer[copied_until..secret.start()], b"***"].concat());
+            copied_until = secret.end();
+            // This secret overlaps the suffix that was to stay, so the suffix has to begin after it.
+            if copied_until > held_start {
+                held_start = find_held_start(copied_until);
             }
         }
-        masked.extend(&buffer[copied..held_start]);
+        masked.extend(&buffer[copied_until..held_start]);
         buffer.drain(..held_start);
         masked
     }

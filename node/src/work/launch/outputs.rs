@@ -43,34 +43,36 @@ pub fn parse(text: &str) -> Result<JsonMap, OutputsError> {
     let mut outputs = JsonMap::new();
     let mut lines = (1..).zip(text.lines());
     while let Some((number, line)) = lines.next() {
-        let wrong = |reason: &str| OutputsError::Line(number, reason.to_owned());
+        let line_error = |reason: &str| OutputsError::Line(number, reason.to_owned());
         let name = line.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').next().unwrap_or_default();
         let is_valid_name = name.starts_with(|c: char| !c.is_ascii_digit());
+        // Without a valid name, no operator matches below.
         let rest = if is_valid_name { &line[name.len()..] } else { "" };
         let value = if let Some(text) = rest.strip_prefix('=') {
             JsonText::string(text)
         } else if let Some(json) = rest.strip_prefix(":=") {
             JsonText::normalised(json)
-                .map_err(|error| wrong(&format!("has no JSON after ':=' (column {})", error.column())))?
-        } else if let Some(end) = rest.strip_prefix("<<") {
-            let mut inside = Vec::new();
+                .map_err(|error| line_error(&format!("has no JSON after ':=' (column {})", error.column())))?
+        } else if let Some(delimiter) = rest.strip_prefix("<<") {
+            let mut value_lines = Vec::new();
             loop {
-                let (_, line) = lines.next().ok_or_else(|| wrong("begins a value that has no last line"))?;
-                if line == end {
+                let (_, line) =
+                    lines.next().ok_or_else(|| line_error("begins a value that has no last line"))?;
+                if line == delimiter {
                     break;
                 }
-                inside.push(line);
+                value_lines.push(line);
             }
-            JsonText::string(&inside.join("\n"))
+            JsonText::string(&value_lines.join("\n"))
         } else if line.trim().is_empty() {
             continue;
         } else {
-            return Err(wrong(
+            return Err(line_error(
                 "is not name=string, name:=JSON or name<<END; a name has letters, digits and _",
             ));
         };
         if RESERVED.contains(&name) {
-            return Err(wrong(&format!("sets '{name}', which Capstan sets; use another name")));
+            return Err(line_error(&format!("sets '{name}', which Capstan sets; use another name")));
         }
         outputs.insert(name.into(), value);
     }
@@ -85,7 +87,8 @@ impl StepOutputs {
         names.iter().any(|name| self.names.contains(*name))
     }
 
-    /// The job data of a complete step: of all its outputs, those that other steps read.
+    /// Builds the job data of a successful step from its `outputs` and its standard output. Keeps only the outputs
+    /// that other steps read, named `STEP.NAME`, and withholds the secrets in them.
     ///
     /// # Errors
     /// They are too large. Nothing is cut.
@@ -98,7 +101,7 @@ impl StepOutputs {
         if stdout.len() > JOB_DATA_BYTES_MAX {
             return Err(OutputsError::TooLarge);
         }
-        // Before it is split, because a secret may span lines.
+        // Withholds secrets before the text is split, because a secret may span lines.
         let text = String::from_utf8_lossy(&masks.withhold(stdout)).into_owned();
         // Like the shell's `$(…)`.
         outputs.insert("stdout".into(), JsonText::string(text.trim_end_matches(['\r', '\n'])));
@@ -110,8 +113,9 @@ impl StepOutputs {
             }
             outputs.insert("body".into(), JsonText::string(&text));
         }
-        let read = outputs.into_iter().filter(|(name, _)| self.names.contains(name));
-        let data = read
+
+        let used_outputs = outputs.into_iter().filter(|(name, _)| self.names.contains(name));
+        let data = used_outputs
             .map(|(name, value)| (format!("{}.{name}", self.step).into(), masks.withhold_json(&value)))
             .collect();
         if json::size(&data) > JOB_DATA_BYTES_MAX { Err(OutputsError::TooLarge) } else { Ok(data) }

@@ -69,10 +69,12 @@ impl Program {
         let signals = handle_signals()?;
         let become_session_leader = || {
             setsid()?;
+            // A terminal on standard input becomes the controlling terminal of the new session.
             if rustix::termios::isatty(rustix::stdio::stdin()) {
                 process::ioctl_tiocsctty(rustix::stdio::stdin())?;
             }
             prctl::set_pdeathsig(Signal::SIGKILL)?;
+            // The program must not inherit the signals that `handle_signals` has blocked.
             Ok(SigSet::empty().thread_set_mask()?)
         };
         // SAFETY: `become_session_leader` only makes system calls.
@@ -90,34 +92,34 @@ impl Program {
         masks: Masks,
         reads_stdout: bool,
     ) -> Result<Self, StartFailure> {
-        let words =
+        let argv =
             Vec::from_iter([command.get_program()].into_iter().chain(command.get_args()).map(OsString::from));
         let command_env =
             command.get_envs().filter_map(|(name, value)| Some((name.to_owned(), value?.to_owned())));
         let environment = Vec::from_iter(launch.inherited.iter().cloned().chain(command_env));
         let directory = command.get_current_dir().unwrap_or(Path::new("."));
 
-        let setup = exec::failed_io(StartStep::Setup);
+        let setup_failure = exec::failed_io(StartStep::Setup);
         let input = launch.stdin.as_bytes();
         let stdin = if input.is_empty() { File::open("/dev/null") } else { memory_file::with(input) };
-        let stdin = stdin.map_err(&setup)?;
+        let stdin = stdin.map_err(&setup_failure)?;
         // Returns the read end and the write end. A stream that the launcher does not read gets no pipe.
         let pipe = |is_read: bool| -> Result<_, StartFailure> {
             if !is_read {
                 return Ok((None, None));
             }
-            let (reader, writer) = io::pipe().map_err(&setup)?;
+            let (reader, writer) = io::pipe().map_err(&setup_failure)?;
             Ok((Some(reader), Some(writer)))
         };
-        let (stdout, stdout_end) = pipe(reads_stdout || !masks.is_empty())?;
-        let (stderr, stderr_end) = pipe(!masks.is_empty())?;
+        let (stdout, stdout_writer) = pipe(reads_stdout || !masks.is_empty())?;
+        let (stderr, stderr_writer) = pipe(!masks.is_empty())?;
         let streams = [
             stdin.as_fd(),
-            stdout_end.as_ref().map_or(rustix::stdio::stdout(), AsFd::as_fd),
-            stderr_end.as_ref().map_or(rustix::stdio::stderr(), AsFd::as_fd),
+            stdout_writer.as_ref().map_or(rustix::stdio::stdout(), AsFd::as_fd),
+            stderr_writer.as_ref().map_or(rustix::stdio::stderr(), AsFd::as_fd),
         ];
         let signals = handle_signals()?;
-        let pid = exec::start_below_launcher(&words, &environment, directory, streams)?;
+        let pid = exec::start_below_launcher(&argv, &environment, directory, streams)?;
         Ok(Self::new(pid, signals, [stdout, stderr].map(|pipe| pipe.map(OwnedFd::from)), masks))
     }
 
@@ -157,7 +159,8 @@ impl Program {
         if awaits_descendants { None } else { self.end }
     }
 
-    /// Waits for one event. Returns the end of the program when all its output is copied.
+    /// Waits up to `timeout` for output or a signal, and handles it: copies the output, forwards a stop or a kill,
+    /// and reaps children. Returns the end of the program, if it has ended.
     pub(super) fn poll(&mut self, timeout: PollTimeout) -> io::Result<Option<End>> {
         self.copy_output(timeout)?;
         while let Some(signal) = self.signals.read_signal()? {
@@ -172,6 +175,7 @@ impl Program {
                     }
                 }
                 KILL_GROUP if self.end.is_none() => _ = killpg(self.pid, Signal::SIGKILL),
+                // SIGCHLD, or a signal for a program that has already ended.
                 _ => self.reap()?,
             }
         }
@@ -206,6 +210,8 @@ impl Program {
         (0..2).try_for_each(|stream| self.write(stream, has_ended))
     }
 
+    /// Reaps all children that have exited, without blocking. Records the end of the program if it is among them,
+    /// and whether any child is left.
     fn reap(&mut self) -> io::Result<()> {
         loop {
             match process::wait(WaitOptions::NOHANG) {
@@ -213,7 +219,9 @@ impl Program {
                     let signalled = status.terminating_signal().map(End::Signalled);
                     self.end = status.exit_status().map(End::Exited).or(signalled);
                 }
+                // An orphan that this process has adopted.
                 Ok(Some(_)) => {}
+                // The remaining children still run.
                 Ok(None) => return Ok(()),
                 Err(rustix::io::Errno::CHILD) => {
                     self.has_descendants = false;
@@ -224,7 +232,8 @@ impl Program {
         }
     }
 
-    /// Waits for output or a signal, and copies all that the pipes hold.
+    /// Waits up to `timeout` for output or a signal. Copies all that the pipes hold to the streams of this process,
+    /// with secrets masked, and keeps the beginning of standard output.
     fn copy_output(&mut self, timeout: PollTimeout) -> io::Result<()> {
         let files = self.pipes.iter().flatten().map(AsFd::as_fd).chain([self.signals.as_fd()]);
         let mut sources: Vec<_> = files.map(|file| PollFd::new(file, PollFlags::POLLIN)).collect();
@@ -232,6 +241,7 @@ impl Program {
             Ok(_) | Err(Errno::EINTR) => {}
             Err(errno) => return Err(errno.into()),
         }
+
         let mut are_ready =
             Vec::from_iter(sources.iter().map(|source| source.any() == Some(true))).into_iter();
         for stream in 0..2 {
@@ -242,7 +252,9 @@ impl Program {
                 continue;
             }
             let held = &mut self.held[stream];
-            let count = pipe.take(rustix::io::ioctl_fionread(pipe)?).read_to_end(held)?;
+            // Reads only the bytes that are in the pipe, so that this does not block.
+            let available = rustix::io::ioctl_fionread(pipe)?;
+            let count = pipe.take(available).read_to_end(held)?;
             if stream == STDOUT {
                 let room = self.stdout_bytes_max - self.stdout.len();
                 let new_bytes = &held[held.len() - count..];
@@ -285,6 +297,8 @@ pub(crate) fn exit_code(end: End) -> u8 {
     u8::try_from(code).unwrap_or(u8::MAX)
 }
 
+/// Converts the error of a spawn. The failure also says whether the program was looked up in `PATH`, and whether
+/// its file exists.
 fn why_not_started(error: &io::Error, command: &Command) -> StartFailure {
     let program = command.get_program();
     let own_path = command.get_envs().find(|(name, _)| *name == "PATH").and_then(|(_, value)| value);

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 /// A longer value gets only the commonest forms, because each costs memory.
 const VARIED_BYTES_MAX: usize = 1024;
 
-/// The value and its forms, without the quotes around them.
+/// Returns a secret, and the escaped forms in which JSON, URLs and shells may print it, without the quotes around
+/// them.
 pub(super) fn forms(value: &[u8]) -> BTreeSet<Vec<u8>> {
     // Nothing escapes these, and most tokens have no others.
     if value.iter().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(byte)) {
@@ -13,7 +14,7 @@ pub(super) fn forms(value: &[u8]) -> BTreeSet<Vec<u8>> {
     }
     let text = &*String::from_utf8_lossy(value);
     let json = serde_json::Value::from(text).to_string();
-    let json = &json[1..json.len() - 1];
+    let json = &json[1..json.len() - 1]; // Without its quotes.
     let mut forms = vec![text.to_owned(), json.to_owned(), percent_encode(value, "-._~", false)];
     if value.len() <= VARIED_BYTES_MAX {
         // JSON as PHP, Python and Go write it.

@@ -55,14 +55,16 @@ impl SecretValues {
         self.strings().map(String::as_bytes).chain(self.files.values().map(Vec::as_slice))
     }
 
-    /// Sets the variables, and links each name in a new directory to one of the returned files. Those are in memory,
-    /// so no disk has a value.
+    /// Gives the secrets to `command`. Sets the variables, and writes each secret file to an in-memory file, with a
+    /// symlink to it in `directory`, so that no value reaches a disk. The symlinks work while the returned files
+    /// stay open.
     pub(super) fn provide(
         &self,
         command: &mut Command,
         directory: &Path,
         is_container: bool,
     ) -> io::Result<Vec<File>> {
+        // The launcher of a container passes on the variables with this prefix.
         let prefix = if is_container { INHERITED } else { "" };
         command.envs(self.variables.iter().map(|(name, value)| (format!("{prefix}{name}"), value)));
         let link = |(name, value): (&Arc<str>, &Vec<u8>)| {

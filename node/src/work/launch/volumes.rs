@@ -12,12 +12,15 @@ pub(super) fn link(volumes: &[Bind], top: &Path) -> io::Result<()> {
             io::Error::other(format!("cannot mount the volume at {path}: {error}{remedy}"))
         };
         if matches!(source, BindSource::Volume(_)) {
+            // Only checks that this user can read the volume.
             fs::read_dir(target)
                 .map_err(|error| failed(error, "; if a container owns its files, give the step an image"))?;
         }
         let link = top.join(path);
         let created = link.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| symlink(target, &link));
-        if !fs::read_link(&link).is_ok_and(|found| found == *target) {
+        // A failure does not matter if another step has created the same link.
+        let is_linked = fs::read_link(&link).is_ok_and(|actual| actual == *target);
+        if !is_linked {
             created.map_err(|error| failed(error, "; choose another path"))?;
         }
     }

@@ -49,21 +49,24 @@ impl SiteCounters {
         }
     }
 
-    /// Interpolates within a bucket, as `histogram_quantile` of Prometheus does.
+    /// Estimates a quantile of the latency, such as 0.95, or returns 0 without requests. Interpolates within the
+    /// bucket that has it, as `histogram_quantile` of Prometheus does. Above all buckets, the result is the highest
+    /// bound.
     fn quantile_ms(&self, quantile: f64) -> u32 {
         if self.timed == 0 {
             return 0;
         }
         let rank = quantile * self.timed as f64;
         let mut lower_ms = 0;
-        let mut below = 0;
-        for (upper_ms, within) in LATENCY_BOUNDS_MS.into_iter().zip(self.within) {
-            if within as f64 >= rank {
-                let share = (rank - below as f64) / within.saturating_sub(below).max(1) as f64;
+        let mut count_below = 0;
+        for (upper_ms, cumulative_count) in LATENCY_BOUNDS_MS.into_iter().zip(self.within) {
+            if cumulative_count as f64 >= rank {
+                let share =
+                    (rank - count_below as f64) / cumulative_count.saturating_sub(count_below).max(1) as f64;
                 return lower_ms + (share * f64::from(upper_ms - lower_ms)).ceil() as u32;
             }
             lower_ms = upper_ms;
-            below = within;
+            count_below = cumulative_count;
         }
         lower_ms
     }
@@ -98,14 +101,15 @@ fn parse(page: &str) -> ProxyCounters {
 
 /// Adds one line of metrics to the counters of its site. `None` for a line about something else.
 fn add_line(sites: &mut ProxyCounters, line: &str) -> Option<()> {
+    // A line has the form `traefik_router_NAME{KEY="TEXT",…} VALUE`.
     let (name, rest) = line.strip_prefix("traefik_router_")?.split_once('{')?;
     let (labels, value) = rest.rsplit_once("} ")?;
     let value: f64 = value.parse().ok()?;
     let label = |key: &str| {
         labels
             .split("\",")
-            .find_map(|it| it.strip_prefix(key)?.strip_prefix("=\""))
-            .map(|it| it.trim_end_matches('"'))
+            .find_map(|pair| pair.strip_prefix(key)?.strip_prefix("=\""))
+            .map(|text| text.trim_end_matches('"'))
     };
     let site = metrics::site_of_router(label("router")?.strip_suffix("@http")?)?;
     let is_timed = !matches!(label("protocol")?, "websocket" | "sse");

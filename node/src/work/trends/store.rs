@@ -42,7 +42,8 @@ impl TrendStore {
         self.put(&self.path("service", guid), minute, [measured.cpu_millicores, measured.memory_mib, 0, 0])
     }
 
-    /// Adds a trouble, or extends the last one.
+    /// Appends a trouble to the file of a service, or merges it into the last one. Keeps the newest
+    /// [`TROUBLES_MAX`], and replaces the file atomically if anything has changed.
     pub(crate) fn put_trouble(&self, guid: &str, mut trouble: ServiceTrouble) -> io::Result<()> {
         trouble.reason.truncate(trouble.reason.floor_char_boundary(REASON_BYTES_MAX));
         let before = self.troubles(guid, trouble.last);
@@ -54,6 +55,7 @@ impl TrendStore {
         if troubles == before {
             return Ok(());
         }
+
         troubles.drain(..troubles.len().saturating_sub(TROUBLES_MAX));
         fs::create_dir_all(&self.0)?;
         let path = self.path("troubles", guid);
@@ -62,7 +64,7 @@ impl TrendStore {
         fs::rename(partial, path)
     }
 
-    /// The two days up to `now`.
+    /// Reads the trends of the sites and services in `query`, for the two days up to `now`.
     pub(crate) fn read(&self, query: &TrendQuery, now: Minute) -> Trends {
         let mut trends = Trends::default();
         for site in &query.sites {

@@ -20,20 +20,23 @@ pub(super) fn read() -> Option<MachineCounters> {
     parse(&fs::read_to_string("/proc/stat").ok()?, &fs::read_to_string("/proc/meminfo").ok()?)
 }
 
+/// Parses the contents of `/proc/stat` and `/proc/meminfo`. Returns `None` if a value is missing.
 fn parse(stat: &str, meminfo: &str) -> Option<MachineCounters> {
-    let mut lines = stat.lines().filter(|line| line.starts_with("cpu"));
-    let ticks: Vec<u64> = lines.next()?.split_whitespace().filter_map(|field| field.parse().ok()).collect();
+    // The first of these lines has the sums, and one line for each CPU follows.
+    let mut cpu_lines = stat.lines().filter(|line| line.starts_with("cpu"));
+    let ticks: Vec<u64> =
+        cpu_lines.next()?.split_whitespace().filter_map(|field| field.parse().ok()).collect();
     let [user, nice, system, _idle, _iowait, irq, softirq, ..] = ticks[..] else { return None };
-    let bytes = |name: &str| {
+    let meminfo_bytes = |name: &str| {
         let kib = meminfo.lines().find_map(|line| line.strip_prefix(name))?;
         kib.split_whitespace().next()?.parse::<u64>().ok()?.checked_mul(1_024)
     };
-    let total = bytes("MemTotal:")?;
+    let total = meminfo_bytes("MemTotal:")?;
     let used = Counters {
         cpu_ms: (user + nice + system + irq + softirq) * TICK_MS,
-        memory_bytes: total.saturating_sub(bytes("MemAvailable:")?),
+        memory_bytes: total.saturating_sub(meminfo_bytes("MemAvailable:")?),
     };
-    Some(MachineCounters { used, cpus: lines.count() as u64, memory_bytes: total })
+    Some(MachineCounters { used, cpus: cpu_lines.count() as u64, memory_bytes: total })
 }
 
 #[cfg(test)]

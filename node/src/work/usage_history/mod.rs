@@ -58,8 +58,9 @@ impl UsageSampler {
                 rings.machine.record(SystemClock.monotonic(), counters.used);
                 rings.size = Some(counters);
             }
-            let due = self.rings().keep_only(&assigned(), SystemClock.monotonic());
-            for batch in due.chunks(BATCH) {
+
+            let due_instances = self.rings().keep_only(&assigned(), SystemClock.monotonic());
+            for batch in due_instances.chunks(BATCH) {
                 let measured = measure(guardian.clone(), batch.to_vec()).await;
                 self.rings().record(measured, SystemClock.monotonic());
             }
@@ -104,11 +105,13 @@ impl Rings {
         }
     }
 
+    /// Returns the samples of the instance with this guid, or of the machine. Only the machine has limits.
     fn history(&self, instance: Option<u128>, now: Duration) -> UsageHistory {
-        let (ring, size) = match instance {
-            Some(guid) => (self.instances.get(&guid), None),
-            None => (Some(&self.machine), self.size),
+        let ring = match instance {
+            Some(guid) => self.instances.get(&guid),
+            None => Some(&self.machine),
         };
+        let size = if instance.is_none() { self.size } else { None };
         UsageHistory {
             interval_seconds: INTERVAL_SECS,
             samples: ring.map(|ring| ring.samples(now)).unwrap_or_default(),

@@ -49,16 +49,18 @@ impl Ring {
     /// Adds a sample with the CPU rate since the previous measurement, after an empty slot for each missed
     /// interval. The first measurement adds none.
     pub(super) fn record(&mut self, now: Duration, counters: Counters) {
-        let Some((at, cpu_ms)) = self.previous.replace((now, counters.cpu_ms)) else { return };
-        let elapsed_ms = now.saturating_sub(at).as_millis().max(1);
+        let Some((previous_at, previous_cpu_ms)) = self.previous.replace((now, counters.cpu_ms)) else {
+            return;
+        };
+        let elapsed_ms = now.saturating_sub(previous_at).as_millis().max(1);
         // Without a cgroup, the CPU time can fall when a process ends.
-        let millicores = u128::from(counters.cpu_ms.saturating_sub(cpu_ms)) * 1_000 / elapsed_ms;
+        let millicores = u128::from(counters.cpu_ms.saturating_sub(previous_cpu_ms)) * 1_000 / elapsed_ms;
         let sample = PackedSample {
             cpu_millicores: u32::try_from(millicores).unwrap_or(u32::MAX),
             memory_kib: u32::try_from(counters.memory_bytes.div_ceil(1_024)).unwrap_or(u32::MAX),
         };
         if !self.slots.is_empty() {
-            for _ in 1..slots_between(at, now) {
+            for _ in 1..slots_between(previous_at, now) {
                 self.push(None);
             }
         }

@@ -29,11 +29,11 @@ const HEADER_BYTES: usize = 16;
 /// # Errors
 /// The kernel refuses; only root may.
 pub(super) fn raise(address: Ipv4Addr) -> io::Result<()> {
-    let link =
+    let netlink =
         socket(AddressFamily::Netlink, SockType::Raw, SockFlag::SOCK_CLOEXEC, SockProtocol::NetlinkRoute)?;
-    send_and_await_ack(&link, &message(libc::RTM_NEWLINK, 0, &link_up()))?;
+    send_and_await_ack(&netlink, &message(libc::RTM_NEWLINK, 0, &link_up()))?;
     let create = |kind, body: Vec<u8>| {
-        send_and_await_ack(&link, &message(kind, libc::NLM_F_CREATE | libc::NLM_F_EXCL, &body))
+        send_and_await_ack(&netlink, &message(kind, libc::NLM_F_CREATE | libc::NLM_F_EXCL, &body))
     };
     create(libc::RTM_NEWADDR, loopback_address(address))?;
     create(libc::RTM_NEWROUTE, local_default_route())?;
@@ -42,13 +42,13 @@ pub(super) fn raise(address: Ipv4Addr) -> io::Result<()> {
 }
 
 /// Sends a message and waits for its acknowledgement.
-fn send_and_await_ack(link: &OwnedFd, message: &[u8]) -> io::Result<()> {
-    send(link.as_raw_fd(), message, MsgFlags::empty())?;
+fn send_and_await_ack(netlink: &OwnedFd, message: &[u8]) -> io::Result<()> {
+    send(netlink.as_raw_fd(), message, MsgFlags::empty())?;
     let mut response = [0; 1024];
-    let length = recv(link.as_raw_fd(), &mut response, MsgFlags::empty())?;
+    let length = recv(netlink.as_raw_fd(), &mut response, MsgFlags::empty())?;
     match error_in(&response[..length]) {
         Some(0) => Ok(()),
-        Some(error) => Err(io::Error::from_raw_os_error(-error)),
+        Some(negated_errno) => Err(io::Error::from_raw_os_error(-negated_errno)),
         None => Err(io::Error::new(
             io::ErrorKind::InvalidData,
             "the response of the kernel is not an acknowledgement",
@@ -56,7 +56,7 @@ fn send_and_await_ack(link: &OwnedFd, message: &[u8]) -> io::Result<()> {
     }
 }
 
-/// A request for an acknowledgement; see netlink(7).
+/// Builds a netlink message that asks for an acknowledgement; see netlink(7).
 fn message(kind: u16, flags: libc::c_int, body: &[u8]) -> Vec<u8> {
     let length = u32::try_from(HEADER_BYTES + body.len()).expect("messages are short");
     let flags = u16::try_from(libc::NLM_F_REQUEST | libc::NLM_F_ACK | flags).expect("they are bits of a u16");

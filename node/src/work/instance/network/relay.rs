@@ -52,20 +52,23 @@ pub fn main() -> ExitCode {
 /// The attempt, and its error.
 type RelayFailure = (String, io::Error);
 
+/// Listens on the host ports, enters the instance's network, and forwards connections. Returns only on failure.
 fn relay(order: &RelayOrder) -> Result<Infallible, RelayFailure> {
     let failed = |attempt: &'static str| move |error| (attempt.to_owned(), error);
     // Without this, lists of processes show "exe", because it was executed through /proc/self/exe.
     let _ = prctl::set_name(c"capstan-relay");
     // This signal restarts a node. `pkill -USR1 capstan` sends it to relays too.
     let _ = SigSet::from(Signal::SIGUSR1).thread_block();
-    let connections = allow_connections().map_err(failed("allowing descriptors"))?;
+
+    let connections_max = allow_connections().map_err(failed("allowing descriptors"))?;
     let listeners = listen(order)?;
+
     // One thread, so that the whole process moves to the instance's network below.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(failed("starting"))?;
     network::enter(&order.network).map_err(failed("entering the network of the instance"))?;
     report_ready(&order.ready).map_err(failed("reporting that it listens"))?;
-    runtime.block_on(serve(listeners, connections)).map_err(failed("listening"))
+    runtime.block_on(serve(listeners, connections_max)).map_err(failed("listening"))
 }
 
 /// Listens on all host ports. Each comes with its port inside.
@@ -82,14 +85,15 @@ fn report_ready(pipe: &Path) -> io::Result<()> {
     OpenOptions::new().write(true).open(pipe)?.write_all(b"!")
 }
 
-/// Serves all listeners. There is at least one.
-async fn serve(listeners: Vec<(TcpListener, u16)>, connections: usize) -> io::Result<Infallible> {
-    let permits = Arc::new(Semaphore::new(connections));
-    let accepting = listeners.into_iter().map(|(listener, port)| {
-        let server = [Ipv4Addr::LOCALHOST, ADDRESS].map(|host| SocketAddrV4::new(host, port));
-        Ok(Box::pin(RelayedPort::new(listener, server.into())?.serve(Arc::clone(&permits), connect)))
+/// Forwards the connections of each listener to its port in the instance, at most `connections_max` at once. There
+/// must be at least one listener.
+async fn serve(listeners: Vec<(TcpListener, u16)>, connections_max: usize) -> io::Result<Infallible> {
+    let permits = Arc::new(Semaphore::new(connections_max));
+    let accept_loops = listeners.into_iter().map(|(listener, port)| {
+        let targets = [Ipv4Addr::LOCALHOST, ADDRESS].map(|host| SocketAddrV4::new(host, port));
+        Ok(Box::pin(RelayedPort::new(listener, targets.into())?.serve(Arc::clone(&permits), connect)))
     });
-    let (never, ..) = select_all(accepting.collect::<io::Result<Vec<_>>>()?).await;
+    let (never, ..) = select_all(accept_loops.collect::<io::Result<Vec<_>>>()?).await;
     Ok(never)
 }
 

@@ -71,6 +71,7 @@ impl HostDriver {
         InstanceSpec { launch: Some(helper::encode(request)), ..spec }
     }
 
+    /// Starts a process of the instance. An empty path stands for the command of the container's image.
     pub(super) async fn start(&self, process: Process) -> Result<RunningProcess, DriverError> {
         if process.path.is_empty() {
             return self.launch(process.keep, process.step).await;
@@ -87,6 +88,8 @@ impl HostDriver {
         self.start_command(command, process).await
     }
 
+    /// Starts a process that reads a file of the instance. In a container, the transfer helper enters it and reads
+    /// the file.
     pub(super) async fn start_reader(&self, reader: FileReader) -> Result<RunningProcess, DriverError> {
         if self.contents.container.is_none() {
             return self.start(reader.process()).await;
@@ -106,14 +109,17 @@ impl HostDriver {
     pub(crate) async fn exec(&self, exec: ExecProcess) -> Result<RunningProcess, DriverError> {
         let ExecProcess { command, user, env, terminal, invitation } = exec;
         self.is_prepared.get().ok_or(DriverError::NotStarted)?;
+
         let (path, args) = command.split_first().ok_or(DriverError::EmptyCommand)?;
         let args = args.iter().map(|arg| arg.as_str().into()).collect();
         let user = user.map_or_else(|| self.contents.user.clone(), Into::into);
         let env = env.into_iter().map(|(name, value)| EnvVar { name: name.into(), value: value.into() });
         let process = Process { env: env.collect(), ..Process::held(path.as_str().into(), args, user) };
+
         let mut command = self.command(&process, terminal)?;
-        let line: Vec<_> = [&command.program].into_iter().chain(&command.invocation.args).cloned().collect();
-        command.replace_with_helper(Subcommand::Exec, &(invitation, line));
+        let command_line: Vec<_> =
+            [&command.program].into_iter().chain(&command.invocation.args).cloned().collect();
+        command.replace_with_helper(Subcommand::Exec, &(invitation, command_line));
         self.start_command(command, process).await
     }
 
@@ -143,7 +149,8 @@ impl HostDriver {
         Ok(Command::of_binary(enter.invocation(), self.images()?.user.name.clone()))
     }
 
-    /// Starts a command with the secrets of the instance. `process` has its step and its output.
+    /// Lets the guardian start `command`, through the launcher if the instance has secrets. `process` names the
+    /// step, and says where the output goes.
     pub(super) async fn start_command(
         &self,
         mut command: Command,
@@ -160,11 +167,13 @@ impl HostDriver {
             };
             command.replace_with_helper(Subcommand::Launch, &LaunchRequest::Instance(launch));
         }
+
         if self.has_namespace() {
             // The number shows the next incarnation of the node that the guardian has opened the network.
             let mut next = self.next_number.lock().expect("no holder panics");
             *next = next.map(|next| next.max(FIRST_NUMBER_IN_NETWORK));
         }
+
         let Command { program, invocation, request, directory, user, open_files } = command;
         let spec = InstanceSpec {
             directory: (!directory.is_empty()).then(|| PathBuf::from(directory)),
@@ -179,6 +188,7 @@ impl HostDriver {
         };
         let (id, started) = self.spawn(spec, process.step)?;
         let InstanceStarted { executed, end } = started.await?;
+
         // The process also fails if the relay or the idle container of its instance ends.
         let helper_failure = match self.helper_failure.get() {
             Some(reason) => reason.clone().boxed(),
@@ -191,6 +201,8 @@ impl HostDriver {
                 reason = helper_failure => ProcessEnd::Failed(reason),
             }
         };
+
+        // If the cell has evicted the instance, that is the reason for the failure, however the process ended.
         let eviction = Arc::clone(&self.eviction);
         let end = end.map(move |end| match eviction.get() {
             Some(reason) => ProcessEnd::Failed(reason.clone()),

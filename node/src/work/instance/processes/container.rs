@@ -68,7 +68,8 @@ impl HostDriver {
         Ok(None)
     }
 
-    /// Starts the launcher, or continues it. It counts as executed when the container has started.
+    /// Starts the launcher of the container, or adopts the one that is still running. The `executed` future of the
+    /// result is true once the container has started, and false if the launcher ends first.
     pub(super) async fn launch(
         &self,
         keep: Keep,
@@ -79,17 +80,18 @@ impl HostDriver {
         let process = Process { keep, step, ..Process::held(PROGRAM.into(), vec![], "".into()) };
         let launcher =
             self.start_command(Command::of_binary(launch.invocation(), user.clone()), process).await?;
+
         // A process that enters the container without a command exits as soon as the container has started.
         let waiter = self.spec(PROGRAM, self.enter("").invocation(), user);
         let (_, waiter) = self.spawn(waiter, Some(StepId::ROOT.named("started")))?;
-        let started = waiter.await?.end;
+        let waiter_end = waiter.await?.end;
         let end = launcher.end.shared();
-        let ended = end.clone();
+        let launcher_end = end.clone();
         let executed = async move {
             tokio::select! {
                 biased;
-                Ok(started) = started => started.end == End::Exited(0),
-                _ = ended => false,
+                Ok(waiter_exit) = waiter_end => waiter_exit.end == End::Exited(0),
+                _ = launcher_end => false,
             }
         };
         Ok(RunningProcess { process: launcher.process, executed: executed.boxed(), end: end.boxed() })
@@ -124,7 +126,7 @@ impl HostDriver {
         contents: &ContainerContents,
         address: Option<Ipv4Addr>,
     ) -> Option<Membership> {
-        let first = contents.network.as_ref()?;
+        let first_network = contents.network.as_ref()?;
         let further = &contents.extras.networks;
         let listen = listen_address(self.environment.address);
         let tunnel = self.contents.private_ports().tunnel;
@@ -134,12 +136,14 @@ impl HostDriver {
             token: tunnel.token,
             secret: tunnel.secret,
         });
-        let mut names: Vec<String> = first.names.iter().map(ToString::to_string).collect();
+
+        let mut names: Vec<String> = first_network.names.iter().map(ToString::to_string).collect();
         names.extend(further.iter().flat_map(|network| network.names.clone()));
-        let accepts_calls = tunnel_port.is_some();
-        if accepts_calls {
+        let has_tunnel = tunnel_port.is_some();
+        if has_tunnel {
             names.push(self.contents.name.clone());
         }
+
         // Ranks the networks of the container's own compose stack first. Their names begin with that of the stack, as
         // the name of the service does.
         let common_prefix_len = |name: &str| {
@@ -147,16 +151,16 @@ impl HostDriver {
         };
         let mut ranked: Vec<&str> = Vec::new();
         if contents.extras.like_docker {
-            ranked.push(&first.name);
+            ranked.push(&first_network.name);
             ranked.extend(further.iter().map(|network| &*network.name));
             ranked.sort_by_key(|name| Reverse(common_prefix_len(name)));
         }
         Some(Membership {
             ranked: ranked.into_iter().map(|name| images.networks.file(name)).collect(),
-            file: images.networks.file(&first.name),
+            file: images.networks.file(&first_network.name),
             names,
             tunnel_port,
-            address: if accepts_calls { address } else { Some(images.range.of_guest(self.id.0)) },
+            address: if has_tunnel { address } else { Some(images.range.of_guest(self.id.0)) },
             further: further.iter().map(|network| images.networks.file(&network.name)).collect(),
         })
     }
@@ -169,11 +173,13 @@ impl HostDriver {
         contents: &ContainerContents,
         mut mounts: Vec<Bind>,
     ) -> Launch {
-        let (address, name) = images.networks.identity(self.id.0).unzip();
-        let network = self.membership(images, contents, address);
+        let (cluster_address, name) = images.networks.identity(self.id.0).unzip();
+        let network = self.membership(images, contents, cluster_address);
         let environment = self.environment.with_inside(network.as_ref().and_then(|network| network.address));
         let mut env = environment.of_process(&[]);
         let listen = listen_address(self.environment.address);
+
+        // Docker does not set `PORT`, so a container that imitates it gets the variable only if it defines it.
         let defines_port = self.environment.env.iter().any(|variable| *variable.name == *"PORT");
         if contents.extras.like_docker && !defines_port {
             env.retain(|(name, _)| name != "PORT");
@@ -183,24 +189,29 @@ impl HostDriver {
             mounts.push(Bind { source, path: SECRETS.to_owned(), read_only: true });
             env.push((SECRETS_DIRECTORY.to_owned(), SECRETS.to_owned()));
         }
-        let leased = |port: &PortMapping| Port {
+
+        let forwarded_port = |port: &PortMapping| Port {
             listen: SocketAddr::new(listen, port.host),
             inside: port.container,
             udp: false,
         };
+
+        // As in Docker, the address `host-gateway` stands for the machine.
         let mut extras = contents.extras.clone();
         let gateways = extras.extra_hosts.values_mut().flatten().filter(|address| *address == "host-gateway");
         for address in gateways {
             *address = self.environment.address.to_string();
         }
+
         let sockets = self.sockets();
-        let ports = self.ports.ports().iter().map(leased).chain(contents.publish.iter().copied());
+        let ports = self.ports.ports().iter().map(forwarded_port).chain(contents.publish.iter().copied());
         let proxy_port = self.contents.private_ports().proxy.map(|proxy| ProxyPort {
             listen: SocketAddr::new(listen, proxy.port),
             certificate: proxy.certificate.to_vec(),
             key: proxy.key.to_vec(),
             closable: self.ports.ports().iter().map(|port| port.host).collect(),
         });
+
         let name = name.unwrap_or_else(|| self.contents.name.clone());
         let node_defaults = images.launch(image.to_string(), self.container_directory(), name);
         Launch {

@@ -94,21 +94,25 @@ impl Contents {
 }
 
 impl HostDriver {
+    /// Locks the volumes, and sets up the container, or else the links and files of a host process. Returns the
+    /// health check of the image, if one applies.
     pub(super) async fn prepare(&self, scope: &Scope) -> Result<Option<Health>, DriverError> {
         self.lock_volumes(&scope.at(StepId::ROOT.named("locks"))).await?;
         let mounts = self.mounts().await?;
         let health = match &self.contents.container {
             Some(container) => self.prepare_container(container, mounts, scope).await?,
-            None => self
-                .create_links_and_files(mounts, &scope.at(StepId::ROOT.named("files")))
-                .await
-                .map(|()| None)?,
+            None => {
+                self.create_links_and_files(mounts, &scope.at(StepId::ROOT.named("files"))).await?;
+                None
+            }
         };
         self.is_prepared.get_or_init(|| ());
         Ok(health)
     }
 
-    /// Does the parts of [`Self::prepare`] that leave a running instance of the same index alone, and closes the driver.
+    /// Resolves the mounts and pulls the images ahead of a start, and closes the driver. These are the parts of
+    /// [`Self::prepare`] that do not disturb a running instance of the same index. Does nothing without a
+    /// container.
     pub(crate) async fn rehearse(
         self,
         version: u32,
@@ -146,10 +150,12 @@ impl HostDriver {
         let args = ["-c", HOLD_LOCKS, "sh"].map(str::to_owned).into_iter().chain(files).collect();
         let spec =
             self.spec("/bin/sh", Invocation::of_host(args, Vec::new()), self.cell.volumes.user.name.clone());
-        match self.run(InstanceSpec { place: ProcessPlacement::Beside, ..spec }, scope).await? {
-            (0, _) => Ok(()),
-            (_, output) => Err(DriverError::VolumeLock(output)),
+        let spec = InstanceSpec { place: ProcessPlacement::Beside, ..spec };
+        let (exit_code, output) = self.run(spec, scope).await?;
+        if exit_code != 0 {
+            return Err(DriverError::VolumeLock(output));
         }
+        Ok(())
     }
 
     /// Resolves the mounts to paths on this machine. Gives new volumes to the user of a host process.
@@ -184,10 +190,12 @@ impl HostDriver {
         let provision = self.create_shared_file("files", json, 0o644).await;
         let provision = provision.map_err(|error| DriverError::Setup("cannot create its files", error))?;
         let user = self.cell.user(&self.contents.user)?;
-        match self.run(self.helper(Subcommand::Transfer, &Transfer::Provide(provision), user), scope).await? {
-            (0, _) => Ok(()),
-            (transfer::DENIED, output) => Err(DriverError::FilesDenied(output)),
-            (_, output) => Err(DriverError::Files(output)),
+        let helper = self.helper(Subcommand::Transfer, &Transfer::Provide(provision), user);
+        let (exit_code, output) = self.run(helper, scope).await?;
+        match exit_code {
+            0 => Ok(()),
+            transfer::DENIED => Err(DriverError::FilesDenied(output)),
+            _ => Err(DriverError::Files(output)),
         }
     }
 

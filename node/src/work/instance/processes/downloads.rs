@@ -76,6 +76,7 @@ pub(super) fn trim(directory: &Path, bytes_max: u64, spared: &Path) -> io::Resul
     let mut archives: Vec<(SystemTime, u64, PathBuf)> = Vec::new();
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
+        // The files with an extension hold the validators of an archive.
         let is_archive =
             entry.file_name().to_string_lossy().starts_with(CACHED) && entry.path().extension().is_none();
         if is_archive {
@@ -83,15 +84,16 @@ pub(super) fn trim(directory: &Path, bytes_max: u64, spared: &Path) -> io::Resul
             archives.push((metadata.modified()?, metadata.len(), entry.path()));
         }
     }
-    archives.sort();
-    let mut bytes: u64 = archives.iter().map(|(_, bytes, _)| bytes).sum();
+
+    archives.sort(); // Oldest first.
+    let mut total_bytes: u64 = archives.iter().map(|(_, length, _)| length).sum();
     for (_, length, path) in archives {
-        if bytes <= bytes_max {
+        if total_bytes <= bytes_max {
             break;
         }
         if path != spared {
             fs::remove_file(&path)?;
-            bytes -= length;
+            total_bytes -= length;
         }
     }
     Ok(())

@@ -26,6 +26,8 @@ use crate::work::{
 };
 
 impl HostDriver {
+    /// Downloads an archive with a helper process, which verifies its checksum. Then trims the cache to its size
+    /// limit.
     pub(super) async fn fetch(
         &self,
         download: &Download,
@@ -49,6 +51,7 @@ impl HostDriver {
             archive: archive.clone(),
             part,
         });
+
         // It keeps the user of the node, so that no instance can write to the cache of the others.
         let (status, output) = self.run(self.helper(Subcommand::Transfer, &fetch, None), scope).await?;
         if status == transfer::WRONG_CHECKSUM {
@@ -64,13 +67,15 @@ impl HostDriver {
             tracing::info!(instance = %self.id, status, "a download failed");
             return Err(DriverError::Process(output));
         }
+
         // The process writes the length, because the archive may be gone when another incarnation of the node
         // asks again.
         let bytes = output.parse::<u64>().map_err(|_| DriverError::Process(output))?;
-        if cache_key.is_empty() && !tokio::fs::try_exists(&archive).await.unwrap_or(true) {
+        if cache_key.is_empty() && matches!(tokio::fs::try_exists(&archive).await, Ok(false)) {
             // A node of 0.2.0 began this step, and it had one place for all such archives.
             archive = downloads::path(directory, "", self.id);
         }
+
         let directory = directory.clone();
         let spared = archive.clone();
         let trimmed = spawn_blocking(move || downloads::trim(&directory, downloads::BYTES_MAX, &spared));
@@ -78,12 +83,14 @@ impl HostDriver {
         Ok(FetchedArchive { archive, bytes })
     }
 
+    /// Extracts a zip file or a gzipped tar file to `download.to`, as the user of the download.
     pub(super) async fn unpack(
         &self,
         fetched: FetchedArchive,
         download: &Download,
         scope: &Scope,
     ) -> Result<(), DriverError> {
+        // A zip file starts with the bytes `PK`.
         const SCRIPT: &str = "mkdir -p -- \"$2\" && case $(head -c 2 -- \"$1\") in \
              PK) exec unzip -q -o \"$1\" -d \"$2\";; *) exec tar -xzf \"$1\" -C \"$2\";; esac";
         let archive = fetched.archive.to_string_lossy();
@@ -95,6 +102,7 @@ impl HostDriver {
             let args = ["-c", SCRIPT, "sh", &archive, &download.to].map(str::to_owned).into();
             self.spec("/bin/sh", Invocation::of_host(args, Vec::new()), user)
         };
+
         let (status, output) = self.run(spec, scope).await?;
         if status != 0 {
             tracing::info!(instance = %self.id, status, "cannot unpack an archive");
@@ -106,6 +114,7 @@ impl HostDriver {
         Ok(())
     }
 
+    /// Sends a file of the instance to a URL with a helper process. Returns the number of bytes sent.
     pub(super) async fn upload(&self, upload: &Upload, scope: &Scope) -> Result<u64, UploadError> {
         let _permit = permit(&self.cell.uploads, scope).await;
         let (container, user) = self.file_access_for(&upload.user)?;

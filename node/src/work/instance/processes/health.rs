@@ -62,20 +62,24 @@ pub(super) async fn tcp(addresses: &[SocketAddr], is_relayed: bool) -> io::Resul
     timeout(RESET_MAX, stream.read(&mut [0])).await.unwrap_or(Ok(0)).map(drop)
 }
 
-/// Connects to the first address that accepts. The last one is listed for callers, so it must accept too,
-/// unless it belongs to another machine that translates it.
+/// Connects to the first address that accepts. The last address is the one that the cell advertises to callers, so
+/// it must accept too, unless it belongs to another machine that translates it (NAT).
 async fn connect(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
     let stream = TcpStream::connect(addresses).await?;
     let reached = stream.peer_addr()?;
+    // Only an address of this machine can be bound.
     let is_local = |address: &SocketAddr| UdpSocket::bind((address.ip(), 0)).is_ok();
-    if let Some(listed) = addresses.last().filter(|listed| **listed != reached && is_local(listed)) {
-        TcpStream::connect(listed).await.map_err(|error| {
+    if let Some(advertised) = addresses.last()
+        && *advertised != reached
+        && is_local(advertised)
+    {
+        TcpStream::connect(advertised).await.map_err(|error| {
             // A relay resets the connection if nothing listens behind it.
             if error.kind() == io::ErrorKind::ConnectionReset {
                 return error;
             }
             io::Error::other(format!(
-                "the instance listens on {reached}, but callers use {listed}: {error}; listen on all addresses"
+                "the instance listens on {reached}, but callers use {advertised}: {error}; listen on all addresses"
             ))
         })?;
     }

@@ -199,7 +199,8 @@ impl HostCell {
         self.remove_after(id, self.host.stop(id, within).await).await;
     }
 
-    /// Removes the files of an instance that has ended.
+    /// Removes the directory and the downloads of an instance, if the guardian has confirmed its end. A failure is
+    /// only logged.
     async fn remove_after(&self, id: InstanceId, ended: Result<(), GuardianGone>) {
         if ended.is_err() {
             // The guardian is gone, and everything with it. The next incarnation removes the directory.
@@ -276,7 +277,7 @@ impl HostDriver {
         }
     }
 
-    /// The driver for another run, after this one was closed.
+    /// Returns a fresh driver for another run of the same instance, after this one was closed.
     pub(crate) fn renewed(&self) -> Self {
         let instance = Instance {
             id: self.id,
@@ -292,6 +293,7 @@ impl HostDriver {
 
     /// Kills all processes at once, and lets the instance fail for this reason. Returns `false` if it is ending already.
     pub(crate) fn evict(&self, reason: &str) -> bool {
+        // Without a next number, no further process can start.
         let was_running = self.next_number.lock().expect("no holder panics").take().is_some();
         if was_running {
             self.eviction.get_or_init(|| reason.to_owned());
@@ -338,7 +340,8 @@ impl HostDriver {
         }
     }
 
-    /// Asks the guardian to start a process, or to continue that of the step. The future has its reply.
+    /// Asks the guardian to start a process, or to adopt the one that it already runs for `step`. Returns the id of
+    /// the process, and a future with the guardian's reply. Fails if the instance is ending.
     fn spawn(
         &self,
         mut spec: InstanceSpec,
@@ -346,15 +349,16 @@ impl HostDriver {
     ) -> Result<(InstanceProcess, SpawnFuture), DriverError> {
         // Commands of `capstan exec` start from other threads. The guardian needs rising numbers, and would
         // take a process after the end for a new instance. So the first poll, which sends, holds the lock.
-        let mut next = self.next_number.lock().expect("no holder panics");
-        let Some(number) = *next else {
+        let mut next_number = self.next_number.lock().expect("no holder panics");
+        let Some(number) = *next_number else {
             let eviction_reason = self.eviction.get().cloned();
             return Err(eviction_reason.map_or(DriverError::Ended, DriverError::Process));
         };
         spec.process.number = number;
         spec.step = step;
-        *next = Some(number + 1);
+        *next_number = Some(number + 1);
         let process = spec.process;
+
         let host = self.cell.host.clone();
         let mut reply = Box::pin(maybe_done(async move { host.start(spec).await }));
         // Polls once, which sends the request.
@@ -395,6 +399,7 @@ impl HostDriver {
         Some(addresses)
     }
 
+    /// Makes one HTTP or TCP health check at the host port of the instance.
     async fn check(&self, health: &Health) -> Result<(), DriverError> {
         let addresses = |port| self.addresses(port).ok_or(DriverError::NoSuchPort(port));
         match health {
@@ -430,8 +435,9 @@ impl Driver for HostDriver {
                 let note = self.note().to_bytes(self.stop_rules.get().copied(), self.crash.get());
                 self.cell.host.open(self.id, note);
             }
-            let made = spawn_blocking(move || directories.make()).await.map_err(io::Error::other).flatten();
-            made.map_err(|error| OpenError::Failed(format!("making its folders: {error}")))?;
+            let created =
+                spawn_blocking(move || directories.make()).await.map_err(io::Error::other).flatten();
+            created.map_err(|error| OpenError::Failed(format!("making its folders: {error}")))?;
             self.open_network().await.map_err(OpenError::from)
         }
         .boxed()
@@ -443,11 +449,13 @@ impl Driver for HostDriver {
 
     fn close(&self) -> BoxFuture<'_, ()> {
         async move {
+            // No further process may start.
             *self.next_number.lock().expect("no holder panics") = None;
-            let end = Arc::clone(&self.cell.ends).read_owned().await;
+            // `HostCell::leave` waits for this guard, so that the node reports the end before it restarts.
+            let end_guard = Arc::clone(&self.cell.ends).read_owned().await;
             self.cell.end(self.id).await;
             // A repeated close keeps the guard of the first.
-            let _ = self.end.set(end);
+            let _ = self.end.set(end_guard);
         }
         .boxed()
     }
@@ -506,6 +514,7 @@ impl Driver for HostDriver {
         step: Option<StepId>,
         event: Option<OutputEvent>,
     ) {
+        // With a step, the guardian writes the text only once, even if a restarted node repeats the step.
         let once = step.map(|step| (self.id, step));
         let to = self.destination(source);
         let event = event.map(|event| serde_json::to_string(&event).expect("wire types are plain data"));
@@ -550,7 +559,7 @@ fn ended(end: Option<InstanceEnd>, process: &Process) -> ProcessEnd {
     let Some(end) = end else { return ProcessEnd::Failed("the guardian is gone".to_owned()) };
     let status = match end.end {
         End::Exited(status) => status,
-        End::Signalled(number) => 128 + number,
+        End::Signalled(signal) => 128 + signal, // As shells report it.
         End::NotStarted(failure) => return ProcessEnd::Failed(failure_text(failure, process)),
     };
     ProcessEnd::Exited { status, out_of_memory: end.out_of_memory, held: end.held.bytes }

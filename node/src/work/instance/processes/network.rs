@@ -43,6 +43,8 @@ impl HostDriver {
         if !self.has_namespace() {
             return Ok(());
         }
+
+        // Such a process number shows that the guardian has kept the network across a restart of the node.
         let is_kept = self.last_number.is_some_and(|number| number >= FIRST_NUMBER_IN_NETWORK);
         let namespace = if is_kept {
             None
@@ -50,42 +52,44 @@ impl HostDriver {
             let made = spawn_blocking(Namespace::make).await.map_err(io::Error::other).flatten();
             Some(made.map_err(|error| DriverError::Setup("making its network", error))?)
         };
-        let relay = match (self.ports.ports(), &namespace) {
-            ([], _) => None,
-            (_, Some(namespace)) => Some(self.start_relay(namespace).await?),
+        let relay_end = match &namespace {
+            _ if self.ports.ports().is_empty() => None,
+            Some(namespace) => Some(self.start_relay(namespace).await?),
             // The guardian has kept the relay process, so continuing it needs no `RelayOrder`.
-            (_, None) => Some(self.relay(None).await?),
+            None => Some(self.relay(None).await?),
         };
+
         if let Some(namespace) = namespace {
             self.namespace.get_or_init(|| namespace);
         }
-        if let Some(relay) = relay {
-            self.helper_failure.get_or_init(|| relay);
+        if let Some(relay_end) = relay_end {
+            self.helper_failure.get_or_init(|| relay_end);
         }
         Ok(())
     }
 
-    /// Starts a relay, and waits until it listens.
+    /// Starts a relay, and waits until it listens, which it reports with a byte in a pipe. Returns a future that is
+    /// ready when the relay ends.
     async fn start_relay(&self, network: &Namespace) -> Result<RelayEnd, DriverError> {
         let Networks::Own { listen } = self.cell.networks else {
             unreachable!("only a cell with networks gives one to an instance");
         };
-        let (ready, mut is_ready) =
+        let (ready_writer, mut ready_reader) =
             pipe::pipe().map_err(|error| DriverError::Setup("making a pipe", error))?;
         let order = RelayOrder {
             network: network.path(),
             listen,
-            ready: path_of(&ready),
+            ready: path_of(&ready_writer),
             ports: self.ports.ports().to_vec(),
         };
         let end = self.relay(Some(order)).await?;
         tokio::select! {
             biased;
-            read = is_ready.read_u8() => read.map(drop).map_err(|error| DriverError::Setup("waiting for its relay", error))?,
+            read = ready_reader.read_u8() => read.map(drop).map_err(|error| DriverError::Setup("waiting for its relay", error))?,
             reason = end.clone() => return Err(DriverError::Process(reason)),
         }
         // The relay has opened the pipe by now.
-        drop(ready);
+        drop(ready_writer);
         Ok(end)
     }
 
@@ -106,6 +110,7 @@ impl HostDriver {
     }
 }
 
+/// Waits for the end of the relay, and returns a message with its output, or else its exit status.
 async fn why_ended(end: oneshot::Receiver<InstanceEnd>) -> String {
     let relay = Process::held(PROGRAM.into(), Vec::new(), "".into());
     let reason = match ended(end.await.ok(), &relay) {

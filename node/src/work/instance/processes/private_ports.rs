@@ -42,6 +42,9 @@ pub struct PrivateLease {
 }
 
 impl PrivateLease {
+    /// Leases a tunnel port for a member of a network, and a proxy port for a container with a TCP port if the
+    /// cluster supports TLS to instances. Generates the credentials for both.
+    ///
     /// # Errors
     /// Too few ports are free.
     pub fn new(pool: &HostPorts, needs: PrivateNeeds) -> Result<Self, DriverError> {
@@ -50,6 +53,7 @@ impl PrivateLease {
         // These host ports map to no port of the container.
         let container_ports = vec![0; port_count];
         let lease = pool.lease(&container_ports)?;
+
         let for_tunnel = if needs.is_member { lease.ports().first() } else { None };
         let for_proxy = if has_proxy_port { lease.ports().last() } else { None };
         let ports = PrivatePorts {

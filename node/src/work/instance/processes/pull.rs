@@ -35,7 +35,7 @@ struct Progress<'a> {
 }
 
 impl HostDriver {
-    /// Pulls the image of a container, and those with its files. Returns the first.
+    /// Pulls the image of a container, and the images that hold its files. Returns the container's own image.
     pub(super) async fn pull_all(
         &self,
         contents: &ContainerContents,
@@ -43,42 +43,51 @@ impl HostDriver {
     ) -> Result<PulledImage, DriverError> {
         let images = self.images()?;
         let pulled = self.pull(images, &contents.image, &scope.at(StepId::ROOT.named("pull"))).await?;
-        for files in BTreeSet::from_iter(contents.extras.images()) {
-            let image = files.parse().map_err(|fault| DriverError::Rootfs(files.into(), fault))?;
-            self.pull(images, &image, &scope.at(StepId::ROOT.named(files))).await?;
+        for reference in BTreeSet::from_iter(contents.extras.images()) {
+            let image = reference.parse().map_err(|fault| DriverError::Rootfs(reference.into(), fault))?;
+            self.pull(images, &image, &scope.at(StepId::ROOT.named(reference))).await?;
         }
         Ok(pulled)
     }
 
+    /// Pulls one image with a helper process, and copies its progress to the output of the instance meanwhile.
     async fn pull(&self, images: &Images, image: &Image, scope: &Scope) -> Result<PulledImage, DriverError> {
         let failed = |reason: &dyn ToString| DriverError::Pull {
             image: image.to_string(),
             reason: reason.to_string(),
         };
         // An instance may need several images of the store, so each has its own progress file.
-        let name = match image.digest.as_deref() {
+        let progress_name = match image.digest.as_deref() {
             Some(digest) if image.is_stored() => digest,
             _ => "pull",
         };
-        let file = self.create_shared_file(name, Vec::new(), 0o622).await.map_err(|error| failed(&error))?;
+        let file = self
+            .create_shared_file(progress_name, Vec::new(), 0o622)
+            .await
+            .map_err(|error| failed(&error))?;
+
         let request = ImageRequest::Pull {
             store: images.store.clone(),
             image: image.to_string(),
             progress: Some(file.clone()),
         };
         let spec = self.spec(PROGRAM, request.invocation(), images.user.name.clone());
+
         let listed = images.pulls.add(self.id, image.to_string());
         let mut progress = Progress { driver: self, scope, file: &file, listed, lines_read: 0 };
-        let ended = tokio::select! {
+        let result = tokio::select! {
             biased;
-            ended = self.run(InstanceSpec { place: ProcessPlacement::Beside, ..spec }, scope) => ended,
+            result = self.run(InstanceSpec { place: ProcessPlacement::Beside, ..spec }, scope) => result,
             never = progress.follow() => match never {},
         };
         progress.read().await;
-        match ended? {
-            (0, output) => serde_json::from_str(last_line(&output)).map_err(|error| failed(&error)),
-            (status, output) if output.is_empty() => Err(failed(&format!("exit status {status}"))),
-            (_, output) => Err(DriverError::Process(last_line(&output).to_owned())),
+
+        // The last line of the output is the pulled image as JSON, or the error message.
+        let (exit_code, output) = result?;
+        match exit_code {
+            0 => serde_json::from_str(last_line(&output)).map_err(|error| failed(&error)),
+            _ if output.is_empty() => Err(failed(&format!("exit status {exit_code}"))),
+            _ => Err(DriverError::Process(last_line(&output).to_owned())),
         }
     }
 }

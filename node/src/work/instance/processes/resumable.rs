@@ -62,7 +62,8 @@ pub(super) enum Note {
 }
 
 impl Note {
-    /// The oldest variant that has these values, so that a rollback keeps the instance.
+    /// Builds the oldest variant of the note that can hold these values, so that an older binary can still read it
+    /// after a rollback.
     pub(super) fn new(
         output: PathBuf,
         ports: Vec<PortMapping>,
@@ -77,8 +78,11 @@ impl Note {
             tunnel => Self::Private {
                 output,
                 ports,
-                tunnel: tunnel.and_then(|it| Some((it.port, it.token, it.secret?))),
-                proxy: private.proxy.as_ref().map(|it| (it.port, it.certificate.to_vec(), it.key.to_vec())),
+                tunnel: tunnel.and_then(|tunnel| Some((tunnel.port, tunnel.token, tunnel.secret?))),
+                proxy: private
+                    .proxy
+                    .as_ref()
+                    .map(|proxy| (proxy.port, proxy.certificate.to_vec(), proxy.key.to_vec())),
                 has_filter: private.has_filter,
             },
         }
@@ -104,12 +108,15 @@ impl ResumableInstance {
     /// it.
     pub fn read(kept: &KeptInstance) -> Option<Self> {
         let (note, rest) = postcard::take_from_bytes::<Note>(&kept.note).ok()?;
+
+        // The stop rules and the crash are optional, and follow the note in this order.
         let mut stop_rules = None;
         let mut crash = None;
         if let Ok(((after, within), rest)) = postcard::take_from_bytes(rest) {
             stop_rules = Some(StopRules { after, within });
             crash = postcard::from_bytes(rest).ok();
         }
+
         let (output, ports, own_network, private) = match note {
             Note::V1 { output, ports, own_network } => (output, ports, own_network, PrivatePorts::default()),
             Note::WithTunnelPort { output, ports, tunnel_port: port, token } => {
@@ -125,7 +132,7 @@ impl ResumableInstance {
                 (output, ports, false, PrivatePorts { tunnel, proxy, has_filter })
             }
         };
-        let kept = Self {
+        let instance = Self {
             id: kept.id,
             output,
             ports,
@@ -135,9 +142,11 @@ impl ResumableInstance {
             stop_rules,
             crash,
         };
-        let has_relay = kept.own_network && !kept.ports.is_empty();
-        let can_continue = !has_relay || kept.last_number >= FIRST_NUMBER_IN_NETWORK;
-        can_continue.then_some(kept)
+
+        let has_relay = instance.own_network && !instance.ports.is_empty();
+        let has_started_in_network = instance.last_number >= FIRST_NUMBER_IN_NETWORK;
+        let can_continue = !has_relay || has_started_in_network;
+        can_continue.then_some(instance)
     }
 
     /// Whether it is an instance that 0.3.0 has started, which may have its data in its own files.

@@ -97,13 +97,14 @@ impl Volumes {
             fi
             sync ."#;
         let [volume, new, old] = [name, new, old].map(|name| self.path(name));
-        let records = [record_of(&volume), record_of(&new)];
-        self.shell(&self.user, SCRIPT, &[&[volume, new, old][..], &records].concat(), COMMAND_MAX)
-            .await
-            .map(drop)
+        // The record of the files that were copied into a volume moves with the data.
+        let volume_record = record_of(&volume);
+        let new_record = record_of(&new);
+        let script_args = [volume, new, old, volume_record, new_record];
+        self.shell(&self.user, SCRIPT, &script_args, COMMAND_MAX).await.map(drop)
     }
 
-    /// Deletes a volume, which may be missing.
+    /// Deletes a volume, which may be missing, with its records and lock files.
     pub(crate) async fn delete(&self, name: &str, images: Option<&Images>) -> Result<(), DriverError> {
         const SCRIPT: &str = r#"[ -L "$1" ] || chmod -R u+rwX "$1" 2>/dev/null; rm -rf "$@""#;
         let volume = self.path(name);
@@ -115,6 +116,7 @@ impl Volumes {
                 r#"rm -rf "$@""#
             }
             Some(images) => {
+                // The volume may have files that belong to the users of containers.
                 images.remove(volume.clone()).await?;
                 SCRIPT
             }
@@ -124,7 +126,8 @@ impl Volumes {
         self.shell(&user, script, &paths, REMOVAL_MAX).await.map(drop)
     }
 
-    /// Gives a new volume to the user of the first host process. Has an effect only under root. Blocks.
+    /// Makes `user` the owner of a volume that is new: empty, and owned by the owner of the volumes directory. Has
+    /// an effect only under root. Blocks.
     pub(super) fn chown_if_new(&self, name: &str, user: &str) -> io::Result<()> {
         let account = match user.parse::<u32>() {
             Ok(uid) => User::from_uid(uid.into())?,
@@ -134,9 +137,10 @@ impl Volumes {
         if !geteuid().is_root() || user.uid.is_root() {
             return Ok(());
         }
+
         let volume = self.path(name);
-        let has_first_owner = fs::symlink_metadata(&volume)?.uid() == fs::metadata(&self.directory)?.uid();
-        if has_first_owner && fs::read_dir(&volume)?.next().is_none() {
+        let has_original_owner = fs::symlink_metadata(&volume)?.uid() == fs::metadata(&self.directory)?.uid();
+        if has_original_owner && fs::read_dir(&volume)?.next().is_none() {
             // Creates the record here, because the user may not create files beside the volume.
             let record = record_of(&volume);
             if !record.is_symlink() && !record.exists() {
@@ -149,6 +153,7 @@ impl Volumes {
         Ok(())
     }
 
+    /// Runs a shell script as `user` in the volumes directory, with `paths` as its arguments. Returns its output.
     async fn shell(
         &self,
         user: &WorkUser,
@@ -162,21 +167,25 @@ impl Volumes {
     }
 }
 
-/// Resolves the symlinks in a host path, and checks that it is at or below an allowed one. Blocks.
+/// Resolves the symlinks in a host path, and checks that it is at or below an allowed directory. With
+/// `may_be_missing` the path need not exist, but the allowed directory must. Blocks.
 fn allowed_path(path: &str, allowed: &[PathBuf], may_be_missing: bool) -> Result<PathBuf, DriverError> {
     let refused = || DriverError::HostPathForbidden(path.into());
     let is_missing =
-        |path: &Path| path.symlink_metadata().is_err_and(|it| it.kind() == io::ErrorKind::NotFound);
-    let is_new = |path: &Path| may_be_missing && is_missing(path) && !allowed.iter().any(|top| top == path);
+        |path: &Path| path.symlink_metadata().is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
+    let may_be_created =
+        |path: &Path| may_be_missing && is_missing(path) && !allowed.iter().any(|root| root == path);
+
     // Only the existing part of the path can be resolved. The missing components are appended below.
-    let existing = Path::new(path).ancestors().find(|path| !is_new(path)).unwrap_or(Path::new(path));
+    let existing = Path::new(path).ancestors().find(|path| !may_be_created(path)).unwrap_or(Path::new(path));
     let mut resolved = existing.canonicalize().map_err(|error| {
         // Manifests must not learn which other paths exist.
         let is_listed = allowed.iter().any(|directory| Path::new(path).starts_with(directory));
         if is_listed { DriverError::HostPath(path.into(), error) } else { refused() }
     })?;
+
     let is_allowed =
-        allowed.iter().flat_map(|directory| directory.canonicalize()).any(|top| resolved.starts_with(top));
+        allowed.iter().flat_map(|directory| directory.canonicalize()).any(|root| resolved.starts_with(root));
     resolved.extend(Path::new(path).components().skip(existing.components().count()));
     if is_allowed { Ok(resolved) } else { Err(refused()) }
 }

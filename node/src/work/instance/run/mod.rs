@@ -69,7 +69,8 @@ impl InstanceRun {
         if let Some(health) = &self.health {
             self.driver.expect_health(health);
         }
-        let last = match open(&*self.driver, permission).await {
+
+        let observation = match open(&*self.driver, permission).await {
             Err(OpenError::Refused(reason)) => Observation::Refused { reason },
             Err(OpenError::NoKey(reason)) => Observation::NoKey { reason },
             Err(OpenError::Failed(reason)) => {
@@ -86,13 +87,14 @@ impl InstanceRun {
             }
         };
         // The receiver may be gone.
-        let _ = self.observations.send(last);
+        let _ = self.observations.send(observation);
     }
 
     /// Runs all steps, and passes on the request to stop.
     async fn run(&self, scope: &Scope) -> ActionResult {
         scope.report(&*self.driver, OutputEvent::Created, "Successfully created container\n");
         let readiness = Arc::new(Readiness::new(self.was_healthy, self.observations.clone()));
+        // Only an instance that may have callers waits for them to leave before it gets SIGTERM.
         let drain_delay = || {
             let has_callers = self.definition.has_endpoints() || self.definition.sandbox.network.is_some();
             if readiness.is_reached() && has_callers { self.stop_rules.after } else { Duration::ZERO }
@@ -113,19 +115,21 @@ impl InstanceRun {
         if scope.is_cancelled() {
             return Err(ActionFailure::cancelled());
         }
+
         let action_scope = scope.at(StepId::ROOT.named("action")).with_readiness(Arc::clone(readiness));
         let user = user_of(&self.definition.action);
-        let declared = self.definition.sandbox.to_extras().check_definition;
-        let calls: Vec<PortCall> = match &declared {
-            Some(declared) => declared.checks.iter().filter_map(PortCall::of).collect(),
+        let check_definition = self.definition.sandbox.to_extras().check_definition;
+        let port_checks: Vec<PortCall> = match &check_definition {
+            Some(check_definition) => check_definition.checks.iter().filter_map(PortCall::of).collect(),
             None => Vec::new(),
         };
         // Diego's `check_definition` replaces all other checks.
-        let check = if declared.is_some() {
-            Some(Check::Ports(&calls))
+        let check = if check_definition.is_some() {
+            Some(Check::Ports(&port_checks))
         } else {
             self.choose_check(image_health.as_ref(), &user)
         };
+
         match check {
             None => {
                 readiness.note_healthy();
@@ -140,10 +144,11 @@ impl InstanceRun {
                     pauses: &self.pauses,
                 };
                 let mut monitor_scope = scope.at(StepId::ROOT.named("monitor")).child();
-                if let Some(declared) = &declared {
+                if let Some(check_definition) = &check_definition {
+                    // The log source of the definition replaces the default one, unless it is empty.
                     monitor_scope = monitor_scope
                         .with_log_source(&checks::LOG_SOURCE.into())
-                        .with_log_source(&declared.log_source.as_str().into());
+                        .with_log_source(&check_definition.log_source.as_str().into());
                 }
                 self.run_with_monitor(&monitor, monitor_scope, action_scope.child(), readiness).await
             }
@@ -171,9 +176,11 @@ impl InstanceRun {
                     // A container ends with its process 1, so that leaves no daemon.
                     Ok(()) if self.idles_after_success() || self.definition.action.is_image_command() => {
                         monitor_scope.cancel();
+                        // The cancelled monitor always fails, which does not count.
                         return monitor.await.or(Ok(()));
                     }
                     Ok(()) => {
+                        // The action may have left a daemon, which the monitor continues to check.
                         readiness.note_executed();
                         action_scope.end_replay();
                     }

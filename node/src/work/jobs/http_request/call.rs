@@ -28,6 +28,8 @@ pub fn main() -> ExitCode {
     helper::serve(|job| helper::end_job(run(&job)))
 }
 
+/// Sends the request, copies the body of the response to standard output, and writes its status to the outputs of
+/// the step. Fails if the status is not an expected one.
 fn run(job: &HttpJob) -> Result<(), String> {
     let target = AuthenticatedUrl::of(&job.url);
     let response = call(job, &target)?;
@@ -52,29 +54,33 @@ fn call(job: &HttpJob, target: &AuthenticatedUrl<'_>) -> Result<Response<ureq::B
     let agent = Agent::new_with_config(
         http_client::config().max_redirects(0).allow_non_standard_methods(true).build(),
     );
+
     let request = request(job, target).map_err(|error| failed(&error))?;
     let mut response = match &job.body {
         Some(body) => send(&agent, request.clone().map(|()| body.as_str()), timeout),
         None => send(&agent, request.clone(), timeout),
     }
     .map_err(|error| failed(&error))?;
+
     if !job.expected_status.contains_redirection() {
-        let mut last = request;
+        let mut last_request = request;
         let mut redirects = 0;
         loop {
             // Only the first request has a body.
             let had_body = job.body.is_some() && redirects == 0;
-            let redirected = redirect::after(&last, had_body, &response).map_err(|error| failed(&error))?;
-            let Some(next) = redirected else { break };
+            let redirected =
+                redirect::after(&last_request, had_body, &response).map_err(|error| failed(&error))?;
+            let Some(next_request) = redirected else { break };
             if redirects == REDIRECTS_MAX {
                 return Err(failed(&format_args!("redirected more than {REDIRECTS_MAX} times")));
             }
             redirects += 1;
-            let left = timeout.saturating_sub(started.elapsed());
-            response = send(&agent, next.clone(), left).map_err(|error| failed(&error))?;
-            last = next;
+            let time_left = timeout.saturating_sub(started.elapsed());
+            response = send(&agent, next_request.clone(), time_left).map_err(|error| failed(&error))?;
+            last_request = next_request;
         }
     }
+
     eprintln!(
         "{} {}: {} after {} ms",
         job.method,
@@ -85,7 +91,8 @@ fn call(job: &HttpJob, target: &AuthenticatedUrl<'_>) -> Result<Response<ureq::B
     Ok(response)
 }
 
-/// The first call, without its body.
+/// Builds the first request, without its body. An `Authorization` header of the job takes precedence over the
+/// credentials in the URL.
 fn request(job: &HttpJob, target: &AuthenticatedUrl<'_>) -> Result<Request<()>, http::Error> {
     let mut request = Request::builder().method(job.method.as_str()).uri(&*target.url);
     for (name, value) in &job.headers {
@@ -100,15 +107,16 @@ fn request(job: &HttpJob, target: &AuthenticatedUrl<'_>) -> Result<Request<()>, 
     request.body(())
 }
 
-/// Calls once. `left` is the time limit for the whole call, the body of the response included.
+/// Sends one request. `time_left` is the time limit for the whole call, the body of the response included.
 fn send(
     agent: &Agent,
     request: Request<impl AsSendBody>,
-    left: Duration,
+    time_left: Duration,
 ) -> Result<Response<ureq::Body>, ureq::Error> {
-    agent.run(agent.configure_request(request).timeout_global(Some(left)).build())
+    agent.run(agent.configure_request(request).timeout_global(Some(time_left)).build())
 }
 
+/// Copies up to [`BODY_BYTES_MAX`] of the body to standard output, and warns if there is more.
 fn copy_body(response: Response<ureq::Body>) -> Result<(), String> {
     let mut body = response.into_body().into_reader().take(BODY_BYTES_MAX);
     let mut stdout = io::stdout().lock();

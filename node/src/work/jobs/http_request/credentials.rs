@@ -21,13 +21,14 @@ impl<'a> AuthenticatedUrl<'a> {
         let unchanged = Self { url: Cow::Borrowed(url), authorization: None };
         let Some((scheme, rest)) = url.split_once("://") else { return unchanged };
         let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
-        let Some((user, _)) = authority.rsplit_once('@') else { return unchanged };
-        let host_and_path = &rest[user.len() + 1..];
-        let mut credentials: Vec<u8> = percent_decode_str(user).collect();
-        if !user.contains(':') {
+        let Some((userinfo, _)) = authority.rsplit_once('@') else { return unchanged };
+        let host_and_path = &rest[userinfo.len() + 1..];
+        let mut credentials: Vec<u8> = percent_decode_str(userinfo).collect();
+        // The header needs the colon even without a password.
+        if !userinfo.contains(':') {
             credentials.push(b':');
         }
-        let authorization = (!user.is_empty()).then(|| format!("Basic {}", STANDARD.encode(credentials)));
+        let authorization = (!userinfo.is_empty()).then(|| format!("Basic {}", STANDARD.encode(credentials)));
         Self { url: Cow::Owned(format!("{scheme}://{host_and_path}")), authorization }
     }
 }

@@ -48,6 +48,7 @@ impl FromStr for ExpectedStatus {
     }
 }
 
+/// Parses a status code (`200`), a range (`200-299`) or a class (`2xx`). Returns `None` if it is invalid.
 fn range(part: &str) -> Option<RangeInclusive<u16>> {
     let (first, last) = match part.strip_suffix("xx") {
         Some(class) => {

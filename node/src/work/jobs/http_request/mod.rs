@@ -85,34 +85,31 @@ impl JobType for HttpRequest {
     }
 }
 
+/// Validates the args of an `http-request`, and fills in the defaults.
 fn parse(args: &JsonMap) -> Result<HttpJob, ArgError> {
     let url = text_arg(args, "url")?.trim_end_matches(['\r', '\n']).to_owned();
-    let parsed: Uri = url.parse().map_err(|error| ArgError::value("url", quoted(&url), error))?;
-    if !matches!(parsed.scheme_str(), Some("http" | "https")) || parsed.host().is_none_or(str::is_empty) {
+    let uri: Uri = url.parse().map_err(|error| ArgError::value("url", quoted(&url), error))?;
+    if !matches!(uri.scheme_str(), Some("http" | "https")) || uri.host().is_none_or(str::is_empty) {
         return Err(ArgError::value("url", quoted(&url), "expected http://host/path or https://host/path"));
     }
+
     let method = optional_text_arg(args, "method")?.unwrap_or_else(|| "GET".to_owned());
-    let parsed = Method::from_bytes(method.as_bytes());
-    let parsed = parsed.map_err(|error| ArgError::value("method", quoted(&method), error))?;
+    let parsed_method = Method::from_bytes(method.as_bytes());
+    let parsed_method = parsed_method.map_err(|error| ArgError::value("method", quoted(&method), error))?;
     let mut headers = headers(args)?;
     let body = optional_body(args, &mut headers);
-    if body.is_some() && matches!(parsed, Method::HEAD | Method::CONNECT) {
+    if body.is_some() && matches!(parsed_method, Method::HEAD | Method::CONNECT) {
         return Err(ArgError::value("body", "set", format!("a {method} has none")));
     }
+
     let timeout_ms = timeout_arg(args, TIMEOUT, TIMEOUT_MAX)?;
-    Ok(HttpJob {
-        method,
-        url,
-        headers,
-        body,
-        expected_status: match optional_text_arg(args, "expectedStatus")? {
-            None => ExpectedStatus::default(),
-            Some(text) => {
-                text.parse().map_err(|error| ArgError::value("expectedStatus", quoted(&text), error))?
-            }
-        },
-        timeout_ms,
-    })
+    let expected_status = match optional_text_arg(args, "expectedStatus")? {
+        None => ExpectedStatus::default(),
+        Some(text) => {
+            text.parse().map_err(|error| ArgError::value("expectedStatus", quoted(&text), error))?
+        }
+    };
+    Ok(HttpJob { method, url, headers, body, expected_status, timeout_ms })
 }
 
 /// Encodes the arg `body`. A string stays as it is, and an object becomes a form if `Content-Type` says so. Any
@@ -127,11 +124,13 @@ fn optional_body(args: &JsonMap, headers: &mut BTreeMap<String, String>) -> Opti
     if is_form && let Some(fields) = body.fields() {
         let mut form = url::form_urlencoded::Serializer::new(String::new());
         for (name, field) in fields.into_iter().filter(|(_, field)| field.as_str() != "null") {
+            // A list repeats the name for each of its elements.
             let values = field.elements().unwrap_or_else(|_| vec![field]);
             form.extend_pairs(values.iter().map(|value| (&*name, value.to_plain())));
         }
         return Some(form.finish());
     }
+
     let is_json = text.is_none();
     if is_json && !headers.keys().any(is_content_type) {
         headers.insert("Content-Type".to_owned(), "application/json".to_owned());
@@ -139,10 +138,12 @@ fn optional_body(args: &JsonMap, headers: &mut BTreeMap<String, String>) -> Opti
     Some(text.unwrap_or_else(|| body.as_str().to_owned()))
 }
 
+/// Parses the arg `headers`: an object, or `Name: value` lines. Rejects invalid names and values, duplicates, and
+/// the headers that follow from the body.
 fn headers(args: &JsonMap) -> Result<BTreeMap<String, String>, ArgError> {
     let given: Vec<(String, String)> = match args.get("headers").map(JsonText::to_value) {
         None | Some(Value::Null) => Vec::new(),
-        Some(Value::Object(members)) => members
+        Some(Value::Object(fields)) => fields
             .into_iter()
             .map(|(name, value)| match value {
                 // A secret from a file ends with a line ending.
@@ -163,15 +164,16 @@ fn headers(args: &JsonMap) -> Result<BTreeMap<String, String>, ArgError> {
             return Err(ArgError::value("headers", other, "expected an object or \"Name: value\" lines"));
         }
     };
+
     let mut seen = BTreeSet::new();
     for (name, value) in &given {
-        let parsed = HeaderName::from_bytes(name.as_bytes());
-        let parsed =
-            parsed.map_err(|error| ArgError::content("headers", format!("{}: {error}", quoted(name))))?;
-        if matches!(parsed, header::CONTENT_LENGTH | header::TRANSFER_ENCODING) {
+        let header_name = HeaderName::from_bytes(name.as_bytes());
+        let header_name = header_name
+            .map_err(|error| ArgError::content("headers", format!("{}: {error}", quoted(name))))?;
+        if matches!(header_name, header::CONTENT_LENGTH | header::TRANSFER_ENCODING) {
             return Err(ArgError::HeaderOfBody(name.clone()));
         }
-        let is_new = seen.insert(parsed.as_str().to_owned());
+        let is_new = seen.insert(header_name.as_str().to_owned());
         if !is_new {
             return Err(ArgError::HeaderTwice(name.clone()));
         }

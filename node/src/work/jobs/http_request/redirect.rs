@@ -34,7 +34,7 @@ pub(super) enum RedirectError {
 /// The location is not a valid URL, or the call may change something. Such a call is never sent twice, and only 303
 /// says that the server has processed it. Errors leave out the path of the location, which may have a secret.
 pub(super) fn after<A>(
-    last: &Request<()>,
+    last_request: &Request<()>,
     has_body: bool,
     response: &Response<A>,
 ) -> Result<Option<Request<()>>, RedirectError> {
@@ -44,22 +44,22 @@ pub(super) fn after<A>(
     }
     let Some(location) = response.headers().get(LOCATION) else { return Ok(None) };
     let location = String::from_utf8_lossy(location.as_bytes());
-    let from = Url::parse(&last.uri().to_string())?;
-    let to = from.join(&location)?;
+    let old_url = Url::parse(&last_request.uri().to_string())?;
+    let new_url = old_url.join(&location)?;
     let method = match status {
-        StatusCode::SEE_OTHER if last.method() != Method::HEAD => &Method::GET,
-        _ if last.method().is_safe() && !has_body => last.method(),
+        StatusCode::SEE_OTHER if last_request.method() != Method::HEAD => &Method::GET,
+        _ if last_request.method().is_safe() && !has_body => last_request.method(),
         _ => {
-            return Err(RedirectError::NotSafe { status, origin: to.origin().ascii_serialization() });
+            return Err(RedirectError::NotSafe { status, origin: new_url.origin().ascii_serialization() });
         }
     };
-    let target = AuthenticatedUrl::of(to.as_str());
+    let target = AuthenticatedUrl::of(new_url.as_str());
 
     let mut request = Request::builder().method(method).uri(&*target.url).body(())?;
     let headers = request.headers_mut();
-    headers.clone_from(last.headers());
+    headers.clone_from(last_request.headers());
     headers.remove(CONTENT_TYPE);
-    if from.origin() != to.origin() {
+    if old_url.origin() != new_url.origin() {
         for name in SAME_ORIGIN_HEADERS {
             headers.remove(name);
         }

@@ -103,7 +103,8 @@ impl ApiClientConfig {
         self.makes_token && state.allows(versions::MEMBERS) && state.auth.policy().required
     }
 
-    /// Whether this node has yet to make a token, or to replace one that the cluster no longer has.
+    /// Whether this node has yet to make a token, or to replace one that has expired or that the cluster no longer
+    /// has. If so, it also sets `was_awaited`.
     pub(crate) fn awaits_token(&self, state: &State) -> bool {
         let id_and_secret = self.token.as_ref().and_then(|token| token.split_once('.'));
         let id = id_and_secret.and_then(|(id, _secret)| id.parse().ok());
@@ -114,6 +115,7 @@ impl ApiClientConfig {
         awaits
     }
 
+    /// Builds an API client. It uses the token if there is one, and otherwise the name and password.
     pub(crate) fn client(&self) -> Result<Client, ApiClientConfigError> {
         let ca = self.ca.map(|ca| Ca::Hash(ca.to_string()));
         let options = ClientOptions { ca, ..ClientOptions::default() };

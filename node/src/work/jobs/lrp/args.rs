@@ -56,6 +56,7 @@ fn desire(args: &JsonMap) -> Result<LrpOrder, ArgError> {
     Ok(LrpOrder::Desire { lrp: text_of(&lrp) })
 }
 
+/// Builds the order of `lrp/apply`. The args `processGuid` and `routes` replace those in the manifest.
 fn apply(args: &JsonMap) -> Result<LrpOrder, ArgError> {
     let mut manifest = manifest_arg(args, manifest::versioned_lrp_of_text)?;
     if args.get("processGuid").is_some() {
@@ -64,7 +65,9 @@ fn apply(args: &JsonMap) -> Result<LrpOrder, ArgError> {
     if let Some(routes) = json_arg(args, "routes")? {
         manifest.lrp.routes = routes;
     }
-    // The caller who starts the request learns of all faults at once.
+
+    // Validates here, so that the caller who starts the request learns of all faults at once. This node cannot
+    // resolve the name of a cell, so a copy of the manifest assumes that the cell exists.
     let mut checked = manifest.clone();
     cell::assume_known(&mut checked.lrp.cell);
     validate::extended_manifest(&checked, &checked.extras)

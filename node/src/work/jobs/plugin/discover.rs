@@ -58,25 +58,27 @@ pub fn discover(
 pub(crate) fn find(directory: &Path, types: &mut JobTypes) -> Result<Vec<(String, PathBuf)>, DiscoverError> {
     let failed = |source| DiscoverError::Read { path: directory.to_owned(), source };
     let root = directory.canonicalize().map_err(failed)?;
-    let mut found = Vec::new();
-    collect(&root, &root, 0, &mut found, types)?;
-    found.sort();
+    let mut plugins = Vec::new();
+    collect(&root, &root, 0, &mut plugins, types)?;
+    plugins.sort();
     // A plugin may replace the type `container`, but no other.
     let is_taken = |name: &str| name != container::NAME && types.get(name).is_some();
-    if let Some((_, program)) = found.iter().find(|(name, _)| is_taken(name)) {
+    if let Some((_, program)) = plugins.iter().find(|(name, _)| is_taken(name)) {
         return Err(DiscoverError::Unusable {
             path: program.clone(),
             reason: "a built-in type has the same name",
         });
     }
-    Ok(found)
+    Ok(plugins)
 }
 
+/// Adds the name and the resolved path of each executable below `directory` to `plugins`, recursively. Skips hidden
+/// entries, and notes files that are not executable in `types`. `depth` counts the levels below `root`.
 fn collect(
     root: &Path,
     directory: &Path,
     depth: usize,
-    found: &mut Vec<(String, PathBuf)>,
+    plugins: &mut Vec<(String, PathBuf)>,
     types: &mut JobTypes,
 ) -> Result<(), DiscoverError> {
     let failed = |path: &Path| {
@@ -91,10 +93,11 @@ fn collect(
         }
         if entry.file_type().map_err(failed(&path))?.is_dir() {
             if depth < DEPTH_MAX {
-                collect(root, &path, depth + 1, found, types)?;
+                collect(root, &path, depth + 1, plugins, types)?;
             }
             continue;
         }
+
         let metadata = fs::metadata(&path).map_err(failed(&path))?;
         if !metadata.is_file() {
             continue;
@@ -105,6 +108,7 @@ fn collect(
             note_unusable(name.unwrap_or_default(), &path, types);
             continue;
         }
+
         let program = path.canonicalize().map_err(failed(&path))?;
         let unusable = |reason| DiscoverError::Unusable { path: path.clone(), reason };
         if !program.starts_with(root) {
@@ -116,8 +120,8 @@ fn collect(
         if name.starts_with(RESERVED) {
             return Err(unusable("names that begin with lrp/ are reserved for built-in types"));
         }
-        found.push((name.to_owned(), program));
-        if found.len() > PLUGINS_MAX {
+        plugins.push((name.to_owned(), program));
+        if plugins.len() > PLUGINS_MAX {
             return Err(DiscoverError::TooMany { path: root.to_owned() });
         }
     }

@@ -112,7 +112,8 @@ impl Plugin {
         response
     }
 
-    /// Runs the plugin for a response. The error of a failed run quotes the last line of its standard error.
+    /// Runs the plugin with `verb` as its argument, and returns the outcome if it succeeds. The error of a failed
+    /// run quotes the last line of its standard error.
     async fn call(&self, verb: &str, stdin: Vec<u8>) -> Result<Arc<Outcome>, CreateError> {
         let spec = StartSpec {
             args: vec![verb.to_owned()],
@@ -126,6 +127,7 @@ impl Plugin {
             TryEnd::CutOff => return Err(CreateError::Unavailable(self.message(verb, &outcome.error))),
             _ => {}
         }
+
         // If `env` finds no interpreter because of a Windows line ending, its last line is about the option -S.
         let quote = match start_failure::crlf_script_error(&self.program) {
             Some(cause) if outcome.exit == NOT_FOUND => Some(cause.to_owned()),
@@ -198,6 +200,8 @@ impl JobType for Plugin {
         .boxed()
     }
 
+    /// Checks that the required args are set, and builds the payload: the args themselves, or the result of the
+    /// plugin's `create`. Fails if the result lacks an arg that the plugin's manifest promises to set.
     fn create(&self, args: JsonMap) -> BoxFuture<'static, Result<CreateOutput, CreateError>> {
         let plugin = self.clone();
         async move {

@@ -97,17 +97,20 @@ pub(super) fn command(Invocation { args, env, .. }: Invocation) -> Command {
     command
 }
 
+/// Reads `output` to its end, and keeps its last [`TAIL_BYTES_MAX`] bytes in `tail`, with secrets masked. A read
+/// error counts as the end.
 fn keep_tail(mut output: PipeReader, masks: &Masks, tail: &Mutex<Vec<u8>>) {
     let mut buffer = [0; 16 * 1024];
-    let mut held = Vec::new();
+    let mut unmasked = Vec::new();
     loop {
         let count = output.read(&mut buffer).unwrap_or(0);
-        held.extend_from_slice(&buffer[..count]);
+        let has_ended = count == 0;
+        unmasked.extend_from_slice(&buffer[..count]);
         let mut tail = tail.lock().expect("no holder panics");
-        tail.extend(masks.drain_masked(&mut held, count == 0));
+        tail.extend(masks.drain_masked(&mut unmasked, has_ended));
         let excess = tail.len().saturating_sub(TAIL_BYTES_MAX);
         tail.drain(..excess);
-        if count == 0 {
+        if has_ended {
             return;
         }
     }

@@ -27,14 +27,15 @@ pub(super) async fn wait(service: &ServiceLaunch) -> Result<(), ServiceError> {
     while run(container, &[]).await.is_err() {
         sleep(PAUSE).await;
     }
-    let mut cause = String::new();
+    let mut last_failure = String::new();
     let checking = async {
         for check in checks {
-            cause = "its health check did not respond".to_owned();
+            last_failure = "its health check did not respond".to_owned();
             loop {
                 match timeout(ATTEMPT_TIMEOUT, attempt(container, check)).await {
                     Ok(Ok(())) => break,
-                    Ok(Err(error)) => cause = error.to_string(),
+                    Ok(Err(error)) => last_failure = error.to_string(),
+                    // An attempt that has timed out leaves the earlier failure.
                     Err(_) => {}
                 }
                 sleep(PAUSE).await;
@@ -42,9 +43,12 @@ pub(super) async fn wait(service: &ServiceLaunch) -> Result<(), ServiceError> {
         }
     };
     let checked = timeout(*start_timeout, checking).await;
-    checked.map_err(|_| ServiceError::Unhealthy(container.name.clone(), start_timeout.as_secs_f32(), cause))
+    checked.map_err(|_| {
+        ServiceError::Unhealthy(container.name.clone(), start_timeout.as_secs_f32(), last_failure)
+    })
 }
 
+/// Runs one health check of a service once.
 async fn attempt(container: &Launch, check: &ServiceCheck) -> io::Result<()> {
     let connect = async |port: u16| {
         let refused = || io::Error::other(format!("nothing listens on port {port}, or only on 127.0.0.1"));
@@ -64,11 +68,12 @@ async fn attempt(container: &Launch, check: &ServiceCheck) -> io::Result<()> {
     }
 }
 
-/// Runs a program in the container. Without one, only waits for the container.
-async fn run(container: &Launch, words: &[String]) -> io::Result<()> {
+/// Runs a program in the container, and fails with its output unless it succeeds. With an empty `argv`, this only
+/// waits until the container has started.
+async fn run(container: &Launch, argv: &[String]) -> io::Result<()> {
     let enter = Enter {
         dir: container.dir.clone(),
-        command: words.to_vec(),
+        command: argv.to_vec(),
         user: String::new(),
         workdir: String::new(),
         env: Vec::new(),

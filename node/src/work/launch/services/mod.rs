@@ -99,20 +99,23 @@ pub(super) fn main(job: Box<JobLaunch>) -> ExitCode {
 /// Starts the services, runs the step beside them, and stops them. Returns the exit code of the step.
 fn run(mut job: Box<JobLaunch>, masks: &Masks) -> Result<u8, ServiceError> {
     let mut services = mem::take(&mut job.services);
+    // The images and the network must stay until the end.
     let _images = services.iter_mut().map(ServiceLaunch::pull).collect::<Result<Vec<_>, _>>()?;
-    let (_network, step) = connect(&mut services, job)?;
+    let (_network, step_request) = connect(&mut services, job)?;
     runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
         let started = services.iter().map(|service| ServiceContainer::start(&service.container, masks));
         let mut containers = started.collect::<io::Result<Vec<_>>>()?;
-        let mut ended = supervise(&services, &mut containers, &step).await;
-        let exits = join_all(containers.iter_mut().map(ServiceContainer::stop)).await;
+        let mut result = supervise(&services, &mut containers, &step_request).await;
+
+        let early_exits = join_all(containers.iter_mut().map(ServiceContainer::stop)).await;
         // The step may have noticed the end of a service first.
-        let has_step_failed = matches!(ended, Ok(1..));
-        if has_step_failed && let Some(exit) = exits.into_iter().flatten().next() {
-            ended = Err(exit);
+        let has_step_failed = matches!(result, Ok(1..));
+        if has_step_failed && let Some(exit) = early_exits.into_iter().flatten().next() {
+            result = Err(exit);
         }
+
         // A success prints no output of services, and the failure of a service prints only its own.
-        match &ended {
+        match &result {
             Ok(0) => containers.clear(),
             Err(ServiceError::Exited(name, _) | ServiceError::Unhealthy(name, ..)) => {
                 containers.retain(|container| container.name == *name);
@@ -120,9 +123,9 @@ fn run(mut job: Box<JobLaunch>, masks: &Masks) -> Result<u8, ServiceError> {
             _ => {}
         }
         for container in containers {
-            container.print_output(ended.is_err());
+            container.print_output(result.is_err());
         }
-        ended
+        result
     })
 }
 
@@ -136,18 +139,23 @@ fn connect(
     for service in services.iter_mut() {
         service.container.dir = dir.join(&service.container.name);
     }
-    let file = dir.join("network.json");
-    let first = services[0].clone();
+    let network_file = dir.join("network.json");
+    let first_service = services[0].clone();
     let members = services.iter_mut().map(|service| &mut service.container);
     if let Some(container) = &mut job.container {
-        let network = PrivateNetwork::create(file, members, container)?;
+        let network = PrivateNetwork::create(network_file, members, container)?;
         container.step.forwards = forwards(services);
         return Ok((network, LaunchRequest::Job(job)));
     }
+
     // A host step joins the network of an idle container. That runs no program of its image, so any image will do.
-    let mut holder =
-        Launch { idle: true, name: NETWORK_HOLDER.into(), dir: dir.join(NETWORK_HOLDER), ..first.container };
-    let network = PrivateNetwork::create(file, members, &mut holder)?;
+    let mut holder = Launch {
+        idle: true,
+        name: NETWORK_HOLDER.into(),
+        dir: dir.join(NETWORK_HOLDER),
+        ..first_service.container
+    };
+    let network = PrivateNetwork::create(network_file, members, &mut holder)?;
     holder.step.forwards = forwards(services);
     services.push(ServiceLaunch {
         container: holder.clone(),
@@ -169,19 +177,21 @@ fn forwards(services: &[ServiceLaunch]) -> Vec<Forward> {
     forwards.collect()
 }
 
-/// Runs the step once all services are healthy, and stops it if one of them exits.
+/// Runs the step once all services are healthy, and returns its exit code. If a service exits first, this stops the
+/// step, and returns that exit as the error.
 async fn supervise(
     services: &[ServiceLaunch],
     containers: &mut [ServiceContainer],
     step: &LaunchRequest,
 ) -> Result<u8, ServiceError> {
-    let mut stops = signal(SignalKind::terminate())?;
+    let mut sigterms = signal(SignalKind::terminate())?;
     select! {
         biased;
-        _ = stops.recv() => return Ok(killed_by(Signal::SIGTERM)),
+        _ = sigterms.recv() => return Ok(killed_by(Signal::SIGTERM)),
         exit = first_exit(containers) => return Err(exit),
         healthy = try_join_all(services.iter().map(health::wait)) => healthy?,
     };
+
     containers.iter().for_each(ServiceContainer::forget_output);
     let request = memory_file::with(&helper::encode(step))?;
     let mut step =
@@ -191,10 +201,12 @@ async fn supervise(
             biased;
             status = step.wait() => return Ok(exit_code(status?)),
             // The services keep running, because the step may need them to clean up.
-            _ = stops.recv() => send(&step, Signal::SIGTERM),
+            _ = sigterms.recv() => send(&step, Signal::SIGTERM),
             exit = first_exit(containers) => break exit,
         }
     };
+
+    // A service has exited, so the step has to stop.
     send(&step, Signal::SIGTERM);
     if timeout(STOP_GRACE, step.wait()).await.is_err() {
         send(&step, KILL_GROUP);

@@ -25,10 +25,12 @@ pub(super) fn unpack(archive: &str, to: &str, container: &Enter) -> io::Result<(
     let mut file = File::open(archive)?;
     let mut magic = [0; 2];
     file.read_exact(&mut magic)?;
-    if magic != *b"PK" {
+    let is_zip = magic == *b"PK";
+    if !is_zip {
         file.rewind()?;
         return unpack_tar(MultiGzDecoder::new(file), to, container);
     }
+
     let mut unzip =
         Command::new("/bin/sh").args(["-c", ZIP_TO_TAR, archive]).stdout(Stdio::piped()).spawn()?;
     unpack_tar(unzip.stdout.take().expect("it is piped"), to, container)?;
@@ -51,19 +53,24 @@ pub(super) fn print(file: &str, bytes_max: u64, container: &Enter) -> Result<(),
     io::Write::flush(&mut stdout).map_err(failed)
 }
 
-/// Copies a file to the cell. Another process reads it, because an upload needs the resolver and the
-/// certificates of the cell.
+/// Copies a file of the container to a temporary file of the cell, and returns that. A child process enters the
+/// container, because this one needs the resolver and the certificates of the cell for the upload.
 pub(super) fn copy_out(file: String, container: Enter) -> Result<File, TransferFailure> {
+    // The temporary file is unlinked at once, so it disappears when it is closed.
     let name = format!("upload-{}", process::id());
     let mut copy = File::create_new(&name).map_err(failed)?;
     fs::remove_file(name).map_err(failed)?;
+
     let request = helper::encode(&Transfer::Read { file, bytes_max: u64::MAX, container });
     let mut reader = Command::new(PROGRAM);
     reader.args(Subcommand::Transfer.args()).stdin(memory_file::with(&request).map_err(failed)?);
     reader.stdout(copy.try_clone().map_err(failed)?);
-    let read = reader.output().map_err(failed)?;
-    if !read.status.success() {
-        return Err((read.status.code().unwrap_or(1), String::from_utf8_lossy(&read.stderr).into_owned()));
+    let output = reader.output().map_err(failed)?;
+    if !output.status.success() {
+        return Err((
+            output.status.code().unwrap_or(1),
+            String::from_utf8_lossy(&output.stderr).into_owned(),
+        ));
     }
     copy.rewind().map_err(failed)?;
     Ok(copy)

@@ -94,6 +94,7 @@ pub fn main() -> ExitCode {
     })
 }
 
+/// Carries out a transfer. A download or an upload prints its length in bytes.
 fn run(transfer: Transfer) -> Result<(), TransferFailure> {
     let print = |bytes: u64| println!("{bytes}");
     match transfer {
@@ -125,18 +126,21 @@ fn agent() -> Agent {
 }
 
 /// Fetches an archive, unless the existing one is up to date. Returns its length in bytes.
-fn fetch(Fetch { url, headers, checksum: expected, archive, part }: &Fetch) -> Result<u64, TransferFailure> {
-    let known = stored_validators(archive);
+fn fetch(
+    Fetch { url, headers, checksum: expected_checksum, archive, part }: &Fetch,
+) -> Result<u64, TransferFailure> {
+    let cached = stored_validators(archive);
     let mut request = agent().get(url);
     for (name, value) in headers {
         request = request.header(name, value);
     }
-    if let Some(etag) = &known.etag {
+    if let Some(etag) = &cached.etag {
         request = request.header(header::IF_NONE_MATCH, etag);
     }
-    if let Some(modified) = &known.last_modified {
+    if let Some(modified) = &cached.last_modified {
         request = request.header(header::IF_MODIFIED_SINCE, modified);
     }
+
     let response = request.call().map_err(failed)?;
     match response.status() {
         StatusCode::NOT_MODIFIED => {
@@ -151,24 +155,32 @@ fn fetch(Fetch { url, headers, checksum: expected, archive, part }: &Fetch) -> R
         StatusCode::OK => {}
         status => return Err((1, format!("Download failed: Status code {}", status.as_u16()))),
     }
-    let text = |name| response.headers().get(name).and_then(|value| Some(value.to_str().ok()?.to_owned()));
-    let new = Validators { etag: text(header::ETAG), last_modified: text(header::LAST_MODIFIED) };
+
+    let header_text =
+        |name| response.headers().get(name).and_then(|value| Some(value.to_str().ok()?.to_owned()));
+    let new_validators =
+        Validators { etag: header_text(header::ETAG), last_modified: header_text(header::LAST_MODIFIED) };
     // The user that unpacks the archive must be able to read it.
     let mut draft =
         DraftFile::create(part.clone(), 0o644, &[]).and_then(DraftFile::ignore_umask).map_err(failed)?;
     let (bytes, checksum) =
-        copy_hashing(response.into_body().into_reader(), &mut draft.file, expected).map_err(failed)?;
-    if !expected.is_empty() && checksum != *expected {
-        return Err((WRONG_CHECKSUM, format!("the archive has the checksum {checksum}, not {expected}")));
+        copy_hashing(response.into_body().into_reader(), &mut draft.file, expected_checksum)
+            .map_err(failed)?;
+    if !expected_checksum.is_empty() && checksum != *expected_checksum {
+        return Err((
+            WRONG_CHECKSUM,
+            format!("the archive has the checksum {checksum}, not {expected_checksum}"),
+        ));
     }
-    let keep = || {
+
+    let commit = || {
         // Before the archive changes, so that its validators never belong to another one.
         remove_if_there(&validators(archive))?;
         draft.sync()?.rename(archive)?;
-        fs::write(validators(archive), serde_json::to_vec(&new).expect("texts are serialisable"))?;
+        fs::write(validators(archive), serde_json::to_vec(&new_validators).expect("texts are serialisable"))?;
         io::Result::Ok(bytes)
     };
-    keep().map_err(failed)
+    commit().map_err(failed)
 }
 
 /// Copies a stream to a file. Returns its length, and its checksum with the algorithm of the `expected` one.

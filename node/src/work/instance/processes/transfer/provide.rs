@@ -21,7 +21,7 @@ pub(in crate::work::instance::processes) struct Provision {
     pub(in crate::work::instance::processes) files: Vec<FileContent>,
 }
 
-/// Executes the [`Provision`] in a JSON file.
+/// Reads a [`Provision`] from a JSON file. Creates a symlink for each of its mounts, and writes its files.
 pub(super) fn run(file: &Path) -> io::Result<()> {
     let Provision { mounts, mut files } = serde_json::from_slice(&fs::read(file)?)?;
     for Bind { source, path, .. } in &mounts {
@@ -29,15 +29,17 @@ pub(super) fn run(file: &Path) -> io::Result<()> {
         create_with_parents(path, |path| symlink(target, path))?;
         if matches!(source, BindSource::Volume(_)) {
             // The files below a volume are copied into it, with paths relative to it.
-            let relative = |file: FileContent| {
+            let relative_to_mount = |file: FileContent| {
                 let mount_depth = Path::new(path).iter().count();
                 let below: PathBuf = Path::new(&file.path).iter().skip(mount_depth).collect();
                 FileContent { path: below.to_string_lossy().into_owned(), ..file }
             };
-            let inside = files.extract_if(.., |file| Path::new(&file.path).starts_with(path));
-            copy_files(target, &inside.map(relative).collect::<Vec<_>>())?;
+            let files_in_volume = files.extract_if(.., |file| Path::new(&file.path).starts_with(path));
+            copy_files(target, &files_in_volume.map(relative_to_mount).collect::<Vec<_>>())?;
         }
     }
+
+    // The remaining files are outside all volumes.
     files.iter().try_for_each(|file| {
         create_with_parents(&file.path, |path| {
             fs::write(path, STANDARD.decode(&file.base64).map_err(io::Error::other)?)?;

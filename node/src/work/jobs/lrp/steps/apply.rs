@@ -27,11 +27,11 @@ pub(super) async fn apply(
     if !not_enforced.is_empty() {
         report.done(&format!("stored, but not enforced by the nodes: {}", not_enforced.join(", ")));
     }
-    let waited = wait(client, guid, version, wait_max, report).await;
-    if let Some(index) = waited.as_ref().err().and_then(LrpJobError::index) {
+    let result = wait(client, guid, version, wait_max, report).await;
+    if let Some(index) = result.as_ref().err().and_then(LrpJobError::index) {
         show_output(client, guid, Some(version), index, report).await;
     }
-    waited
+    result
 }
 
 /// Polls the deployment of `version` until it has succeeded or failed, or `wait_max` has passed.
@@ -53,6 +53,7 @@ async fn wait(
             report.done(&format!("{guid}: {update}"));
             return Ok(());
         }
+
         let current_version = update.version;
         let index = update.cause(guid, version).map(|cause| cause.index);
         let guid = guid.to_owned();
@@ -80,6 +81,7 @@ async fn wait(
                 update: update.into(),
                 index,
             },
+            // The update is still in progress.
             _ => continue,
         });
     }

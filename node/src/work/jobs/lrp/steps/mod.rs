@@ -72,6 +72,8 @@ fn read<T: serde::de::DeserializeOwned>(body: &str) -> Result<T, LrpJobError> {
     serde_json::from_str(body).map_err(LrpJobError::Order)
 }
 
+/// Creates an LRP. If one with the same guid and definition exists, updates its instances, routes and annotation
+/// instead, so that the job can be repeated.
 async fn desire(
     client: &Client,
     create: &DesiredLrpCreate,
@@ -86,12 +88,14 @@ async fn desire(
             }
             Ok(())
         }
+        // 409 Conflict: an LRP with this guid exists.
         Err(error) if error.status() == Some(409) => {
             let existing = client.desired_lrp(guid).await?;
             if !is_same_definition(create, &existing.manifest) {
                 return Err(LrpJobError::GuidTaken(guid.clone()));
             }
             let update = DesiredLrpUpdate {
+                // An LRP that runs on every node has no instance count to set.
                 instances: create.everywhere.is_none().then_some(create.instances),
                 routes: Some(create.routes.clone()),
                 annotation: Some(create.annotation.clone()),
@@ -104,19 +108,20 @@ async fn desire(
     }
 }
 
+/// Whether two LRPs are equal apart from the fields that an update can change.
 fn is_same_definition(create: &DesiredLrpCreate, existing: &DesiredLrpCreate) -> bool {
     let definition = |lrp: &DesiredLrpCreate| {
-        let mut members = serde_json::to_value(lrp).expect("wire types become JSON");
+        let mut fields = serde_json::to_value(lrp).expect("wire types become JSON");
         for name in &DesiredLrpUpdate::MEMBERS {
-            members[name] = Value::Null;
+            fields[name] = Value::Null;
         }
-        members
+        fields
     };
     definition(create) == definition(existing)
 }
 
-/// Waits until all instances have run for long enough. An instance whose restart waits after its crashes ends
-/// the wait: a deployment cannot wait for it.
+/// Waits until all instances have run for long enough. Fails after `wait_max`, or as soon as an instance is in the
+/// state `Crashed`, because a deployment cannot wait for its delayed restart.
 async fn wait_running(
     client: &Client,
     guid: &str,
@@ -137,6 +142,7 @@ async fn wait_running(
             report.done(&format!("{guid}: {rollout}"));
             return Ok(());
         }
+
         if let Some(crashed) = instances.iter().find(|instance| instance.state == ActualLrpState::Crashed) {
             return Err(LrpJobError::Crashed {
                 index: crashed.index,
@@ -145,7 +151,8 @@ async fn wait_running(
             });
         }
         if poller.has_timed_out {
-            let waiting = instances.into_iter().filter(|it| it.state != ActualLrpState::Running).collect();
+            let waiting =
+                instances.into_iter().filter(|instance| instance.state != ActualLrpState::Running).collect();
             return Err(LrpJobError::NotRunning {
                 guid: guid.into(),
                 waited: format_duration(wait_max),
@@ -162,6 +169,7 @@ async fn poll(client: &Client, guid: &str) -> Result<(Rollout, (DesiredLrp, Vec<
     Ok((Rollout::of_lrp(&desired.manifest, &instances), (desired, instances)))
 }
 
+/// Removes an LRP, which may be missing, and waits up to `wait_max` until its instances have stopped.
 async fn delete(
     client: &Client,
     guid: &str,
@@ -173,6 +181,7 @@ async fn delete(
         Err(error) if error.is_not_found() => report.done(&format!("{guid} did not exist")),
         Err(error) => return Err(error.into()),
     }
+
     let mut poller = ProgressPoller::new(wait_max);
     loop {
         let poll_rollout = || async {
@@ -252,13 +261,13 @@ impl ProgressPoller {
         while !self.has_timed_out {
             let is_in_time = self.poller.tick().await;
             self.has_timed_out = !is_in_time || self.wait_max.is_zero();
-            let Some((progress, seen)) = self.poller.read(call()).await? else { continue };
+            let Some((progress, data)) = self.poller.read(call()).await? else { continue };
             let status = progress.to_string();
             if self.shown.as_ref() != Some(&status) {
                 report.status(&status);
                 self.shown = Some(status);
             }
-            return Ok((progress, seen));
+            return Ok((progress, data));
         }
         Err(LrpJobError::Unreachable(format_duration(self.wait_max)))
     }
