@@ -180,6 +180,8 @@ pub fn start(
     Box::pin(open_and_start(options, parts))
 }
 
+/// Implements [`start`]: opens the storage, creates Raft, builds the parts that the tasks share, and spawns the
+/// tasks.
 async fn open_and_start(options: Options, parts: NodeEnvironment) -> Result<StartedCluster, StartError> {
     options.timing.check()?;
     let OpenStorage { log, mut machine, store, .. } = heal::open(&options, &parts).await?;
@@ -189,9 +191,12 @@ async fn open_and_start(options: Options, parts: NodeEnvironment) -> Result<Star
     let upgrades =
         Upgrades::open(store.disk(), options.node, identity.boot, options.newest, parts.clock.wall())
             .map_err(storage::failed("read the wish for the next version"))?;
+
+    // Once the members have keys, the time for unencrypted connections is over.
     let has_members_with_keys = machine.view().state().version() >= versions::MEMBERS || peers.have_keys();
     let plain_until = if has_members_with_keys { OnceLock::from(Instant::now()) } else { OnceLock::new() };
     let incarnation = Incarnation { node: options.node, boot: identity.boot, nonce: parts.entropy.u64() };
+
     let outbox = Arc::new(Outbox::new(incarnation));
     let publisher = Arc::new(Publisher::new(machine.view(), Arc::clone(&outbox)));
     machine.publish_to(Arc::clone(&publisher));
@@ -216,6 +221,7 @@ async fn open_and_start(options: Options, parts: NodeEnvironment) -> Result<Star
     )
     .await
     .map_err(|fatal| StartError::Raft(fatal.to_string()))?;
+
     let (leadership_tx, leadership) = watch::channel(None);
     let (leader_tx, leader) = watch::channel(None);
     let lost_terms = Arc::new(LostTerms::default());
@@ -256,11 +262,13 @@ async fn open_and_start(options: Options, parts: NodeEnvironment) -> Result<Star
         tasks: Tasks::new(Arc::clone(&parts.fatal)),
         ack_age_max: options.timing.ack_age_max,
     });
+
     let handle = ClusterHandle { shared: Arc::clone(&shared) };
     start_tasks(&options, &parts, &shared, senders);
     Ok(StartedCluster { handle, peers: Arc::new(Service { shared }) })
 }
 
+/// Spawns the background tasks of a node's Raft store.
 fn start_tasks(
     options: &Options,
     parts: &NodeEnvironment,
@@ -270,9 +278,12 @@ fn start_tasks(
     let transport = || Arc::clone(&parts.transport);
     let raft = || shared.raft.clone();
     let tasks = &shared.tasks;
+
     tasks.spawn("leadership", leadership::follow(raft(), senders, Arc::clone(&shared.heartbeats)));
     let send_errors = Arc::clone(&shared.send_errors);
     tasks.spawn("quorum", quorum_loss::step_down(raft(), options.timing.clone(), send_errors));
+
+    // The write path.
     let writer = Writer {
         raft: raft(),
         leadership: shared.leadership.clone(),
@@ -289,6 +300,8 @@ fn start_tasks(
         transport: transport(),
     };
     tasks.spawn("dispatcher", dispatcher.run());
+
+    // The read path.
     let rounds = Rounds {
         raft: raft(),
         log: shared.log.clone(),
@@ -300,6 +313,8 @@ fn start_tasks(
         last_supporters: Mutex::default(),
     };
     tasks.spawn("reads", Arc::clone(&shared.reads).run(rounds));
+
+    // The heartbeats of this node to the leader.
     let describing = Arc::clone(shared);
     let acknowledging = Arc::clone(shared);
     let facts = options.facts.clone();
@@ -321,6 +336,7 @@ fn start_tasks(
         acknowledge: Box::new(move |heartbeat| acknowledging.acknowledge(heartbeat)),
     };
     tasks.spawn("heartbeats", reporter.run());
+
     let trigger = snapshot_trigger::run(raft(), shared.store.clone(), options.timing.clone());
     tasks.spawn("snapshots", trigger);
     tasks.spawn("disk", self_check::watch_disk(Arc::clone(shared)));
@@ -328,12 +344,15 @@ fn start_tasks(
     tasks.spawn("clock", self_check::watch_clock(Arc::clone(shared)));
     tasks.spawn("raft", self_check::watch_raft(Arc::clone(shared), Arc::clone(&parts.fatal)));
     tasks.spawn("identity", bootstrap::remember_cluster(Arc::clone(shared), Arc::clone(&parts.fatal)));
+
+    // A node that behaves like the first release lacks these tasks.
     if options.newest > versions::FIRST {
         let refreshing = refresh::run(Arc::clone(shared), transport(), options.seeds.clone());
         tasks.spawn("peers", refreshing);
         tasks.spawn("upgrades", upgrades::report(Arc::clone(shared), transport()));
         tasks.spawn("last leader", last_leader::keep(Arc::clone(shared)));
     }
+
     let bootstrapper = Bootstrap {
         node: options.node,
         voters: options.voters.clone(),

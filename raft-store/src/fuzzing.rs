@@ -162,9 +162,9 @@ pub async fn receive_snapshot(
     let snapshot = receiver.finish().await?;
     snapshot.check().expect("received files match the manifest");
     for (file, len) in snapshot.files() {
-        let all = usize::try_from(len).expect("it was received into memory");
-        let read = snapshot.read(file, 0, all).expect("every file of the manifest exists");
-        assert_eq!(read.len(), all, "a file has another length than in the manifest");
+        let expected_len = usize::try_from(len).expect("it was received into memory");
+        let read = snapshot.read(file, 0, expected_len).expect("every file of the manifest exists");
+        assert_eq!(read.len(), expected_len, "a file has another length than in the manifest");
     }
     Ok(())
 }

@@ -167,9 +167,12 @@ impl ClusterHandle {
             return Err(ProposeError::NotYet { since, version });
         }
         let started = Instant::now();
+
+        // A command without a natural key needs this node's session, so that it is applied only once.
         if !command.has_natural_key() {
             self.wait_until_joined(options.deadline).await?;
         }
+        // Every attempt gets the time that is left of the deadline.
         let propose = |command, options: ProposeOptions| {
             let deadline = options.deadline.saturating_sub(started.elapsed());
             self.shared.outbox.propose(command, ProposeOptions { deadline, ..options })

@@ -95,7 +95,8 @@ impl ClusterHandle {
         self.shared.seen_members()
     }
 
-    /// Asks a voter to lead. Works on any node.
+    /// Makes the leader hand its leadership to the voter `node`. Works on any node, which forwards the request to
+    /// the leader.
     pub async fn lead(&self, node: NodeId) -> Result<(), LeadError> {
         let leader = *self.shared.leader.borrow();
         let leader = leader.ok_or(LeadError::NoLeader)?;
@@ -131,6 +132,7 @@ impl ClusterHandle {
             let node = shared.incarnation.node;
             while !matches!(shared.publisher.view().state().members.get(node), Some(Member::Removed(_))) {
                 if applied.changed().await.is_err() {
+                    // The node is shutting down, which is not a removal.
                     std::future::pending::<()>().await;
                 }
             }

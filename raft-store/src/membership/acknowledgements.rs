@@ -29,6 +29,8 @@ pub(crate) struct Quorum<'a> {
 }
 
 impl Acknowledgements {
+    /// Records that `follower` has accepted an append that was sent at `sent`. A newer term drops all earlier
+    /// records, and an older one is ignored.
     pub(crate) fn record(&self, term: u64, follower: NodeId, sent: Instant) {
         self.0.send_modify(|known| {
             if term > known.term {

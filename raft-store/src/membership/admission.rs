@@ -69,8 +69,10 @@ impl NodeCore {
             sometimes!("node of another cluster refused");
             return Err(PeerRefusal::OtherCluster { node, theirs, mine });
         }
+
         let mine = own.cluster_version;
         let theirs = identity.cluster_version;
+        // The first release accepts only peers at its own cluster version.
         let needs_same_version = self.newest == versions::FIRST;
         if self.newest < theirs || (needs_same_version && mine != theirs) {
             return Err(PeerRefusal::OtherVersion { node, theirs, mine });
@@ -84,6 +86,8 @@ impl NodeCore {
         self.check_incarnation(identity.incarnation, identity.disk)
     }
 
+    /// Refuses a peer that is not a member, or that shows another key than its known one. Before the cluster has
+    /// members with keys, Raft's membership decides instead.
     fn check_member(&self, peer: &Introduction, state: &State) -> Result<(), PeerRefusal> {
         let node = peer.identity.node;
         self.check_not_gone(node, state)?;
@@ -97,6 +101,8 @@ impl NodeCore {
         if state.members.are_known() || self.peers.have_keys() {
             return Err(PeerRefusal::NoMember { node, me: self.node() });
         }
+
+        // The cluster has no members with keys yet.
         let members: Vec<NodeId> = {
             let metrics = self.raft.metrics();
             let metrics = metrics.borrow_watched();
@@ -110,6 +116,8 @@ impl NodeCore {
         Err(PeerRefusal::NotConfigured { node, voters: members.clone() })
     }
 
+    /// Checks that a peer has shown its `known` key. It may show none while unencrypted connections are still
+    /// allowed.
     fn check_key(&self, peer: &Introduction, known: KeyHash) -> Result<(), PeerRefusal> {
         let node = peer.identity.node;
         match peer.key {
@@ -123,7 +131,8 @@ impl NodeCore {
         }
     }
 
-    /// Refuses a node that can never return. The error says how its machine can join again.
+    /// Refuses a node that can never return, because it was removed, or left out when the cluster got members with
+    /// keys. The error says how its machine can join again.
     pub(crate) fn check_not_gone(&self, node: NodeId, state: &State) -> Result<(), PeerRefusal> {
         match state.members.get(node) {
             Some(Member::Removed(removed)) => {
@@ -203,6 +212,7 @@ impl NodeCore {
             let reason = format!("{} was declared lost", heartbeat.incarnation);
             return HeartbeatReply::Refused { reason };
         }
+
         let committed = self.committed();
         self.heartbeats.note_committed(committed);
         // A node that is behind gets no lease. It may still report: one that has just started does not know that it
@@ -210,6 +220,8 @@ impl NodeCore {
         if heartbeat.incarnation.node != self.node() && self.heartbeats.is_behind(heartbeat.applied) {
             return HeartbeatReply::NotLeader { leader: Some(self.node()) };
         }
+
+        // From `versions::MEMBERS` on, the acknowledgement also carries the commit index.
         match self.heartbeats.receive(heartbeat) {
             HeartbeatReply::Acknowledged { median, checksum }
                 if self.publisher.view().state().allows(versions::MEMBERS) =>
@@ -272,6 +284,7 @@ pub(crate) async fn join(shared: Arc<NodeCore>, request: JoinRequest) -> Result<
     }
     check_server_limit(handle.view().state(), invitation, key)?;
     check_address(&handle.shared, &address, key).await?;
+
     let admit = MembersCommand::Admit(Box::new(Admit { invitation, hash, key, address }));
     let committed = handle.propose(Command::Members(admit), ProposeOptions::client()).await;
     let node = match committed?.reply {
@@ -279,6 +292,7 @@ pub(crate) async fn join(shared: Arc<NodeCore>, request: JoinRequest) -> Result<
         Ok(_) => return Err(JoinRefusal::Lasting("the cluster has replied to another command".to_owned())),
         Err(rejection) => return Err(JoinRefusal::Lasting(rejection.to_string())),
     };
+
     let not_bootstrapped = || JoinRefusal::Passing("the cluster is not bootstrapped yet".to_owned());
     let cluster = handle.cluster_id().ok_or_else(not_bootstrapped)?;
     let view = handle.view();
@@ -287,15 +301,16 @@ pub(crate) async fn join(shared: Arc<NodeCore>, request: JoinRequest) -> Result<
     Ok(JoinResult { cluster, node, peers: handle.shared.list_members(), learner })
 }
 
-/// Refuses the address of another member that responds. That of a dead one is free for its replacement.
+/// Refuses a joining machine if a member with another key has the same address, and is alive. The address of a dead
+/// member is free for its replacement.
 async fn check_address(shared: &NodeCore, address: &str, key: KeyHash) -> Result<(), JoinRefusal> {
     let Some(transport) = shared.transport.upgrade() else { return Ok(()) };
-    let mut others = shared.list_members();
-    others.retain(|peer| *peer.address == *address && peer.key != Some(key));
-    for KnownPeer { node, .. } in others {
-        if node == shared.node()
-            || transport.call(node, Channel::Heartbeat, PeerRequest::Members, RESPONDS_WITHIN).await.is_ok()
-        {
+    let mut same_address = shared.list_members();
+    same_address.retain(|peer| *peer.address == *address && peer.key != Some(key));
+    for KnownPeer { node, .. } in same_address {
+        let is_alive = node == shared.node()
+            || transport.call(node, Channel::Heartbeat, PeerRequest::Members, RESPONDS_WITHIN).await.is_ok();
+        if is_alive {
             return Err(JoinRefusal::Lasting(format!(
                 "node {node} already has the address {address}: set peer.address (--address) to that of this machine"
             )));

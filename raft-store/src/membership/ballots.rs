@@ -74,6 +74,7 @@ impl Ballots {
 }
 
 impl Drop for Ballot {
+    /// Marks the vote as finished. After a slow vote, this node does not stand for election for a random time.
     fn drop(&mut self) {
         let Ballots { election_min, election_max, .. } = *self.ballots;
         let mut inner = self.ballots.lock();

@@ -77,17 +77,16 @@ impl Bootstrap {
         self.commit_cluster_id().await;
     }
 
-    /// Waits until every other voter has responded that it is empty; `false` if one holds a cluster's data.
+    /// Waits until every other voter has responded that its data directory is empty. Returns `false` if one holds
+    /// the data of a cluster, or if this node's Raft is initialised or stops meanwhile.
     async fn every_voter_is_empty(&self) -> bool {
         for voter in self.voters.iter().copied().filter(|voter| *voter != self.node) {
             let mut attempts = 0_u32;
             loop {
                 attempts += 1;
-                match self
-                    .transport
-                    .call(voter, Channel::Heartbeat, PeerRequest::IsEmpty, RESPONSE_TIMEOUT)
-                    .await
-                {
+                let call =
+                    self.transport.call(voter, Channel::Heartbeat, PeerRequest::IsEmpty, RESPONSE_TIMEOUT);
+                match call.await {
                     Ok(PeerReply::IsEmpty(true)) => break,
                     Ok(PeerReply::IsEmpty(false)) => {
                         tracing::error!(
@@ -113,6 +112,7 @@ impl Bootstrap {
                         tokio::time::sleep(RETRY_PAUSE).await;
                     }
                 }
+                // An error means that Raft has stopped, which also ends the bootstrap.
                 if self.raft.is_initialized().await.unwrap_or(true) {
                     return false;
                 }
@@ -121,7 +121,8 @@ impl Bootstrap {
         true
     }
 
-    /// Commits the cluster's id. Apply refuses all but the first.
+    /// Proposes a random id for the cluster, and retries until the cluster has one or the node shuts down. Apply
+    /// refuses all ids but the first.
     async fn commit_cluster_id(&self) {
         let cluster = ClusterId(self.entropy.u128());
         while self.handle.cluster_id().is_none() {

@@ -175,11 +175,13 @@ impl Heartbeats {
         }
     }
 
-    /// Records a heartbeat that this node received as the leader.
+    /// Records a heartbeat that this node received as the leader, and acknowledges it with the median clock and the
+    /// majority's checksum. Refuses it if a newer incarnation has reported, or if the sender is being declared
+    /// lost.
     pub(crate) fn receive(&self, heartbeat: Heartbeat) -> HeartbeatReply {
         let at = self.clock.monotonic();
         let node = heartbeat.incarnation.node;
-        let index = heartbeat.checksum.map(|(index, _)| index);
+        let checksum_index = heartbeat.checksum.map(|(index, _)| index);
         let mut inner = self.lock();
         if let Some(known) = inner.received.get(&node)
             && known.heartbeat.incarnation > heartbeat.incarnation
@@ -194,12 +196,14 @@ impl Heartbeats {
                 format!("{} was unreachable for too long and is being declared lost", heartbeat.incarnation);
             return HeartbeatReply::Refused { reason };
         }
+
+        // `steady_since` stays while the same incarnation reports without a gap.
         let is_steady = |known: &&ReceivedHeartbeat| {
             known.heartbeat.incarnation == heartbeat.incarnation && at.saturating_sub(known.at) <= SILENCE_MAX
         };
         let steady_since = inner.received.get(&node).filter(is_steady).map_or(at, |known| known.steady_since);
         inner.received.insert(node, ReceivedHeartbeat { heartbeat, at, steady_since });
-        let checksum = index.and_then(|index| inner.majority_checksum(index));
+        let checksum = checksum_index.and_then(|index| inner.majority_checksum(index));
         // Without a median, this node's own clock is not a substitute: it may be the one that is wrong.
         HeartbeatReply::Acknowledged { median: self.median(&inner, at), checksum }
     }
@@ -243,8 +247,8 @@ impl Heartbeats {
         inner.received.values().map(seen).collect()
     }
 
-    /// These members, as their reports of this term show them. One that has not reported counts as unreachable
-    /// since the beginning of the term.
+    /// Describes each of `nodes` from its heartbeats in this term. A node that has sent none counts as unreachable
+    /// since the beginning of the term. A node is `sound` unless its clock is off or its disk is nearly full.
     pub(crate) fn members(
         &self,
         nodes: &BTreeSet<NodeId>,
@@ -253,7 +257,7 @@ impl Heartbeats {
         let now = self.clock.monotonic();
         let inner = self.lock();
         let median = self.median(&inner, now);
-        let seen = |node: NodeId| {
+        let report_of = |node: NodeId| {
             let caught_up = has_caught_up(node);
             let Some(received) = inner.received.get(&node) else {
                 let silence = now.saturating_sub(inner.term_began);
@@ -266,16 +270,17 @@ impl Heartbeats {
             let sound = log_time::is_sane(skew_ms) && !received.heartbeat.disk_nearly_full;
             MemberReport { silence, steady, caught_up, sound }
         };
-        nodes.iter().map(|node| (*node, seen(*node))).collect()
+        nodes.iter().map(|node| (*node, report_of(*node))).collect()
     }
 
+    /// The median of the wall clocks of the voters that have reported lately; `None` unless they are a majority.
     fn median(&self, inner: &Inner, now: Duration) -> Option<Timestamp> {
-        let recent = |received: &&ReceivedHeartbeat| {
+        let is_recent_voter = |received: &&ReceivedHeartbeat| {
             inner.voters.contains(&received.heartbeat.incarnation.node)
                 && now.saturating_sub(received.at) <= self.timing.owner_lost_after
         };
         log_time::median(
-            inner.received.values().filter(recent).map(|received| received.wall(now)),
+            inner.received.values().filter(is_recent_voter).map(|received| received.wall(now)),
             inner.voters.len(),
         )
     }

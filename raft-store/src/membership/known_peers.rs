@@ -135,7 +135,8 @@ impl KnownPeers {
         self.lock().list.peers.values().any(|peer| peer.key.is_some())
     }
 
-    /// Remembers the introduction of an admitted peer.
+    /// Records the address, key and newest version from the hello of an admitted peer. Ignores the hello of an
+    /// earlier boot. Keeps the values of earlier hellos that this one lacks.
     pub(crate) fn remember(&self, peer: &Introduction) {
         let node = peer.identity.node;
         let boot = peer.identity.incarnation.boot;
@@ -151,6 +152,7 @@ impl KnownPeers {
         let key = peer.key.or_else(|| known?.key);
         let newest = known.map_or(peer.newest, |known| known.newest.max(peer.newest));
         if peer.address.is_some() {
+            // The peer's own address replaces the addresses that other nodes have reported for it.
             inner.reported.remove(&node);
         }
         inner.hellos.insert(node, Hello { boot, address, key, newest });
@@ -184,6 +186,7 @@ impl KnownPeers {
     /// If other nodes report other addresses than the known one, attempts use all in turn. That does no harm:
     /// a node that is not the peer is refused.
     pub(crate) fn address_of(&self, state: &State, node: NodeId) -> Option<Arc<str>> {
+        // The configured address wins until the cluster has members with keys, which may move.
         if !state.members.are_known()
             && !self.have_keys()
             && let Some(address) = self.configured.get(&node)
@@ -206,7 +209,8 @@ impl KnownPeers {
         nodes
     }
 
-    /// Updates the list with the members in State.
+    /// Updates the list of peers from State: takes over the cluster's id, drops the nodes that are gone, and sets
+    /// the key and the address of each member.
     pub(crate) fn follow(&self, state: &State) {
         let inner = &mut *self.lock();
         let mut list = inner.list.clone();
@@ -227,7 +231,8 @@ impl KnownPeers {
         inner.replace_list(list);
     }
 
-    /// Takes over the list of another member.
+    /// Merges the list of peers of another member into this node's. Notes a differing address as a further one to
+    /// try, and adds the peers with keys that State does not have yet.
     pub(crate) fn merge(&self, state: &State, peers: Vec<KnownPeer>) {
         let inner = &mut *self.lock();
         let mut list = inner.list.clone();

@@ -49,32 +49,34 @@ pub(crate) struct Senders {
     pub(crate) lost_terms: Arc<LostTerms>,
 }
 
-/// Follows Raft for as long as it runs. Also keeps the voters of the heartbeats current.
+/// Publishes the current leader and this node's own leadership to `senders`, for as long as Raft runs. Also gives
+/// `heartbeats` the current voters and term.
 ///
 /// All metrics change several times for each write, and those of the server with each message from the leader.
 /// Unless a change is about to happen, this task waits for another role or membership.
 pub(crate) async fn follow(raft: Raft, senders: Senders, heartbeats: Arc<Heartbeats>) {
-    let mut server = raft.server_metrics();
+    let mut server_metrics = raft.server_metrics();
     let mut metrics = raft.metrics();
     loop {
-        let (role, membership) = {
-            let now = server.borrow_and_update();
-            heartbeats.set_voters(now.membership_config.voter_ids().map(NodeId));
-            ((now.state, now.current_leader, now.vote), *now.membership_config.log_id())
+        let (role, membership_id) = {
+            let latest = server_metrics.borrow_and_update();
+            heartbeats.set_voters(latest.membership_config.voter_ids().map(NodeId));
+            ((latest.state, latest.current_leader, latest.vote), *latest.membership_config.log_id())
         };
         let (term, leader, is_settled) = {
-            let now = metrics.borrow_and_update();
-            let is_leader = now.state == ServerState::Leader;
-            senders.lost_terms.observe(is_leader.then_some(now.current_term));
+            let latest = metrics.borrow_and_update();
+            let is_leader = latest.state == ServerState::Leader;
+            senders.lost_terms.observe(is_leader.then_some(latest.current_term));
             let mut has_applied_own_entry =
-                now.last_applied.is_some_and(|id| id.committed_leader_id().term == now.current_term);
+                latest.last_applied.is_some_and(|id| id.committed_leader_id().term == latest.current_term);
             // openraft publishes the metrics of the server first, so these may be older.
-            let are_metrics_current = role == (now.state, now.current_leader, now.vote);
+            let are_metrics_current = role == (latest.state, latest.current_leader, latest.vote);
             capstan_model::mutant!("led-before-applied", has_applied_own_entry = true);
-            let term = (is_leader && has_applied_own_entry).then_some(now.current_term);
+            let term = (is_leader && has_applied_own_entry).then_some(latest.current_term);
             let awaits_own_entry = is_leader && !has_applied_own_entry;
-            (term, now.current_leader.map(NodeId), are_metrics_current && !awaits_own_entry)
+            (term, latest.current_leader.map(NodeId), are_metrics_current && !awaits_own_entry)
         };
+
         let (server_state, _leader, _vote) = role;
         if let Some(term) = term {
             heartbeats.start_term(term);
@@ -86,12 +88,14 @@ pub(crate) async fn follow(raft: Raft, senders: Senders, heartbeats: Arc<Heartbe
         if buggify!("buggify: a change of leadership is noticed late") {
             tokio::time::sleep(NOTICED_LATE).await;
         }
+
+        // A settled node waits for another role or membership. Otherwise any change of the metrics may matter.
         let changed = if is_settled {
             loop {
-                let changed = server.changed().await;
-                let now = server.borrow_watched();
-                let is_same = role == (now.state, now.current_leader, now.vote)
-                    && membership == *now.membership_config.log_id();
+                let changed = server_metrics.changed().await;
+                let latest = server_metrics.borrow_watched();
+                let is_same = role == (latest.state, latest.current_leader, latest.vote)
+                    && membership_id == *latest.membership_config.log_id();
                 if changed.is_err() || !is_same {
                     break changed;
                 }
@@ -100,6 +104,7 @@ pub(crate) async fn follow(raft: Raft, senders: Senders, heartbeats: Arc<Heartbe
             metrics.changed().await
         };
         if changed.is_err() {
+            // Raft has stopped.
             senders.leader.send_replace(None);
             senders.leadership.send_replace(None);
             return;
@@ -119,11 +124,11 @@ impl NodeCore {
                 return;
             }
             let voters: Vec<NodeId> = metrics.membership_config.voter_ids().map(NodeId).collect();
-            let matched = |node: NodeId| {
+            let matched_index = |node: NodeId| {
                 let progress = metrics.replication.as_ref()?.get(&node.0)?.as_ref()?;
                 Some(progress.index())
             };
-            successor(&self.heartbeats.seen(), me, &voters, matched)
+            successor(&self.heartbeats.seen(), me, &voters, matched_index)
         };
         let Some(successor) = successor else {
             sometimes!("no other voter is fit to lead");
@@ -147,8 +152,10 @@ impl NodeCore {
                 metrics.replication.as_ref().and_then(|peers| peers.get(&node.0).copied().flatten());
             let matched = matched.map_or(0, |matched| matched.index());
             let is_voter = metrics.membership_config.voter_ids().any(|voter| voter == node.0);
-            (is_voter, metrics.last_log_index.unwrap_or(0).saturating_sub(matched))
+            let lag = metrics.last_log_index.unwrap_or(0).saturating_sub(matched);
+            (is_voter, lag)
         };
+
         let seen = self.heartbeats.seen().into_iter().find(|seen| seen.incarnation.node == node);
         let flaw = match seen {
             _ if !is_voter => Some("it does not vote"),

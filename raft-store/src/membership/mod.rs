@@ -66,17 +66,17 @@ pub enum ChangeError {
 pub(crate) struct LogEnds(Mutex<VecDeque<(Duration, u64)>>);
 
 impl LogEnds {
-    /// Remembers the present end, and returns that of [`CAUGHT_UP_AFTER`] ago; `None` if there was no call
-    /// then.
+    /// Records `end` as the last log index at `now`, at most once in [`REMEMBERED_EVERY`]. Returns the newest
+    /// recorded index that is at least [`CAUGHT_UP_AFTER`] old, if there is one.
     fn remember(&self, now: Duration, end: u64) -> Option<u64> {
         let mut ends = self.0.lock().expect("no holder of this lock panics");
         let age = |at: Duration| now.saturating_sub(at);
         ends.retain(|(at, _)| age(*at) <= REMEMBERED_FOR);
-        let before = ends.iter().rev().find(|(at, _)| age(*at) >= CAUGHT_UP_AFTER).map(|(_, end)| *end);
+        let earlier_end = ends.iter().rev().find(|(at, _)| age(*at) >= CAUGHT_UP_AFTER).map(|(_, end)| *end);
         if ends.back().is_none_or(|(at, _)| age(*at) >= REMEMBERED_EVERY) {
             ends.push_back((now, end));
         }
-        before
+        earlier_end
     }
 }
 
@@ -85,8 +85,8 @@ impl NodeCore {
         members_of(&self.raft.metrics().borrow_watched().membership_config)
     }
 
-    /// Executes one step, if the membership is still the one for which it was planned. Returns once the
-    /// change is committed.
+    /// Makes one change to Raft's membership as the leader, if the membership is still `planned_for`. Returns once
+    /// the change is committed.
     pub(crate) async fn change_members(
         &self,
         planned_for: &RaftMembers,
@@ -94,6 +94,7 @@ impl NodeCore {
     ) -> Result<(), ChangeError> {
         let ids = |nodes: &BTreeSet<NodeId>| nodes.iter().map(|node| node.0).collect::<BTreeSet<u64>>();
         let change = match step {
+            // An empty change only completes a joint configuration.
             MembershipChange::Finish => ChangeMembers::AddVoterIds(BTreeSet::new()),
             MembershipChange::AddLearners(nodes) => {
                 ChangeMembers::AddNodes(ids(nodes).into_iter().map(|id| (id, EmptyNode::default())).collect())
@@ -111,6 +112,8 @@ impl NodeCore {
                 return Err(ChangeError::Refused { reason });
             }
         };
+
+        // Raft applies the change only if neither the leader nor the membership has changed since these checks.
         let leader =
             self.raft.as_leader().map_err(|_forward| ChangeError::NotLeader)?.to_committed_leader_id();
         let membership = self.raft.metrics().borrow_watched().membership_config.clone();
@@ -123,24 +126,32 @@ impl NodeCore {
                 Precondition::LastMembershipLogId { last_membership_log_id },
             ]
         };
-        let mut last = *membership.log_id();
+
+        let mut membership_log_id = *membership.log_id();
         if let MembershipChange::SetVoters(voters) = step {
             self.check_majority_responds(voters).await?;
             // openraft skips joint consensus if the quorums overlap. We keep one protocol for all changes and releases.
-            if let [old] = membership.get_joint_config().as_slice()
-                && *old != ids(voters)
+            if let [old_voters] = membership.get_joint_config().as_slice()
+                && *old_voters != ids(voters)
             {
                 let nodes: BTreeSet<u64> = membership.nodes().map(|(node, _)| *node).collect();
-                let joint = Membership::new(vec![old.clone(), ids(voters)], nodes)
+                let joint = Membership::new(vec![old_voters.clone(), ids(voters)], nodes)
                     .map_err(|error| ChangeError::Refused { reason: error.to_string() })?;
-                let appended =
-                    self.raft.append_membership(joint, EntryPayload::Blank, preconditions(last)).await;
-                last = Some(appended.map_err(to_change_error)?.log_id);
+                let appended = self
+                    .raft
+                    .append_membership(joint, EntryPayload::Blank, preconditions(membership_log_id))
+                    .await;
+                membership_log_id = Some(appended.map_err(to_change_error)?.log_id);
             }
         }
+
         // Former voters stay as learners until the steward drops them.
         let retains_as_learners = true;
-        match self.raft.change_membership_if(change, retains_as_learners, preconditions(last)).await {
+        match self
+            .raft
+            .change_membership_if(change, retains_as_learners, preconditions(membership_log_id))
+            .await
+        {
             Ok(_committed) => Ok(()),
             Err(error) => Err(to_change_error(error)),
         }
@@ -157,14 +168,14 @@ impl NodeCore {
         let call =
             |node: &NodeId| transport.call(*node, Channel::Heartbeat, PeerRequest::Members, RESPONDS_WITHIN);
         let mut calls: FuturesUnordered<_> = voters.iter().filter(|node| **node != me).map(call).collect();
-        let mut up = usize::from(voters.contains(&me));
-        while up <= voters.len() / 2 {
+        let mut responding = usize::from(voters.contains(&me));
+        while responding <= voters.len() / 2 {
             let Some(reply) = calls.next().await else {
-                let reason = format!("only {up} of the next {} voters respond", voters.len());
+                let reason = format!("only {responding} of the next {} voters respond", voters.len());
                 return Err(ChangeError::Refused { reason });
             };
             if matches!(reply, Ok(PeerReply::Members(_))) {
-                up += 1;
+                responding += 1;
             }
         }
         Ok(())
@@ -186,17 +197,18 @@ impl NodeCore {
         (metrics.last_log_index.unwrap_or(0), matched.collect())
     }
 
-    /// All members, as their reports to this leader show them.
+    /// On the leader: describes each member of State and of Raft from its heartbeats. A member has caught up if it
+    /// has all entries that the log held [`CAUGHT_UP_AFTER`] ago. Each call records the end of the log for that.
     pub(crate) fn seen_members(&self) -> BTreeMap<NodeId, MemberReport> {
         let view = self.publisher.view();
         let mut nodes: BTreeSet<NodeId> = view.state().members.present().map(|(node, _)| node).collect();
-        let (end, matched) = {
+        let (last_index, matched) = {
             let metrics = self.raft.metrics();
             let metrics = metrics.borrow_watched();
             nodes.extend(metrics.membership_config.nodes().map(|(node, _)| NodeId(*node)));
             (metrics.last_log_index.unwrap_or(0), metrics.replication.clone().unwrap_or_default())
         };
-        let caught_up_index = self.log_ends.remember(self.heartbeats.monotonic(), end);
+        let caught_up_index = self.log_ends.remember(self.heartbeats.monotonic(), last_index);
         let has_caught_up = |node: NodeId| {
             let matched_index = matched.get(&node.0).and_then(|matched| Some(matched.as_ref()?.index()));
             node == self.incarnation.node

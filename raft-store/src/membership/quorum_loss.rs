@@ -52,17 +52,20 @@ pub(crate) async fn step_down(raft: Raft, timing: Timing, send_errors: Arc<SendE
                 led = None;
                 continue;
             }
-            let since = match led {
-                Some((term, since)) if term == metrics.current_term => since,
+            let leading_since = match led {
+                Some((term, leading_since)) if term == metrics.current_term => leading_since,
                 _ => {
                     let now = Instant::now();
                     led = Some((metrics.current_term, now));
                     now
                 }
             };
+
             let silence = metrics.last_quorum_acked.map_or(Duration::MAX, |at| at.elapsed());
             let committed = metrics.cluster_committed.map(|id| id.index);
-            if committed != last_committed || committed >= metrics.last_log_index {
+            let has_advanced = committed != last_committed;
+            let is_all_committed = committed >= metrics.last_log_index;
+            if has_advanced || is_all_committed {
                 last_committed = committed;
                 waiting_since = Instant::now();
             }
@@ -71,11 +74,12 @@ pub(crate) async fn step_down(raft: Raft, timing: Timing, send_errors: Arc<SendE
                 let failing = voters.iter().filter(|voter| send_errors.get(NodeId(**voter)).is_some());
                 2 * failing.count() >= voters.len()
             });
-            let is_stuck = lacks_quorum && waiting_since.max(since).elapsed() > 2 * timing.lag_max();
+            let is_stuck = lacks_quorum && waiting_since.max(leading_since).elapsed() > 2 * timing.lag_max();
             // Before the first acknowledgement, and after a loss of leadership that went unnoticed, the
             // term's own age counts.
-            (metrics.vote, silence.min(since.elapsed()), is_stuck)
+            (metrics.vote, silence.min(leading_since.elapsed()), is_stuck)
         };
+
         let term = vote.leader_id.term;
         if silence > silence_max {
             let silence_ms = silence.as_millis() as u64;
@@ -98,12 +102,13 @@ pub(crate) async fn step_down(raft: Raft, timing: Timing, send_errors: Arc<SendE
     }
 }
 
-/// Makes this node give up its vote in the term after that of `led`. Does nothing if it has a newer vote.
+/// Makes this leader step down, by sending itself a vote request for the next term in the name of [`NOBODY`]. `led`
+/// is the vote with which it leads. Does nothing if it has a newer vote.
 async fn end_term(raft: &Raft, led: Vote) {
-    let next = led.leader_id.term + 1;
+    let next_term = led.leader_id.term + 1;
     // Newer than any entry that the leader appends before it sees the request.
-    let last = LogId::new(next.into(), 0);
-    let request = VoteRequest::new(Vote::new(next, NOBODY), Some(last));
+    let last_log_id = LogId::new(next_term.into(), 0);
+    let request = VoteRequest::new(Vote::new(next_term, NOBODY), Some(last_log_id));
     // A leader rejects any other request while a quorum responds to its heartbeats.
     let transfer = VoteRequest { leadership_transfer_from: Some(led), ..request };
     if let Err(error) = raft.vote(transfer).await {

@@ -72,8 +72,9 @@ pub(crate) struct Upgrades {
 }
 
 impl Upgrades {
-    /// Reads the file. The time starts anew if this binary knows other versions than the last one. `boot` is
-    /// the boot count of this incarnation.
+    /// Reads the stored choice and waiting time, and writes the file for this boot. The waiting time starts anew if
+    /// this binary knows other versions than the last one, or if an older binary has run in between. `boot` is the
+    /// boot count of this incarnation.
     pub(crate) fn open(
         disk: Arc<dyn Disk>,
         node: NodeId,
@@ -82,8 +83,8 @@ impl Upgrades {
         now: Timestamp,
     ) -> io::Result<Self> {
         let (since, choice) = match rows::read_dispensable(&*disk, FILE)? {
-            Some(StoredUpgrade::V1 { newest: known, since, choice, boot: last })
-                if known == newest && last + 1 == boot =>
+            Some(StoredUpgrade::V1 { newest: stored_newest, since, choice, boot: stored_boot })
+                if stored_newest == newest && stored_boot + 1 == boot =>
             {
                 (since, choice)
             }
@@ -96,8 +97,14 @@ impl Upgrades {
         if newest > versions::FIRST {
             write(&*disk, boot, &own)?;
         }
-        let (left_out, reports, planned) = Default::default();
-        Ok(Self { disk, boot, own: Mutex::new(own), left_out, reports, planned })
+        Ok(Self {
+            disk,
+            boot,
+            own: Mutex::new(own),
+            left_out: Mutex::default(),
+            reports: Mutex::default(),
+            planned: Mutex::default(),
+        })
     }
 
     pub(crate) fn set_choice(&self, choice: UpgradeChoice) -> io::Result<()> {
@@ -146,7 +153,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().expect("no holder of this lock panics")
 }
 
-/// Reports to the leader until the cluster has the newest version that this binary knows.
+/// Reports this node's readiness to the leader once a second, and keeps the upgrade that the leader plans. Ends
+/// when the cluster has the newest version that this binary knows.
 pub(crate) async fn report(shared: Arc<NodeCore>, transport: Arc<dyn Transport>) {
     let is_upgrade_pending = || shared.publisher.view().state().version() < shared.newest;
     let was_upgrade_pending = is_upgrade_pending();
@@ -168,6 +176,7 @@ pub(crate) async fn report(shared: Arc<NodeCore>, transport: Arc<dyn Transport>)
         }
         tokio::time::sleep(EVERY).await;
     }
+
     // Starts the minute after which connections without encryption end.
     shared.allows_plain();
     *lock(&shared.upgrades.planned) = None;
@@ -180,7 +189,8 @@ pub(crate) async fn report(shared: Arc<NodeCore>, transport: Arc<dyn Transport>)
 }
 
 impl NodeCore {
-    /// The next version, as this leader plans it.
+    /// Plans the next cluster version as the leader. All voters and all recently active nodes must be ready for it,
+    /// except those that are gone.
     pub(crate) fn plan_upgrade(&self) -> Option<Upgrade> {
         let mut required: BTreeSet<NodeId> = {
             let metrics = self.raft.metrics();
@@ -194,6 +204,7 @@ impl NodeCore {
         let required: Vec<NodeId> = required.into_iter().filter(|node| !state.is_gone(*node)).collect();
         let is_lost = |node: &NodeId| state.nodes.get(node).is_some_and(|record| record.lost);
         let lost: Vec<NodeId> = required.iter().copied().filter(is_lost).collect();
+
         let ready = self.upgrades.ready(&self.peers);
         // Rounded down, so that "now" has come for a caller that has read its clock just before.
         let now = Timestamp(self.heartbeats.wall().as_secs() * 1_000_000_000);

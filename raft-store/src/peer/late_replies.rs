@@ -45,11 +45,13 @@ impl LateReplies {
     ) -> Option<Result<AppendReply, E>> {
         let late_at = Instant::now() + self.interval;
         let mut heartbeat = Box::pin(heartbeat);
-        let earlier = tokio::select! {
+        let late_reply = tokio::select! {
             biased;
             reply = &mut heartbeat => return Some(reply),
-            earlier = timeout(self.interval, self.receiver.recv()) => earlier.ok().flatten(),
+            late_reply = timeout(self.interval, self.receiver.recv()) => late_reply.ok().flatten(),
         };
+
+        // The heartbeat continues in the background, so that a later one can use its reply.
         let sender = self.sender.clone();
         runtime::spawn(async move {
             let Ok(reply) = heartbeat.await else { return };
@@ -59,11 +61,13 @@ impl LateReplies {
                 _ = sender.try_send(LateReply { previous, reply });
             }
         });
-        let earlier = earlier?;
+
+        let late_reply = late_reply?;
         sometimes!("a heartbeat gets the late reply to an earlier one");
-        let is_conflict = matches!(earlier.reply, AppendReply::Conflict);
-        let is_about_other_entry = is_conflict && earlier.previous != previous;
-        if is_about_other_entry { None } else { Some(Ok(earlier.reply)) }
+        // A conflict holds only for the entry that its own heartbeat has named.
+        let is_conflict = matches!(late_reply.reply, AppendReply::Conflict);
+        let is_about_other_entry = is_conflict && late_reply.previous != previous;
+        if is_about_other_entry { None } else { Some(Ok(late_reply.reply)) }
     }
 }
 

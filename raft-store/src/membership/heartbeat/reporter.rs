@@ -27,8 +27,9 @@ pub(crate) struct Reporter {
 }
 
 impl Reporter {
-    /// Reports until the node stops. A report never waits longer than the period, so one lost response delays
-    /// nothing.
+    /// Sends a heartbeat to the leader once a period, until the node stops. A follower sends none while it does not
+    /// replicate or its disk hangs, so that it loses its lease. No call waits longer than the period, so one lost
+    /// response delays nothing.
     pub(crate) async fn run(mut self) {
         self.heartbeats.begun().await;
         let period = self.heartbeats.timing.node_heartbeat;
@@ -36,6 +37,7 @@ impl Reporter {
         loop {
             let leader = *self.leader.borrow_and_update();
             if leader == Some(self.node) {
+                // A leader receives no appends, and must not count as stalled when it becomes a follower.
                 self.heartbeats.note_append();
             }
             let heartbeat = (self.describe)(self.heartbeats.clock.wall());
@@ -49,6 +51,7 @@ impl Reporter {
                 );
             }
             was_stalled = is_stalled;
+
             // A leader without a successor keeps its lease, because the other disks still commit its entries.
             let has_hanging_disk = leader != Some(self.node) && self.heartbeats.disk_hang().is_some();
             let is_answered = match leader {
@@ -57,6 +60,7 @@ impl Reporter {
                 }
                 _ => false,
             };
+
             let wait = if is_answered { period } else { RETRY_PAUSE.min(period) };
             let wait = match wait {
                 wait if buggify!("buggify: a report is late") => wait + period / 4,
@@ -71,11 +75,11 @@ impl Reporter {
         }
     }
 
-    /// Sends one heartbeat. Returns whether the leader has acknowledged or refused it. Otherwise the caller retries
-    /// sooner.
+    /// Sends one heartbeat, and renews the lease if the leader acknowledges it. Returns whether the leader has
+    /// acknowledged or refused it. Otherwise the caller retries sooner.
     async fn report(&self, leader: NodeId, heartbeat: Heartbeat, timeout: Duration) -> bool {
-        let sent = self.heartbeats.clock.monotonic();
-        let reported = heartbeat.checksum;
+        let sent_at = self.heartbeats.clock.monotonic();
+        let own_checksum = heartbeat.checksum;
         let wall = heartbeat.wall;
         let reply = if leader == self.node {
             Ok(PeerReply::Heartbeat((self.acknowledge)(heartbeat)))
@@ -83,6 +87,7 @@ impl Reporter {
             let request = PeerRequest::Heartbeat(Box::new(heartbeat));
             self.transport.call(leader, Channel::Heartbeat, request, timeout).await
         };
+
         let acknowledged = match reply {
             Ok(PeerReply::Heartbeat(HeartbeatReply::Acknowledged { median, checksum })) => {
                 Some((median, checksum, None))
@@ -95,7 +100,7 @@ impl Reporter {
                 sometimes!("a report is refused");
                 tracing::warn!(leader = leader.0, reason, "the leader refused this node's heartbeat");
                 if capstan_model::mutant!("lease-renewed-by-refusal") {
-                    self.heartbeats.acknowledged(sent, None, None, None);
+                    self.heartbeats.acknowledged(sent_at, None, None, None);
                 }
                 return true;
             }
@@ -108,13 +113,14 @@ impl Reporter {
                 None
             }
         };
+
         let Some((median, checksum, committed)) = acknowledged else {
             if capstan_model::mutant!("lease-renewed-unacknowledged") {
-                self.heartbeats.acknowledged(sent, None, None, None);
+                self.heartbeats.acknowledged(sent_at, None, None, None);
             }
             return false;
         };
-        self.heartbeats.acknowledged(sent, reported, median, checksum);
+        self.heartbeats.acknowledged(sent_at, own_checksum, median, checksum);
         self.heartbeats.lock().last_leader = Some(LastLeader { node: leader, at: wall, committed });
         true
     }

@@ -19,7 +19,9 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Rounds between two log lines about an address that does not respond.
 const ROUNDS_PER_LOG_LINE: u32 = 30;
 
-/// Updates and stores the list of peers once a second. `seeds` are addresses of any members.
+/// Updates the list of peers from State once a second, and stores it if it has changed. Also asks other nodes for
+/// their lists while no leader acknowledges this node, or while it leads and some member has not called it. `seeds`
+/// are addresses of any members.
 pub(crate) async fn run(shared: Arc<NodeCore>, transport: Arc<dyn Transport>, seeds: Vec<String>) {
     for round in 0_u32.. {
         shared.peers.follow(shared.publisher.view().state());
@@ -44,7 +46,8 @@ pub(crate) async fn run(shared: Arc<NodeCore>, transport: Arc<dyn Transport>, se
     }
 }
 
-/// Asks all known peers, and the members at the seeds.
+/// Asks all known peers and the nodes at `seeds` for their lists of members, and merges those into this node's
+/// list. Logs the failure of a seed only if `is_logged`.
 async fn fetch_member_lists(
     shared: &NodeCore,
     transport: &Arc<dyn Transport>,
@@ -78,6 +81,7 @@ async fn fetch_member_lists(
             vec![]
         }));
     }
+
     let lists = join_all(responses).await;
     let view = shared.publisher.view();
     for peers in lists {
