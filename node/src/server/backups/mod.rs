@@ -4,7 +4,7 @@
 //! for this, and there are several copies. A failure never stops the node: it tries again, and raises an
 //! alarm.
 //!
-//! * `dir`: the names of the files, and the deletion of old ones.
+//! * `directory`: the names of the files, and the deletion of old ones.
 //! * `save`: one backup, which is verified before it gets its name.
 //! * `changes`: the log entries that this node applies, for restores to a point in time.
 
