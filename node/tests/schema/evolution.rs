@@ -3,15 +3,14 @@
 
 use std::collections::BTreeSet;
 
-use capstan_model::machine::{
-    schema::{Element, Root, Schema, Shape},
-    versions::RELEASED,
-};
+use capstan_model::machine::schema::{Element, Root, Schema, Shape};
+
+use super::FROZEN;
 
 /// Gives the released parts of `traced` their versions. Returns the changes that released nodes could not read.
 pub(super) fn carry_versions_over(recorded: &Schema, traced: &mut Schema) -> Vec<String> {
     let mut comparison = Comparison { recorded, traced, compared: BTreeSet::new(), breaks: Vec::new() };
-    for old in recorded.roots.values().filter(|root| root.since <= RELEASED) {
+    for old in recorded.roots.values().filter(|root| root.since <= FROZEN) {
         let Some(new) = comparison.traced.roots.get_mut(&old.name) else {
             comparison.breaks.push(format!("{} is gone", old.name));
             continue;
@@ -64,7 +63,7 @@ impl Comparison<'_> {
 
     fn compare_types(&mut self, old_name: &str, name: &str, is_tagged: bool) {
         let old_type = &self.recorded.types[old_name];
-        let mut released = old_type.elements.iter().filter(|element| element.since <= RELEASED).peekable();
+        let mut released = old_type.elements.iter().filter(|element| element.since <= FROZEN).peekable();
         for (number, new) in self.traced.types[name].elements.clone().iter().enumerate() {
             if let Some(old) = released.next_if(|old| old.name == new.name) {
                 let since = &mut self.traced.types.get_mut(name).unwrap().elements[number].since;

@@ -11,15 +11,14 @@ mod trace;
 
 use std::{env, fs};
 
-use capstan_model::machine::{
-    schema::Schema,
-    versions::{NEWEST, RELEASED},
-};
+use capstan_model::machine::{schema::Schema, versions::NEWEST};
 
 const PATH: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../crates/model/src/machine/schema/schema.txt");
 
 /// The number of roots, fields and variants that each released version introduced, from version 1 on.
-const RELEASED_COUNTS: [usize; RELEASED as usize] = [1190, 204, 122, 741, 489, 149];
+const FROZEN_COUNTS: [usize; 7] = [1190, 204, 122, 741, 489, 149, 533];
+/// The newest cluster version that may not change any more.
+const FROZEN: u32 = FROZEN_COUNTS.len() as u32;
 
 #[test]
 fn the_schema_has_every_field_and_variant_with_its_version() {
@@ -29,15 +28,15 @@ fn the_schema_has_every_field_and_variant_with_its_version() {
     let breaks = evolution::carry_versions_over(&recorded, &mut traced);
     assert!(breaks.is_empty(), "released nodes could not read this:\n{}", breaks.join("\n"));
 
-    let unreleased = listed_after(RELEASED, &traced);
+    let unreleased = listed_after(FROZEN, &traced);
     assert!(
-        NEWEST > RELEASED || unreleased.is_empty(),
+        NEWEST > FROZEN || unreleased.is_empty(),
         "add the next version to versions.rs for {unreleased:?}"
     );
     if env::var_os("UPDATE_GOLDENFILES").is_some() {
         return fs::write(PATH, traced.to_string()).unwrap();
     }
-    let known = listed_after(RELEASED, &recorded);
+    let known = listed_after(FROZEN, &recorded);
     let new: Vec<_> = unreleased.iter().filter(|name| !known.contains(name)).collect();
     assert!(
         new.is_empty(),
@@ -53,7 +52,7 @@ fn the_schema_has_every_field_and_variant_with_its_version() {
 fn no_released_version_has_gained_or_lost_a_line() {
     let recorded: Schema = fs::read_to_string(PATH).unwrap().parse().unwrap();
     let count = |version| listed_after(version - 1, &recorded).len() - listed_after(version, &recorded).len();
-    assert_eq!((1..=RELEASED).map(count).collect::<Vec<_>>(), RELEASED_COUNTS);
+    assert_eq!((1..=FROZEN).map(count).collect::<Vec<_>>(), FROZEN_COUNTS);
 }
 
 /// The names of the roots, fields and variants that came after a version.

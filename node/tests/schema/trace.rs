@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use capstan_model::machine::{
-    schema::{Element, Root, Schema, Shape, TypeDefinition},
-    versions::RELEASED,
-};
+use capstan_model::machine::schema::{Element, Root, Schema, Shape, TypeDefinition};
 use serde::de::DeserializeOwned;
 
-use super::probe::{self, Expectation, ProbeFn};
+use super::{
+    FROZEN,
+    probe::{self, Expectation, ProbeFn},
+};
 
 /// A tuple of so many equal parts is written as an array.
 const ARRAY_LEN_MIN: usize = 4;
@@ -28,7 +28,7 @@ impl Tracer {
     fn element(&mut self, probe: ProbeFn, path: &[usize], name: String) -> Element {
         let shape =
             self.shape(probe, path).unwrap_or_else(|| panic!("{name} refuses a sample value of `probe.rs`"));
-        Element { name, since: RELEASED + 1, is_added: probe(path, false).is_none(), shape }
+        Element { name, since: FROZEN + 1, is_added: probe(path, false).is_none(), shape }
     }
 
     fn shape(&mut self, probe: ProbeFn, path: &[usize]) -> Option<Shape> {

@@ -31,7 +31,7 @@ pub const V6: u32 = 6;
 pub const V7: u32 = 7;
 /// The newest version that this binary knows.
 pub const NEWEST: u32 = V7;
-/// The version of the last release. It never changes, nor does an earlier one.
+/// The version of the previous release, from which the tests upgrade.
 pub const RELEASED: u32 = V6;
 
 /// The time for which all nodes must have known a version before the leader raises the cluster to it. Until
