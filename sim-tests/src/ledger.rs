@@ -53,17 +53,20 @@ impl Ledger {
         }
     }
 
+    /// Applies an entry to the replayed state and returns its effects; `None` if it was replayed before. Fails if
+    /// another entry was applied at its index, or if it leaves a gap in the log.
     fn replay_if_new(&mut self, at: Position, content: Content<'_>) -> Result<Option<Committed>, Broken> {
         let index = at.index;
         let bytes = match content {
             Content::Commands(bytes) => bytes,
             Content::Blank => &[],
         };
-        let entry = xxh3_64_with_seed(bytes, at.term);
+        let entry_hash = xxh3_64_with_seed(bytes, at.term);
         if let Some(known) = self.entries.get(&index) {
             let differs = || (ONE_ENTRY, format!("another entry was applied before at index {index}"));
-            return if known.entry == entry { Ok(None) } else { Err(differs()) };
+            return if known.entry == entry_hash { Ok(None) } else { Err(differs()) };
         }
+
         let before = self.state.clone();
         if index != before.index() + 1 {
             let found =
@@ -84,7 +87,8 @@ impl Ledger {
                 }
             }
         };
-        self.entries.insert(index, Replayed { entry, rows: hash(&applied.rows) });
+
+        self.entries.insert(index, Replayed { entry: entry_hash, rows: hash(&applied.rows) });
         Ok(Some(Committed::new(at.term, &commands, applied, before, self.state.clone())))
     }
 

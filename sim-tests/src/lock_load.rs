@@ -70,6 +70,8 @@ pub(crate) fn lock_of(job: &str, given: &Given) -> Option<(String, u32)> {
     }
 }
 
+/// Starts one random request with locks or limits: usually at once, sometimes at a later time, and rarely one that no
+/// machine can run or several that supersede each other.
 pub(crate) async fn act(client: &mut PipelineClient) {
     let rng = &mut client.rng;
     if rng.random_bool(0.05) {
@@ -82,10 +84,12 @@ pub(crate) async fn act(client: &mut PipelineClient) {
     let mut body = json!({ "type": kind, "args": { "cmd": cmd, "args": words } });
     if rng.random_bool(0.8) {
         if name == "limited" && cmd == "moody" && client.state().allows(V6) {
-            return supersede(client, if words.ends_with("0 locked") { "waiting" } else { "running" }).await;
+            let mode = if words.ends_with("0 locked") { "waiting" } else { "running" };
+            return supersede(client, mode).await;
         }
         return client.start("/api/v1/requests", &body).await;
     }
+
     let wait = Duration::from_millis(rng.random_range(0..8_000));
     body["at"] = json!(UtcTime::from_unix_nanos(client.state().log_time().after(wait).0));
     let call = Call::new(Method::POST, "/cluster/v1/requests/scheduled").with_body(body.to_string());

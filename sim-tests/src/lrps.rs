@@ -281,6 +281,8 @@ impl LrpClient {
         self.write(Asked::Desire(mark), call).await;
     }
 
+    /// Changes the instance count of a random LRP. Sometimes it first reads the tag, waits, and sends the tag as
+    /// `If-Match`.
     async fn scale(&self) {
         let guid = self.random_guid();
         let mark = self.mark();

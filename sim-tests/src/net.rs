@@ -346,7 +346,7 @@ impl Net {
         self.lock().authorization = authorization;
     }
 
-    /// Makes a call of a client.
+    /// Sends an HTTP request of a client to a node, and waits for the response for at most `patience`.
     pub async fn http(
         &self,
         to: Place,
@@ -364,6 +364,7 @@ impl Net {
             call
         };
         self.posted.notify_one();
+        // This guard forgets the call when the wait ends or is cancelled.
         let _waiting = Expected { net: self, call };
         match tokio::time::timeout(patience, response).await {
             Ok(Ok(response)) => response,
@@ -436,6 +437,8 @@ impl Inner {
         self.send_for_call(call.call, way, Parcel::Call(call));
     }
 
+    /// Posts a client's call, with the default credentials unless it has its own or is [`Anonymous`]. A fault may break
+    /// its connection shortly afterwards.
     fn send_client_call(&mut self, call: u64, to: Place, to_incarnation: u64, mut request: Request<Bytes>) {
         if let Some(authorization) = &self.authorization
             && request.extensions().get::<Anonymous>().is_none()
@@ -469,6 +472,7 @@ impl Inner {
             0 => false,
             1 => {
                 let after = rules::late(&mut self.post.rng);
+                // With the highest connection number, the late copy cannot get stuck again.
                 let connection = u64::MAX;
                 self.post.send_late(after, Parcel::Call(Arrived { connection, ..call.clone() }));
                 true

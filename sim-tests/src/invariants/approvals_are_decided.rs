@@ -54,6 +54,8 @@ impl Invariant for ApprovalsAreDecided {
 }
 
 impl ApprovalsAreDecided {
+    /// Tracks the approvals, their waiting tries and their decisions. Fails if a rejected approval becomes ready or
+    /// starts again, or if a decision or an end does not fit the waiting try.
     fn check_event(&mut self, event: &WorkflowEvent) -> Result<(), String> {
         match event {
             WorkflowEvent::RequestCreated { request, .. } => {
@@ -92,19 +94,21 @@ impl ApprovalsAreDecided {
         if self.rejected.contains(&(request, job)) { Err("it was rejected".to_owned()) } else { Ok(()) }
     }
 
+    /// Consumes the pending decision. Fails if the try that ends is not the waiting one, or if its outcome contradicts
+    /// that decision.
     fn check_end(&mut self, ended: &EndedTry) -> Result<(), String> {
         let waited = self.waiting.remove(&(ended.request, ended.job));
         if waited != Some(ended.try_no) {
             return Err(format!("{waited:?} waits"));
         }
         let decided = self.decided.take();
-        let is_right = match self.claims.real_end(ended) {
+        let matches_decision = match self.claims.real_end(ended) {
             AfterTry::Complete => decided == Some(true),
             AfterTry::Failed => decided != Some(true),
             AfterTry::Stopped | AfterTry::RetryAt(_) | AfterTry::RetryNow => decided.is_none(),
             AfterTry::Resumed | AfterTry::RunAgain => false,
         };
         judged();
-        if is_right { Ok(()) } else { Err(format!("decided: {decided:?}")) }
+        if matches_decision { Ok(()) } else { Err(format!("decided: {decided:?}")) }
     }
 }

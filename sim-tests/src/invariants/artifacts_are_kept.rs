@@ -41,6 +41,7 @@ impl Invariant for ArtifactsAreKept {
 }
 
 impl ArtifactsAreKept {
+    /// Notes which root requests use each artifact, and when requests end. A retry uses all artifacts of its original.
     fn record(&mut self, committed: &Committed, event: &WorkflowEvent) {
         match event {
             WorkflowEvent::TryEnded(ended) => {
@@ -61,13 +62,15 @@ impl ArtifactsAreKept {
         }
     }
 
+    /// Forgets the users of a removed blob. Fails if one of them is live, or has ended within the retention period.
     fn check_removal(&mut self, committed: &Committed, blob: BlobId) -> Result<(), String> {
         let Committed { before, after, index, .. } = committed;
         let retention = before.settings.artifact_age_max().min(after.settings.artifact_age_max());
         for user in self.users.remove(&blob).unwrap_or_default() {
             judged();
             let ended = self.ended.get(&user);
-            if ended.is_none_or(|at| at.after(retention) > after.log_time()) {
+            let is_still_needed = ended.is_none_or(|at| at.after(retention) > after.log_time());
+            if is_still_needed {
                 return Err(format!(
                     "index {index} removes {blob} of request {user}, whose end is {ended:?}"
                 ));

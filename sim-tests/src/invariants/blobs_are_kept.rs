@@ -23,6 +23,8 @@ impl Invariant for BlobsAreKept {
         let index = committed.index;
         let before = &committed.before;
         let after = &committed.after;
+
+        // A blob stays while a live request uses it.
         for (id, blob) in before.blobs.iter().filter(|(id, _)| after.blobs.get(*id).is_none()) {
             judged();
             if let Some(request) = blob.requests.iter().find(|request| after.requests.get(request).is_some())
@@ -30,6 +32,8 @@ impl Invariant for BlobsAreKept {
                 return Err(format!("index {index} removes {id} of the live request {request}"));
             }
         }
+
+        // An image stays while a live request names it. The `Debug` output finds the id in any field of the request.
         let removed = before.blobs.images().filter(|(id, _)| after.blobs.image(id).is_err());
         for (id, _) in removed.filter(|(id, image)| !is_given_up(committed, id, image)) {
             let mut live = before.requests.iter().filter(|live| after.requests.get(&live.id()).is_some());
@@ -37,11 +41,15 @@ impl Invariant for BlobsAreKept {
                 return Err(format!("index {index} removes {id} of the live request {}", live.id()));
             }
         }
+
+        // Each image has all its blobs.
         for (id, image) in after.blobs.images() {
             if let Some(blob) = image.blobs.iter().find(|blob| after.blobs.get(**blob).is_none()) {
                 return Err(format!("index {index} leaves {id} without {blob}"));
             }
         }
+
+        // No new blob exceeds the quota.
         let has_new = after.blobs.iter().any(|(id, _)| before.blobs.get(id).is_none());
         let bytes: u64 = after.blobs.iter().filter(|(_, blob)| !blob.is_lost()).map(|(id, _)| id.bytes).sum();
         // An entry with several commands may have changed the quota in between.
@@ -52,7 +60,8 @@ impl Invariant for BlobsAreKept {
     }
 }
 
-/// Whether a user has removed the image while it lacked a blob. The same entry may have lost or stored that first.
+/// Whether a user has removed the image while one of its blobs had no copy. Earlier events of the same entry may have
+/// lost or stored a blob, so this replays them up to the removal.
 fn is_given_up(committed: &Committed, id: &ImageId, image: &StoredImage) -> bool {
     // The removal of a server takes its copies without an event of the blob.
     let has_no_copy = |blob: &Blob| blob.holders.iter().all(|node| committed.after.is_gone(*node));
@@ -70,10 +79,11 @@ fn is_given_up(committed: &Committed, id: &ImageId, image: &StoredImage) -> bool
             _ => {}
         }
     }
-    let mut done = committed.commands.iter().filter(|(_, reply)| reply.is_ok());
+
+    let mut accepted = committed.commands.iter().filter(|(_, reply)| reply.is_ok());
     let removes_image = |command: &Command| match command {
         Command::Blobs(BlobCommand::RemoveImage(removed)) => removed == id,
         _ => false,
     };
-    !missing.is_empty() && done.any(|(command, _)| removes_image(command))
+    !missing.is_empty() && accepted.any(|(command, _)| removes_image(command))
 }

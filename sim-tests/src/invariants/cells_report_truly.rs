@@ -49,11 +49,11 @@ impl Invariant for CellsReportTruly {
                         _ => continue,
                     };
                     judged();
-                    let left = self.running.get(&ended).and_then(|running| running.first());
-                    if let Some(left) = left
+                    let survivor = self.running.get(&ended).and_then(|running| running.first());
+                    if let Some(survivor) = survivor
                         && reply.is_ok()
                     {
-                        return Err(format!("at {}: {command:?}, and {left:?} runs", committed.index));
+                        return Err(format!("at {}: {command:?}, and {survivor:?} runs", committed.index));
                     }
                 }
             }

@@ -24,10 +24,11 @@ impl Invariant for CertificatesAreKept {
         };
         for event in events {
             let Event::Certificate(CertificateEvent::Host { host, .. }) = event else { continue };
-            let is_routed = [before, after]
+            let stays_routed = [before, after]
                 .iter()
                 .all(|state| state.certificates.config().is_some() && plan::hosts(state).contains(host));
-            if is_routed
+            // A certificate may be dropped if the entry reports lost keys.
+            if stays_routed
                 && before.certificates.issued(host).is_some()
                 && !excused(commands.iter().any(|(command, _)| reports_lost_keys(command)))
                 && after.certificates.issued(host).is_none()

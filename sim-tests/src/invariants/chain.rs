@@ -68,6 +68,7 @@ impl Chain {
         };
     }
 
+    /// Appends all rows to a node's log, even after one of them fails, and returns the first failure.
     fn add(&mut self, node: u64, rows: &[LogRow]) -> Result<(), String> {
         let mut first_failure = Ok(());
         for row in rows {
@@ -77,6 +78,8 @@ impl Chain {
         first_failure
     }
 
+    /// Records a row as the successor of a node's last entry. Fails if its index or term cannot follow that entry, or
+    /// if its position is known with other bytes or another predecessor.
     fn add_one(&mut self, node: u64, row: &LogRow) -> Result<(), String> {
         let at = row.at;
         let before = self.last(node);

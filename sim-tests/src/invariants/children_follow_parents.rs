@@ -38,6 +38,8 @@ impl Invariant for ChildrenFollowParents {
 }
 
 impl ChildrenFollowParents {
+    /// Tracks the child request of each try. Fails if a try gets a second child, ends before its child, or completes
+    /// although its child has not.
     fn check_event(&mut self, event: &WorkflowEvent) -> Result<(), String> {
         match event {
             WorkflowEvent::RequestCreated { request, policy, .. } => {
@@ -72,6 +74,8 @@ impl ChildrenFollowParents {
         Ok(())
     }
 
+    /// Checks the state after an entry: no try outlives its child, no child outlives its parent, a stop has reached
+    /// each child, and a pause has reached each new child.
     fn check(&mut self, committed: &Committed) -> Result<(), String> {
         if let Some((parent_try, _)) = self.ended.pop_first() {
             return Err(format!("{parent_try:?} continues after the end of its child"));

@@ -35,12 +35,14 @@ impl Invariant for CommittedAgreement {
             } => (node, at.index, *checksum),
             _ => return Ok(()),
         };
-        let (first, by) = *self.checksums.entry(index).or_insert((sum, *node));
+        let (first_sum, first_node) = *self.checksums.entry(index).or_insert((sum, *node));
         judged();
-        if first == sum {
+        if first_sum == sum {
             return Ok(());
         }
-        Err(format!("at index {index} node {by} had checksum {first:032x}, node {node} has {sum:032x}"))
+        Err(format!(
+            "at index {index} node {first_node} had checksum {first_sum:032x}, node {node} has {sum:032x}"
+        ))
     }
 }
 

@@ -90,22 +90,28 @@ impl CommittedIsKept {
                 Err(format!("node {node} takes {at:?} for committed, which has term {term}"))
             };
         }
+
+        // The entries between the newest known commit and `at` are committed with it, and must extend that commit.
         let newest = self.newest();
-        let new: Vec<(Position, Link)> = self
+        let newly_committed: Vec<(Position, Link)> = self
             .chain
             .back_from(at)
             .take_while(|(at, _)| newest.is_none_or(|newest| at.index > newest.index))
             .collect();
-        let predecessor = new.last().map_or(Some(at), |(_, link)| link.before);
-        self.terms.extend(new.iter().rev().map(|(at, _)| at.term));
+        let predecessor = newly_committed.last().map_or(Some(at), |(_, link)| link.before);
+        self.terms.extend(newly_committed.iter().rev().map(|(at, _)| at.term));
         if predecessor != newest {
             return Err(format!(
                 "{at:?} is committed and rests on {predecessor:?}, where {newest:?} is committed"
             ));
         }
+
         let voters = self.members.get(&node).map(Members::newest).unwrap_or_default();
         let damaged = &self.damaged;
-        new.iter().rev().try_for_each(|(at, link)| durable_on_majorities(*at, *link, &voters, disks, damaged))
+        newly_committed
+            .iter()
+            .rev()
+            .try_for_each(|(at, link)| durable_on_majorities(*at, *link, &voters, disks, damaged))
     }
 
     fn newest(&self) -> Option<Position> {
@@ -149,6 +155,8 @@ impl Members {
     }
 }
 
+/// Fails unless a majority of each voter set has the entry on disk. A damaged node counts as a holder, because it may
+/// have had the entry before the damage.
 fn durable_on_majorities(
     at: Position,
     link: Link,

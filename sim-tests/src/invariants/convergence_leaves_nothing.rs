@@ -59,10 +59,11 @@ impl ConvergenceLeavesNothing {
         let is_overdue = |node: &NodeId| away_until(state, *node).is_some_and(|until| until <= now);
         self.overdue.retain(|node, _| is_overdue(node));
         for node in nodes(state).filter(is_overdue) {
-            let (entries, last) = self.overdue.entry(node).or_default();
-            if now.as_secs() > last.as_secs() {
+            let (entries, last_counted_at) = self.overdue.entry(node).or_default();
+            // Only one entry in each second of log time counts.
+            if now.as_secs() > last_counted_at.as_secs() {
                 *entries += 1;
-                *last = now;
+                *last_counted_at = now;
             }
             judged();
             if *entries > ENTRIES_MAX {
@@ -108,15 +109,16 @@ fn away_until(state: &State, node: NodeId) -> Option<Timestamp> {
     }
 }
 
-/// The only copy of each index that has to leave a drained cell, with the guid of the instance.
+/// Returns the key and the guid of each instance that has to leave a drained cell and has no replacement yet.
 pub(super) fn on_drained(state: &State) -> impl Iterator<Item = (&ActualKey, u128)> {
     let drained = state.lrps.cells().filter(|(_, cell)| cell.evacuating && !cell.silent);
     let records = drained.flat_map(move |(_, cell)| {
+        // System instances leave only after the tasks and the other movable instances have left.
         let is_system = |record: &KeyedRecord<'_>| state.lrps.is_system(&record.key.guid);
         let mut others = state.lrps.on_cell(cell.incarnation).filter(|record| !is_system(record));
-        let is_busy = others.any(|record| !record.actual.is_pinned())
+        let has_other_work = others.any(|record| !record.actual.is_pinned())
             || state.tasks.on_cell(cell.incarnation).next().is_some();
-        state.lrps.on_cell(cell.incarnation).filter(move |record| !is_busy || !is_system(record))
+        state.lrps.on_cell(cell.incarnation).filter(move |record| !has_other_work || !is_system(record))
     });
     records.filter_map(move |record| {
         let group = state.lrps.group(record.key)?;

@@ -67,12 +67,17 @@ impl Invariant for CrashedInstancesRestart {
             Observation::UnitStarted { process } => self.started(&process.unit.id())?,
             _ => {}
         }
+
+        // No crashed instance may stay down for much longer than its backoff.
         self.crashed.retain(|id, _| self.watched.contains_key(id));
-        for (id, at) in &self.crashed {
+        for (id, crashed_at) in &self.crashed {
             let Watched { key, restarts, crash_count, .. } = &self.watched[id];
             judged();
-            if restarts.wait(*crash_count).is_some_and(|wait| at.elapsed() > wait + DELAY_MAX) {
-                return Err(format!("{key} is still down {:?} after crash {crash_count}", at.elapsed()));
+            if restarts.wait(*crash_count).is_some_and(|wait| crashed_at.elapsed() > wait + DELAY_MAX) {
+                return Err(format!(
+                    "{key} is still down {:?} after crash {crash_count}",
+                    crashed_at.elapsed()
+                ));
             }
         }
         Ok(())
@@ -94,7 +99,8 @@ impl CrashedInstancesRestart {
         }
     }
 
-    /// Begins to watch newly placed instances, and forgets those that are no longer wanted.
+    /// Begins to watch newly placed instances that have one process. Forgets an instance when its cell reports it as
+    /// healed with a crash count of 0, when it has to stop, or when its record is gone.
     fn update_watched(&mut self, committed: &Committed) {
         for event in &committed.events {
             if let Event::Lrp(LrpEvent::ActualChanged { key, before, after, .. }) = event
@@ -110,11 +116,13 @@ impl CrashedInstancesRestart {
                 self.watched.insert(UnitId::Instance(instance.instance_guid), watched);
             }
         }
+
         for (command, _) in &committed.commands {
             if let Command::Lrp(LrpCommand::Healed { instance, crash_count: 0, .. }) = command {
                 self.watched.remove(&UnitId::Instance(instance.instance_guid));
             }
         }
+
         let lrps = &committed.after.lrps;
         if !lrps.is_unchanged(&committed.before.lrps) {
             self.watched.retain(|id, Watched { key, .. }| {

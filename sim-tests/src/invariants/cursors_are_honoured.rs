@@ -16,7 +16,7 @@ impl Invariant for CursorsAreHonoured {
 
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         let Observation::Tailed { seen, log } = observation else { return Ok(()) };
-        let found = |what: &str, next: usize, floor: usize| {
+        let describe = |what: &str, next: usize, floor: usize| {
             format!(
                 "node {} {what} event {next} on for tailer {}; kept from {floor} on",
                 seen.node, seen.tailer
@@ -27,7 +27,7 @@ impl Invariant for CursorsAreHonoured {
                 let first = log.first_of_stream(beginning);
                 let floor = log.deleted_count_at(beginning.index);
                 judged();
-                if first < floor { Err(found("goes on from", first, floor)) } else { Ok(()) }
+                if first < floor { Err(describe("goes on from", first, floor)) } else { Ok(()) }
             }
             // The node cannot tell the last deleted event from earlier ones.
             Step::Gone { behind, index } => {
@@ -35,7 +35,7 @@ impl Invariant for CursorsAreHonoured {
                 let floor = log.deleted_count_at(*index);
                 let may_be_gone = floor > 0 && next <= floor;
                 judged();
-                if may_be_gone { Ok(()) } else { Err(found("does not go on from", next, floor)) }
+                if may_be_gone { Ok(()) } else { Err(describe("does not go on from", next, floor)) }
             }
             Step::Told { .. } => Ok(()),
         }

@@ -45,19 +45,20 @@ impl Invariant for EndsAreTrue {
                         return Err(format!("{key} is recorded as {report:?}, and runs on node {node}"));
                     }
                     let Some(end) = self.ends.get(&key) else { continue };
-                    let is_true = match end {
+                    let has_right_exit = match end {
                         Some(End::Exited(0)) if is_upload_error(&report.error) => {
                             report.end != TryEnd::Complete && matches!(report.exit, 0 | 1)
                         }
                         Some(End::Exited(0)) => report.exit == 0,
                         Some(End::Exited(code)) => report.exit == i64::from(*code),
+                        // As in a shell, the exit code after a signal is 128 plus its number.
                         Some(End::Signalled(number)) => report.exit == 128 + i64::from(*number),
                         Some(End::NotStarted(_)) => report.exit == 1,
                         None => false,
                     };
                     let is_wrongly_complete = report.end == TryEnd::Complete && *end != Some(End::Exited(0));
                     judged();
-                    if !is_true || is_wrongly_complete {
+                    if !has_right_exit || is_wrongly_complete {
                         return Err(format!("{key} is recorded as {report:?}, and ended as {end:?}"));
                     }
                 }

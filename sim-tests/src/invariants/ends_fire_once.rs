@@ -57,6 +57,8 @@ impl Invariant for EndsFireOnce {
 }
 
 impl EndsFireOnce {
+    /// Tracks triggers, requests, nodes and incidents, and notes the starts that each end owes. Fails if a trigger
+    /// creates a request that it does not owe.
     fn check_event(&mut self, event: &Event) -> Result<(), String> {
         match event {
             Event::Trigger(TriggerEvent::Changed { name, trigger }) => {
@@ -86,8 +88,10 @@ impl EndsFireOnce {
                     None => ("RESOLVED", self.causes.remove(name).flatten()),
                 };
                 sometimes!("an incident follows from the loss of a node", cause.is_some());
-                let told = cause.map(|cause| self.triggers_naming("problem", &cause)).unwrap_or_default();
-                self.record_owed_starts(("problem", name), state, "", &told);
+                // A trigger that follows the cause of an incident owes no start for the incident itself.
+                let triggers_of_cause =
+                    cause.map(|cause| self.triggers_naming("problem", &cause)).unwrap_or_default();
+                self.record_owed_starts(("problem", name), state, "", &triggers_of_cause);
             }
             Event::Trigger(TriggerEvent::Missed { name, earlier, .. }) => {
                 self.record_owed_starts(("trigger", name), "MISSED", "", earlier);
@@ -97,13 +101,15 @@ impl EndsFireOnce {
         Ok(())
     }
 
+    /// Settles the owed start if a trigger of the kind `after` has created this request, and fails if it owes none.
+    /// Then watches the request, if its end can fire triggers.
     fn check_created(&mut self, request: &CreateRequest, policy: &RequestPolicy) -> Result<(), String> {
-        let led_by = policy.origin.as_ref().map(|origin| origin.triggers.clone()).unwrap_or_default();
+        let trigger_chain = policy.origin.as_ref().map(|origin| origin.triggers.clone()).unwrap_or_default();
         let is_fired = policy.parent.is_none() && policy.retry_of.is_none();
-        let waits = |name: &&Arc<str>| {
+        let follows_ends = |name: &&Arc<str>| {
             self.triggers.get(*name).is_some_and(|it| matches!(it.when, TriggerSource::After { .. }))
         };
-        if is_fired && let Some(name) = led_by.last().filter(waits) {
+        if is_fired && let Some(name) = trigger_chain.last().filter(follows_ends) {
             let cause = request.args.iter().find(|arg| &*arg.name == "cause").map(|arg| arg.value.to_plain());
             let at =
                 self.owed.iter().position(|(trigger, owed)| trigger == name && Some(owed) == cause.as_ref());
@@ -111,11 +117,14 @@ impl EndsFireOnce {
                 return Err(format!("{name} starts for {cause:?}, and owes {:?}", self.owed));
             };
             self.owed.remove(at);
-            sometimes!("the request of a trigger fires another one", led_by.len() > 1);
+            sometimes!("the request of a trigger fires another one", trigger_chain.len() > 1);
         }
-        if policy.frame.as_ref().is_none_or(|frame| frame.base.is_none() && !frame.is_ad_hoc) {
+
+        let can_fire_triggers =
+            policy.frame.as_ref().is_none_or(|frame| frame.base.is_none() && !frame.is_ad_hoc);
+        if can_fire_triggers {
             let root = policy.parent.map_or(request.id, |parent| parent.root);
-            self.requests.insert(request.id, (Arc::clone(&request.request_type), root, led_by));
+            self.requests.insert(request.id, (Arc::clone(&request.request_type), root, trigger_chain));
         }
         Ok(())
     }

@@ -28,7 +28,7 @@ struct Duty {
     has_steps: bool,
     has_started: bool,
     /// The jobs that still have to run: that of `finally`, or its steps.
-    left: BTreeSet<JobPlace>,
+    jobs_left: BTreeSet<JobPlace>,
 }
 
 impl Invariant for FinallyRunsOnce {
@@ -51,22 +51,25 @@ impl Invariant for FinallyRunsOnce {
 }
 
 impl FinallyRunsOnce {
+    /// Tracks which jobs of `finally` each request still has to start. Fails if `finally` starts twice, or if a started
+    /// request ends without them and without a forced stop.
     fn check_event(&mut self, event: &WorkflowEvent) -> Result<(), String> {
         let id = event.request();
         match (event, self.requests.get_mut(&id)) {
             (WorkflowEvent::RequestCreated { policy, .. }, _) => {
                 let Some(frame) = &policy.frame else { return Ok(()) };
-                let left = match frame.shape {
+                let jobs_left = match frame.shape {
+                    // The first job has all other steps, and the second one runs `finally`.
                     FrameShape::Guarded => [JobPlace(2)].into(),
                     FrameShape::Finally => (1..).map(JobPlace).take(frame.steps.len()).collect(),
                     _ => return Ok(()),
                 };
                 let root = policy.parent.map_or(id, |parent| parent.root);
                 let has_steps = frame.shape == FrameShape::Finally;
-                self.requests.insert(id, Duty { root, has_steps, has_started: has_steps, left });
+                self.requests.insert(id, Duty { root, has_steps, has_started: has_steps, jobs_left });
                 if has_steps && let Some(parent) = policy.parent {
                     let parent_duty = self.requests.get_mut(&parent.request);
-                    let is_first_run = parent_duty.is_some_and(|duty| duty.left.remove(&parent.job));
+                    let is_first_run = parent_duty.is_some_and(|duty| duty.jobs_left.remove(&parent.job));
                     if !is_first_run {
                         return Err(format!("request {} runs its finally again", parent.request));
                     }
@@ -74,15 +77,15 @@ impl FinallyRunsOnce {
             }
             (WorkflowEvent::RequestOwned { .. }, Some(duty)) => duty.has_started = true,
             (WorkflowEvent::TryStarted { job, .. }, Some(duty)) if duty.has_steps => {
-                duty.left.remove(job);
+                duty.jobs_left.remove(job);
             }
             (WorkflowEvent::RequestEnded { state, .. }, Some(duty)) => {
                 let is_due = duty.has_started && !self.forced.contains(&duty.root);
                 judged();
-                if is_due && !duty.left.is_empty() {
+                if is_due && !duty.jobs_left.is_empty() {
                     return Err(format!(
                         "request {id} has ended as {state:?} without a forced stop, and {} of its jobs for `finally` never started",
-                        duty.left.len()
+                        duty.jobs_left.len()
                     ));
                 }
                 sometimes!("finally runs after a stop", is_due && *state == RequestState::Stopped);

@@ -52,30 +52,35 @@ impl Invariant for FormerLivesRunNothing {
             Observation::Committed(committed) => {
                 let may_stay = committed.before.allows(UPDATES);
                 for event in &committed.events {
-                    let over = match event {
+                    let ended_incarnation = match event {
                         // The cluster cannot tell a copy from a restart once the original is disconnected.
                         Event::NodeJoined(joined) if is_copy(joined.incarnation) => continue,
                         Event::NodeLost { incarnation } => {
                             let is_excused = excused(self.lease_faults.may_affect_node(incarnation.node.0));
                             if is_excused { None } else { Some(*incarnation) }
                         }
+                        // A join ends the node's previous incarnation, which `insert` returns.
                         Event::NodeJoined(joined) => self.newest.insert(joined.node(), joined.incarnation),
                         _ => None,
                     };
-                    self.over.extend(over);
-                    if let Some(runs) = self.running.values().find(|it| Some(it.incarnation) == over) {
+                    self.over.extend(ended_incarnation);
+                    if let Some(runs) =
+                        self.running.values().find(|it| Some(it.incarnation) == ended_incarnation)
+                    {
                         return Err(format!(
                             "at {} an incarnation is over, and {runs:?} runs",
                             committed.index
                         ));
                     }
+
+                    // Of the instances and tasks of earlier boots, only those that may stay can outlive a join.
                     let Event::NodeJoined(joined) = event else { continue };
                     let is_of_earlier_boot = |unit: &&UnitProcess| {
                         let owner = unit.owner.incarnation;
                         owner.node == joined.node() && owner.boot < joined.incarnation.boot
                     };
-                    let mut left = self.units.values().filter(is_of_earlier_boot);
-                    if let Some(runs) = left.find(|unit| !(may_stay && unit.may_stay)) {
+                    let mut survivors = self.units.values().filter(is_of_earlier_boot);
+                    if let Some(runs) = survivors.find(|unit| !(may_stay && unit.may_stay)) {
                         return Err(format!("at {} {:?} joins, and {runs:?} runs", committed.index, joined));
                     }
                 }

@@ -64,6 +64,8 @@ impl Invariant for HealthyInstancesStay {
 }
 
 impl HealthyInstancesStay {
+    /// Notes pulled images and the healthy instances that lose their record with their cell, and forgets those that
+    /// have a reason to stop. Fails if an update stops an instance before its cell has pulled the next image.
     fn check_entry(&mut self, committed: &Committed) -> Result<(), String> {
         for (command, _) in &committed.commands {
             if let Command::Lrp(LrpCommand::Prepared { instance, version, error: None, .. }) = command {

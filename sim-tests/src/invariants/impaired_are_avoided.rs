@@ -22,9 +22,12 @@ impl Invariant for ImpairedAreAvoided {
 
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         let Observation::Committed(committed) = observation else { return Ok(()) };
-        if committed.commands.iter().any(|(command, _)| matches!(command, Command::PlaceParts(_)))
-            || committed.events.iter().any(|event| matches!(event, Event::NodeImpaired { .. }))
-        {
+        let has_auction =
+            committed.commands.iter().any(|(command, _)| matches!(command, Command::PlaceParts(_)));
+        // The state after such an entry does not show whether a node was impaired when it got its part.
+        let changes_impairment =
+            committed.events.iter().any(|event| matches!(event, Event::NodeImpaired { .. }));
+        if has_auction || changes_impairment {
             return Ok(());
         }
         for event in committed.workflow_events() {

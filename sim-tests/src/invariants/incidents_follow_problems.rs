@@ -78,12 +78,15 @@ impl Invariant for IncidentsFollowProblems {
 }
 
 impl IncidentsFollowProblems {
+    /// Checks each incident that begins or ends in an entry against the history of its problem. Then updates the
+    /// problems from the new state.
     fn check_entry(&mut self, committed: &Committed) -> Result<(), String> {
         for problem in self.problems.values_mut() {
             if problem.evidence == Evidence::Certain && problem.since.elapsed() >= POLL_MAX {
                 problem.noticed_at = Some(Instant::now());
             }
         }
+
         for event in &committed.events {
             let Event::Trigger(TriggerEvent::Incident { name, reason }) = event else { continue };
             sometimes!("an incident begins", reason.is_some());
@@ -94,10 +97,10 @@ impl IncidentsFollowProblems {
                 .incidents()
                 .find(|(open, _)| *open == name)
                 .map(|(_, reported)| reported);
-            if reported
+            let has_new_facts = reported
                 .zip(reason.as_ref())
-                .is_some_and(|(reported, now)| !now.facts.is_subset(&reported.facts))
-            {
+                .is_some_and(|(reported, now)| !now.facts.is_subset(&reported.facts));
+            if has_new_facts {
                 sometimes!("an incident gets worse");
                 continue;
             }
@@ -105,6 +108,7 @@ impl IncidentsFollowProblems {
             if is_repeated && committed.commands.len() == 1 {
                 return Err(format!("the incident {name} is reported twice in a row"));
             }
+            // The committed state shows only the problems of LRPs and nodes.
             if name.starts_with("cluster/") {
                 continue;
             }
@@ -123,6 +127,7 @@ impl IncidentsFollowProblems {
         Ok(())
     }
 
+    /// Updates the evidence of each known problem from the state, and begins to track new problems.
     fn update(&mut self, state: &State) {
         let now = Instant::now();
         let mut found = problems(state);
@@ -137,6 +142,7 @@ impl IncidentsFollowProblems {
 }
 
 impl Problem {
+    /// Sets the evidence. After an absence that is long enough to end an incident, the problem begins anew.
     fn change(&mut self, evidence: Evidence) {
         if evidence == self.evidence {
             return;
@@ -148,6 +154,7 @@ impl Problem {
         self.since = Instant::now();
     }
 
+    /// Fails if an incident begins long after this problem has gone, or before it has lasted for [`DEBOUNCE`].
     fn judge_start(&self) -> Result<(), String> {
         let lasted = self.began_at.elapsed();
         if self.evidence == Evidence::Absent && self.since.elapsed() > DEBOUNCE {
@@ -159,9 +166,13 @@ impl Problem {
         }
     }
 
+    /// Notes the end of an incident. Fails if the problem has not been gone for [`DEBOUNCE`], or for [`FLAPPING`] if
+    /// its previous incident ended recently.
     fn judge_end(&mut self, term: u64) -> Result<(), String> {
         // A new leader does not know which incidents have just ended.
-        let is_flapping = self.resolved.is_some_and(|(at, then)| then == term && at.elapsed() < FLAPPING);
+        let is_flapping = self
+            .resolved
+            .is_some_and(|(at, resolved_in_term)| resolved_in_term == term && at.elapsed() < FLAPPING);
         let patience = if is_flapping { FLAPPING } else { DEBOUNCE };
         self.resolved = Some((Instant::now(), term));
         match self.noticed_at.take().map(|at| at.elapsed()) {
@@ -179,6 +190,7 @@ impl Problem {
     }
 }
 
+/// Lists a duty for each certain problem without an incident, and for each open incident whose problem has gone.
 fn duties(problems: &BTreeMap<String, Problem>, state: &State) -> Vec<Duty> {
     let is_new_loss = |(name, problem): (&String, &Problem)| {
         name.starts_with("node/") && problem.evidence != Evidence::Absent && !is_open(state, name)
@@ -231,6 +243,8 @@ fn problems(state: &State) -> BTreeMap<String, Evidence> {
     found
 }
 
+/// Returns how certainly an LRP without a running instance is a problem; `None` if an instance runs. It is certain if
+/// an instance has failed or an earlier version was good, except for system LRPs.
 fn lrp_evidence(state: &State, desired: &DesiredRecord) -> Option<Evidence> {
     let groups = state.lrps.desired_groups(desired);
     let records: Vec<_> =

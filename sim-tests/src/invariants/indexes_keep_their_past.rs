@@ -64,16 +64,17 @@ fn may_be_attached(name: &VolumeName, before: &State, after: &State) -> bool {
         return known.is_attached;
     }
     let Some(key) = instance::owner(name.as_str()) else { return false };
-    let Some((_, old)) = instance::attached(&before.volumes, &key) else { return true };
+    let Some((_, old_volume)) = instance::attached(&before.volumes, &key) else { return true };
     let placed = after.lrps.group(&key).and_then(|group| group.instance.as_ref());
+    // A reason to leave the old volume counts if it holds before or after the entry.
     [before, after].iter().any(|state| {
-        let is_closed = state.lrps.cell_on(old.node).is_none_or(|cell| cell.evacuating);
-        let is_excluded = placed.is_some_and(|actual| !may_run(state, &key, actual, old.node));
+        let is_closed = state.lrps.cell_on(old_volume.node).is_none_or(|cell| cell.evacuating);
+        let is_excluded = placed.is_some_and(|actual| !may_run(state, &key, actual, old_volume.node));
         sometimes!("an index leaves its volume because of labels", is_excluded && !is_closed);
-        if !has_data_on(before, &key, old.node) {
+        if !has_data_on(before, &key, old_volume.node) {
             return is_closed || is_excluded;
         }
-        let is_given_up = is_closed && !is_awaited(state, &key, old.node);
+        let is_given_up = is_closed && !is_awaited(state, &key, old_volume.node);
         is_given_up || (is_excluded && has_other_selectors(state, &key))
     })
 }
@@ -83,7 +84,8 @@ fn has_other_selectors(state: &State, key: &ActualKey) -> bool {
     selectors.next().is_some_and(|first| selectors.any(|other| other != first))
 }
 
-/// Whether the only instance of an LRP must still wait for a node.
+/// Whether the only instance of an LRP must still wait for a node. It waits unless the node is drained or removed, or
+/// has been lost for longer than `instance_volume_wait`.
 pub(super) fn is_awaited(state: &State, key: &ActualKey, node: NodeId) -> bool {
     let Some((record, wait)) = state.record(node).zip(state.settings.instance_volume_wait()) else {
         return false;

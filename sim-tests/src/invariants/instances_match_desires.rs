@@ -29,6 +29,7 @@ impl Invariant for InstancesMatchDesires {
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         match observation {
             Observation::Settled { state, units, .. } => {
+                // For the statistics, each LRP counts as one case.
                 for _ in state.lrps.all_desired() {
                     judged();
                 }
@@ -45,19 +46,22 @@ pub(crate) fn difference(state: &State, units: &[UnitProcess]) -> Option<String>
     for process in units {
         match &process.unit {
             Unit::Instance { key, instance } => {
-                let here = running.entry(key).or_default();
-                if !here.contains(instance) {
-                    here.push(*instance);
+                let instances = running.entry(key).or_default();
+                if !instances.contains(instance) {
+                    instances.push(*instance);
                 }
             }
             Unit::Task { .. } => return Some(format!("a task is still done: {process}")),
         }
     }
-    let waiting =
+
+    let is_unfinished =
         |task: &task::Task| matches!(task.phase, task::TaskPhase::Pending | task::TaskPhase::Running { .. });
-    if let Some(task) = state.tasks.iter().find(|task| waiting(task)) {
+    if let Some(task) = state.tasks.iter().find(|task| is_unfinished(task)) {
         return Some(format!("a task is not done: {task:?}"));
     }
+
+    // Each record must agree with the processes of its index.
     for (key, group) in state.lrps.groups() {
         let runs = running.remove(key).unwrap_or_default();
         let finds_no_room = |actual: &ActualRecord| match &actual.phase {
@@ -85,6 +89,8 @@ pub(crate) fn difference(state: &State, units: &[UnitProcess]) -> Option<String>
             ));
         }
     }
+
+    // Each desired index must have a record, and no process may be left without one.
     // `system_lrps_follow_cells.rs` in the model checks the indexes of the others.
     for desired in state.lrps.all_desired().filter(|desired| !desired.is_system()) {
         let mut keys = (0..desired.instances()).map(|index| ActualKey::new(&desired.guid, index));

@@ -32,10 +32,13 @@ impl Invariant for JobsFindImages {
             return Ok(());
         };
         let blobs = &committed.after.blobs;
-        stored.extend(blobs.images().map(|(id, _)| id).filter(|id| blobs.whole_image(id).is_ok()).cloned());
+        let whole_images = blobs.images().map(|(id, _)| id).filter(|id| blobs.whole_image(id).is_ok());
+        stored.extend(whole_images.cloned());
         for event in committed.workflow_events() {
             // Another invariant judges the claims.
             drop(claims.record(committed.index, event));
+
+            // A build completes only after its image is stored.
             if let WorkflowEvent::TryEnded(ended) = event
                 && ended.report.end == TryEnd::Complete
                 && let Some(image) = ended.report.job_data.get("i.image")
@@ -48,6 +51,8 @@ impl Invariant for JobsFindImages {
                     ));
                 }
             }
+
+            // A job with an image or services starts only on a machine that runs images.
             let WorkflowEvent::TryStarted { request, job, try_no, .. } = *event else { continue };
             let Some(claim) = claims.of(&claims.name(request, job, try_no)) else { continue };
             let spec = claims.spec(request, job);

@@ -47,14 +47,15 @@ impl Invariant for KeptUnitsContinue {
 }
 
 impl KeptUnitsContinue {
-    /// Judges the announcement of a cell, after which the cluster no longer waits for it.
+    /// Fails if a restarted node announces its new cell, and an instance or a task that still runs there stays assigned
+    /// to the old incarnation that the cluster was waiting for.
     fn check_returning_cells(&self, committed: &Committed) -> Result<(), String> {
         for (place, event) in committed.events.iter().enumerate() {
             let Event::Lrp(LrpEvent::CellChanged(cell)) = event else { continue };
             let incarnation = cell.incarnation;
-            if committed.before.lrps.cell_of(incarnation).is_some()
-                || ends_wait_for(&committed.events[..place], incarnation.node)
-            {
+            let is_known_cell = committed.before.lrps.cell_of(incarnation).is_some();
+            let earlier_events = &committed.events[..place];
+            if is_known_cell || ends_wait_for(earlier_events, incarnation.node) {
                 continue;
             }
             for process in self.running.values().filter(|process| process.node == incarnation.node.0) {

@@ -84,7 +84,8 @@ impl LastCopiesAreKept {
         self.successes.entry(instance.cell.node.0).or_default().entry(instance.instance_guid).or_default()
     }
 
-    /// Whether its cell may regard it as incomplete or unhealthy.
+    /// Whether its cell may regard an instance as incomplete or unhealthy. It takes two successful checks in a row to
+    /// rule that out, because a node may miss one.
     fn may_fail(&self, InstanceKey { instance_guid, cell }: &InstanceKey) -> bool {
         let successes = self.successes.get(&cell.node.0).and_then(|all| all.get(instance_guid));
         self.incomplete.contains(instance_guid) || successes.is_some_and(|count| *count < 2)
@@ -96,7 +97,10 @@ impl LastCopiesAreKept {
         }
     }
 
+    /// Updates the set of wanted instances from an entry. Fails if the entry drops the record of a healthy instance
+    /// without one of the reasons of [`may_be_given_up`].
     fn check_entry(&mut self, committed: &Committed) -> Result<(), String> {
+        // The healthy instances that leave their records, each with the position of that event.
         let mut given_up = Vec::new();
         for (at, event) in committed.events.iter().enumerate() {
             let Event::Lrp(event) = event else { continue };
@@ -122,6 +126,7 @@ impl LastCopiesAreKept {
                 _ => {}
             }
         }
+
         // When the incarnation of a cell ends, its pinned instances and those with their own volumes are no longer
         // wanted. If the cell was unreachable, that holds for all its instances. Forget them now, because the node
         // may return before convergence has removed their records.
@@ -134,6 +139,7 @@ impl LastCopiesAreKept {
                 self.forget(actual);
             }
         }
+
         for (at, key, instance) in given_up {
             judged();
             if let Some(actual) = record_of(&committed.after, key, instance) {
@@ -192,8 +198,8 @@ fn ends_other_healthy_copy(events: &[Event], key: &ActualKey, gone: InstanceKey)
     })
 }
 
-/// Whether the instance is reported gone, its cell is gone, or another instance of its index has become
-/// healthy, in this entry or before.
+/// Whether a healthy instance may lose its record: it is reported gone, its cell is gone, it makes way for a successor
+/// that needs its data, or another instance of its index has become healthy, in this entry or before.
 fn may_be_given_up(committed: &Committed, key: &ActualKey, gone: InstanceKey) -> bool {
     let is_reported_ended = committed.commands.iter().any(|(command, reply)| match command {
         Command::Lrp(LrpCommand::Crashed { instance, .. } | LrpCommand::Stopped { instance, .. }) => {
@@ -201,6 +207,7 @@ fn may_be_given_up(committed: &Committed, key: &ActualKey, gone: InstanceKey) ->
         }
         _ => false,
     });
+
     let is_replaced = committed.events.iter().any(|event| match event {
         Event::Lrp(LrpEvent::ActualChanged { key: event_key, after, .. }) => {
             event_key == key
@@ -208,6 +215,7 @@ fn may_be_given_up(committed: &Committed, key: &ActualKey, gone: InstanceKey) ->
         }
         _ => false,
     });
+
     let is_other = |instance: InstanceKey| instance.instance_guid != gone.instance_guid;
     let runs_other = |state: &State| {
         let Some(group) = state.lrps.group(key) else { return false };
@@ -219,12 +227,14 @@ fn may_be_given_up(committed: &Committed, key: &ActualKey, gone: InstanceKey) ->
     );
     let is_other_dismissed = is_stopped || !committed.after.lrps.is_desired(key);
     let has_other = runs_other(&committed.after) || (runs_other(&committed.before) && is_other_dismissed);
+
     // Its node may have announced a restart later in the same entry, which makes the cell present again.
     let fell_silent = committed.events.iter().any(|event| {
         matches!(event, Event::Lrp(LrpEvent::CellChanged(cell)) if cell.incarnation == gone.cell && cell.silent)
     });
     let is_cell_gone = fell_silent
         || [&committed.before, &committed.after].iter().any(|state| !state.lrps.is_present(gone.cell));
+
     // The next instance on the same cell needs its data.
     let has_data = |actual: &ActualRecord| {
         actual.bindings.as_ref().is_some_and(|it| it.has_local_data() || !it.volumes.is_empty())
@@ -235,5 +245,6 @@ fn may_be_given_up(committed: &Committed, key: &ActualKey, gone: InstanceKey) ->
         successor.is_some_and(|successor| is_other(successor) && successor.cell.node == gone.cell.node);
     let old = record_of(&committed.before, key, gone);
     let makes_way = is_succeeded_on_node && (next.is_some_and(has_data) || old.is_some_and(has_data));
+
     is_reported_ended || makes_way || is_replaced || has_other || is_cell_gone
 }

@@ -29,15 +29,17 @@ pub(super) struct LeaseFaults {
 }
 
 impl LeaseFaults {
+    /// Tracks the leader, the machines whose clocks are too slow or too fast, and the workers that have copies. Notes
+    /// when each of these faults last applied.
     pub(super) fn observe(&mut self, observation: &Observation<'_>) {
         match *observation {
             Observation::Configured(timing) => self.lost_after = timing.workers().lost_after,
             Observation::Leads { node, term } => {
-                self.note_leader();
+                self.note_fast_leader();
                 self.leader = self.leader.max((term, node));
             }
             Observation::ClockRate { node, rate } => {
-                self.note_leader();
+                self.note_fast_leader();
                 self.fast.remove(&node);
                 if self.slow.remove(&node) {
                     self.ended.insert(node, Instant::now());
@@ -89,7 +91,7 @@ impl LeaseFaults {
         self.fast.contains(&leader)
     }
 
-    fn note_leader(&mut self) {
+    fn note_fast_leader(&mut self) {
         if self.has_fast_leader() {
             self.fast_leader_at = Some(Instant::now());
         }

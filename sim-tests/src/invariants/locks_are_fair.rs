@@ -62,11 +62,11 @@ impl Invariant for LocksAreFair {
         let Observation::Committed(committed) = observation else { return Ok(()) };
         let before = std::mem::replace(&mut self.0, queues(&committed.after));
         for (name, queue) in &mut self.0 {
-            let step = committed.after.log_time().since(committed.before.log_time()).min(STEP_MAX);
-            let earlier =
+            let elapsed = committed.after.log_time().since(committed.before.log_time()).min(STEP_MAX);
+            let earlier_idle =
                 before.get(name).and_then(|queue| queue.idle).filter(|(term, _)| *term == committed.term);
             queue.idle = if queue.is_idle(&committed.after) {
-                let idle_for = earlier.map_or(Duration::ZERO, |(_, idle)| idle + step);
+                let idle_for = earlier_idle.map_or(Duration::ZERO, |(_, idle)| idle + elapsed);
                 Some((committed.term, idle_for))
             } else {
                 None
@@ -77,6 +77,8 @@ impl Invariant for LocksAreFair {
             checked
                 .map_err(|found| format!("index {}: {found}: the {kind} {name} {queue}", committed.index))?;
         }
+
+        // No request starts before its `not_before`.
         let mut begun = committed.after.requests.iter().filter(|live| live.progress.started_at.is_some());
         match begun.find(|live| live.policy.not_before > live.progress.started_at) {
             Some(early) => Err(format!("request {} has started before its time", early.id())),
@@ -113,6 +115,8 @@ impl Queue {
             && matched.next().is_some_and(|(_, is_able)| *is_able)
     }
 
+    /// Fails if the queue has too many holders, leaves a place free that a waiter could use, or has admitted a new
+    /// holder ahead of an earlier waiter. `before` is the same queue before the entry.
     fn check(&self, before: Option<&Self>, committed: &Committed) -> Result<(), &'static str> {
         judged();
         if self.holders.len() > self.max {
@@ -126,6 +130,7 @@ impl Queue {
         if self.idle.is_some_and(|(_, idle)| idle > IDLE_MAX) {
             return Err("it waits for a job that cannot run");
         }
+
         let Some(before) = before else { return Ok(()) };
         // A request with one of these events may have been out of the queue in the middle of the entry.
         let may_have_left_queue = |request: RequestId| {
@@ -138,21 +143,21 @@ impl Queue {
                 )
             })
         };
-        let waited = self.waiters.keys().find(|turn| {
+        let first_waiter = self.waiters.keys().find(|turn| {
             let (_, _, request, _) = **turn;
             before.waiters.contains_key(turn) && !may_have_left_queue(request)
         });
         let takers = self.holders.difference(&before.holders).filter(|turn| !overtakes(committed, turn));
-        let Some((waited, taker)) = waited.zip(takers.last()) else {
+        let Some((first_waiter, last_taker)) = first_waiter.zip(takers.last()) else {
             return Ok(());
         };
-        let (Reverse(taker_priority), taker_created_at, ..) = *taker;
-        let (Reverse(waiter_priority), waiter_created_at, ..) = *waited;
+        let (Reverse(taker_priority), taker_created_at, ..) = *last_taker;
+        let (Reverse(waiter_priority), waiter_created_at, ..) = *first_waiter;
         sometimes!(
             "work of a higher priority overtakes older work",
             taker_priority > waiter_priority && taker_created_at > waiter_created_at
         );
-        if taker < waited { Ok(()) } else { Err("a waiter was passed over") }
+        if last_taker < first_waiter { Ok(()) } else { Err("a waiter was passed over") }
     }
 }
 
@@ -167,6 +172,8 @@ fn overtakes(committed: &Committed, (.., request, job_try): &Turn) -> bool {
     })
 }
 
+/// Builds the queue of each limit and lock from the live requests: requests hold or wait for limits, and tries for
+/// locks.
 fn queues(state: &State) -> Queues {
     let mut queues = Queues::new();
     // `is_able` is `None` for a holder. For a waiter, it says whether that could run at once with the lock.

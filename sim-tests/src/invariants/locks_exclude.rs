@@ -34,11 +34,11 @@ impl Invariant for LocksExclude {
                 let chain = &self.claims.created(key.request).chain;
                 let Some(place) = chain.place(key.job) else { return Ok(()) };
                 // Random files have further locks, which only their requests name.
-                let stored = || {
+                let lock_of_policy = || {
                     self.claims.policy(key.request).lock(place).map(|lock| (lock.name.to_string(), lock.max))
                 };
                 let Some((lock, max)) =
-                    lock_load::lock_of(&chain.job(place).name, &process.given).or_else(stored)
+                    lock_load::lock_of(&chain.job(place).name, &process.given).or_else(lock_of_policy)
                 else {
                     return Ok(());
                 };

@@ -65,8 +65,9 @@ impl Invariant for LogTimeIsTrue {
                     return Err(format!("index {}: {now:?} after {:?}", committed.index, self.newest));
                 }
                 self.newest = now;
-                let is_small = self.memberships.committed().iter().any(|voters| voters.len() <= 2);
-                self.is_misled |= is_small && !self.wrong.is_empty();
+                // With two voters or fewer, one wrong clock is at least half of the clocks that count.
+                let has_few_voters = self.memberships.committed().iter().any(|voters| voters.len() <= 2);
+                self.is_misled |= has_few_voters && !self.wrong.is_empty();
                 self.nodes = committed.after.nodes.len();
             }
             Observation::Applied { index, at_us, .. } => {

@@ -76,6 +76,8 @@ impl Invariant for LogsSurvive {
 }
 
 impl Written {
+    /// Queues a write as pending, or follows a sync or a start of the node. Fails if the node recovers an impossible
+    /// log, or a state that relies on unsynced entries.
     fn record_change(&mut self, step: &StorageChange<'_>) -> Result<(), String> {
         let write = match step {
             StorageChange::VoteWritten(vote) => Write::Vote(*vote),
@@ -110,6 +112,7 @@ impl Written {
         Ok(())
     }
 
+    /// Makes the writes durable that came before the start of this sync.
     fn record_sync(&mut self, number: u64) {
         // A sync while the log is being opened concerns only data that was found there.
         let Some(upto) = self.syncs.remove(&number) else { return };
@@ -125,6 +128,8 @@ impl Written {
         judged();
         let pending = std::mem::take(&mut self.pending);
         let mut expected = std::mem::take(&mut self.durable);
+
+        // The last entry that was certain to survive: a pending truncation may have removed synced entries.
         let truncations = pending.iter().filter_map(|write| match write {
             Write::Truncate(last) => Some(last.map(|last| last.index)),
             _ => None,
@@ -132,6 +137,8 @@ impl Written {
         let durable_end = expected.entries.keys().next_back().copied();
         let synced_end =
             truncations.fold(durable_end, Option::min).max(found.purged.map(|purged| purged.index));
+
+        // Replay the pending writes, and compare at each point where the crash may have cut them off.
         let mut is_possible_log = self.lost_power && expected == found;
         for (number, write) in pending.iter().enumerate() {
             expected.write(write);

@@ -52,16 +52,18 @@ impl Invariant for LostNodesHaveNoLease {
 }
 
 impl LostNodesHaveNoLease {
+    /// Fails if an incarnation is declared lost and its lease has not expired, unless a fault of a clock or a copy
+    /// excuses that.
     fn check(&self, incarnation: Incarnation) -> Result<(), String> {
         if !self.lost.contains(&incarnation) {
             return Ok(());
         }
         let Some((until, clock)) = self.leases.get(&incarnation) else { return Ok(()) };
         let node = incarnation.node;
-        let left = until.saturating_sub(clock.monotonic());
-        if excused(self.lease_faults.may_affect_node(node.0)) || left.is_zero() {
+        let lease_left = until.saturating_sub(clock.monotonic());
+        if excused(self.lease_faults.may_affect_node(node.0)) || lease_left.is_zero() {
             return Ok(());
         }
-        Err(format!("node {node} is lost as {incarnation}, and its lease lasts for another {left:?}"))
+        Err(format!("node {node} is lost as {incarnation}, and its lease lasts for another {lease_left:?}"))
     }
 }

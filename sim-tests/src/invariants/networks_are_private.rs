@@ -40,6 +40,8 @@ impl Invariant for NetworksArePrivate {
 }
 
 impl NetworksArePrivate {
+    /// Checks a changed record. Fails if an instance with egress rules is placed on a node older than version 7, or if
+    /// one that was placed with version 7 has a tunnel without TLS.
     fn check_instance(
         &mut self,
         committed: &Committed,
@@ -81,6 +83,8 @@ fn lacks_secret(actual: &ActualRecord) -> bool {
     !net.is_idle && net.tunnel_port.is_some_and(|port| port.secret.is_none())
 }
 
+/// Fails if the cluster refuses plain tunnels while an instance lacks TLS, or a node that runs images has an old
+/// binary.
 fn check_refusal(state: &State) -> Result<(), String> {
     if !network_policy::refuses_plain_tunnels(state) {
         return Ok(());

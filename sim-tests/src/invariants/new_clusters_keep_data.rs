@@ -16,7 +16,8 @@ impl Invariant for NewClustersKeepData {
 
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         let Observation::Committed(Committed { before, after, .. }) = observation else { return Ok(()) };
-        if before.cluster.zip(after.cluster).is_none_or(|(old, new)| old.id == new.id) {
+        let begins_new_cluster = before.cluster.zip(after.cluster).is_some_and(|(old, new)| old.id != new.id);
+        if !begins_new_cluster {
             return Ok(());
         }
         judged();
@@ -25,6 +26,7 @@ impl Invariant for NewClustersKeepData {
     }
 }
 
+/// Formats the parts of the state that users have stored, so that two states can be compared part by part.
 fn user_data(state: &State) -> [String; 6] {
     let lrps = state.lrps.all_desired().filter(|desired| !desired.is_system());
     let workers =

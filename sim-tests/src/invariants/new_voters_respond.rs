@@ -34,6 +34,7 @@ impl Invariant for NewVotersRespond {
         match observation {
             Observation::Stepped { node, step: StorageChange::Appended(rows), .. } => {
                 for row in *rows {
+                    // A change begins with a joint configuration: the old voters and the new ones.
                     if let Some([_, next]) = row.voters.as_deref()
                         && self.seen.insert(row.at)
                     {

@@ -34,8 +34,8 @@ impl Invariant for NewestApplyWins {
 
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         let Observation::Committed(committed) = observation else { return Ok(()) };
-        let mut newest: Vec<(&ProcessGuid, &LrpCommand)> = Vec::new();
-        // After a jump of log time, a repeat may count as new.
+        let mut newest_commands: Vec<(&ProcessGuid, &LrpCommand)> = Vec::new();
+        // The LRPs that any accepted command names, including repeats: after a jump of log time, one may count as new.
         let mut named = BTreeSet::new();
         for (sent, (command, reply)) in committed.sent.iter().zip(&committed.commands) {
             if let Command::Lrp(command) = command
@@ -44,15 +44,16 @@ impl Invariant for NewestApplyWins {
             {
                 named.insert(guid);
                 if self.record_if_new(sent) {
-                    newest.retain(|(other, _)| *other != guid);
-                    newest.push((guid, command));
+                    newest_commands.retain(|(other, _)| *other != guid);
+                    newest_commands.push((guid, command));
                 }
             }
         }
-        let judged =
-            newest.iter().try_for_each(|(guid, command)| check_target_version(committed, guid, command));
-        let explained = changes_are_explained(committed, &named);
-        judged.and(explained).map_err(|found| format!("at {} {found}", committed.index))
+        let target_check = newest_commands
+            .iter()
+            .try_for_each(|(guid, command)| check_target_version(committed, guid, command));
+        let change_check = changes_are_explained(committed, &named);
+        target_check.and(change_check).map_err(|found| format!("at {} {found}", committed.index))
     }
 }
 
@@ -75,8 +76,8 @@ fn retargeted_lrp(command: &LrpCommand) -> Option<&ProcessGuid> {
     }
 }
 
-/// Whether the LRP leads to the version of this command. Later commands of the entry may have removed it, and
-/// the version may have failed at once.
+/// Fails unless the LRP's target version is the one that this command asks for. Passes if a later command of the entry
+/// has removed the LRP, or if the version has failed at once.
 fn check_target_version(
     committed: &Committed,
     guid: &ProcessGuid,
@@ -102,6 +103,7 @@ fn check_target_version(
         LrpCommand::Revert { to: Some(to), .. } => rollout.wanted == *to,
         // A revert without a target returns to an existing version, and creates none.
         LrpCommand::Revert { to: None, .. } => before.is_none_or(|before| rollout.wanted <= before.newest),
+        // A restart of all instances creates a new version.
         _ => before.is_none_or(|before| rollout.wanted > before.newest),
     };
     judged();
@@ -114,7 +116,8 @@ fn with_sorted_env(definition: &Definition) -> Definition {
     sorted
 }
 
-/// Whether only callers and failures have led LRPs to other versions.
+/// Fails if the target version of an LRP changes, although no command has `named` it and no failed update has returned
+/// to that version.
 fn changes_are_explained(committed: &Committed, named: &BTreeSet<&ProcessGuid>) -> Result<(), String> {
     for event in &committed.events {
         let Event::Lrp(LrpEvent::RolloutChanged { guid, now: Some(after) }) = event else { continue };

@@ -20,6 +20,8 @@ impl Invariant for NewestRequestWins {
         let Observation::Committed(committed) = observation else { return Ok(()) };
         let before = &committed.before;
         let after = &committed.after;
+
+        // No request supersedes a newer one.
         for event in committed.workflow_events() {
             if let WorkflowEvent::RequestSuperseded { request, by } = event
                 && let Some((old, new)) = before.requests.get(request).zip(after.requests.get(by))
@@ -28,6 +30,8 @@ impl Invariant for NewestRequestWins {
                 return Err(format!("index {}: the older {by} has superseded {request}", committed.index));
             }
         }
+
+        // No older request remains that a newer one should have superseded.
         for new in contenders(after) {
             let Some(limit) = &new.policy.limit else { continue };
             let Some(mode) = limit.supersede else { continue };

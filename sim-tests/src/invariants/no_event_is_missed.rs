@@ -25,8 +25,8 @@ impl Invariant for NoEventIsMissed {
             self.told.remove(&seen.tailer);
             return Ok(());
         };
-        let told = self.told.insert(seen.tailer, log.behind(*id));
-        let expected = told.and_then(|told| log.next(told, seen.kinds));
+        let previous_position = self.told.insert(seen.tailer, log.behind(*id));
+        let expected = previous_position.and_then(|position| log.next(position, seen.kinds));
         judged();
         match expected {
             Some(next) if next.id() < *id => Err(format!(

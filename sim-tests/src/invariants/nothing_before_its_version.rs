@@ -51,6 +51,8 @@ impl Invariant for NothingBeforeItsVersion {
 }
 
 impl NothingBeforeItsVersion {
+    /// Fails if an entry changes the version in a forbidden way, has a command or a row that binaries of that version
+    /// cannot read, or changes the default of a released setting.
     fn judge(&mut self, committed: &Committed) -> Result<(), String> {
         let before = committed.before.version();
         let after = committed.after.version();
@@ -63,6 +65,7 @@ impl NothingBeforeItsVersion {
         if after < before || is_raised_beside_commands {
             return Err(format!("version {before} becomes {after}"));
         }
+
         for (sent, (command, _)) in committed.sent.iter().zip(&committed.commands) {
             let stored = StoredCommand::from(DecodedCommand {
                 author: sent.author.clone(),
@@ -72,11 +75,13 @@ impl NothingBeforeItsVersion {
             check(Root::StoredCommand, &encoding::encode(&stored), before)
                 .map_err(|found| format!("{found}: {command:?}"))?;
         }
+
         for row in &committed.rows {
             let RowChange::Put { key, value } = row else { continue };
             let table = Table::of(key).ok_or_else(|| format!("{row:?} has no table"))?;
             check(Root::Row(table), value, after).map_err(|found| format!("{found}: a row of {table:?}"))?;
         }
+
         let mut must_compare_settings = is_founded || after > before;
         for event in &committed.events {
             if let Event::SettingChanged(setting) = event {
@@ -87,6 +92,7 @@ impl NothingBeforeItsVersion {
         if must_compare_settings { self.compare_settings(committed) } else { Ok(()) }
     }
 
+    /// Fails unless each setting of the first release has the value that a command last gave it, or else its default.
     fn compare_settings(&self, committed: &Committed) -> Result<(), String> {
         let settings = committed.after.settings.all();
         for (name, default) in FIRST_SETTINGS {

@@ -62,6 +62,7 @@ impl Invariant for OldProgramsStop {
                     StorageChange::Installed { at, .. } => at.index,
                     _ => return Ok(()),
                 };
+                // The version of the cluster at that index.
                 let (_, version) = self.raised.range(..=index).next_back().unwrap_or((&0, &FIRST));
                 let newest = self.programs.get(node).map_or(*version, |program| program.newest);
                 if newest < *version {
@@ -77,6 +78,8 @@ impl Invariant for OldProgramsStop {
 }
 
 impl OldProgramsStop {
+    /// Fails unless the binary of each voter knows this version. A voter that was downgraded a moment ago counts as
+    /// knowing it.
     fn check_voters_know(&self, version: u32) -> Result<(), String> {
         judged();
         let has_known = |program: &Program| {

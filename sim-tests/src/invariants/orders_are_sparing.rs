@@ -36,6 +36,8 @@ impl Invariant for OrdersAreSparing {
         }
         for event in &committed.events {
             let Event::Certificate(CertificateEvent::Host { host, now: Some(now) }) = event else { continue };
+
+            // After a second failure, a host waits for at least a minute, unless its certificate is about to expire.
             let expires_soon =
                 |it: &IssuedCertificate| at < it.expires_at && it.expires_at.since(at) <= 60 * MINUTE;
             let is_urgent = committed.before.allows(V6) && now.issued.as_ref().is_some_and(expires_soon);
@@ -46,25 +48,27 @@ impl Invariant for OrdersAreSparing {
             if !is_urgent && retries_soon {
                 return Err(format!("{host} does not back off at {at}: {now:?}"));
             }
+
+            // A new attempt must keep the rate limits, and must not renew a certificate early.
             let Some(attempts) = now.attempts.as_ref().filter(|attempts| attempts.is_open) else { continue };
-            let begun = self.begun.entry(host.clone()).or_default();
+            let start_times = self.begun.entry(host.clone()).or_default();
             if attempts.count == 1 {
-                begun.clear();
+                start_times.clear();
             }
             // Urgent retries do not count here. Each waits for half of the time until the expiry, which
             // `orders_are_timely.rs` checks.
             if !is_urgent || attempts.count == 1 {
-                begun.push(at);
+                start_times.push(at);
             }
             let attempts_within =
-                |time: Duration| begun.iter().filter(|begun| at.since(**begun) < time).count();
+                |time: Duration| start_times.iter().filter(|start| at.since(**start) < time).count();
             let needs_no_renewal = |old: &IssuedCertificate| {
                 old.source == attempts.source && old.renew_at.is_none_or(|due| at < due)
             };
             judged();
             let is_too_often = attempts_within(2 * MINUTE) > 3 || attempts_within(60 * MINUTE) > 5;
             if is_too_often || now.issued.as_ref().is_some_and(needs_no_renewal) {
-                return Err(format!("{host} is ordered at {begun:?}, and has {now:?}"));
+                return Err(format!("{host} is ordered at {start_times:?}, and has {now:?}"));
             }
         }
         Ok(())

@@ -40,15 +40,21 @@ impl Invariant for OrdersAreTimely {
         for event in &committed.events {
             let Event::Certificate(CertificateEvent::Host { host, now: Some(now) }) = event else { continue };
             let failed = now.attempts.as_ref().filter(|attempts| !attempts.is_open);
-            let Some((attempts, asked)) = failed.zip(retry_after_of(host)) else { continue };
-            let left = now.issued.as_ref().map(|it| it.expires_at.since(at)).filter(|left| !left.is_zero());
-            let (least, most) = match left {
-                Some(left) => (asked.max(Duration::from_secs(15)).min(left / 2), left),
-                None => (asked, Duration::MAX),
+            let Some((attempts, retry_after)) = failed.zip(retry_after_of(host)) else { continue };
+            let until_expiry =
+                now.issued.as_ref().map(|it| it.expires_at.since(at)).filter(|left| !left.is_zero());
+            let (wait_min, wait_max) = match until_expiry {
+                // The expiry may shorten the wait, but not below half of the remaining time.
+                Some(until_expiry) => {
+                    (retry_after.max(Duration::from_secs(15)).min(until_expiry / 2), until_expiry)
+                }
+                None => (retry_after, Duration::MAX),
             };
             judged();
-            if !(least..=most).contains(&attempts.next_at.since(at)) {
-                return Err(format!("at {at} the CA asks {host} to wait for {asked:?}, and it has {now:?}"));
+            if !(wait_min..=wait_max).contains(&attempts.next_at.since(at)) {
+                return Err(format!(
+                    "at {at} the CA asks {host} to wait for {retry_after:?}, and it has {now:?}"
+                ));
             }
         }
         Ok(())

@@ -31,6 +31,7 @@ impl Invariant for PausesLast {
         let Committed { before, after, index, .. } = committed;
         for event in &committed.events {
             let Event::Trigger(TriggerEvent::Changed { name, trigger }) = event else { continue };
+            // A trigger that was removed while paused is still paused if the specs that last had it still exist.
             let last_specs = self.removed.remove(name);
             let is_revertible = last_specs.is_some_and(|id| after.specs.version(id).is_some());
             let was_paused = before.triggers.get(name).map_or(is_revertible, |old| old.paused.is_some());

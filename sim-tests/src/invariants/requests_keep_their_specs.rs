@@ -49,7 +49,8 @@ impl Invariant for RequestsKeepTheirSpecs {
 }
 
 impl RequestsKeepTheirSpecs {
-    /// Takes the next event; `specs` are those after its entry.
+    /// Tracks the current specs and those of each request. Fails if a child has other specs than its parent, or a new
+    /// root was not built from the current ones. `specs` is the store after the event's entry.
     fn check_event(&mut self, event: &Event, specs: &SpecStore) -> Result<(), String> {
         match event {
             Event::SpecsPushed { version, .. } => self.current = Some(version.id),
@@ -72,6 +73,8 @@ impl RequestsKeepTheirSpecs {
         Ok(())
     }
 
+    /// Fails if a request names other specs than the current ones, or if a marked request has other nodes than those
+    /// specs define.
     fn check_built_from_current(&self, request: &CreateRequest, specs: &SpecStore) -> Result<(), String> {
         let current = self.current;
         let Some(id) = request.specs else {
@@ -84,10 +87,13 @@ impl RequestsKeepTheirSpecs {
         }
         let version =
             specs.version(id).ok_or(format!("{id} is gone, of which this is built: {request:?}"))?;
-        let built = marked::built(&request.chain);
-        let named = marked::named(specs.files(version).map(|(path, text)| (&**path, &**text)));
-        if *request.request_type == *marked::MARKED && built != named {
-            return Err(format!("request {} of {id} has the nodes {built:?}, not {named:?}", request.id));
+        let built_nodes = marked::built(&request.chain);
+        let spec_nodes = marked::named(specs.files(version).map(|(path, text)| (&**path, &**text)));
+        if *request.request_type == *marked::MARKED && built_nodes != spec_nodes {
+            return Err(format!(
+                "request {} of {id} has the nodes {built_nodes:?}, not {spec_nodes:?}",
+                request.id
+            ));
         }
         Ok(())
     }

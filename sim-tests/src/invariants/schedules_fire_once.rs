@@ -48,6 +48,8 @@ impl Invariant for SchedulesFireOnce {
 }
 
 impl SchedulesFireOnce {
+    /// Fails unless each due time that an entry serves has exactly one new request or one record of a miss, and the
+    /// schedule moves on. Also fails if requests of a schedule overlap without permission.
     fn check_entry(&mut self, committed: &Committed) -> Result<(), String> {
         // By schedule: the due times that this entry serves, less its starts and records.
         let mut unaccounted = BTreeMap::<&Arc<str>, i64>::new();
@@ -67,6 +69,7 @@ impl SchedulesFireOnce {
                 | TriggerCommand::NoteIncident { .. } => {}
             }
         }
+
         for event in &committed.events {
             match event {
                 Event::Trigger(TriggerEvent::Fired { name, request }) => {
@@ -90,6 +93,7 @@ impl SchedulesFireOnce {
                 _ => {}
             }
         }
+
         for (name, count) in unaccounted {
             let next = committed.after.triggers.get(name).and_then(|trigger| trigger.next);
             if count != 0 || next <= self.served.get(name).copied() {
@@ -99,7 +103,8 @@ impl SchedulesFireOnce {
         Ok(())
     }
 
-    /// Returns the number of due times that a command serves, if it is about a schedule.
+    /// Notes the due times that a command serves, and returns their number; `None` if it is not about a schedule. Fails
+    /// if they repeat or skip due times, are miscounted, or lie in the future.
     fn record_fire(&mut self, fire: &Fire, now: Timestamp) -> Result<Option<i64>, String> {
         let Cause::Due { first, newest, passed, .. } = fire.cause else { return Ok(None) };
         let served = self.served.insert(Arc::clone(&fire.trigger), newest);

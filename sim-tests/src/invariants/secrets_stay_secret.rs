@@ -60,6 +60,8 @@ impl Invariant for SecretsStaySecret {
 }
 
 impl SecretsStaySecret {
+    /// Tracks the secrets and their users. Once the cluster has a key, fails if a command or a row contains the value
+    /// of a secret in plain text.
     fn check_entry(&mut self, committed: &Committed) -> Result<(), String> {
         for event in &committed.events {
             match event {
@@ -82,6 +84,7 @@ impl SecretsStaySecret {
         committed.rows.iter().find(leaks_value).map_or(Ok(()), |row| Err(format!("a value is in {row:?}")))
     }
 
+    /// When a try starts, notes that its machine may receive the secrets of its step.
     fn note_use(&mut self, index: u64, event: &WorkflowEvent) {
         // Another invariant judges the claims.
         drop(self.claims.record(index, event));
@@ -94,6 +97,7 @@ impl SecretsStaySecret {
         }
     }
 
+    /// Fails if the bytes sent to a worker contain a value of a secret that none of its steps uses.
     fn check_sent(&self, worker: u64, bytes: &[u8]) -> Result<(), String> {
         let is_sent = |value: &Vec<u8>| bytes.windows(value.len()).any(|part| part == value);
         for (name, values) in &self.values {
@@ -109,6 +113,8 @@ impl SecretsStaySecret {
         Ok(())
     }
 
+    /// Tracks the current key and the values of each secret. Fails if the current key does not decrypt a stored secret,
+    /// or if a rotation changes its value.
     fn change(&mut self, index: u64, event: &SecretsEvent) -> Result<(), String> {
         match event {
             SecretsEvent::KeysChanged(keys) => self.current = keys.current,
@@ -140,17 +146,20 @@ impl SecretsStaySecret {
         Ok(())
     }
 
+    /// Fails unless each secret of a process has a value that was current at some time since the claim of its try.
     fn check(&self, process: &Process) -> Result<(), String> {
         let key = process.key;
-        let claimed = self.claims.of(&(key.request, key.job, key.try_no)).map_or(0, |claim| claim.index);
+        let claim_index = self.claims.of(&(key.request, key.job, key.try_no)).map_or(0, |claim| claim.index);
         for (variable, given) in &process.given.secrets {
             sometimes!("a process gets a secret");
             let values = self.values.get(&secret_of(variable)).map_or(&[][..], Vec::as_slice);
-            let at_claim = values.partition_point(|(index, _)| *index <= claimed).saturating_sub(1);
+            let at_claim = values.partition_point(|(index, _)| *index <= claim_index).saturating_sub(1);
             let since_claim = &values[at_claim..];
             judged();
             if since_claim.iter().all(|(_, value)| value.as_deref() != Some(given.as_bytes())) {
-                return Err(format!("{process} has a wrong {variable}; it was claimed at index {claimed}"));
+                return Err(format!(
+                    "{process} has a wrong {variable}; it was claimed at index {claim_index}"
+                ));
             }
         }
         Ok(())

@@ -58,8 +58,9 @@ impl SitesStayOnline {
         let Committed { before, after, index, .. } = committed;
         let hosts =
             |state: &State| state.lrps.desired(guid.as_str())?.changeable.routes.get("hosts").cloned();
-        let known = self.hosts.remove(guid);
+        let remembered = self.hosts.remove(guid);
         let rollouts = before.lrps.rollout(guid.as_str()).zip(after.lrps.rollout(guid.as_str()));
+        // A new good version ends the update, so there is nothing to restore.
         let Some((was, now)) = rollouts.filter(|(was, now)| was.good == now.good) else { return Ok(()) };
         let applies = committed.commands.iter().filter(
             |(command, _)| matches!(command, Command::Lrp(LrpCommand::Apply(apply)) if apply.guid == *guid),
@@ -67,16 +68,22 @@ impl SitesStayOnline {
         judged();
         let wanted_good_before = was.good == Some(was.wanted);
         let wants_good_now = now.good == Some(now.wanted);
-        let kept = match (wanted_good_before, wants_good_now, applies.count()) {
+        let hosts_to_restore = match (wanted_good_before, wants_good_now, applies.count()) {
+            // An update begins.
             (true, false, 1) if has_ingress(before) && has_ingress(after) => hosts(before),
-            (false, false, 0 | 1) => known,
-            (false, true, 0) if known.is_some() && known != hosts(after) => {
-                return Err(format!("at {index} {guid} reverts to {:?}, and not to {known:?}", hosts(after)));
+            // It continues.
+            (false, false, 0 | 1) => remembered,
+            // It reverts without an `apply`.
+            (false, true, 0) if remembered.is_some() && remembered != hosts(after) => {
+                return Err(format!(
+                    "at {index} {guid} reverts to {:?}, and not to {remembered:?}",
+                    hosts(after)
+                ));
             }
             _ => None,
         };
-        if let Some(kept) = kept {
-            self.hosts.insert(guid.clone(), kept);
+        if let Some(hosts_to_restore) = hosts_to_restore {
+            self.hosts.insert(guid.clone(), hosts_to_restore);
         }
         Ok(())
     }

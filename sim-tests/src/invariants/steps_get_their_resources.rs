@@ -34,7 +34,9 @@ impl Invariant for StepsGetTheirResources {
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         let Observation::Committed(committed) = observation else { return Ok(()) };
         let state = &committed.after;
-        let before = std::mem::take(&mut self.taken);
+
+        // Add up the memory of the running steps, and check that their volumes are on their nodes.
+        let taken_before = std::mem::take(&mut self.taken);
         for (node, resources) in running_steps(state) {
             *self.taken.entry(node).or_default() += u64::from(resources.memory_mb);
             for mount in &resources.volumes {
@@ -50,13 +52,16 @@ impl Invariant for StepsGetTheirResources {
                 }
             }
         }
+
+        // Where steps take more memory than before, the cell must have room for them.
         // In any other entry, an instance or a task may have started after the step. Then only steps count.
         let has_only_workflow_events =
             committed.events.iter().all(|event| matches!(event, Event::Workflow(_)));
-        let grown = self.taken.iter().filter(|(node, now)| *now > before.get(node).unwrap_or(&0));
-        for (node, of_tries) in grown {
+        let grown = self.taken.iter().filter(|(node, now)| *now > taken_before.get(node).unwrap_or(&0));
+        for (node, steps_mb) in grown {
             let Some(cell) = state.lrps.cell_on(*node) else { continue };
-            let taken = of_tries + if has_only_workflow_events { used(state, cell).memory_mb } else { 0 };
+            let units_mb = if has_only_workflow_events { used(state, cell).memory_mb } else { 0 };
+            let taken = steps_mb + units_mb;
             judged();
             if taken > u64::from(cell.capacity.memory_mb) {
                 return Err(format!(
@@ -70,6 +75,8 @@ impl Invariant for StepsGetTheirResources {
 }
 
 impl StepsGetTheirResources {
+    /// Fails if a step with a grace period starts on a host without a guardian service, although some server has had
+    /// one ever since the root request was created.
     fn check_grace(&mut self, committed: &Committed) -> Result<(), String> {
         let has_service = |state: &State| state.nodes.values().any(|server| server.guardian.is_some());
         if !has_service(&committed.before) || !has_service(&committed.after) {

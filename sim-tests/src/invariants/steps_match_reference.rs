@@ -89,6 +89,8 @@ impl StepsMatchReference {
         self.claims.policy(request).parent.map_or(request, |parent| parent.root)
     }
 
+    /// Updates the run of the event's root request, and marks it as disturbed after a stop or a fault. When an
+    /// undisturbed root ends, compares its run with the reference interpreter.
     fn record(&mut self, committed: &Committed, event: &WorkflowEvent) -> Result<(), String> {
         let root = self.root(event.request());
         if let WorkflowEvent::RequestCreated { request, policy, .. } = event
@@ -99,6 +101,7 @@ impl StepsMatchReference {
                 policy.retry_of.as_ref().map(|original| self.runs[&original.request].retry(&committed.after));
             self.runs.insert(root, Run { seed, ..retry.unwrap_or_default() });
         }
+
         let Some(run) = self.runs.get_mut(&root) else { return Ok(()) };
         run.is_disturbed |= run.workspaces.values().any(|host| is_lost(host, &committed.after));
         if let WorkflowEvent::TryEnded(ended) = event {
@@ -116,6 +119,7 @@ impl StepsMatchReference {
             WorkflowEvent::RequestEnded { request, .. } if *request != root => {
                 run.workspaces.remove(request);
             }
+            // A try that is repeated must not count twice.
             WorkflowEvent::TryEnded(ended)
                 if matches!(ended.then, AfterTry::Resumed | AfterTry::RunAgain) =>
             {
@@ -151,6 +155,8 @@ impl StepsMatchReference {
         Ok(())
     }
 
+    /// Notes a started process as a try of its run, in the form that the reference interpreter reports, with the
+    /// archives of its inputs as numbers.
     fn started(&mut self, process: &Process) {
         let Some((mut started, behaviour)) = observe(&process.given) else { return };
         self.archives.insert(artifact_of(&process.try_id()), behaviour.artifact());
@@ -175,6 +181,8 @@ impl Run {
         Self { retries: self.retries + 1, artifacts: self.artifacts.clone(), is_disturbed, ..Self::default() }
     }
 
+    /// Runs the file in the reference interpreter, once more for each retry. Fails unless the last outcome has this
+    /// final state and the same tries, in any order.
     fn compare(&self, state: &str) -> Result<(), String> {
         let file = file(self.seed);
         let scenario = Scenario::timeless(self.seed);
@@ -187,18 +195,20 @@ impl Run {
         for started in &mut expected.tries {
             started.at = Duration::ZERO;
         }
-        let mut further = Vec::new();
+
+        // Each try that really started cancels an equal expected one, so only the missing ones remain.
+        let mut unexpected = Vec::new();
         for started in self.tries.values() {
             match expected.tries.iter().position(|other| other == started) {
                 Some(at) => drop(expected.tries.remove(at)),
-                None => further.push(started),
+                None => unexpected.push(started),
             }
         }
-        if expected.state == state && expected.tries.is_empty() && further.is_empty() {
+        if expected.state == state && expected.tries.is_empty() && unexpected.is_empty() {
             return Ok(());
         }
         Err(format!(
-            "ends as {state} (expected: {}), lacks {:?}, and adds {further:?}\n{}",
+            "ends as {state} (expected: {}), lacks {:?}, and adds {unexpected:?}\n{}",
             expected.state,
             expected.tries,
             String::from_iter(file.texts().into_values())

@@ -58,6 +58,8 @@ impl Invariant for StepsSeeTheirInputs {
 }
 
 impl StepsSeeTheirInputs {
+    /// Notes the child request of each try, and the final try of each job with its outcome and whether it has an
+    /// artifact.
     fn record_event(&mut self, event: &WorkflowEvent) {
         match event {
             WorkflowEvent::RequestCreated { request, policy, .. } => {
@@ -78,23 +80,29 @@ impl StepsSeeTheirInputs {
         }
     }
 
+    /// Fails unless the process of a step gets exactly the outputs and the artifacts of the last tries of the steps
+    /// that it reads.
     fn check(&self, process: &Process) -> Result<(), String> {
         let request = process.key.request;
         if self.claims.policy(request).frame.is_none() || process.given.program == PROGRAM {
             return Ok(());
         }
+
+        // After the first two, the arguments are pairs of the name of a step and its outputs.
         for input in process.given.args.get(2..).unwrap_or_default().chunks_exact(2) {
-            let words = input[1].split(['"', '\'', '[', ']', ',', ' ']);
+            let step = &input[0];
+            let outputs = &input[1];
+            let words = outputs.split(['"', '\'', '[', ']', ',', ' ']);
             let seen: Vec<&str> = words.filter(|word| word.starts_with(OUTPUT_PREFIX)).collect();
-            let complete =
-                self.last_tries(request, &input[0]).into_iter().filter(|(_, is_complete)| *is_complete);
+            let complete = self.last_tries(request, step).into_iter().filter(|(_, is_complete)| *is_complete);
             let expected: Vec<_> = complete.map(|(tried, _)| output_of(&tried)).collect();
             sometimes!("a step reads the outputs of several items", expected.len() > 1);
             judged();
             if seen != expected {
-                return Err(format!("{process} should see {expected:?} of step {}", input[0]));
+                return Err(format!("{process} should see {expected:?} of step {step}"));
             }
         }
+
         for (step, seen) in &process.given.inputs {
             let mut tries = self.last_tries(request, step);
             tries.retain(|(tried, is_complete)| *is_complete || self.with_artifact.contains(tried));

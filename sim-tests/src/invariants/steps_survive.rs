@@ -61,6 +61,8 @@ impl Invariant for StepsSurvive {
 }
 
 impl StepsSurvive {
+    /// Whether there was a reason to stop a process: its node was drained or shut down after the claim of its try, its
+    /// request was stopped, its try timed out, or a fault affects its lease.
     fn may_stop(&self, process: &Process) -> bool {
         let claimed = self.claims.of(&process.try_id()).map(|claim| &claim.index);
         let node = &process.incarnation.node;
@@ -73,6 +75,8 @@ impl StepsSurvive {
             || excused(self.lease_faults.may_affect(process))
     }
 
+    /// Tracks the reasons for which nodes may stop their processes. Fails if a try with a grace period is recorded as
+    /// ended while its process runs.
     fn record(&mut self, committed: &Committed, event: &Event) -> Result<(), String> {
         if let Event::Workflow(event) = event {
             // Another invariant judges the claims.

@@ -69,10 +69,12 @@ impl Invariant for StopIsFinal {
             Observation::ProcessStarted { process } => {
                 let Some(stop) = self.stopped.get(&process.key.request) else { return Ok(()) };
                 let applied = self.applied.get(&process.node).copied().unwrap_or_default();
-                let before = if applied.at_us < process.started_us { applied.index } else { applied.before };
+                // Entries that the node applied at the very moment of the start do not count as known.
+                let known_index =
+                    if applied.at_us < process.started_us { applied.index } else { applied.before };
                 // A process that hung in the middle of a start completes it afterwards.
                 let just_resumed = self.resumed_us.get(&process.node) == Some(&process.started_us);
-                if before >= *stop && !just_resumed {
+                if known_index >= *stop && !just_resumed {
                     return Err(format!("{process} started where the stop at {stop} was known"));
                 }
             }

@@ -46,7 +46,7 @@ pub(crate) fn told(index: u64, ordinal: u32) -> events::Step<'static> {
     events::Step::Told { id, name: "a", data: &serde_json::Value::Null }
 }
 
-/// Reports the steps of a tailer of these kinds, and returns those that the invariant refused.
+/// Reports the steps of a tailer of these kinds, and returns the positions of those that the invariant refused.
 pub(crate) fn refused(
     invariant: &mut dyn Invariant,
     log: &EventLog,
@@ -57,6 +57,6 @@ pub(crate) fn refused(
         let seen = Seen { tailer: 1, node: 2, kinds, step };
         invariant.observe(&Observation::Tailed { seen: &seen, log })
     };
-    let judged = steps.into_iter().map(|step| observe(step).is_err()).collect::<Vec<_>>();
-    judged.iter().enumerate().filter(|(_, is_refused)| **is_refused).map(|(place, _)| place).collect()
+    let refusals = steps.into_iter().map(|step| observe(step).is_err()).collect::<Vec<_>>();
+    refusals.iter().enumerate().filter(|(_, is_refused)| **is_refused).map(|(place, _)| place).collect()
 }

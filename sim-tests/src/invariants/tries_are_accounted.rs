@@ -62,15 +62,16 @@ impl Invariant for TriesAreAccounted {
                     if matches!(kind, "noop" | "approval") || self.delegated.remove(&name) {
                         continue; // They have no process.
                     }
-                    let reported = committed.commands.iter().find_map(|(command, reply)| match command {
-                        Command::FinishTry(finish) if reply.is_ok() => {
-                            let id = &finish.id;
-                            let report = &finish.report;
-                            ((id.request, id.job, id.try_no) == name).then_some(report)
-                        }
-                        _ => None,
-                    });
-                    match reported {
+                    let accepted_report =
+                        committed.commands.iter().find_map(|(command, reply)| match command {
+                            Command::FinishTry(finish) if reply.is_ok() => {
+                                let id = &finish.id;
+                                let report = &finish.report;
+                                ((id.request, id.job, id.try_no) == name).then_some(report)
+                            }
+                            _ => None,
+                        });
+                    match accepted_report {
                         // No host has taken it, so it never ran.
                         None if self.claims.of(&name).is_none_or(|claim| claim.is_offered)
                             && !self.processes.contains_key(&name) => {}
@@ -110,6 +111,7 @@ impl TriesAreAccounted {
         Err(format!("{name:?} is recorded as lost at {index}, and {owner:?} is not"))
     }
 
+    /// Fails if a process ran whose try has no recorded end, or if a try was reported as run and had no process.
     fn check_final_records(&self) -> Result<(), String> {
         let unrecorded =
             self.processes.iter().find(|(name, _)| self.claims.of(name).is_none_or(|it| it.ended.is_none()));

@@ -81,9 +81,10 @@ impl Invariant for UnitsStartClaimed {
 }
 
 impl UnitsStartClaimed {
+    /// Notes the cell and the log index of the first placement of each instance and task.
     fn record_placements(&mut self, committed: &Committed) {
         for event in &committed.events {
-            let given = match event {
+            let placement = match event {
                 Event::Lrp(LrpEvent::ActualChanged { after, .. }) => {
                     after.instance().map(|instance| (UnitId::Instance(instance.instance_guid), instance.cell))
                 }
@@ -95,7 +96,7 @@ impl UnitsStartClaimed {
                 },
                 _ => None,
             };
-            if let Some((unit, cell)) = given {
+            if let Some((unit, cell)) = placement {
                 self.given.entry(unit).or_insert_with(|| vec![(cell, committed.index)]);
             }
         }
@@ -121,6 +122,8 @@ impl UnitsStartClaimed {
         }
     }
 
+    /// Notes a started process and its ports. Fails if its node was not given the work, if the same program has started
+    /// before without a restart in place, or if other work holds one of its ports.
     fn check_start(&mut self, process: &UnitProcess) -> Result<(), String> {
         self.check_assigned(process)?;
         let unit = process.unit.id();

@@ -52,9 +52,9 @@ fn find_problem(state: &State, desired: &DesiredRecord, rollout: &Rollout) -> Op
     let groups = || state.lrps.groups_of(&desired.guid);
     match rollout.stage {
         RolloutStage::Complete => {
-            let other = |version: u32| version != rollout.wanted;
-            let left = groups().find(|(_, group)| group.records().any(|(_, actual)| other(actual.version)));
-            left.map(|(key, _)| format!("is complete, and index {} has another version", key.index))
+            let outdated = groups()
+                .find(|(_, group)| group.records().any(|(_, actual)| actual.version != rollout.wanted));
+            outdated.map(|(key, _)| format!("is complete, and index {} has another version", key.index))
         }
         RolloutStage::Halted => {
             let has_reason = rollout.failed.as_ref().is_some_and(|failure| !failure.reason.is_empty());

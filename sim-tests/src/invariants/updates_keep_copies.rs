@@ -72,7 +72,8 @@ fn steady_rollout<'a>(committed: &'a Committed, guid: &ProcessGuid) -> Option<&'
     committed.after.lrps.rollout(guid.as_str()).map(|rollout| &**rollout)
 }
 
-/// Judges a running instance that gets a successor. Without a drain, only an update starts one.
+/// Checks a running instance that gets a successor without a drain, which only an update does. Returns the violation if
+/// too many indexes are replaced at once, or if the instance has the wanted version.
 fn check_renewal(committed: &Committed, key: &ActualKey, actual: &ActualRecord) -> Option<String> {
     let rollout = steady_rollout(committed, &key.guid)?;
     if !is_undisturbed(committed, actual) {
@@ -116,16 +117,19 @@ fn check_version_change(committed: &Committed, key: &ActualKey, new: &ActualReco
     continues.then(|| format!("a copy of the wanted version {} runs, and another one starts", rollout.wanted))
 }
 
-/// Judges the end of an old copy. While a cell is drained, the newer copy may replace it sooner.
+/// Checks the removal of an old copy during an update. Returns the violation if it has the wanted version and no
+/// replacement, or if the new copy has not been healthy for long enough.
 fn check_retirement(committed: &Committed, key: &ActualKey, old: &ActualRecord) -> Option<String> {
     let before = &committed.before.lrps;
     let after = &committed.after.lrps;
-    let update = before.rollout(key.guid.as_str()).filter(|rollout| rollout.is_active())?;
+    let rollout_before = before.rollout(key.guid.as_str()).filter(|rollout| rollout.is_active())?;
     let now = steady_rollout(committed, &key.guid)?;
     let gone = old.instance()?;
     if !after.is_desired(key) || old.stopping().is_some() {
         return None;
     }
+
+    // The update is not to blame if the copy has ended, continues in the other record, is moved, or makes way.
     let is_reported = committed.commands.iter().any(|(command, reply)| match command {
         Command::Lrp(LrpCommand::Crashed { instance, .. } | LrpCommand::Stopped { instance, .. }) => {
             *instance == gone && reply.is_ok()
@@ -142,6 +146,7 @@ fn check_retirement(committed: &Committed, key: &ActualKey, old: &ActualRecord) 
     if is_reported || is_same || is_moved || makes_way {
         return None;
     }
+
     judged();
     let is_replaced = new.is_running() && new.version == now.wanted;
     // Beside the canaries, instances may get the good version back. After a failure, the newer copy stays.
@@ -149,9 +154,10 @@ fn check_retirement(committed: &Committed, key: &ActualKey, old: &ActualRecord) 
     if old.version == now.wanted && !is_replaced && is_final {
         return Some(format!("a copy of the wanted version {} is given up", now.wanted));
     }
+
     let starts_first =
-        [update.rules, now.rules].iter().all(|rules| rules.order == ReplacementOrder::StartFirst);
-    let healthy_for = update.rules.healthy_for().min(now.rules.healthy_for());
+        [rollout_before.rules, now.rules].iter().all(|rules| rules.order == ReplacementOrder::StartFirst);
+    let healthy_for = rollout_before.rules.healthy_for().min(now.rules.healthy_for());
     let was_healthy_for = committed.after.log_time().since(new.since);
     let must_wait_for_health = starts_first && now.stage != RolloutStage::Halted;
     let runs_other_version = new.is_running() && new.version != old.version;

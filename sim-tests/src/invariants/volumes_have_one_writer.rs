@@ -41,6 +41,8 @@ impl Invariant for VolumesHaveOneWriter {
 }
 
 impl VolumesHaveOneWriter {
+    /// Fails if a volume moves away from a node on which a process uses it, or from an unreachable node, where one
+    /// might.
     fn check_moves(&self, Committed { before, after, index, .. }: &Committed) -> Result<(), String> {
         for (name, old) in before.volumes.iter() {
             let has_moved = after.volumes.get(name.as_str()).is_some_and(|new| new.node != old.node);
@@ -65,6 +67,8 @@ impl VolumesHaveOneWriter {
         Ok(())
     }
 
+    /// Notes a started instance with volumes or fixed ports. Fails if a volume is on another node, or if the instance
+    /// shares a port or writable data with another one on its machine.
     fn check_start(&mut self, process: &UnitProcess) -> Result<(), String> {
         let (Unit::Instance { key, .. }, Some(uses)) = (&process.unit, &process.bindings) else {
             return Ok(());

@@ -34,12 +34,13 @@ impl Invariant for VolumesKeepTheirData {
             Observation::Committed(committed) => {
                 check_dropped_records(committed)?;
                 self.volumes = committed.after.volumes.clone();
-                let mut usable = self
+                // An imported volume may be used only after its data has arrived.
+                let mut usable_imports = self
                     .volumes
                     .iter()
                     .filter(|(_, it)| it.is_imported && !it.is_held() && !committed.after.is_gone(it.node));
-                if let Some(stale) =
-                    usable.find(|(name, it)| !self.installed.contains(&(name.to_string(), it.revision)))
+                if let Some(stale) = usable_imports
+                    .find(|(name, it)| !self.installed.contains(&(name.to_string(), it.revision)))
                 {
                     return Err(format!("{stale:?} can be used without its new data"));
                 }
@@ -66,6 +67,8 @@ impl Invariant for VolumesKeepTheirData {
 }
 
 impl VolumesKeepTheirData {
+    /// Notes a change of a volume's directory. Fails if a node creates an empty one for a used volume, deletes one that
+    /// is neither removed nor moved away, or installs data that is incomplete or not expected.
     fn check_directory_change(
         &mut self,
         node: Place,
@@ -116,9 +119,9 @@ fn check_dropped_records(committed: &Committed) -> Result<(), String> {
             && !committed.after.is_gone(dropped.node)
         {
             sometimes!("a failed import leaves no volume");
-            if dropped.was_used
-                || dropped.transfer.is_none_or(|transfer| transfer.revision != dropped.revision)
-            {
+            let is_first_import = !dropped.was_used
+                && dropped.transfer.is_some_and(|transfer| transfer.revision == dropped.revision);
+            if !is_first_import {
                 return Err(format!("index {} drops {name}: {dropped:?}", committed.index));
             }
         }

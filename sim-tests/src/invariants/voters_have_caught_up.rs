@@ -38,9 +38,9 @@ impl Invariant for VotersHaveCaughtUp {
                 self.resumed.insert(*node, *at_us);
             }
             Observation::Stepped { node, step, .. } => {
-                let judged = self.check_new_voters(*node, step);
+                let verdict = self.check_new_voters(*node, step);
                 self.record_log_end(*node, step);
-                return judged;
+                return verdict;
             }
             _ => {}
         }
@@ -49,6 +49,7 @@ impl Invariant for VotersHaveCaughtUp {
 }
 
 impl VotersHaveCaughtUp {
+    /// Advances the time, and samples the newest applied index about once a second.
     fn record_applied(&mut self, index: u64, at_us: u64) {
         self.now_us = at_us;
         self.newest = self.newest.max(index);
@@ -78,7 +79,8 @@ impl VotersHaveCaughtUp {
         self.ends.insert(node, end);
     }
 
-    /// Judges a change of voters when the first node, its leader, appends it.
+    /// Checks a change of voters when the first node, its leader, appends it. Fails if a new voter lacks an entry that
+    /// was committed at least [`MISSED_US_MAX`] ago.
     fn check_new_voters(&mut self, leader: u64, step: &StorageChange<'_>) -> Result<(), String> {
         let StorageChange::Appended(rows) = step else { return Ok(()) };
         for row in *rows {
@@ -91,14 +93,14 @@ impl VotersHaveCaughtUp {
             let [before, next] = voters.as_slice() else { continue };
             let has_just_resumed =
                 self.resumed.get(&leader).is_some_and(|at| at + MISSED_US_MAX > self.now_us);
-            let Some((since, needed)) = self.committed.front().copied() else { continue };
-            if since + MISSED_US_MAX > self.now_us || excused(has_just_resumed) {
+            let Some((sampled_us, needed)) = self.committed.front().copied() else { continue };
+            if sampled_us + MISSED_US_MAX > self.now_us || excused(has_just_resumed) {
                 continue;
             }
             let end = |node: &u64| self.ends.get(node).copied().unwrap_or(0);
             if let Some(behind) = next.difference(before).find(|node| end(node) < needed) {
                 return Err(format!(
-                    "node {behind} gets a vote at {:?}, and has entries up to {}; {needed} was committed at {since} us",
+                    "node {behind} gets a vote at {:?}, and has entries up to {}; {needed} was committed at {sampled_us} us",
                     row.at,
                     end(behind)
                 ));

@@ -43,13 +43,15 @@ impl Invariant for VotesMoveByRule {
             self.record_operator_choices(&committed.after);
         }
         let Some((before, next)) = change else { return Ok(()) };
-        let judged = self.check_change(&before, &next);
+        let verdict = self.check_change(&before, &next);
         self.wanted = Some(committed.after.settings.voters_max());
-        judged.map_err(|found| format!("{found}: {:?}, then {:?}", before.voters, next.voters))
+        verdict.map_err(|found| format!("{found}: {:?}, then {:?}", before.voters, next.voters))
     }
 }
 
 impl VotesMoveByRule {
+    /// Notes the voters that an operator has removed, replaced or kept from voting, and the smallest `voters_max` since
+    /// the last change.
     fn record_operator_choices(&mut self, state: &State) {
         let has_replacement =
             |node: NodeId| state.members.present().any(|(_, heir)| heir.replaces == Some(node));
@@ -64,6 +66,8 @@ impl VotesMoveByRule {
         self.wanted = Some(self.wanted.map_or(wanted, |least| least.min(wanted)));
     }
 
+    /// Fails if the quorums of two consecutive configurations need not overlap, if one voter becomes two, or if the
+    /// number of voters falls without a reason.
     fn check_change(&self, before: &Membership, next: &Membership) -> Result<(), &'static str> {
         judged();
         if !do_quorums_overlap(&before.voters, &next.voters) {
@@ -73,6 +77,7 @@ impl VotesMoveByRule {
             "a change of voters outlives its leader",
             before.voters.len() > 1 && next.voters.len() == 1 && next.term > before.term
         );
+        // In a joint configuration, the last set has the new voters.
         let (Some(from), Some(to)) = (before.voters.last(), next.voters.last()) else { return Ok(()) };
         // One voter may become two only if it leaves: it keeps its vote until its only successor leads.
         if (from.len(), to.len()) == (1, 2) && from.is_disjoint(&self.excused) {

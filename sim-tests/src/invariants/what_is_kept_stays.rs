@@ -62,12 +62,14 @@ impl Invariant for WhatIsKeptStays {
 }
 
 impl WhatIsKeptStays {
+    /// Counts the requests that a trim deletes completely. Fails unless each trimmed request is the oldest finished
+    /// one, and exceeds the limit of number or age.
     fn check_trim(&mut self, trimmed: &TrimRequests, committed: &Committed) -> Result<(), String> {
         let index = committed.index;
         let settings = &committed.before.settings;
         let (count_of_run, age_of_run) = self.run_limits;
-        let kept = count_of_run.unwrap_or(u64::MAX).min(settings.archive_requests_max());
-        let age = age_of_run.unwrap_or(settings.archive_age_max() - AHEAD_MAX);
+        let count_max = count_of_run.unwrap_or(u64::MAX).min(settings.archive_requests_max());
+        let age_max = age_of_run.unwrap_or(settings.archive_age_max() - AHEAD_MAX);
         let whole = trimmed.whole.iter().map(|whole| whole.indexed.id);
         for id in whole.chain(trimmed.part.iter().map(|part| part.request)) {
             let is_part = trimmed.part.as_ref().is_some_and(|part| part.request == id);
@@ -75,10 +77,10 @@ impl WhatIsKeptStays {
             match self.ended.get(self.deleted) {
                 Some((first, at)) if *first == id => {
                     let count = (self.ended.len() - self.deleted) as u64;
-                    let is_old = committed.after.log_time().since(*at) >= age;
-                    if count <= kept && !is_old {
+                    let is_old = committed.after.log_time().since(*at) >= age_max;
+                    if count <= count_max && !is_old {
                         return Err(format!(
-                            "index {index} trims {id}, one of {count} where {kept} are kept, which ended at {at:?}"
+                            "index {index} trims {id}, one of {count} where {count_max} are kept, which ended at {at:?}"
                         ));
                     }
                 }

@@ -56,12 +56,15 @@ impl Invariant for WishesAreDoneOnce {
 }
 
 impl WishesAreDoneOnce {
+    /// Notes the marks that appear in an entry, and the accepted commands of owners. Fails if a mark appears twice or
+    /// after its call was refused, or if a command ignores its `if_tag`.
     fn check_entry(&mut self, committed: &Committed) -> Result<(), String> {
         let now = committed.after.log_time();
         if now > Timestamp::ZERO {
             let first = *self.first_stamp.get_or_insert(now);
             self.keys_may_be_forgotten |= now.since(first) > KEYS_REMEMBERED;
         }
+
         for event in &committed.events {
             let mark = match event {
                 Event::Lrp(LrpEvent::DesiredCreated(desired)) if is_desired(committed, desired) => {
@@ -88,22 +91,24 @@ impl WishesAreDoneOnce {
                 return Err(format!("at {} {mark} is done, and was at {before}", committed.index));
             }
         }
-        let mut of_owners = Vec::new();
+
+        let mut owner_commands = Vec::new();
         for (sent, (command, reply)) in committed.sent.iter().zip(&committed.commands) {
             if reply.is_ok() && is_owner_command(command) {
                 // A repeat gets the first reply and changes nothing, but another command of its entry may.
                 if self.first_copies.insert(sent) {
                     check_if_tag(committed, command)?;
                 }
-                of_owners.push(command.clone());
+                owner_commands.push(command.clone());
             }
         }
-        if !of_owners.is_empty() {
-            self.granted.insert(committed.index, of_owners);
+        if !owner_commands.is_empty() {
+            self.granted.insert(committed.index, owner_commands);
         }
         Ok(())
     }
 
+    /// Checks the outcome of a call against the log: by its mark if it has one, or else by a matching command.
     fn judge(&mut self, called: &Called) -> Result<(), String> {
         match &called.asked {
             Asked::Desire(mark) | Asked::Update(mark) | Asked::Task(mark) => self.judge_marked(mark, called),
@@ -132,6 +137,8 @@ impl WishesAreDoneOnce {
         false
     }
 
+    /// Fails if a call succeeded and its mark had not appeared by the index in the response, or if it was refused and
+    /// its mark has appeared. Notes refused marks, which must never appear.
     fn judge_marked(&mut self, mark: &str, called: &Called) -> Result<(), String> {
         let done = self.done.get(mark);
         let is_true = match called.outcome {
@@ -162,7 +169,8 @@ fn is_desired(committed: &Committed, desired: &DesiredRecord) -> bool {
     })
 }
 
-/// Whether a call of Diego's API with a mark made this change. Other changes may repeat the mark.
+/// Whether an update with an annotation made this change, and no update without one could have made it. Other changes
+/// may repeat the previous mark.
 fn is_marked(committed: &Committed, before: &DesiredRecord, after: &DesiredRecord) -> bool {
     let updates = committed.commands.iter().filter_map(|(command, reply)| match command {
         Command::Lrp(LrpCommand::Update(update)) if reply.is_ok() && update.guid == after.guid => {
@@ -212,7 +220,8 @@ fn matches_call(command: &Command, asked: &Asked) -> bool {
     }
 }
 
-/// A conditional change or removal affects only an LRP with the right tag.
+/// Fails if an update or a removal with `if_tag` was accepted and its LRP changed in this entry, but never from that
+/// tag.
 fn check_if_tag(committed: &Committed, command: &Command) -> Result<(), String> {
     let (guid, tag) = match command {
         Command::Lrp(LrpCommand::Update(update)) => (&update.guid, update.if_tag),

@@ -51,7 +51,8 @@ impl Invariant for WorkerLeasesAreTrue {
                     ));
                 }
                 let was_long = self.workers.get(&worker).is_some_and(Silence::is_long);
-                let since = Instant::now() - now.saturating_sub(since);
+                let lease_age = now.saturating_sub(since);
+                let since = Instant::now() - lease_age;
                 self.workers.insert(
                     worker,
                     Silence { since, allowed: timing.silent_after(), has_dialled: false, was_long },

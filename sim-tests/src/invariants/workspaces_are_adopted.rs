@@ -29,6 +29,7 @@ impl Invariant for WorkspacesAreAdopted {
 
     fn observe(&mut self, observation: &Observation<'_>) -> Result<(), String> {
         let (Self(hosts), Observation::Committed(committed)) = (self, observation) else { return Ok(()) };
+        // A host may lose its workspaces once their grace period has expired.
         for (command, _) in &committed.commands {
             if let Command::Adoption(AdoptionCommand::Expire(over)) = command
                 && over.grace >= GRACE
@@ -45,14 +46,16 @@ impl Invariant for WorkspacesAreAdopted {
                 }) if host.survives && !host.has_open_offer() => _ = hosts.insert(*request, host.incarnation),
                 Event::Workflow(WorkflowEvent::RequestEnded { request, .. }) => _ = hosts.remove(request),
                 Event::GuardianChanged { node, now: Some(now) } => {
-                    let known = committed.before.record(*node).and_then(|record| record.guardian);
-                    let Some(known) = known.filter(|known| known.id == now.id && known.served != now.served)
+                    // The same guardian serves a new incarnation, so no workspace may remain with the previous one.
+                    let previous = committed.before.record(*node).and_then(|record| record.guardian);
+                    let Some(previous) =
+                        previous.filter(|previous| previous.id == now.id && previous.served != now.served)
                     else {
                         continue;
                     };
                     for (request, host) in hosts.iter().filter(|(_, host)| host.node == *node) {
                         judged();
-                        if *host == known.served {
+                        if *host == previous.served {
                             return Err(format!(
                                 "at {} node {node} returns without the workspace of {request}",
                                 committed.index

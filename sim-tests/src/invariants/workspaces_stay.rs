@@ -44,9 +44,9 @@ impl Invariant for WorkspacesStay {
             }
             Observation::ProcessStarted { process } => {
                 let request = process.key.request;
-                let deploys = self.deployments.contains(&(request, process.key.job));
+                let is_deployment = self.deployments.contains(&(request, process.key.job));
                 let workspace = match self.of_requests.get(&request) {
-                    Some(workspace) if !deploys => *workspace,
+                    Some(workspace) if !is_deployment => *workspace,
                     _ => Workspace::default(),
                 };
                 let (holder, path) = match (workspace, &process.given.workspace) {
@@ -55,9 +55,9 @@ impl Invariant for WorkspacesStay {
                     (Workspace::Of(holder) | Workspace::IfAlive(holder), Some(path)) => (holder, path),
                     _ => return Err(format!("{process} should run in {workspace:?}")),
                 };
-                let first = self.paths.entry(holder).or_insert_with(|| path.clone());
+                let first_path = self.paths.entry(holder).or_insert_with(|| path.clone());
                 judged();
-                if first == path { Ok(()) } else { Err(format!("{process} should run in {first}")) }
+                if first_path == path { Ok(()) } else { Err(format!("{process} should run in {first_path}")) }
             }
             _ => Ok(()),
         }

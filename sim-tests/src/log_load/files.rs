@@ -99,6 +99,7 @@ impl JobLogs for SimLogs {
     }
 }
 
+/// Generates these lines of the output of a try, each padded to [`LINE_BYTES`]; `None` if the range is empty.
 fn output((request, job, try_no): Try, lines: Range<u64>) -> Option<OutputPiece> {
     let start = lines.start * LINE_BYTES;
     let mut bytes = Vec::new();

@@ -37,7 +37,8 @@ pub struct LogLoad {
     pub clients: u64,
 }
 
-/// Runs one client, for as long as the faults last.
+/// Runs one client, for as long as the faults last. It starts steps and reads their logs, and prefers logs that still
+/// grow.
 pub(crate) async fn operate(world: World, seed: u64) {
     let mut client = Pipelines::idle(world.clone()).client(seed);
     loop {
@@ -50,6 +51,7 @@ pub(crate) async fn operate(world: World, seed: u64) {
         match (action, growing.or(random_log)) {
             _ if !client.state().allows(versions::V5) => {}
             (0, _) | (_, None) => start(&mut client).await,
+            // Only its check matters here: the request of a pruned log must be gone.
             (_, Some((tried, log))) if log.is_pruned => _ = is_settled(&mut client, *tried, *log).await,
             (_, Some((tried, log))) => {
                 let written = log.lines();
@@ -92,6 +94,7 @@ fn logs_on(world: &World, nodes: impl IntoIterator<Item = Place>) -> Vec<(Try, S
     nodes.into_iter().flat_map(|node| world.machines.machine(node).logs.lock().clone()).collect()
 }
 
+/// Starts a request with one step that writes a long log. The step sometimes fails, and is sometimes inside a group.
 async fn start(client: &mut PipelineClient) {
     let ms = client.rng.random_range(1_500..6_000);
     let fails = u8::from(client.rng.random_bool(0.2));
@@ -104,7 +107,8 @@ async fn start(client: &mut PipelineClient) {
     client.send(&Call::new(Method::POST, "/cluster/v1/runs").with_body(body)).await;
 }
 
-/// Whether a log can be read whole, or is gone with its request.
+/// Whether a log can be read whole, or is gone with its request. Reports a violation if it is pruned while its request
+/// exists.
 async fn is_settled(client: &mut PipelineClient, tried: Try, log: SimLog) -> bool {
     let response = client.send(&Call::new(Method::GET, format!("/api/v1/requests/{}", log.root))).await;
     match response.map(|response| response.status()) {
@@ -122,7 +126,8 @@ async fn is_settled(client: &mut PipelineClient, tried: Try, log: SimLog) -> boo
     }
 }
 
-/// Reads or follows a try, and returns the number of its lines in a complete response.
+/// Reads or follows the log of a try, and returns the number of lines received; 0 without a complete response. Reports
+/// a violation if a line is wrong, repeated, or missing without a note.
 async fn read(client: &mut PipelineClient, tried: Try, log: SimLog) -> u64 {
     let (_, job, try_no) = tried;
     let follow = client.rng.random_bool(0.5);

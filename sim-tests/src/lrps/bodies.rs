@@ -99,7 +99,9 @@ fn faulty_program(rng: &mut SmallRng) -> (Value, Value) {
     match rng.random_range(0..6) {
         0 => (run("quits", &[]), Value::Null),
         1 => (run("missing", &[]), Value::Null),
+        // Its check never succeeds.
         2 => (run("serve", &[]), run("check", &[u64::from(u32::MAX), 0])),
+        // Its check succeeds at first, and then fails.
         3 => (run("serve", &[]), run("check", &[0, rng.random_range(1..=2)])),
         _ => (run("crashy", &[rng.random_range(1..CRASHES_WITHIN_MS)]), Value::Null),
     }

@@ -88,11 +88,11 @@ impl LrpClient {
         let mut may_have_happened = false;
         for attempt in 1..=ATTEMPTS_MAX {
             let is_twice = has_key && self.rng.borrow_mut().random_bool(TWICE_ODDS);
-            let sent = || call.request(key.as_deref());
+            let new_request = || call.request(key.as_deref());
             let response = if is_twice {
-                match join(self.attempt(self.random_node(), sent()), self.attempt(self.random_node(), sent()))
-                    .await
-                {
+                let first_copy = self.attempt(self.random_node(), new_request());
+                let second_copy = self.attempt(self.random_node(), new_request());
+                match join(first_copy, second_copy).await {
                     (Answer::Response(one), Answer::Response(other)) => {
                         self.compare(&one, &other);
                         Answer::Response(one)
@@ -102,7 +102,7 @@ impl LrpClient {
                     _ => Answer::Unknown,
                 }
             } else {
-                self.attempt(self.random_node(), sent()).await
+                self.attempt(self.random_node(), new_request()).await
             };
             match response {
                 Answer::Response(_) => {
@@ -110,14 +110,16 @@ impl LrpClient {
                         "a repeated call about an LRP gets an answer after an unknown outcome",
                         may_have_happened
                     );
-                    return (response, attempt == 1 && !is_twice);
+                    let is_sent_once = attempt == 1 && !is_twice;
+                    return (response, is_sent_once);
                 }
                 Answer::Unknown if !has_key => return (response, true),
                 Answer::Unknown => may_have_happened = true,
                 Answer::NotDone => {}
             }
         }
-        (if may_have_happened { Answer::Unknown } else { Answer::NotDone }, false)
+        let answer = if may_have_happened { Answer::Unknown } else { Answer::NotDone };
+        (answer, false)
     }
 
     fn random_node(&self) -> Place {

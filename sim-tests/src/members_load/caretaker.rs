@@ -17,7 +17,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A removed node that can be reached ends by itself within this time.
 const ENDS_WITHIN: Duration = Duration::from_secs(15);
 
-/// Does this work for as long as the world exists.
+/// For as long as the world exists, switches off the machines of removed nodes that have not ended by themselves, and
+/// keeps leaving nodes drained.
 pub(crate) async fn finish_removals(world: World) {
     let mut removed_at: BTreeMap<Place, Instant> = BTreeMap::new();
     loop {

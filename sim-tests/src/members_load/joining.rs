@@ -112,6 +112,8 @@ fn adopt(machine: &Machine, rng: &mut SmallRng, joined: &JoinResult, mishap: Opt
     if is_adopted {
         return true;
     }
+
+    // The write has failed. Cut the power, and see whether the identity has reached the disk anyway.
     machine.disk.crash(Loss::Power);
     let found = identity::identity_of(&*machine.disk.handle());
     sometimes!("a machine loses its power while it notes its node id");

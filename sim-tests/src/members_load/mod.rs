@@ -226,18 +226,20 @@ impl Operator {
         let seen = state.members.revision();
         let both: Vec<Place> = staying.sample(&mut self.rng, 2).copied().collect();
         let [first, second] = [0, 1].map(|number| Command::Members(leave(both[number], seen)));
-        let [one, other] = [0, 1].map(|_| self.world.machines.net.any(&mut self.rng));
+        let [first_via, second_via] = [0, 1].map(|_| self.world.machines.net.any(&mut self.rng));
         let world = &self.world;
-        join(console::propose(world, one, first), console::propose(world, other, second)).await;
+        join(console::propose(world, first_via, first), console::propose(world, second_via, second)).await;
         sometimes!("two operators let a node leave at the same time");
     }
 
-    /// Loses a machine with its disk, and replaces it by a new one.
+    /// Destroys a random machine with its disk, if the cluster can spare it, and adds a replacement. Waits a limited
+    /// time for the vote to move, and then removes the lost member.
     async fn replace(&mut self, staying: &[Place]) {
         let node = *staying.choose(&mut self.rng).expect("there are some");
         if staying.len() <= STAYING_MIN || self.is_one_lost.get() || !self.may_lose(node) {
             return;
         }
+
         self.is_one_lost.set(true);
         let machines = &self.world.machines;
         machines.mark_damaged_for_good(node);
@@ -245,14 +247,16 @@ impl Operator {
         machines.disk(node).wipe();
         machines.remove_from_world(node);
         self.add_machine(Some(node)).await;
-        let votes = || self.world.machines.oracle.voters().iter().any(|voters| voters.contains(&node));
+
+        let still_votes = || self.world.machines.oracle.voters().iter().any(|voters| voters.contains(&node));
         let moved = async {
-            while votes() {
+            while still_votes() {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
         let has_moved = tokio::time::timeout(REPLACED_WITHIN, moved).await.is_ok();
         sometimes!("the vote of a lost node moves to the machine that replaces it", has_moved);
+
         while !caretaker::remove_lost(&self.world, node).await {
             tokio::time::sleep(POLL_INTERVAL).await;
         }

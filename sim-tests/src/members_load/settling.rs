@@ -20,8 +20,9 @@ const SETTLED_WITHIN: Duration = Duration::from_secs(90);
 /// The pause between two polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Waits until a healed cluster has the members and the voters that its operators want. `elections` is the
-/// time for the election of a leader.
+/// Waits until a healed cluster has the members and the voters that its operators want, and removes lost members
+/// meanwhile. Reports a violation if that, or one change of voters, takes too long. `elections` is the time for the
+/// election of a leader.
 pub(crate) async fn settle(world: &World, elections: Duration) {
     let mut caring = JoinSet::new();
     caring.spawn_local(caretaker::finish_removals(world.clone()));
@@ -41,8 +42,10 @@ pub(crate) async fn settle(world: &World, elections: Duration) {
             None => Some("no node leads".to_owned()),
         };
         let Some(found) = found else { return };
-        let voters = raft.map(|raft| raft.voters).filter(|voters| voters.len() > 1);
-        change = match (change, voters) {
+
+        // Keep the start time for as long as the same joint configuration lasts.
+        let joint_config = raft.map(|raft| raft.voters).filter(|voters| voters.len() > 1);
+        change = match (change, joint_config) {
             (Some((known, since)), Some(voters)) if known == voters => Some((known, since)),
             (_, voters) => voters.map(|voters| (voters, Instant::now())),
         };
@@ -106,6 +109,7 @@ fn difference(world: &World, state: &State, raft: &RaftMembers) -> Option<String
             return Some(format!("node {node} gets no work"));
         }
     }
+
     let eligible: BTreeSet<NodeId> = state
         .members
         .present()
@@ -118,8 +122,9 @@ fn difference(world: &World, state: &State, raft: &RaftMembers) -> Option<String
     // A replaced server stays a member while it has a volume, but gets no vote again.
     let has_replacement = |node: NodeId| state.members.present().any(|(_, heir)| heir.replaces == Some(node));
     let candidates = eligible.iter().filter(|node| voters.contains(node) || !has_replacement(**node));
-    let most = candidates.count().min(state.settings.voters_max());
-    let wanted = if most.is_multiple_of(2) { most.saturating_sub(1) } else { most };
+    let voters_max = candidates.count().min(state.settings.voters_max());
+    // The cluster aims for an odd number of voters.
+    let wanted = if voters_max.is_multiple_of(2) { voters_max.saturating_sub(1) } else { voters_max };
     // Two voters stay two after a loss, because both disks then have every write.
     if voters.len() == wanted || (voters.len(), eligible.len()) == (2, 2) {
         return None;

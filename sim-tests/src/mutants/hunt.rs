@@ -110,6 +110,8 @@ enum Step {
     Done(usize, Hunted),
 }
 
+/// Runs seeds with a planted bug, its favourite first, until enough have caught it or the limit is reached. A seed that
+/// also fails without the bug is no catch. Calls `tell` before each seed.
 fn hunt_one(hunt: &Hunt, mutant: Mutant, controls: &Controls, tell: impl Fn(u64)) -> Hunted {
     let start = Instant::now();
     let mut tried = 0;
@@ -132,13 +134,14 @@ fn hunt_one(hunt: &Hunt, mutant: Mutant, controls: &Controls, tell: impl Fn(u64)
     Hunted { name: mutant.name, tried, seconds: start.elapsed().as_secs_f64(), catches, failing }
 }
 
-/// The first property that a seed violates, if any. The run has its own thread, which is abandoned if it
-/// hangs.
+/// Runs a seed, and returns the first property that it violates, if any. A panic and a hang count as violations. The
+/// run has its own thread, which is abandoned if it hangs.
 pub fn violated(mutant: Option<Mutant>, seed: AreaSeed) -> Option<String> {
     let (sender, done) = mpsc::channel();
-    let (announce, announced) = mpsc::channel();
+    // The thread sends the path of its scheduler statistics, so that its waits for a CPU extend the time limit.
+    let (path_sender, path_receiver) = mpsc::channel();
     thread::spawn(move || {
-        drop(announce.send(fs::canonicalize("/proc/thread-self/schedstat").unwrap_or_default()));
+        drop(path_sender.send(fs::canonicalize("/proc/thread-self/schedstat").unwrap_or_default()));
         plant(mutant);
         let options = Options { ends_at_violation: true, ..Options::default() };
         let first = run_as(&seed.plan(), &options).violations.into_iter().next();
@@ -146,7 +149,7 @@ pub fn violated(mutant: Option<Mutant>, seed: AreaSeed) -> Option<String> {
         drop(sender.send(first.map(|violation| violation.invariant)));
     });
     let begun = Instant::now();
-    let schedstat = announced.recv().unwrap_or_default();
+    let schedstat = path_receiver.recv().unwrap_or_default();
     while begun.elapsed() < HANGS_AFTER + waited_for_cpu(&schedstat).unwrap_or_default() {
         match done.recv_timeout(Duration::from_secs(1)) {
             Ok(first) => return first,
@@ -154,7 +157,7 @@ pub fn violated(mutant: Option<Mutant>, seed: AreaSeed) -> Option<String> {
             Err(mpsc::RecvTimeoutError::Disconnected) => return Some("nothing panics".to_owned()),
         }
     }
-    // The statistics end with their thread.
+    // The statistics vanish when the thread ends, which shortens the limit. So the result may have just arrived.
     done.try_recv().unwrap_or_else(|_| Some("a run ends".to_owned()))
 }
 

@@ -43,6 +43,8 @@ impl Invariant for BackupsAreConsistent {
 }
 
 impl BackupsAreConsistent {
+    /// Fails if a volume of the backup is incomplete or was copied at an unsafe moment, if the database volumes come
+    /// from two pauses, or if the uploads are older than the database.
     fn check(&self, id: SnapshotId, before: &State) -> Result<(), String> {
         let snapshots = self.0.snapshots();
         let content = |id: SnapshotId| snapshots.get(&id).map(|snapshot| &snapshot.content[..]);
@@ -73,7 +75,7 @@ impl BackupsAreConsistent {
             return Err("the volumes of the database come from two pauses".to_owned());
         }
         match copies.get(LIVE_VOLUME) {
-            Some((uploads, false)) if uploads.began_us < data.began_us => {
+            Some((uploads, is_shared)) if !*is_shared && uploads.began_us < data.began_us => {
                 Err("the uploads are older than the database".to_owned())
             }
             _ => Ok(()),

@@ -62,6 +62,7 @@ fn is_deleted(committed: &Committed, record: &BackupRecord) -> bool {
     committed.commands.iter().any(|(command, _)| *command == deletion)
 }
 
+/// Returns the reason why a backup must not expire, if there is one. `state` is the state after the expiry.
 fn check_expiry(state: &State, record: &BackupRecord) -> Result<(), &'static str> {
     let kept =
         Vec::from_iter(state.backups.catalog_of(&record.subject).filter(|it| it.cluster == record.cluster));

@@ -54,6 +54,8 @@ impl Invariant for RestoresAreSafe {
 }
 
 impl RestoresAreSafe {
+    /// Checks the restores in one entry: none runs beside a prune, a failed one restarts the services, and each starts
+    /// the right release. Also notes the definitions of the stack at each new backup.
     fn check(&mut self, Committed { before, after, .. }: &Committed) -> Result<(), String> {
         let is_running = |kind| after.backups.open_jobs().any(|job| job.kind == kind && job.is_running());
         if is_running(BackupJobKind::Prune) && is_running(BackupJobKind::Restore) {
@@ -73,6 +75,8 @@ impl RestoresAreSafe {
         Ok(())
     }
 
+    /// Fails if a restore starts its release while data is still in transfer, or if that release succeeds with other
+    /// definitions than the stack had at the backup.
     fn check_release(&self, before: &State, after: &State, job: &RepositoryJob) -> Result<(), String> {
         let result =
             |state: &State| Some(state.compose.get(STACK)?.release_of(&job.ticket())?.entry().result);

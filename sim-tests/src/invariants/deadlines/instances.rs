@@ -47,6 +47,7 @@ pub(super) fn duties(now: &Conditions) -> Vec<Duty> {
     duties
 }
 
+/// Returns what must happen next to an instance in its phase, and by when; `None` if nothing is due.
 fn record_duty(now: &Conditions, key: &ActualKey, actual: &ActualRecord) -> Option<Duty> {
     match &actual.phase {
         InstancePhase::Unclaimed { placement_error } if placement_error.is_empty() => {

@@ -65,6 +65,8 @@ impl OpenDuties {
         Ok(())
     }
 
+    /// Replaces the open duties with those of this poll. A duty that was open keeps its start time. Fails if one is
+    /// overdue.
     fn update(&mut self, now: Duration, duties: Vec<Duty>) -> Result<(), String> {
         let earlier = std::mem::take(&mut self.0);
         for duty in duties {

@@ -34,10 +34,12 @@ pub(super) fn duties(now: &Conditions) -> Vec<Duty> {
     duties
 }
 
+/// Returns the duties about a node that sends nothing: the cluster must mark its cell as unreachable, and declare it
+/// lost. A worker has none while the cluster may suspend moves.
 fn silent_node_duties(now: &Conditions, record: &NodeRecord) -> Vec<Duty> {
     let node = record.incarnation.node;
     let is_worker = now.state.is_worker(node);
-    let workers = now.timing.workers();
+    let worker_timing = now.timing.workers();
     let Some(since) = now.silent.get(&node.0) else { return Vec::new() };
     let may_be_braked = is_worker && now.may_suspend_moves();
     if record.lost || may_be_braked {
@@ -45,8 +47,8 @@ fn silent_node_duties(now: &Conditions, record: &NodeRecord) -> Vec<Duty> {
     }
     let (silent_after, lost_after) = if is_worker {
         // The brake of an earlier outage may still hold while workers return.
-        let braked = workers.unreachable_after();
-        (2 * workers.silent_after() + braked, workers.lost_after + braked)
+        let brake_time = worker_timing.unreachable_after();
+        (2 * worker_timing.silent_after() + brake_time, worker_timing.lost_after + brake_time)
     } else {
         (SILENT_AFTER_MIN.max(MISSED_HEARTBEATS * now.timing.node_heartbeat), now.timing.owner_lost_after)
     };
@@ -58,6 +60,8 @@ fn silent_node_duties(now: &Conditions, record: &NodeRecord) -> Vec<Duty> {
     duties
 }
 
+/// Returns a duty if the state does not yet show a connected node as admitted, with its work adopted and a reachable
+/// cell. Nodes that are unknown, revoked, leaving or lost have none.
 fn healthy_node_duty(state: &State, incarnation: Incarnation) -> Option<Duty> {
     let node = incarnation.node;
     let is_revoked = state.workers.get(node).is_some_and(|worker| worker.is_revoked);
@@ -76,6 +80,8 @@ fn healthy_node_duty(state: &State, incarnation: Incarnation) -> Option<Duty> {
     Some(Duty::new(AT_ONCE, format!("node {node} is connected, but {lack}")))
 }
 
+/// Returns a duty if the cluster should have forgotten a worker without work: one that was removed, or one without
+/// volumes that has been absent for `forget_after_hours`.
 fn worker_duty(now: &Conditions, node: NodeId, worker: &Worker) -> Option<Duty> {
     let state = &now.state;
     if worker.record.as_ref().is_some_and(|record| has_work(state, record.incarnation)) {
@@ -105,7 +111,8 @@ fn has_work(state: &State, worker: Incarnation) -> bool {
     has_steps || has_units || state.adoption(worker) == Some(Adoption::Required)
 }
 
-/// The vote of an unreachable voter moves if a learner can take it. A node with a wrong clock cannot.
+/// Returns a duty if a voter is unreachable and a learner could take its vote. There is none during a change of voters,
+/// or while the wall clocks disagree, because a node with a wrong clock cannot take a vote.
 fn silent_voter_duty(now: &Conditions) -> Option<Duty> {
     let ([voters], Some(_)) = (now.voters.as_slice(), now.wall) else { return None };
     let state = &now.state;

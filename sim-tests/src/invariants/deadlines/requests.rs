@@ -24,6 +24,7 @@ const PLACED_WITHIN: Duration = Duration::from_secs(5);
 /// The time from SIGTERM to SIGKILL.
 const KILLED_WITHIN: Duration = Duration::from_secs(10);
 
+/// Lists the duties about live requests, their jobs, the steps of hosts that have ended, and jobs that wait for a host.
 pub(super) fn duties(now: &Conditions) -> Vec<Duty> {
     let state = &now.state;
     let mut duties = Vec::new();
@@ -40,6 +41,7 @@ pub(super) fn duties(now: &Conditions) -> Vec<Duty> {
             duties.push(Duty::new(within, format!("{job} {condition}")));
         }
     }
+
     for DetachedWork { host, grace } in state.detached() {
         // Clocks may drift by a tenth in both directions.
         let within = (grace + now.timing.kill) * 11 / 9;
@@ -47,6 +49,7 @@ pub(super) fn duties(now: &Conditions) -> Vec<Duty> {
             format!("start {} of node {} has ended, and its steps still wait", host.boot, host.node);
         duties.push(Duty::new(within, condition));
     }
+
     if state.requests.has_waiting_parts() {
         for PartPlacement { request, job, .. } in parts::plan(state, &|host| !now.is_working(host)) {
             let condition =
@@ -57,6 +60,8 @@ pub(super) fn duties(now: &Conditions) -> Vec<Duty> {
     duties
 }
 
+/// Describes what the cluster should have done about a request by now, as the rest of a sentence that starts with the
+/// request. Returns `None` if nothing is overdue.
 fn overdue_condition(now: &Conditions, live: &LiveRequest) -> Option<&'static str> {
     let state = &now.state;
     let progress = &live.progress;
@@ -91,7 +96,7 @@ fn job_deadline(now: &Conditions, live: &LiveRequest, place: JobPlace) -> Option
     let spec = live.chain().job(place);
     let job = live.job_at(place);
     let has_working_host = live.runs_on(place).is_some_and(|host| now.is_working(host));
-    let is_own =
+    let belongs_to_try =
         |it: &Process| (it.key.request, it.key.job, it.key.try_no) == (live.id(), spec.id, job.try_no);
     let has_timed_out = live.try_deadline(place).is_some_and(|deadline| deadline <= now.log_time);
     match job.phase {
@@ -105,7 +110,9 @@ fn job_deadline(now: &Conditions, live: &LiveRequest, place: JobPlace) -> Option
         JobPhase::Running { .. } if has_timed_out => {
             Some((AT_ONCE, "has exceeded its timeout, and is not stopped"))
         }
-        JobPhase::Running { .. } if takes_slot(&spec.job_type) && !now.processes.iter().any(is_own) => {
+        JobPhase::Running { .. }
+            if takes_slot(&spec.job_type) && !now.processes.iter().any(belongs_to_try) =>
+        {
             Some((PULLED_WITHIN, "counts as running, but has no process"))
         }
         JobPhase::Overdue { .. } => Some((KILLED_WITHIN, "has timed out, and does not end")),

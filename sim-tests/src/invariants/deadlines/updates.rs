@@ -11,6 +11,8 @@ use capstan_model::processes::lrp::{
 use super::{AT_ONCE, Duty};
 use crate::world::Conditions;
 
+/// Lists the duties of all LRPs: an active update must make progress, a halted one has no duties, and outside an update
+/// replaced copies must stop.
 pub(super) fn duties(now: &Conditions) -> Vec<Duty> {
     let lrps = &now.state.lrps;
     let mut duties = Vec::new();
@@ -27,6 +29,8 @@ pub(super) fn duties(now: &Conditions) -> Vec<Duty> {
     duties
 }
 
+/// Returns the duty of an active update: a version that waits must be promoted after `promote_after`, and an update
+/// that makes no progress must fail.
 fn update_duty(now: &Conditions, desired: &DesiredRecord, rollout: &Rollout) -> Option<Duty> {
     let guid = &desired.guid;
     let version = rollout.wanted;

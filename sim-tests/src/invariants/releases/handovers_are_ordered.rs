@@ -29,7 +29,9 @@ impl Invariant for HandoversAreOrdered {
             Observation::UnitStarted { process } if is_service(process) => return self.started(process),
             Observation::UnitEnded { process, .. } => {
                 for (writer, runs) in self.writers.values_mut() {
-                    *runs &= writer.number != process.number;
+                    if writer.number == process.number {
+                        *runs = false;
+                    }
                 }
             }
             _ => {}
@@ -39,6 +41,8 @@ impl Invariant for HandoversAreOrdered {
 }
 
 impl HandoversAreOrdered {
+    /// Makes a process the writer of its volumes. Fails if the previous writer belongs to another service and still
+    /// runs.
     fn started(&mut self, process: &UnitProcess) -> Result<(), String> {
         for volume in process.bindings.iter().flat_map(|bindings| &bindings.volumes) {
             let last = self.writers.insert(volume.to_string(), (process.clone(), true));

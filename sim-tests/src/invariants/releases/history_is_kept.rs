@@ -36,6 +36,8 @@ impl Invariant for HistoryIsKept {
                 _ => {}
             }
         }
+
+        // The newest good releases must stay, with all their manifests.
         let stack = committed.after.compose.get(STACK);
         let is_whole = |release: &ComposeRelease| {
             release
@@ -54,6 +56,8 @@ impl Invariant for HistoryIsKept {
     }
 }
 
+/// Fails if a failed release has no message, or if an operation that is not urgent has overtaken it although it was not
+/// abandoned.
 fn check_cause(
     Committed { index, before, after, .. }: &Committed,
     release: &ComposeRelease,

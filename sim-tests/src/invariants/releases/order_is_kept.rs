@@ -67,6 +67,8 @@ impl OrderIsKept {
         }
     }
 
+    /// Fails if an entry starts a service or a task of the release before a dependency that must first be healthy or
+    /// complete.
     fn check_starts(&self, committed: &Committed, run: &Run) -> Result<(), String> {
         for (command, _) in committed.commands.iter().filter(|(_, reply)| reply.is_ok()) {
             let guid = match command {
@@ -75,11 +77,11 @@ impl OrderIsKept {
                 _ => continue,
             };
             let Some(step) = run.plan.steps.iter().find(|step| step.guid == guid) else { continue };
-            let is_required =
+            let is_dependency =
                 |other: &&ReleaseStep| step.after.get(&other.service) >= Some(&StartCondition::Healthy);
             judged();
             if let Some(other) =
-                run.plan.steps.iter().filter(is_required).find(|other| !self.is_done(other, run))
+                run.plan.steps.iter().filter(is_dependency).find(|other| !self.is_done(other, run))
             {
                 return Err(format!(
                     "at {} release {} starts {guid} before {}",
@@ -90,6 +92,8 @@ impl OrderIsKept {
         Ok(())
     }
 
+    /// Whether a step of the release has reached its goal: its task has succeeded, or the version that it starts has
+    /// had a healthy instance. Other steps have nothing to wait for.
     fn is_done(&self, step: &ReleaseStep, run: &Run) -> bool {
         let change = run.progress.changes.get(&step.service).copied().unwrap_or_default();
         match step.action {

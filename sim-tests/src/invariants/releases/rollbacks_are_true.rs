@@ -24,12 +24,13 @@ impl Invariant for RollbacksAreTrue {
         let Some(run) = committed.before.compose.get(STACK).and_then(Stack::run) else { return Ok(()) };
         let earlier = releases(&committed.before);
         for release in ended(&committed.before, &committed.after) {
-            let origin = earlier.iter().find(|it| Some(it.number) == release.rollback_to);
-            let Some(origin) = origin else { continue };
+            let target = earlier.iter().find(|it| Some(it.number) == release.rollback_to);
+            let Some(target) = target else { continue };
             if release.result != ReleaseResult::Succeeded {
                 continue;
             }
-            let wanted = if run.stage == ReleaseStage::Undoing { &*run.before } else { &origin.services };
+            // An undo restores what ran before the failed release, and a rollback what its target ran.
+            let wanted = if run.stage == ReleaseStage::Undoing { &*run.before } else { &target.services };
             sometimes!("a rollback of a stack succeeds");
             judged();
             if let Some(service) =
