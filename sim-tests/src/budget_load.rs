@@ -62,7 +62,8 @@ pub(crate) async fn operate(world: World, seed: u64) {
 /// Deletes the large variables of a healed cluster, which must then accept writes again.
 pub(crate) async fn settle(world: &World) {
     for number in 0..NAMES {
-        for node in world.serving().into_iter().cycle().take(30) {
+        let attempts_max = 30;
+        for node in world.serving().into_iter().cycle().take(attempts_max) {
             if world.machines.oracle.committed_state().variables.get(&name(number)).is_none() {
                 break;
             }

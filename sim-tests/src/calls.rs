@@ -193,11 +193,11 @@ impl Calls {
             Opened::Whole(_) => return None,
             Opened::GoesOn(head, pieces) => (head, pieces),
         };
-        let mut read = Vec::new();
+        let mut body = Vec::new();
         loop {
             match tokio::time::timeout(SILENCE_MAX, pieces.next()).await.ok()? {
-                Item::Piece(piece) => read.extend_from_slice(&piece),
-                Item::End => return Some((index_of(&head)?, read)),
+                Item::Piece(piece) => body.extend_from_slice(&piece),
+                Item::End => return Some((index_of(&head)?, body)),
                 Item::Broken => return None,
             }
         }
@@ -207,6 +207,7 @@ impl Calls {
     pub(crate) async fn write(&self, rng: &mut SmallRng, call: &Call, bearer: &Bearer) -> Answer {
         self.count.set(self.count.get() + 1);
         let key = format!("{}-{}", self.kind, self.count.get());
+        // The write is recorded before it is sent, as one with an unknown outcome.
         let position = {
             let mut writes = self.writes.borrow_mut();
             let what = format!("{} {}", call.method, call.path);
@@ -214,6 +215,7 @@ impl Calls {
             writes.push(RecordedWrite { key: key.clone(), what, bearer, outcome: Outcome::Unknown });
             writes.len() - 1
         };
+
         let mut is_in_doubt = false;
         for _ in 0..ATTEMPTS_MAX {
             let copies = if rng.random_bool(TWICE_ODDS) { 2 } else { 1 };
@@ -232,6 +234,7 @@ impl Calls {
                 return Answer::Response(response);
             }
         }
+
         if is_in_doubt {
             return Answer::Unknown;
         }
@@ -239,8 +242,8 @@ impl Calls {
         Answer::NotDone
     }
 
-    /// Chooses one of the responses to copies of one call, if possible one that only the log gives. The log
-    /// responds to a key only once, so those responses must agree.
+    /// Chooses one of the responses to the copies of a call, and prefers one that came from the log. Reports a
+    /// violation if two of those differ, because the log responds to a key only once.
     fn choose_response(&self, responses: Vec<Response<Bytes>>) -> Option<Response<Bytes>> {
         let statuses: Vec<StatusCode> = responses.iter().map(Response::status).collect();
         let mut from_log = statuses.iter().filter(|status| comes_from_log(**status));
@@ -249,8 +252,9 @@ impl Calls {
             let found = format!("copies of one call were answered {statuses:?}");
             self.oracle.violated("copies of a call have one answer", found);
         }
-        let place = statuses.iter().position(|status| comes_from_log(*status)).unwrap_or(0);
-        responses.into_iter().nth(place)
+
+        let chosen = statuses.iter().position(|status| comes_from_log(*status)).unwrap_or(0);
+        responses.into_iter().nth(chosen)
     }
 
     /// The outcome that a response shows. If a node itself refuses one copy, this says nothing about copies at
@@ -283,6 +287,8 @@ impl Calls {
         }
     }
 
+    /// Sends a request once, notes the log index of the response, and tells from its status whether anything
+    /// happened.
     async fn attempt(&self, node: Place, request: Request<Bytes>) -> Answer {
         match self.net.http(node, request, PATIENCE).await {
             Ok(response) => {
@@ -323,18 +329,19 @@ impl Calls {
 fn check_write(recorded: &RecordedWrite, executed: &[Executed], window: Duration) -> Result<(), Broken> {
     let RecordedWrite { key, what, bearer, outcome } = recorded;
     let found = || format!("{what} by {bearer:?} under {key} was told as {outcome:?}, and is {executed:?}");
-    if !executed.iter().all(|it| bearer.matches_credential(it.credential)) {
+    if !executed.iter().all(|command| bearer.matches_credential(command.credential)) {
         return Err(("a write is executed in the name of who asked for it", found()));
     }
-    let done: Vec<&Executed> = executed.iter().filter(|it| it.is_done).collect();
-    let is_repeated = done.windows(2).any(|pair| pair[1].at.since(pair[0].at) < window);
-    let holds = match recorded.outcome {
-        Outcome::Done(index) => done.first().is_some_and(|first| first.index <= index),
-        Outcome::Refused | Outcome::Denied | Outcome::NotDone => done.is_empty(),
+
+    let successes: Vec<&Executed> = executed.iter().filter(|command| command.is_done).collect();
+    let is_repeated = successes.windows(2).any(|pair| pair[1].at.since(pair[0].at) < window);
+    let matches_outcome = match recorded.outcome {
+        Outcome::Done(index) => successes.first().is_some_and(|first| first.index <= index),
+        Outcome::Refused | Outcome::Denied | Outcome::NotDone => successes.is_empty(),
         Outcome::Unknown => true,
     };
     match outcome {
-        _ if holds && !is_repeated => Ok(()),
+        _ if matches_outcome && !is_repeated => Ok(()),
         Outcome::Denied => Err(("who was denied a write has written nothing", found())),
         _ => Err(("a write is executed as its client was told, and once", found())),
     }

@@ -44,19 +44,29 @@ impl Issuer for SimIssuer {
         (PublicKeys { ca: String::new(), thumbprint: now.to_string() }, format!("{PLANTED} {now}").into())
     }
 
+    /// Issues a fake certificate. For an ACME order, it checks that the servers have the key of the challenge,
+    /// refuses some renewals, and refuses or never responds for the two bad hosts.
     fn issue(&self, order: CertificateOrder) -> LocalBoxFuture<'_, Result<CertifiedPem, OrderError>> {
         Box::pin(async move {
             if order.source.is_acme() {
                 sleep(Duration::from_secs(2)).await;
-                let served = self.0.committed_state().certificates.keys().map(|keys| keys.thumbprint.clone());
-                if served.as_ref().is_none_or(|served| !order.secret.ends_with(served.as_bytes())) {
-                    self.0.violated("servers respond to the challenges of the leader", format!("{served:?}"));
+                let thumbprint =
+                    self.0.committed_state().certificates.keys().map(|keys| keys.thumbprint.clone());
+                if thumbprint.as_ref().is_none_or(|thumbprint| !order.secret.ends_with(thumbprint.as_bytes()))
+                {
+                    self.0.violated(
+                        "servers respond to the challenges of the leader",
+                        format!("{thumbprint:?}"),
+                    );
                 }
+
                 let certificates = self.0.committed_state().certificates;
-                let is_first =
-                    certificates.attempts(&order.host, &order.source).is_some_and(|it| it.count == 1);
+                let is_first_attempt = certificates
+                    .attempts(&order.host, &order.source)
+                    .is_some_and(|attempts| attempts.count == 1);
                 let is_renewal = certificates.issued(&order.host).is_some();
-                if is_first && is_renewal && order.now.as_secs().is_multiple_of(2) {
+                // The time of the order stands in for a random number.
+                if is_first_attempt && is_renewal && order.now.as_secs().is_multiple_of(2) {
                     sometimes!("the CA refuses a renewal");
                     // Up to 60 s, so the retry sometimes comes after the certificate has expired.
                     let retry_after = Duration::from_secs(order.now.as_secs() % 4 * 20);
@@ -90,7 +100,8 @@ impl Issuer for SimIssuer {
 
 /// Whether the proxy is a system LRP, as that of `ingress enable`: in half of the runs that focus on secrets.
 pub(crate) fn has_proxies(plan: &Plan) -> bool {
-    plan.pipelines.secrets > 1 && (4..12).contains(&(plan.seed % 16))
+    let focuses_on_secrets = plan.pipelines.secrets > 1;
+    focuses_on_secrets && (4..12).contains(&(plan.seed % 16))
 }
 
 /// Changes hosts, issuers and certificates at random, for as long as the faults last.
@@ -98,7 +109,7 @@ pub(crate) async fn operate(mut client: PipelineClient, has_faults: bool, has_pr
     loop {
         sleep(Duration::from_millis(client.rng.random_range(200..2_000))).await;
         let state = client.state();
-        let lrp = |hosts: &[&str]| {
+        let route_hosts = |hosts: &[&str]| {
             let mut manifest = manifest(hosts, has_proxies);
             if state.allows(versions::V6) && hosts.len() > 3 {
                 manifest["routes"]["hosts"][3] = json!({ "host": hosts[3], "allow": ["10.0.0.0/8"] });
@@ -108,11 +119,11 @@ pub(crate) async fn operate(mut client: PipelineClient, has_faults: bool, has_pr
         let own_certificate = format!("/cluster/v1/secrets/ingress%2Fown%2F{}", HOSTS[2]);
         let call = match client.rng.random_range(0..40) {
             _ if !state.allows(versions::V5) => continue,
-            _ if state.lrps.desired(PROXY).is_none() => lrp(&HOSTS),
+            _ if state.lrps.desired(PROXY).is_none() => route_hosts(&HOSTS),
             _ if state.certificates.config().is_none() => configure(0),
             0 => configure(client.rng.random_range(0..2)),
             1 => Call::new(Method::DELETE, CONFIG),
-            2..5 => lrp(&HOSTS[..client.rng.random_range(3..=HOSTS.len())]),
+            2..5 => route_hosts(&HOSTS[..client.rng.random_range(3..=HOSTS.len())]),
             5..8 => Call::new(Method::PUT, own_certificate).with_body(format!("{PLANTED} of the operator")),
             8 => Call::new(Method::DELETE, own_certificate),
             9 => retry(HOSTS[client.rng.random_range(0..HOSTS.len())]),
@@ -128,7 +139,10 @@ pub(crate) async fn operate(mut client: PipelineClient, has_faults: bool, has_pr
                 sleep(Duration::from_secs(2)).await;
                 Call::new(Method::POST, format!("/cluster/v1/nodes/{node}/undrain"))
             }
-            25..33 if has_proxies && state.lrps.rollout(PROXY).is_some_and(|it| it.good.is_some()) => {
+            // An update that changes the hosts and fails, because its program does not exist.
+            25..33
+                if has_proxies && state.lrps.rollout(PROXY).is_some_and(|rollout| rollout.good.is_some()) =>
+            {
                 let mut faulty = manifest(&HOSTS[client.rng.random_range(1..3)..], true);
                 faulty["action"]["run"]["path"] = "missing".into();
                 faulty["log_guid"] = FAULTY.into();
@@ -145,11 +159,14 @@ fn kill_ordering_leader(client: &PipelineClient, state: &State) {
     let world = &client.shared.world;
     let attempts =
         plan::source(state, HOSTS[3]).and_then(|source| state.certificates.attempts(HOSTS[3], &source));
-    let is_ordering =
-        attempts.is_some_and(|it| it.is_open && it.next_at > state.log_time().after(Duration::from_secs(13)));
-    let leads =
-        |node: &u64| world.machines.handle(*node).is_some_and(|it| it.leadership().borrow().is_some());
-    if is_ordering && let Some(leader) = world.serving().into_iter().find(leads) {
+    let is_ordering = attempts.is_some_and(|attempts| {
+        let is_next_attempt_far = attempts.next_at > state.log_time().after(Duration::from_secs(13));
+        attempts.is_open && is_next_attempt_far
+    });
+    let is_leader = |node: &u64| {
+        world.machines.handle(*node).is_some_and(|handle| handle.leadership().borrow().is_some())
+    };
+    if is_ordering && let Some(leader) = world.serving().into_iter().find(is_leader) {
         sometimes!("the leader is killed during an order");
         world.machines.crash_and_restart(leader, Loss::Process);
     }
@@ -160,7 +177,7 @@ pub(crate) async fn settle(client: &mut PipelineClient) {
     let start = Instant::now();
     loop {
         let state = client.state();
-        let lacking = plan::hosts(&state).into_iter().find_map(|host| {
+        let host_without_certificate = plan::hosts(&state).into_iter().find_map(|host| {
             let source = plan::source(&state, &host)?;
             let is_bad_host = HOSTS[..2].contains(&host.as_str());
             if is_bad_host {
@@ -169,10 +186,11 @@ pub(crate) async fn settle(client: &mut PipelineClient) {
             let is_fresh = state.certificates.issued(&host).is_some_and(|issued| {
                 issued.source == source && issued.renew_at.is_none_or(|at| at > state.log_time())
             });
-            let is_possible = !source.is_acme() || plan::proxies_ready_at(&state).is_some();
-            (is_possible && !is_fresh).then_some((host, source))
+            let can_be_issued = !source.is_acme() || plan::proxies_ready_at(&state).is_some();
+            (can_be_issued && !is_fresh).then_some((host, source))
         });
-        let call = match lacking {
+
+        let call = match host_without_certificate {
             _ if start.elapsed() > ISSUED_WITHIN => {
                 let found = format!("{:?}", state.certificates);
                 return client.shared.calls.oracle().violated("each good host gets a certificate", found);
@@ -183,6 +201,7 @@ pub(crate) async fn settle(client: &mut PipelineClient) {
                 let backs_off = attempts.is_some_and(|attempts| attempts.count > 1);
                 backs_off.then(|| retry(&host))
             }
+            // All good hosts have a certificate. Removing the config and then the LRP ends the renewals.
             None if state.certificates.config().is_some() => Some(Call::new(Method::DELETE, CONFIG)),
             None if state.lrps.desired(PROXY).is_some() => {
                 Some(Call::new(Method::DELETE, format!("/v1/desired_lrps/{PROXY}")))

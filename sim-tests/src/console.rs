@@ -14,8 +14,8 @@ use crate::{
 /// An operator waits this long for a result. The node waits less.
 const PATIENCE: Duration = Duration::from_secs(8);
 
-/// Does something as a task of a node. `None` if the node is down, or has not done it in time. It may still
-/// do it later.
+/// Runs `work` as a task of the node, and returns its result. Returns `None` if the node is down or does not finish
+/// in time, in which case the work may still run later.
 pub(crate) async fn at<T, F>(
     world: &World,
     node: Place,

@@ -103,14 +103,15 @@ impl Coverage {
             (&[Area::Stacks], 100, OF_STACKS.to_vec()),
             (&[Area::Restores], 100, OF_RESTORES.to_vec()),
         ];
-        let share = |areas: &[Area]| areas.iter().map(|area| area.share() as u64).sum::<u64>();
-        let due = groups.into_iter().filter(|(group_areas, seeds_min, _)| {
+        let total_share = |areas: &[Area]| areas.iter().map(|area| area.share() as u64).sum::<u64>();
+        let judged_groups = groups.into_iter().filter(|(group_areas, seeds_min, _)| {
             let are_all_run = group_areas.iter().all(|area| areas.contains(area));
-            let has_enough_seeds = seeds * share(group_areas) >= seeds_min * share(areas);
+            // The group gets `seeds * its share / the share of all areas` of the seeds. This avoids the division.
+            let has_enough_seeds = seeds * total_share(group_areas) >= seeds_min * total_share(areas);
             are_all_run && has_enough_seeds
         });
         let missed = self.missed(seeds);
-        due.flat_map(|(_, _, places)| places).filter(|place| missed.contains(place)).collect()
+        judged_groups.flat_map(|(_, _, places)| places).filter(|place| missed.contains(place)).collect()
     }
 
     /// The places that were reached and are not in the list below. Add them: otherwise no sweep would miss

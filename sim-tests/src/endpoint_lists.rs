@@ -31,12 +31,12 @@ pub(crate) fn check(calls: &Calls, guid: &str, response: &Response<Bytes>) -> Op
     Some(list.index)
 }
 
-/// The first difference between a list and the instances that it should have.
+/// Describes the first endpoint that the list has and must not have, or else the first instance that it lacks.
 fn wrong_endpoint(state: &State, guid: &str, shown: &[Endpoint]) -> Option<String> {
     let guid: ProcessGuid = guid.parse().ok()?;
     let has_serving_copy =
         state.lrps.groups_of(&guid).any(|(_, group)| group.records().any(|(_, actual)| actual.is_serving()));
-    let is_right = |endpoint: &Endpoint| {
+    let may_be_shown = |endpoint: &Endpoint| {
         let key = ActualKey::new(&guid, endpoint.instance);
         let has_record = state
             .lrps
@@ -45,14 +45,17 @@ fn wrong_endpoint(state: &State, guid: &str, shown: &[Endpoint]) -> Option<Strin
         if has_record && state.lrps.is_desired(&key) {
             return true;
         }
+        // A stranded instance may be listed only while no copy of the LRP serves.
         !has_serving_copy && state.lrps.stranded(&key).is_some_and(|actual| serves(actual, endpoint))
     };
-    if let Some(wrong) = shown.iter().find(|endpoint| !is_right(endpoint)) {
+    if let Some(wrong) = shown.iter().find(|endpoint| !may_be_shown(endpoint)) {
         return Some(format!("{wrong:?} is there"));
     }
+
     // If an index has two copies, the list may have either.
     let with_one_copy = state.lrps.groups_of(&guid).filter(|(_, group)| group.evacuating.is_none());
-    let has_ports = state.lrps.desired(guid.as_str()).is_some_and(|it| !it.definition.ports.is_empty());
+    let has_ports =
+        state.lrps.desired(guid.as_str()).is_some_and(|desired| !desired.definition.ports.is_empty());
     let is_listable = |actual: &ActualRecord| {
         let has_endpoint = has_ports || !fixed_ports(actual).is_empty();
         actual.is_running() && actual.stopping().is_none() && has_endpoint

@@ -121,17 +121,20 @@ impl Tailers {
     pub(crate) async fn settle(&self, serving: Vec<Place>) {
         *self.nodes.borrow_mut() = Some(serving.clone());
         self.stay.send_replace(true);
-        let upto = self.oracle.with_event_log(EventLog::len);
+
+        let event_count = self.oracle.with_event_log(EventLog::len);
         let deadline = Instant::now() + TOLD_WITHIN;
         let is_any_behind = || {
             let places = self.places.borrow();
-            self.oracle
-                .with_event_log(|log| places.iter().any(|place| log.first_unreceived(place, upto).is_some()))
+            self.oracle.with_event_log(|log| {
+                places.iter().any(|place| log.first_unreceived(place, event_count).is_some())
+            })
         };
         while is_any_behind() && Instant::now() < deadline {
             sleep(POLL_INTERVAL).await;
         }
-        self.oracle.tailers_settled(&self.places.borrow(), upto);
+        self.oracle.tailers_settled(&self.places.borrow(), event_count);
+
         let has_tailers = !self.places.borrow().is_empty();
         if has_tailers {
             for node in serving {

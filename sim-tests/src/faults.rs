@@ -147,10 +147,11 @@ fn families() -> [&'static [Kind]; 7] {
     [network::KINDS, disk::KINDS, process::KINDS, clock::KINDS, operator::KINDS, guided::KINDS, staged::KINDS]
 }
 
-/// The names of all kinds and all failpoints, as coverage counts them.
+/// The names of all kinds and all failpoints, as coverage counts them. A kind has no name of its own, so this
+/// generates one fault of each.
 pub(crate) fn names() -> impl Iterator<Item = &'static str> {
     let mut draw = Draw { rng: SmallRng::seed_from_u64(0), nodes: 1 };
-    let newer = [
+    let special_kinds = [
         members::KINDS,
         members::LONG_KINDS,
         members::GROWTH_KINDS,
@@ -162,9 +163,9 @@ pub(crate) fn names() -> impl Iterator<Item = &'static str> {
         versions::KINDS,
         reads::KINDS,
     ];
-    let all = families().into_iter().chain(newer).flatten();
-    let kinds = all.map(move |kind| (kind.draw)(&mut draw).name());
-    kinds.chain(Failpoint::all().map(Failpoint::name))
+    let all_kinds = families().into_iter().chain(special_kinds).flatten();
+    let kind_names = all_kinds.map(move |kind| (kind.draw)(&mut draw).name());
+    kind_names.chain(Failpoint::all().map(Failpoint::name))
 }
 
 /// The same for those that only runs with workers have.
@@ -301,34 +302,37 @@ pub fn heal(world: &World) {
 /// both must serve.
 pub fn heal_majority(world: &World, rng: &mut SmallRng) -> Vec<Place> {
     end_all(world);
-    let mut core = world.serving();
-    let nodes = world.machines.net.nodes().count();
-    let majority = nodes / 2 + 1;
-    if core.len() == nodes && nodes >= 5 && rng.random_bool(0.3) {
+    let mut healed = world.serving();
+    let node_count = world.machines.net.nodes().count();
+    let majority = node_count / 2 + 1;
+
+    if healed.len() == node_count && node_count >= 5 && rng.random_bool(0.3) {
         capstan_model::sometimes!("one node is the only link between two halves");
-        let bridge = core.swap_remove(rng.random_range(0..nodes));
-        world.machines.net.begin(LEFT_BROKEN, network::split_in_halves(&core));
+        let bridge = healed.swap_remove(rng.random_range(0..node_count));
+        world.machines.net.begin(LEFT_BROKEN, network::split_in_halves(&healed));
         world.note_faults_ended();
         world.boot_all();
         return vec![bridge];
     }
+
     let voters = world.machines.oracle.voters();
-    // Of seven nodes, two may have no vote.
-    let has_majority_without = |outsider: &Place, core: &[Place]| {
+    // Leave random nodes broken, as long as the rest has a majority of the voters. Not every node has a vote.
+    let has_majority_without = |outsider: &Place, healed: &[Place]| {
         voters.iter().all(|voters| {
-            let remaining = core.iter().filter(|node| *node != outsider && voters.contains(*node));
+            let remaining = healed.iter().filter(|node| *node != outsider && voters.contains(*node));
             2 * remaining.count() > voters.len()
         })
     };
     let mut rules = Vec::new();
-    while core.len() > majority {
-        let spare: Vec<Place> =
-            core.iter().filter(|node| has_majority_without(node, &core)).copied().collect();
-        let Some(outsider) = spare.choose(rng).copied() else { break };
-        core.retain(|node| *node != outsider);
+    while healed.len() > majority {
+        let not_needed: Vec<Place> =
+            healed.iter().filter(|node| has_majority_without(node, &healed)).copied().collect();
+        let Some(outsider) = not_needed.choose(rng).copied() else { break };
+        healed.retain(|node| *node != outsider);
         let others = || world.machines.net.nodes().filter(move |other| *other != outsider);
         match rng.random_range(0..4) {
             0 => world.keep_down(outsider),
+            // Partitioned, mute or deaf, in this order.
             1 => rules
                 .extend(others().flat_map(|other| [Rule::Cut(outsider, other), Rule::Cut(other, outsider)])),
             2 => rules.extend(others().map(|other| Rule::Cut(outsider, other))),
@@ -338,9 +342,11 @@ pub fn heal_majority(world: &World, rng: &mut SmallRng) -> Vec<Place> {
     world.machines.net.begin(LEFT_BROKEN, rules);
     world.note_faults_ended();
     world.boot_all();
-    core
+    healed
 }
 
+/// Ends the faults of the network, the disks, the clocks and the processes, and disarms those that still wait for
+/// their moment. Starts no node.
 fn end_all(world: &World) {
     world.machines.net.heal();
     for node in world.machines.all() {

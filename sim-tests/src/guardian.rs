@@ -231,15 +231,18 @@ impl Guardian {
                 letter = self.letters.recv(), if is_listening => letter,
                 () = until(due) => None,
             };
+
             if !self.has_power.load(Ordering::Relaxed) {
                 return;
             }
+            // Messages of the machine have no sender. Those of an earlier incarnation of the node are dropped.
             if let Some(Envelope { from, message }) = letter
                 && from.is_none_or(|from| from == self.incarnation_no)
             {
                 self.handle(message);
             }
             self.tick();
+
             let is_over = self.alone_since.is_some() && !self.has_running_jobs() && self.units.is_empty();
             if is_over && !self.post.is_service {
                 return;
@@ -264,18 +267,19 @@ impl Guardian {
         self.units.delay_ends(paused_for);
     }
 
-    /// The time of the next step.
+    /// Returns the earliest time at which `tick` has work: a process ends or must be killed, a lease or grace period
+    /// ends, a waiting incarnation polls, or the guardian gives up on its node.
     fn due(&self) -> Option<Instant> {
-        let children = self.register.running().map(|(_, child)| child.due());
+        let job_times = self.register.running().map(|(_, child)| child.due());
         let not_killed = self.register.running().filter(|(_, child)| !child.is_condemned());
-        // Ignores a deadline that has passed. If a planted bug ignores it, the loop would otherwise never wait.
+        // A planted bug may leave a process alive after its deadline. A time in the past would make the loop spin.
         let next_deadline = not_killed
             .filter_map(|(key, _)| self.kept.deadline(&key, &self.lease))
             .filter(|at| *at > self.now())
             .min();
         let next_poll = self.begins.as_ref().map(|_| Instant::now() + POLL_INTERVAL);
         let lease_over = next_deadline.and_then(|at| self.post.clock.when(at.since_boot()));
-        children.chain(lease_over).chain(next_poll).chain(self.units.due()).chain(self.gives_up_at()).min()
+        job_times.chain(lease_over).chain(next_poll).chain(self.units.due()).chain(self.gives_up_at()).min()
     }
 
     /// The time at which it ends the instances and tasks of a node that stays away.
@@ -284,6 +288,7 @@ impl Guardian {
         if self.units.has_open() { Some(alone_since + NODE_WAIT) } else { None }
     }
 
+    /// Handles one message of the node or of the machine.
     fn handle(&mut self, message: Message) {
         match message {
             Message::NodeStarts(incarnation_no) => self.incarnation_no = incarnation_no,
@@ -302,10 +307,14 @@ impl Guardian {
                 drop(response.send(started));
             }
             Message::Stop(key, grace) => self.stop(&key, grace),
-            Message::Forget(key) => match self.kept.forget(&key) {
-                true => self.register.remove(&key),
-                false => self.register.forget(&key),
-            },
+            Message::Forget(key) => {
+                // The key of a rejected try becomes free, because a restored cluster may use it again.
+                let was_rejected = self.kept.forget(&key);
+                match was_rejected {
+                    true => self.register.remove(&key),
+                    false => self.register.forget(&key),
+                }
+            }
             Message::Adopt(keys) => {
                 for (key, outcome) in self.kept.adopt(&keys) {
                     self.reports.ended(key, outcome);
@@ -366,23 +375,27 @@ impl Guardian {
             .collect();
         sometimes!("a process outlives its grace period", !grace_over.is_empty());
         for key in grace_over {
-            let dies = now + self.rng.random_range(Duration::ZERO..SIGNAL_DELAY_MAX);
+            let dies_at = now + self.rng.random_range(Duration::ZERO..SIGNAL_DELAY_MAX);
             if let Some(child) = self.register.running_mut(&key) {
-                child.kill(KillReason::Killed, dies);
+                child.kill(KillReason::Killed, dies_at);
             }
         }
+
         let ended: Vec<ProcessKey> =
             self.register.running().filter(|(_, child)| child.ends_at <= now).map(|(key, _)| key).collect();
         for key in ended {
             let child = self.register.end(&key).expect("it is running");
             self.report(key, child);
         }
+
         self.units.tick(&self.post);
         if self.gives_up_at().is_some_and(|at| at <= now) {
             sometimes!("a guardian ends the instances of a node that stays away");
             self.units.kill_all(&mut self.rng);
         }
         self.kill_expired_jobs(false);
+
+        // The waiting incarnation inherits the kept tries, and starts without a lease.
         if self.may_begin()
             && let Some(Beginning { incarnation, reports, begun, .. }) = self.begins.take()
         {

@@ -62,15 +62,17 @@ pub(super) fn check_majority(world: &World, damaged: &Damaged, blob: BlobId) {
     }
 }
 
-/// Checks the holders of blobs, and the servers that the leader removes.
+/// Keeps checking that each holder of a blob has a durable copy, and that the leader removes a server only if a
+/// majority of the voters holds its blobs.
 pub(super) async fn watch(world: World, damaged: Damaged) {
     let oracle = &world.machines.oracle;
-    let mut held_at = BTreeMap::<(Place, BlobId), Instant>::new();
+    let mut last_held_at = BTreeMap::<(Place, BlobId), Instant>::new();
     loop {
         let before = oracle.committed_state();
-        let mut voters = oracle.voters();
+        let mut voter_sets = oracle.voters();
         sleep(POLL_EVERY).await;
         let state = oracle.committed_state();
+
         for node in world.serving() {
             let disk = disk_after_power_cut(&world, node);
             let is_missing =
@@ -82,13 +84,17 @@ pub(super) async fn watch(world: World, damaged: Damaged) {
                 );
             }
         }
+
+        // A copy that was lost between the decision to remove a server and its commit still counts.
         for (id, blob) in state.blobs.iter() {
             for holder in &blob.holders {
-                held_at.insert((holder.0, id), Instant::now());
+                last_held_at.insert((holder.0, id), Instant::now());
             }
         }
-        held_at.retain(|_, at| at.elapsed() < REMOVED_WITHIN);
-        voters.extend(oracle.voters());
+        last_held_at.retain(|_, at| at.elapsed() < REMOVED_WITHIN);
+
+        voter_sets.extend(oracle.voters());
+        // A removal without the name of a caller counts as one by the leader.
         let has_left = |node: &NodeId| matches!(state.members.get(*node), Some(Member::Removed(removed)) if removed.by.is_empty());
         for node in before.members.present().map(|(node, _)| node).filter(has_left) {
             // `before` may be too old: the node may have reported the loss of a copy since the last poll.
@@ -99,9 +105,11 @@ pub(super) async fn watch(world: World, damaged: Damaged) {
             for id in blobs_held_by(&last_as_member, node) {
                 let Some(blob) = state.blobs.get(id) else { continue };
                 sometimes!("a server with blobs leaves");
-                let holds = |voter: Place| voter != node.0 && held_at.contains_key(&(voter, id));
-                if blob.is_committed && !voters.iter().any(|voters| is_majority(voters, holds)) {
-                    let found = format!("node {node} has left {blob:?} to {voters:?}");
+                let has_recent_copy =
+                    |voter: Place| voter != node.0 && last_held_at.contains_key(&(voter, id));
+                if blob.is_committed && !voter_sets.iter().any(|voters| is_majority(voters, has_recent_copy))
+                {
+                    let found = format!("node {node} has left {blob:?} to {voter_sets:?}");
                     return oracle.violated("a server leaves only blobs that a majority has", found);
                 }
             }
@@ -109,15 +117,17 @@ pub(super) async fn watch(world: World, damaged: Damaged) {
     }
 }
 
-/// In a healed cluster whose requests have ended, every server gets every blob that is not lost. Without retention,
-/// no row and no file remains.
+/// Checks a healed cluster whose requests have ended. Every server must get every blob that is not lost. Then this
+/// turns the retention off, and no row and no file may remain.
 pub(crate) async fn settle(world: &World) {
     let machines = &world.machines;
     let servers = world.serving();
     let oracle = &machines.oracle;
-    if servers.len() < machines.net.nodes().len() || !oracle.violations().is_empty() {
+    let is_any_server_missing = servers.len() < machines.net.nodes().len();
+    if is_any_server_missing || !oracle.violations().is_empty() {
         return;
     }
+
     let start = Instant::now();
     while let Some((node, blob)) = find_missing_copy(world, &servers).await {
         if start.elapsed() > SETTLED_WITHIN {
@@ -128,14 +138,15 @@ pub(crate) async fn settle(world: &World) {
         }
         sleep(POLL_EVERY).await;
     }
+
     let start = Instant::now();
     loop {
-        let list =
+        let blob_files_of =
             |node: &Place| machines.machine(*node).blob_disk.handle().list(DIRECTORY).unwrap_or_default();
         let state = oracle.committed_state();
         // A server that is removed meanwhile keeps its files.
         let servers = world.serving();
-        let files = Vec::from_iter(servers.iter().flat_map(list));
+        let files = Vec::from_iter(servers.iter().flat_map(blob_files_of));
         if state.blobs.count() == 0 && files.is_empty() {
             return;
         }
@@ -143,6 +154,7 @@ pub(crate) async fn settle(world: &World) {
             return oracle
                 .violated("expired blobs leave nothing", format!("{files:?} and {:?}", state.blobs));
         }
+
         // Log time that is ahead of the wall clocks moves only with entries.
         let is_time_ahead = state.log_time() > machines.machine(servers[0]).clock.wall();
         if !state.settings.artifact_age_max().is_zero() || is_time_ahead {
@@ -160,18 +172,19 @@ pub(crate) async fn settle(world: &World) {
     }
 }
 
-/// A server that lacks a sound copy of a blob. It reads the blob, so that it notices damage.
+/// Returns a server that lacks an intact copy of a blob, and that blob. It reads all copies, even after it has found
+/// one, so that each server notices its damage.
 async fn find_missing_copy(world: &World, servers: &[Place]) -> Option<(Place, BlobId)> {
     let state = world.machines.oracle.committed_state();
-    let mut found = None;
+    let mut missing = None;
     for (id, blob) in state.blobs.iter().filter(|(_, blob)| !blob.holders.is_empty()) {
         for node in servers.iter().copied() {
-            let is_listed = blob.holders.contains(&NodeId(node));
+            let is_holder = blob.holders.contains(&NodeId(node));
             let disk = world.machines.machine(node).blob_disk.handle();
-            if !(is_listed && read(world, node, id).await && has_intact_copy(&*disk, id)) {
-                found = Some((node, id));
+            if !(is_holder && read(world, node, id).await && has_intact_copy(&*disk, id)) {
+                missing = Some((node, id));
             }
         }
     }
-    found
+    missing
 }

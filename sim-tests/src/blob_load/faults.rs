@@ -64,7 +64,8 @@ pub(super) fn servers_with_room(world: &World) -> Vec<Place> {
     world.serving().into_iter().filter(has_room).collect()
 }
 
-/// Strikes the first voter that has copied an upload. It counts as a holder, and may restart with a state that lacks the blob.
+/// Waits for a new upload, and cuts the power of the first other server that has copied it before its commit. That
+/// server counts as a holder, and may restart with a state that lacks the blob.
 async fn cut_power_after_copy(world: &World) {
     let machines = &world.machines;
     let mut uploaders = BTreeMap::new();
@@ -72,7 +73,8 @@ async fn cut_power_after_copy(world: &World) {
     loop {
         sleep(Duration::from_millis(2)).await;
         let blobs = machines.oracle.committed_state().blobs;
-        for (blob, _) in blobs.iter().filter(|(id, blob)| !blob.is_committed && earlier.get(*id).is_none()) {
+        let new_uploads = blobs.iter().filter(|(id, blob)| !blob.is_committed && earlier.get(*id).is_none());
+        for (blob, _) in new_uploads {
             for node in world.serving() {
                 let has_copy = machines
                     .machine(node)
@@ -101,18 +103,18 @@ pub(super) async fn delete_redundant_copies(world: World, damaged: Damaged, seed
     loop {
         sleep(Duration::from_secs(rng.random_range(5..15))).await;
         let start = Instant::now();
-        let mut keepers = BTreeMap::<BlobId, NodeId>::new();
+        let mut sole_holders = BTreeMap::<BlobId, NodeId>::new();
         while start.elapsed() < Duration::from_secs(40) {
             let blobs = machines.oracle.committed_state().blobs;
-            keepers.retain(|blob, _| blobs.stored(*blob).is_ok());
-            if keepers.len() < THINNED_MAX
+            sole_holders.retain(|blob, _| blobs.stored(*blob).is_ok());
+            if sole_holders.len() < THINNED_MAX
                 && let Some((id, blob)) = blobs.iter().choose(&mut rng)
-                && let Some(keeper) = blob.holders.iter().choose(&mut rng)
+                && let Some(sole_holder) = blob.holders.iter().choose(&mut rng)
             {
-                keepers.entry(id).or_insert(*keeper);
+                sole_holders.entry(id).or_insert(*sole_holder);
             }
-            for (blob, keeper) in &keepers {
-                for node in machines.net.nodes().filter(|node| *node != keeper.0) {
+            for (blob, sole_holder) in &sole_holders {
+                for node in machines.net.nodes().filter(|node| *node != sole_holder.0) {
                     delete(&world, &damaged, node, *blob);
                 }
             }

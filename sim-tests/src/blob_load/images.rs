@@ -25,6 +25,7 @@ use crate::{calls::Call, console, net::Place, pipelines::Pipelines, world::World
 /// No request names the images with this name.
 const UNUSED: &str = "unused";
 
+/// Keeps making random calls: changes the retention of images, or removes, uses or pushes an image.
 pub(super) async fn run_client(world: World, damaged: Damaged, seed: u64) {
     let mut client = Pipelines::idle(world.clone()).client(seed);
     loop {
@@ -33,6 +34,7 @@ pub(super) async fn run_client(world: World, damaged: Damaged, seed: u64) {
         let rng = &mut client.rng;
         let server = world.machines.net.any(rng);
         match (rng.random_range(0..10), state.blobs.images().map(|(id, _)| id).choose(rng)) {
+            // Older cluster versions have no images.
             _ if !state.allows(versions::V5) => {}
             (0, _) => set(&world, server, Setting::UnusedImageMinutes(rng.random_range(1..3))).await,
             (1..4, Some(image)) => remove(&world, server, image).await,
@@ -75,18 +77,20 @@ pub(crate) fn files(name: &str, version: u8) -> ImageFiles {
 async fn push(world: &World, server: Place, name: &'static str, version: u8, damaged: &Damaged) {
     let Some(link) = world.machines.machine(server).server_link().clone() else { return };
     let oracle = &world.machines.oracle;
-    let before = oracle.committed_state().blobs;
-    let voters = oracle.voters();
+    let blobs_before = oracle.committed_state().blobs;
+    let voters_before = oracle.voters();
     let pushed =
         console::at(world, server, move |_| blobs::put_image(blob_caller(link), name, files(name, version)));
     let Some(Ok(id)) = pushed.await else { return };
     sometimes!("an image is pushed");
-    let after = oracle.committed_state().blobs;
-    if let Ok(image) = after.image(&id)
+
+    let blobs_after = oracle.committed_state().blobs;
+    // The check is skipped if the voters may have changed during the push.
+    if let Ok(image) = blobs_after.image(&id)
         && !world.are_members_changing()
-        && voters == oracle.voters()
+        && voters_before == oracle.voters()
     {
-        for blob in image.blobs.iter().filter(|blob| before.get(**blob).is_none()) {
+        for blob in image.blobs.iter().filter(|blob| blobs_before.get(**blob).is_none()) {
             checks::check_majority(world, damaged, *blob);
         }
     }

@@ -48,6 +48,7 @@ pub struct BlobLoad {
 /// The copies that the simulator has damaged.
 type Damaged = Rc<RefCell<BTreeSet<(Place, BlobId)>>>;
 
+/// Spawns the clients of blobs and images that the plan asks for, their faults, and the check of the holders.
 pub(crate) fn operate(operators: &mut JoinSet<()>, world: &World, plan: &Plan, seed: u64) {
     let damaged = Damaged::default();
     let mut rng = SmallRng::seed_from_u64(seed);
@@ -72,16 +73,19 @@ pub(crate) fn operate(operators: &mut JoinSet<()>, world: &World, plan: &Plan, s
     }
 }
 
+/// Keeps making random calls: starts a request that can own blobs, changes retention or quota, or reads or uploads a
+/// blob.
 async fn run_client(world: World, damaged: Damaged, seed: u64) {
     let mut client = Pipelines::idle(world.clone()).client(seed);
     loop {
         tokio::time::sleep(Duration::from_millis(client.rng.random_range(0..700))).await;
         let state = client.state();
-        let live: Vec<RequestId> = state.requests.iter().map(LiveRequest::id).collect();
-        let known: Vec<BlobId> = state.blobs.iter().map(|(id, _)| id).collect();
+        let live_requests: Vec<RequestId> = state.requests.iter().map(LiveRequest::id).collect();
+        let known_blobs: Vec<BlobId> = state.blobs.iter().map(|(id, _)| id).collect();
         let rng = &mut client.rng;
         let server = world.machines.net.any(rng);
-        match (rng.random_range(0..24), live.choose(rng), known.choose(rng)) {
+        match (rng.random_range(0..24), live_requests.choose(rng), known_blobs.choose(rng)) {
+            // Older cluster versions have no blobs.
             _ if !state.allows(versions::V5) => {}
             (0, ..) | (_, None, _) => {
                 let text = format!("steps: {{only: {{sleep: {}s}}}}", rng.random_range(2..20));
@@ -116,10 +120,14 @@ async fn put(world: &World, server: Place, request: RequestId, number: u64, dama
         console::at(world, server, move |_| blobs::put(blob_caller(link), request, Arc::new(content))).await;
     sometimes!("a blob is stored", matches!(stored, Some(Ok(_))));
     match stored {
+        // The checks are skipped if the voters may have changed during the upload.
         _ if world.are_members_changing() || voters != world.machines.oracle.voters() => {}
+        // The blob is in use only while its request lives.
         Some(Ok(blob)) if world.machines.oracle.committed_state().requests.get(&request).is_some() => {
             checks::check_majority(world, damaged, blob);
         }
+        // A disk stays full for longer than this upload took, so one with room before and after it had room
+        // throughout.
         Some(Err(error @ BlobError::DiskFull { .. })) if start.elapsed() < faults::FULL_FOR.start => {
             let with_room_after = faults::servers_with_room(world);
             let had_room = |node: Place| with_room_before.contains(&node) && with_room_after.contains(&node);

@@ -25,13 +25,14 @@ impl SerialDisk {
 }
 
 impl Engine for SerialEngine {
+    /// Blocks until the sync has ended, and calls `done` on this thread.
     fn sync(&self, done: SyncDone) {
-        let (ends, end) = mpsc::channel();
+        let (sender, receiver) = mpsc::channel();
         self.0.sync(Box::new(move |result| {
             // The receiver waits below.
-            let _ = ends.send(result);
+            let _ = sender.send(result);
         }));
-        done(end.recv().unwrap_or_else(|_| Err(io::Error::other("the engine has dropped a sync"))));
+        done(receiver.recv().unwrap_or_else(|_| Err(io::Error::other("the engine has dropped a sync"))));
     }
 
     fn get(&self, key: &[u8]) -> io::Result<Option<Bytes>> {

@@ -51,11 +51,13 @@ impl Nodes {
         let specs = FixedSpecs(Arc::new(specs));
         let jobs = JobTypes::built_in();
         let entropy: Arc<dyn Entropy> = Arc::new(FixedEntropy::default());
+
         let mut cluster = Cluster::down_on(SerialDisk::open);
         for node in NODES {
             let job_types: Vec<Arc<str>> = jobs.names().map(Into::into).collect();
             cluster.up_with(node, |options| options.facts.job_types.clone_from(&job_types)).await;
         }
+
         let mut apis = Vec::new();
         for node in NODES {
             let parts = api::parts(cluster.node(node), cluster.clock(), Arc::clone(&entropy));
@@ -64,6 +66,7 @@ impl Nodes {
             let job_types = Arc::new(jobs.clone());
             apis.push(Api::new(ApiParts { workflows, job_types, ..parts }));
         }
+
         cluster.node(1).set_choice(UpgradeChoice::Now)?;
         until("all nodes are ready and have the newest version", || {
             let mut nodes = NODES.map(|node| cluster.node(node));

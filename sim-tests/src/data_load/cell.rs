@@ -125,6 +125,7 @@ impl SimVolumes {
         }
     }
 
+    /// Simulates a copy of the volume that takes this long. The copy is torn if a process could write meanwhile.
     async fn copy(&self, name: &str, time: Duration) -> VolumeCopy {
         let mut copy = self.begin_copy();
         let end = Instant::now() + time;
@@ -173,6 +174,8 @@ impl VolumeReaders for SimVolumes {
         ready(Ok(facts)).boxed()
     }
 
+    /// Opens a session that reads the volume. With `is_copy`, the caller makes the copy later through the reader.
+    /// Otherwise a background task starts to copy at once.
     fn open(&self, name: &str, number: u128, _: Author, is_copy: bool) -> Arc<dyn VolumeReader> {
         let session = self.sessions.open(number);
         let reader = Arc::new(PausedReader { cell: self.clone(), name: name.to_owned(), session });
@@ -249,6 +252,7 @@ impl Transfers for SimVolumes {
             let Some(bytes) = received.flatten() else { return false };
             sleep(self.random_millis(0..1_500)).await;
 
+            // The archive follows the first line of the input.
             let archive = bytes.splitn(2, |byte| *byte == b'\n').nth(1).unwrap_or_default();
             let is_whole = VolumeCopy::from_archive(archive).is_none_or(|copy| !copy.is_damaged);
             self.transfers.directories.staged().insert((self.node, transfer.number()), is_whole);
@@ -258,6 +262,8 @@ impl Transfers for SimVolumes {
         .boxed()
     }
 
+    /// Replaces the volume with the staged archive, if there is one, and sets the old directory aside. Reports a
+    /// violation if a process uses the volume.
     fn install<'a>(&'a self, name: &'a str, transfer: Transfer) -> BoxFuture<'a, Result<(), DriverError>> {
         async move {
             sleep(self.random_millis(0..3_000)).await;

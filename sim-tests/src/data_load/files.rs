@@ -14,6 +14,7 @@ const ARCHIVE: &str = "archive";
 pub(super) const LARGE_VOLUME: &str = "archive-files";
 pub(super) const INDEXER: &str = "archive-indexer";
 
+/// Builds the compose file of the stack. Each revision changes the web server, and every second one the database.
 pub(super) fn stack(revision: u64) -> Selection {
     let mut web = service("serve", revision, &["uploads:/uploads"]);
     web["depends_on"] = json!({ "db": { "condition": "service_healthy" } });

@@ -33,6 +33,8 @@ impl DataClient {
         }
     }
 
+    /// Causes one random mishap: restarts or scales a writer, makes the repository unreachable, damages a copy, adds
+    /// or deletes a backup, or starts a prune.
     async fn cause_mishap(&mut self) -> Result<(), Error> {
         self.allow_pauses().await?;
         match self.rng.random_range(0..20) {
@@ -87,8 +89,9 @@ impl DataClient {
     fn damage_a_part(&mut self) {
         let repositories = &self.world.machines.storage.repositories;
         let snapshots = repositories.snapshots();
-        let copies =
-            snapshots.iter().filter_map(|(id, it)| Some((*id, VolumeCopy::from_archive(&it.content)?)));
+        let copies = snapshots
+            .iter()
+            .filter_map(|(id, snapshot)| Some((*id, VolumeCopy::from_archive(&snapshot.content)?)));
         let mut copies = Vec::from_iter(copies);
         copies.sort_by_key(|(_, copy)| copy.began_us);
         let newest = &copies[copies.len().saturating_sub(4)..];
@@ -97,17 +100,18 @@ impl DataClient {
         }
     }
 
-    /// No run lasts for so long that a backup expires. So this copies the index of one with an earlier time, and
-    /// sometimes with another lineage or cluster.
+    /// Adds a backdated copy of the index of a backup to the repository, sometimes with another lineage or cluster,
+    /// and starts a scan. No run lasts long enough for a backup to expire by itself.
     async fn add_old_backup(&mut self) -> Result<(), Error> {
         let state = self.state();
-        let listed = Vec::from_iter(state.backups.records().filter(|record| !record.is_expired));
+        let unexpired = Vec::from_iter(state.backups.records().filter(|record| !record.is_expired));
         let repositories = self.world.machines.storage.repositories.clone();
-        let Some(record) = listed.choose(&mut self.rng) else { return Ok(()) };
+        let Some(record) = unexpired.choose(&mut self.rng) else { return Ok(()) };
         let Some(mut index) = repositories.snapshots().remove(&record.id) else { return Ok(()) };
 
-        let hours = *[1, 2, 47, 49, 300, 400, 9_000, 20_000].choose(&mut self.rng).expect("it is not empty");
-        let at = record.at.0.saturating_sub(hours * HOUR_NS);
+        let hours_earlier =
+            *[1, 2, 47, 49, 300, 400, 9_000, 20_000].choose(&mut self.rng).expect("it is not empty");
+        let at = record.at.0.saturating_sub(hours_earlier * HOUR_NS);
         let extra_tag = match self.rng.random_range(0..4) {
             0 => format!("lineage={at}"),
             1 => "cluster=1".to_owned(),

@@ -209,6 +209,8 @@ impl DataClient {
             let task = serde_json::from_value(task).expect("it is a task");
             return Ok(self.client().create_extended_task(&task).await?);
         }
+
+        // The service runs, so that the restore has to stop it. It is started again once the staging is over.
         self.scale_indexer(1).await?;
         self.await_job(number, |job| job.stage() != Some(RestoreStage::Staging)).await;
         sleep(self.rng.random_range(Duration::ZERO..POLL_INTERVAL)).await;
@@ -217,6 +219,8 @@ impl DataClient {
         self.scale_indexer(0).await
     }
 
+    /// Waits for the running restores and releases, deploys the stack, backs it up and restores that backup. Fails if
+    /// a step fails.
     async fn back_up_and_restore(&mut self) -> anyhow::Result<()> {
         if self.state().lrps.desired(INDEXER).is_some() {
             self.scale_indexer(0).await?;
@@ -227,12 +231,13 @@ impl DataClient {
         self.reset_overruns().await?;
 
         let stack = BackupSubject::Stack(STACK.to_owned());
-        let backup = self.start_job(BackupJobKind::Backup, stack.clone()).await?;
-        self.demand_success(backup).await?;
+        let backup_job = self.start_job(BackupJobKind::Backup, stack.clone()).await?;
+        self.demand_success(backup_job).await?;
         self.client().disable_backups().await?;
-        let id = self.state().backups.job(backup).and_then(|job| job.backup).map(|id| id.to_string());
-        let restore = self.begin_restore(stack, id).await?;
-        self.demand_success(restore).await?;
+        let backup_id =
+            self.state().backups.job(backup_job).and_then(|job| job.backup).map(|id| id.to_string());
+        let restore_job = self.begin_restore(stack, backup_id).await?;
+        self.demand_success(restore_job).await?;
         self.await_state(|state| state.backups.open_jobs().next().is_none()).await;
         Ok(())
     }

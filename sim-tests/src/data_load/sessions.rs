@@ -54,14 +54,17 @@ impl SessionTable {
         let table = self.clone();
         let watched = Arc::clone(&session);
         runtime::spawn(async move {
-            let in_use = async { while timeout(EXEC_IDLE_MAX, watched.called.notified()).await.is_ok() {} };
-            watched.closed.run_until_cancelled(in_use).await;
+            let until_idle =
+                async { while timeout(EXEC_IDLE_MAX, watched.called.notified()).await.is_ok() {} };
+            watched.closed.run_until_cancelled(until_idle).await;
             watched.closed.cancel();
             table.lock().remove(&number);
         });
         session
     }
 
+    /// Appends the input if it continues at the end of the bytes received so far. Returns how many bytes the session
+    /// has, and whether its input has ended.
     fn write(&self, number: u128, input: &ExecInput) -> Result<ExecAccepted, ExecError> {
         let session = self.find(number)?;
         if input.close {
@@ -77,6 +80,8 @@ impl SessionTable {
         Ok(ExecAccepted { offset: bytes.len() as u64, closed: *has_ended })
     }
 
+    /// Waits a while for the output of the session, and returns it from `offset` on. The exit code comes once the
+    /// caller has read all of it.
     async fn read(self, number: u128, offset: u64) -> Result<ExecOutput, ExecError> {
         let mut output = self.find(number)?.output.subscribe();
         drop(timeout(EXEC_WAIT_MAX, output.wait_for(Option::is_some)).await);
@@ -117,6 +122,7 @@ impl SimVolumes {
 }
 
 impl SimSessions {
+    /// Sends the call to another node. A failure of the transport becomes `ExecError::Unreachable`.
     fn forward<Q, A>(
         &self,
         call: &PeerCall<Q, Result<A, ExecError>>,

@@ -81,7 +81,8 @@ impl Store {
         self.is_open = false;
     }
 
-    /// Keeps some prefix of the unsynced batches, because the write-ahead log is one stream.
+    /// Simulates a power cut, and closes the store. It keeps some prefix of the unsynced batches, because the
+    /// write-ahead log is one stream.
     pub(super) fn lose_unsynced(&mut self, loses: Loses, rng: &mut SmallRng) {
         let kept = loses.kept(self.pending.len(), rng);
         capstan_model::sometimes!("a power cut takes unsynced batches", kept < self.pending.len());
@@ -166,6 +167,8 @@ impl Store {
         Ok(())
     }
 
+    /// Makes the batch visible, and queues it for the next sync. A row that is written or deleted becomes readable
+    /// again.
     fn write(&mut self, batch: Batch) {
         if !self.unreadable_keys.is_empty() {
             for change in &batch.changes {
@@ -321,6 +324,8 @@ impl Engine for SimEngine {
         })
     }
 
+    /// Queues a sync of all batches written so far, and starts the flusher unless it runs. After a crash, or without
+    /// the directory, `done` is never called.
     fn sync(&self, done: SyncDone) {
         let Ok(written) = self.with(|store| Ok(store.written)) else { return };
         let mut syncs = self.syncs.lock().expect("nothing panics while holding it");
@@ -371,17 +376,21 @@ async fn flush_all(disk: DiskHandle, path: Arc<str>, syncs: Arc<Mutex<Syncs>>) {
             }
             std::mem::take(&mut syncs.waiting)
         };
+
+        // Wait for the duration of a sync. It is chosen again when the speed of the disk changes.
         let start = Instant::now();
         loop {
-            let takes: io::Result<Duration> =
+            let sync_time: io::Result<Duration> =
                 disk.with(|state| Ok(state.failures.random_sync_time(&mut state.rng)));
-            let Ok(takes) = takes else { return };
+            // An error means that the node has crashed.
+            let Ok(sync_time) = sync_time else { return };
             tokio::select! {
                 biased;
-                () = tokio::time::sleep_until(start + takes) => break,
+                () = tokio::time::sleep_until(start + sync_time) => break,
                 () = disk.disk.speed_changed.notified() => {}
             }
         }
+
         let newest = round.last().map_or(0, |(written, _)| *written);
         let result = sync_to(&disk, &path, newest);
         if mutant!("flusher-answers-late-syncs") {
@@ -390,14 +399,15 @@ async fn flush_all(disk: DiskHandle, path: Arc<str>, syncs: Arc<Mutex<Syncs>>) {
         for (_, done) in round {
             done(match &result {
                 Ok(()) => Ok(()),
+                // `io::Error` cannot be cloned.
                 Err(error) => Err(io::Error::new(error.kind(), error.to_string())),
             });
         }
     }
 }
 
-/// Makes the batches up to this count durable. If the disk fails here, it takes them for written, and no
-/// later sync writes them.
+/// Makes the batches up to this count durable. If the sync fails, the disk forgets that they are pending, so no later
+/// sync writes them.
 fn sync_to(disk: &DiskHandle, path: &str, written: u64) -> io::Result<()> {
     disk.with(|state| {
         let synced = state.failures.sync();

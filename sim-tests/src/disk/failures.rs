@@ -104,7 +104,7 @@ impl Failures {
         Ok(())
     }
 
-    /// Fails if a fault affects a write of this many bytes.
+    /// Fails if a fault affects a write of this many bytes. Otherwise subtracts them from the free space.
     pub(super) fn write(&mut self, bytes: usize) -> io::Result<()> {
         self.change()?;
         if self.take_planned_failure(Once::Write) {
@@ -120,7 +120,8 @@ impl Failures {
         }
     }
 
-    /// Fails if a fault prevents changes.
+    /// Counts one change, and fails if a fault prevents it. Also notes if the node still changes data long after a
+    /// failed change.
     pub(super) fn change(&mut self) -> io::Result<()> {
         let is_late = |at: Instant| at.elapsed() > STOPS_WITHIN;
         self.was_used_after_failure |= self.change_failed_at.is_some_and(is_late);
@@ -129,8 +130,8 @@ impl Failures {
         }
         match &mut self.changes_left {
             Some(0) => self.fail(EIO),
-            Some(left) => {
-                *left -= 1;
+            Some(changes_left) => {
+                *changes_left -= 1;
                 Ok(())
             }
             None => Ok(()),

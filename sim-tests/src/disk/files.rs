@@ -183,13 +183,13 @@ impl Files {
     /// Counts everything below the root.
     pub(super) fn usage(&self) -> Usage {
         let mut usage = Usage::default();
-        let mut left = vec![ROOT];
-        while let Some(inode) = left.pop() {
+        let mut unvisited = vec![ROOT];
+        while let Some(inode) = unvisited.pop() {
             usage.files += 1;
             match &self.inodes[&inode] {
                 Node::Dir(dir) => {
                     usage.rows += dir.store.as_ref().map_or(0, Store::len);
-                    left.extend(dir.names.values());
+                    unvisited.extend(dir.names.values());
                 }
                 Node::File(file) => usage.bytes += file.content.len(),
             }
@@ -250,7 +250,7 @@ impl Files {
         self.walk(path).into_iter().filter(|(_, node)| holds(node)).map(|(path, _)| path).collect()
     }
 
-    /// Flips a bit of a file. Returns whether it has any.
+    /// Flips a bit of a file, and makes its content durable. Returns `false` if the file is missing or empty.
     pub(super) fn flip(&mut self, path: &str, rng: &mut SmallRng) -> bool {
         let Ok(file) = self.file(path) else { return false };
         file.content = flipped(&file.content, rng).to_vec();

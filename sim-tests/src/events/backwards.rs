@@ -17,10 +17,11 @@ const PAGES_MAX: usize = 5;
 const PAGE_LEN: usize = 50;
 
 impl Tailers {
-    /// Reads the newest events at a node, page by page.
+    /// Reads the newest events at a node, page by page, and compares them with the log. Gives up if the node does not
+    /// respond or is overloaded.
     pub(super) async fn read_past_events(&self, node: Place) {
         let mut before = String::new();
-        let mut unread = None;
+        let mut unread_count = None;
         for _ in 0..PAGES_MAX {
             let path = format!("/cluster/v1/events?consistency=stale&limit={PAGE_LEN}&before={before}");
             let request = Request::get(path).header(ACCEPT, "application/json").body(Bytes::new());
@@ -37,15 +38,17 @@ impl Tailers {
             let Some((index, page)) = index_of(&response).zip(page) else {
                 return violated(format!("{} {:?}", response.status(), response.body()));
             };
-            let rest = self.oracle.with_event_log(|log| {
-                let end = unread.unwrap_or_else(|| log.number_after_index(index));
+
+            let checked = self.oracle.with_event_log(|log| {
+                // The first page starts at the newest event that the node has applied.
+                let end = unread_count.unwrap_or_else(|| log.number_after_index(index));
                 check_page(log, end, &page)
             });
-            match (rest, page.next) {
+            match (checked, page.next) {
                 (Err(found), _) => return violated(found),
                 (Ok(_), None) => return,
-                (Ok(rest), Some(next)) => {
-                    unread = Some(rest);
+                (Ok(older_count), Some(next)) => {
+                    unread_count = Some(older_count);
                     before = next;
                 }
             }
@@ -56,20 +59,21 @@ impl Tailers {
 
 /// Checks that a page lists the last of the first `end` events, newest first. Returns the number of older events.
 fn check_page(log: &EventLog, end: usize, page: &EventPage) -> Result<usize, String> {
-    let mut rest = end;
+    let mut older_count = end;
     for event in &page.events {
-        let id = event.id.parse::<EventId>().ok().filter(|id| log.behind(*id) == rest);
+        let is_newest_unread = |id: &EventId| log.behind(*id) == older_count;
+        let id = event.id.parse::<EventId>().ok().filter(is_newest_unread);
         let expected = id.and_then(|id| log.find(id));
         if !expected.is_some_and(|told| told.matches_received(&event.event, &event.data)) {
-            return Err(format!("{event:?} is not event {rest}"));
+            return Err(format!("{event:?} is not event {older_count}"));
         }
-        rest -= 1;
+        older_count -= 1;
     }
     // Deleted events may be missing, also those that the cluster deleted after its response.
-    if page.next.is_none() && rest > log.deleted_count_at(u64::MAX) {
-        return Err(format!("{rest} older events are missing"));
+    if page.next.is_none() && older_count > log.deleted_count_at(u64::MAX) {
+        return Err(format!("{older_count} older events are missing"));
     }
-    Ok(rest)
+    Ok(older_count)
 }
 
 #[cfg(test)]

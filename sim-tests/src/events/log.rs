@@ -80,7 +80,8 @@ impl Told {
 }
 
 impl EventLog {
-    /// Appends the events that streams must have for the next committed entry.
+    /// Appends the events that streams must have for the next committed entry, and notes how many old events it
+    /// deletes.
     pub(crate) fn heed(&mut self, committed: &Committed) {
         let index = committed.index;
         let at = json!(UtcTime::from_unix_nanos(committed.after.log_time().0));
@@ -162,7 +163,8 @@ impl EventLog {
         self.told.get(self.behind(id)).is_some_and(|next| next.id.index == id.index)
     }
 
-    /// The first of these events that a tailer still has to receive.
+    /// Returns the first event below the number `upto` that a tailer still has to receive. A tailer that follows no
+    /// stream counts as lacking the newest event.
     pub(crate) fn first_unreceived(&self, place: &TailPlace, upto: usize) -> Option<EventId> {
         if !place.follows {
             return self.told.last().map(|last| last.id);
@@ -243,6 +245,8 @@ impl EventLog {
         })
     }
 
+    /// Translates a workflow event; `None` if streams do not have it. Remembers each new request and its root, which
+    /// the events of its jobs need.
     fn workflow_event(&mut self, event: &WorkflowEvent) -> Option<StreamEvent> {
         if let WorkflowEvent::RequestCreated { request, policy, .. } = event {
             self.requests.insert(request.id, Arc::clone(request));
@@ -255,6 +259,7 @@ impl EventLog {
         self.request_event(event).filter(|(kind, ..)| !is_child || *kind == "job")
     }
 
+    /// Returns the kind, name and data that streams show for a workflow event; `None` if they do not have it.
     fn request_event(&self, event: &WorkflowEvent) -> Option<StreamEvent> {
         let id = event.request().to_string();
         Some(match event {

@@ -19,7 +19,9 @@ pub(crate) async fn keep_few(world: World, kept: Option<u64>) {
         let state = world.machines.oracle.committed_state();
         let first = state.history.first();
         let next = state.history.next();
-        let below = next.saturating_sub(kept.unwrap_or(u64::MAX)).min(first + TRIMMED_MAX);
+        // Without `kept`, all events stay. One command deletes at most `TRIMMED_MAX` of them.
+        let first_kept = next.saturating_sub(kept.unwrap_or(u64::MAX));
+        let below = first_kept.min(first + TRIMMED_MAX);
         if state.settings.events_max() != EVENTS_MAX {
             propose(&world, Command::SetSetting(Setting::EventsMax(EVENTS_MAX)));
         } else if below > first {

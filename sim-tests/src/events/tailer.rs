@@ -47,6 +47,7 @@ pub(crate) struct Tailer {
 }
 
 impl Tailer {
+    /// Creates a tailer with a random speed and a random filter of events, and registers its progress with `tailers`.
     pub(super) fn new(tailers: &Tailers, number: u64, load: &TailLoad, seed: u64) -> Self {
         let mut rng = SmallRng::seed_from_u64(seed);
         let is_slow = rng.random_bool(load.slow_odds);
@@ -104,6 +105,7 @@ impl Tailer {
                 self.report_undocumented(&format!("a stream with {}", head.status()));
             }
             Ok(Opened::Whole(response)) => self.handle_refusal(node, behind, &response),
+            // The node did not respond. The caller opens the next stream.
             Err(_) => {}
         }
     }
@@ -130,14 +132,17 @@ impl Tailer {
     fn begin(&mut self, node: Place, beginning: Beginning) {
         self.tell_oracle(node, Step::Begun(beginning));
         self.last = beginning.behind;
-        let (first, newest, is_mid_entry) = self.tailers.oracle.with_event_log(|log| {
-            let is_mid_entry = beginning.behind.is_some_and(|id| log.has_next_in_same_entry(id));
-            (log.first_of_stream(&beginning), log.number_after_index(beginning.index), is_mid_entry)
-        });
+
+        let oracle = &self.tailers.oracle;
+        let first = oracle.with_event_log(|log| log.first_of_stream(&beginning));
+        let newest = oracle.with_event_log(|log| log.number_after_index(beginning.index));
+        let is_mid_entry =
+            beginning.behind.is_some_and(|id| oracle.with_event_log(|log| log.has_next_in_same_entry(id)));
         let is_elsewhere = beginning.behind.is_some() && self.node.is_some_and(|before| before != node);
         sometimes!("a stream resumes at another node", is_elsewhere);
         sometimes!("a stream resumes in the middle of an entry", is_mid_entry);
         sometimes!("a stream starts long before the newest event", first + FAR < newest);
+
         let mut places = self.tailers.places.borrow_mut();
         let place = &mut places[self.number];
         place.told = first;
@@ -189,6 +194,8 @@ impl Tailer {
         self.remembered.push(id);
     }
 
+    /// Handles a response that is not a stream. If the next events are deleted, the tailer forgets its resume point.
+    /// An overloaded node may refuse, and any other status is a violation.
     fn handle_refusal(&mut self, node: Place, behind: Option<EventId>, response: &Response<Bytes>) {
         match (response.status(), behind) {
             (StatusCode::GONE, Some(behind)) => {

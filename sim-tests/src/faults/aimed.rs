@@ -54,6 +54,8 @@ pub enum AimedFault {
 
 pub(super) const KINDS: &[Kind] = &[Kind::new(at_rare_place), Kind::new(kills), Kind::new(stops)];
 
+/// Generates an [`AimedFault::AtRarePlace`], with the fault that then strikes the leader, the visiting node or the
+/// network.
 pub(super) fn at_rare_place(draw: &mut Draw) -> Fault {
     let then = match draw.rng.random_range(0..8) {
         0 | 1 => Fault::Process(ProcessFault::Kill(Target::Leader)),
@@ -95,6 +97,8 @@ impl AimedFault {
 }
 
 impl Strike {
+    /// Waits until a node reaches a place for the first time in the run, and ignores `skips` such events. Carries out
+    /// `fault` after `delay`, and again at later visits of the same place.
     async fn at_rare_place(&self, skips: u32, delay: Duration, fault: &Fault) {
         let mut visit = next_visit(skips, |visit| visit.is_first).await;
         for _ in 0..STRIKES_MAX {
@@ -112,7 +116,8 @@ impl Strike {
         }
     }
 
-    /// Calls half of the paths that `list` ever returns, each once.
+    /// Watches the commits for API paths that `list` has not returned before. Calls about half of them, each after a
+    /// random delay, and at most `CALLS_MAX`.
     async fn call_in_rare_states(&self, seed: u64, method: Method, list: fn(&State) -> Vec<String>) {
         let oracle = &self.world.machines.oracle;
         let mut rng = SmallRng::seed_from_u64(seed);
@@ -120,8 +125,8 @@ impl Strike {
         let mut calls = 0;
         while calls < CALLS_MAX {
             oracle.next_commit().await;
-            let new = list(&oracle.committed_state()).into_iter().find(|path| seen.insert(path.clone()));
-            let Some(path) = new else { continue };
+            let new_path = list(&oracle.committed_state()).into_iter().find(|path| seen.insert(path.clone()));
+            let Some(path) = new_path else { continue };
             if !rng.random_bool(0.5) {
                 continue;
             }

@@ -105,9 +105,9 @@ impl DiskFault {
             }
             Self::HangingSync(target) => {
                 let disk = machines.disk(strike.resolve(target));
-                let hangs = strike.lasts + strike.world.timing().lag_max() * 2;
-                disk.set_speed(DiskSpeed { sync: (hangs, hangs) });
-                tokio::time::sleep(hangs).await;
+                let hang_time = strike.lasts + strike.world.timing().lag_max() * 2;
+                disk.set_speed(exactly(hang_time));
+                tokio::time::sleep(hang_time).await;
                 disk.set_speed(DiskSpeed::default());
             }
             Self::SlowStorage(first, second) => {
@@ -173,15 +173,16 @@ impl DiskFault {
 /// the healed cluster. `elections` is the time for the election of a leader.
 pub(crate) async fn await_repairs(world: &World, elections: Duration) {
     let machines = &world.machines;
-    let hurt = machines.nodes_needing_repair();
-    for node in &hurt {
+    let damaged_nodes = machines.nodes_needing_repair();
+    for node in &damaged_nodes {
         machines.strike(*node, Loss::Process);
         world.boot_later(*node, READS_AGAIN_AFTER);
     }
-    let upto = machines.oracle.committed_state().index();
+
+    let committed_index = machines.oracle.committed_state().index();
     let start = Instant::now();
-    for node in hurt {
-        while machines.handle(node).is_none_or(|handle| handle.view().index() < upto) {
+    for node in damaged_nodes {
+        while machines.handle(node).is_none_or(|handle| handle.view().index() < committed_index) {
             if start.elapsed() > REPAIRED_WITHIN + elections {
                 let found = format!("node {node}: {:?}", machines.handle(node).map(|handle| handle.status()));
                 machines.oracle.violated("a node replaces its damaged state by itself", found);
@@ -198,6 +199,11 @@ pub(crate) async fn await_repairs(world: &World, elections: Duration) {
             sometimes!("a node has replaced its damaged data");
         }
     }
+}
+
+/// Every sync takes this long.
+fn exactly(sync_time: Duration) -> DiskSpeed {
+    DiskSpeed { sync: (sync_time, sync_time) }
 }
 
 /// A sync takes between half of this many milliseconds and all of them.
@@ -242,6 +248,8 @@ impl Strike {
         machines.has_undamaged_data(node) && damaged < (voters - 1) / 2
     }
 
+    /// Copies the disk of a node. At the end of the fault, restarts the node with the state of that copy, but with
+    /// its current log and snapshots.
     async fn stale_state(&self, target: Target) {
         let node = self.resolve(target);
         if !self.may_damage(node) {
@@ -275,9 +283,9 @@ impl Strike {
         self.world.boot_later(node, self.lasts);
     }
 
-    /// Copies a directory, starts the node again, and puts the copy back once all others know the new
-    /// incarnation. They recognise the copy by its boot count, until that has grown past theirs. So the node
-    /// gets only one incarnation on the copy.
+    /// Copies the data directory of a node, and restarts the node. Once all others know the new incarnation, restarts
+    /// it on the copy. They recognise the copy only while its boot count is not above the one that they know, so the
+    /// node gets only one incarnation on it.
     async fn restore(&self, target: Target) {
         let node = self.resolve(target);
         let machines = &self.world.machines;
@@ -288,6 +296,7 @@ impl Strike {
         let copy = machines.disk(node).copy();
         machines.strike(node, Loss::Process);
         self.world.boot(node);
+
         let has_joined = || {
             let newest = self.known_boot_count(node, node);
             newest > copied_boot
@@ -314,23 +323,26 @@ impl Strike {
         let node = self.resolve(target);
         let machines = &self.world.machines;
         // A node that has a handle has stored its boot count.
-        let copied = machines.handle(node).and(machines.incarnation_of(node));
+        let incarnation_at_copy = machines.handle(node).and(machines.incarnation_of(node));
         let copy = machines.disk(node).copy();
         tokio::time::sleep(self.lasts).await;
-        let is_same_incarnation = copied.is_some() && machines.incarnation_of(node) == copied;
+        let is_same_incarnation =
+            incarnation_at_copy.is_some() && machines.incarnation_of(node) == incarnation_at_copy;
         if !is_same_incarnation {
             return;
         }
-        let Some(last) = machines.handle(node).map(|handle| handle.status()) else { return };
-        let has_all = |other| {
+
+        let Some(status_before) = machines.handle(node).map(|handle| handle.status()) else { return };
+        let has_all_it_forgets = |other| {
             let Some(status) = machines.handle(other).map(|handle| handle.status()) else { return false };
             let has_other_leader = status.leader_id.is_some_and(|leader| leader.0 != node);
-            let has_applied_all = status.applied >= last.last_log.max(status.last_log);
-            has_other_leader && status.term == last.term && has_applied_all
+            let has_applied_all = status.applied >= status_before.last_log.max(status.last_log);
+            has_other_leader && status.term == status_before.term && has_applied_all
         };
-        if !self.others(node).all(has_all) || !self.may_damage(node) {
+        if !self.others(node).all(has_all_it_forgets) || !self.may_damage(node) {
             return;
         }
+
         self.record_step(node, "a disk is rolled back");
         machines.mark_needs_repair(node);
         machines.strike(node, Loss::Process);

@@ -214,7 +214,8 @@ impl GuidedFault {
 }
 
 impl Strike {
-    /// Waits at a failpoint, for one node or for the first that passes.
+    /// Arms a failpoint, so that `blow` strikes this node there, or any node if it is `None`. The first `spares`
+    /// passes are unharmed.
     pub(super) fn lay(&self, place: Failpoint, node: Option<Place>, spares: u32, blow: Blow) {
         let machines = Arc::downgrade(&self.world.machines);
         let blow = Box::new(move |node| {
@@ -239,7 +240,8 @@ impl Strike {
         self.longest_process_node_among(least, |_| true).await
     }
 
-    /// The same among the nodes that `is_wanted` accepts.
+    /// Returns the node with the process that will run for longest, among those that `is_wanted` accepts. Waits up to
+    /// `RUNNER_WITHIN` for a process with at least `least` left to run, and then accepts a shorter one.
     pub(super) async fn longest_process_node_among(
         &self,
         least: Duration,
@@ -249,7 +251,7 @@ impl Strike {
         let waits_until = Instant::now() + RUNNER_WITHIN;
         loop {
             let longest = processes.longest(&is_wanted);
-            let is_long = longest.as_ref().is_some_and(|(_, left)| *left >= least);
+            let is_long = longest.as_ref().is_some_and(|(_, time_left)| *time_left >= least);
             if is_long || Instant::now() >= waits_until {
                 return longest.map(|(process, _)| process.node);
             }
@@ -262,9 +264,11 @@ impl Strike {
         loop {
             let state = self.world.machines.oracle.committed_state();
             let mut hosts = state.records().map(|record| record.incarnation);
-            if let Some(host) = hosts.find(|host| {
-                state.workspaces_of(*host).next().is_some() && state.placed_under(*host).next().is_none()
-            }) {
+            let idle_host = hosts.find(|host| {
+                let has_workspace = state.workspaces_of(*host).next().is_some();
+                has_workspace && state.placed_under(*host).next().is_none()
+            });
+            if let Some(host) = idle_host {
                 return host.node.0;
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
@@ -287,17 +291,20 @@ impl Strike {
 async fn mute_until_lost(strike: Strike, target: Target, over_ms: i64, can_receive: bool) {
     let node = strike.resolve(target);
     let lost_after = strike.world.timing().owner_lost_after;
-    let over = Duration::from_millis(over_ms.unsigned_abs());
-    let until = if over_ms < 0 { lost_after.saturating_sub(over) } else { lost_after + over };
-    let last = Duration::from_millis(700).min(until);
+    let offset = Duration::from_millis(over_ms.unsigned_abs());
+    let mute_time = if over_ms < 0 { lost_after.saturating_sub(offset) } else { lost_after + offset };
+    let last_phase = Duration::from_millis(700).min(mute_time);
+
     let net = &strike.world.machines.net;
     net.begin(strike.number, strike.mute(node));
-    tokio::time::sleep(until - last).await;
+    tokio::time::sleep(mute_time - last_phase).await;
+
+    // In the last phase all disks are slow, which delays the commits around the loss.
     strike.set_speeds(&disk::slow(600));
     if !can_receive {
         net.begin(strike.number, strike.isolate(node));
     }
-    tokio::time::sleep(last).await;
+    tokio::time::sleep(last_phase).await;
     net.end(strike.number);
     tokio::time::sleep(AFTERMATH).await;
     strike.set_speeds(&DiskSpeed::default());
@@ -306,9 +313,9 @@ async fn mute_until_lost(strike: Strike, target: Target, over_ms: i64, can_recei
 /// Cuts the power of the next node that receives a snapshot. Only that shows whether it syncs in the right order.
 async fn power_loss_at_snapshot(strike: Strike, after: Duration) {
     let Strike { world, lasts, .. } = strike;
-    let (sender, mut receivers) = mpsc::unbounded_channel();
+    let (sender, mut receiving_nodes) = mpsc::unbounded_channel();
     world.machines.oracle.at_next_snapshot_step(Some(sender));
-    if let Ok(Some(node)) = tokio::time::timeout(lasts, receivers.recv()).await {
+    if let Ok(Some(node)) = tokio::time::timeout(lasts, receiving_nodes.recv()).await {
         tokio::time::sleep(after).await;
         world.machines.strike(node, Loss::Power);
         world.boot_later(node, DOWN);
@@ -323,9 +330,11 @@ async fn power_loss_at_acknowledgement(strike: Strike, after: Duration) {
     let Strike { world, lasts, .. } = &strike;
     // Calls under way get their responses first. So the next acknowledgement needs a slow sync.
     tokio::time::sleep(Duration::from_millis(50)).await;
+
     let (sender, acknowledged) = oneshot::channel();
     let machines = Arc::downgrade(&world.machines);
     world.machines.oracle.at_next_acknowledgement(Box::new(move || {
+        // Without a delay, the power is cut in the hook itself, before any other task runs.
         if after.is_zero()
             && let Some(machines) = machines.upgrade()
         {
@@ -334,13 +343,16 @@ async fn power_loss_at_acknowledgement(strike: Strike, after: Duration) {
         // The receiver may have given up.
         let _ = sender.send(());
     }));
+
     let is_acknowledged = tokio::time::timeout(*lasts, acknowledged).await.is_ok();
     if is_acknowledged && !after.is_zero() {
         tokio::time::sleep(after).await;
         world.machines.strike_all();
     }
+
     tokio::time::sleep(DOWN).await;
     strike.set_speeds(&DiskSpeed::default());
+    // Replace the hook, in case no write was acknowledged.
     world.machines.oracle.at_next_acknowledgement(Box::new(|| {}));
     world.boot_all();
 }

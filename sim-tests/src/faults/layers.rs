@@ -26,19 +26,24 @@ pub(crate) fn aimed_faults(swarm: &Swarm) -> Vec<Planned> {
 /// clocks, and stop requests.
 pub(crate) fn faults_of_scenario(swarm: &Swarm) -> Vec<Planned> {
     let mut layer = Layer::new(swarm);
-    // The calls of a scenario build on each other, so enough of them must succeed.
+    // The calls of a scenario build on each other, so enough of them must succeed. It therefore gets
+    // only every third and every sixth fault of these schedules.
     layer.planned.extend(schedule(swarm).into_iter().step_by(3));
     layer.planned.extend(Moment::Workers.schedule(swarm).into_iter().step_by(6));
-    for _ in 0..swarm.time.as_secs() / 30 {
-        layer.add(Duration::ZERO, 60_000.0, outage);
+    let outage_count = swarm.time.as_secs() / 30;
+    let outage_ms_max = 60_000.0;
+    for _ in 0..outage_count {
+        layer.add(Duration::ZERO, outage_ms_max, outage);
     }
+
     for definition in DEFINITIONS {
         if layer.draw.rng.random_bool(SETTING_ODDS) {
             layer.add_early(|draw| operator::set(draw, definition));
         }
     }
-    let rare = [clock::LEAP_KINDS, members::DEMOTION_KINDS, reads::KINDS].into_iter().flatten();
-    for kind in rare {
+
+    let rare_kinds = [clock::LEAP_KINDS, members::DEMOTION_KINDS, reads::KINDS].into_iter().flatten();
+    for kind in rare_kinds {
         if layer.draw.rng.random_bool(0.5) {
             layer.add(AIMED_FROM, 3_000.0, kind.draw);
         }

@@ -182,7 +182,8 @@ impl Strike {
         timeout(WAITS, self.world.machines.oracle.next_change_of_voters()).await.is_ok()
     }
 
-    /// Starts a node that is gone on its old data. The others must refuse it.
+    /// Starts a removed node on its old data, and kills it again later. The others must refuse it. `which` chooses
+    /// the node.
     async fn restart_removed_node(&self, which: u64) {
         let machines = &self.world.machines;
         let has_data = |node: &Place| machines.disk(*node).usage().rows > 0;
@@ -204,7 +205,8 @@ impl Strike {
         machines.net.nodes().any(|other| machines.machine(other).setup().seeds.contains(&address))
     }
 
-    /// Starts nodes again at new addresses. The operator names that of one node to the others.
+    /// Restarts the nodes at new addresses. The others get the new address of `named` as their seed. Does nothing if
+    /// several nodes have bootstrapped the cluster.
     fn relocate(&self, nodes: &[Place], named: Option<Place>) {
         // The bootstrap nodes would need a new configuration too.
         if self.world.founders() > 1 {
@@ -216,6 +218,7 @@ impl Strike {
             let address = machines.new_address();
             machines.machine(*node).set_up(|setup| setup.endpoint.address = address);
         }
+
         let seed = named.map(|named| machines.machine(named).setup().endpoint.address.to_string());
         for node in nodes {
             let seeds = match &seed {
@@ -227,12 +230,15 @@ impl Strike {
         }
     }
 
+    /// Partitions one follower of three voters, and asks to make the other follower a learner. With `kills_leader`,
+    /// the leader is then restarted. Both changes are undone at the end. Does nothing with another number of voters.
     async fn demote_beside_outage(&self, kills_leader: bool) {
         let machines = &self.world.machines;
         let leader = self.resolve(Target::Leader);
         let voters = machines.oracle.voters();
         let followers: Vec<Place> = voters.into_iter().flatten().filter(|node| *node != leader).collect();
         let [absent, demoted] = followers[..] else { return };
+
         machines.net.begin(self.number, self.isolate(absent));
         tokio::time::sleep(OUTAGE_STEP).await;
         self.change_role(demoted, Role::Any, Role::Learner).await;

@@ -119,10 +119,11 @@ const OVERTAKEN: (Duration, Duration) = (Duration::from_millis(1), Duration::fro
 
 impl NetworkFault {
     pub(super) async fn carry_out(self, strike: Strike) {
-        // A node may look healthy for this long, so shorter faults of these kinds would show nothing.
         let timing = strike.world.timing();
         let is_partial = matches!(self, Self::PortClosed(_) | Self::Mtu(..));
-        let longer = if is_partial { timing.lease + timing.lag_max() } else { Duration::ZERO };
+        // A partly reachable node may look healthy for this long, so a shorter fault would show nothing.
+        let extra_time = if is_partial { timing.lease + timing.lag_max() } else { Duration::ZERO };
+
         let rules = match self {
             Self::Isolate(target) => strike.isolate(strike.resolve(target)),
             Self::Mute(target) => strike.mute(strike.resolve(target)),
@@ -142,24 +143,24 @@ impl NetworkFault {
                 let bridge = strike.resolve(target);
                 split_in_halves(&strike.others(bridge).collect::<Vec<_>>())
             }
-            Self::Loss(p) => vec![Rule::Loss(p)],
-            Self::AnswerLoss(p) => vec![Rule::AnswerLoss(p)],
-            Self::Duplicate(p) => vec![Rule::Duplicate(p)],
-            Self::Replay(p) => vec![Rule::Replay(p)],
+            Self::Loss(odds) => vec![Rule::Loss(odds)],
+            Self::AnswerLoss(odds) => vec![Rule::AnswerLoss(odds)],
+            Self::Duplicate(odds) => vec![Rule::Duplicate(odds)],
+            Self::Replay(odds) => vec![Rule::Replay(odds)],
             Self::Delay(ms) => vec![Rule::Delay(Duration::from_millis(ms))],
             Self::Lag(target, ms) => {
                 let node = strike.resolve(target);
                 let most = Duration::from_millis(ms);
-                let both = |other| [Rule::Lag(node, other, most), Rule::Lag(other, node, most)];
-                strike.others(node).flat_map(both).collect()
+                let both_ways = |other| [Rule::Lag(node, other, most), Rule::Lag(other, node, most)];
+                strike.others(node).flat_map(both_ways).collect()
             }
-            Self::Damage(p) => vec![Rule::Damage(p)],
+            Self::Damage(odds) => vec![Rule::Damage(odds)],
             Self::Spikes(odds) => vec![Rule::Late { odds, by: SPIKE }],
             Self::Reorder(odds) => vec![Rule::Late { odds, by: OVERTAKEN }],
             Self::Clog(from, to) => strike.one_way_rule(from, to, Rule::Clog),
             Self::Swizzle(choice) => return strike.swizzle(choice).await,
-            Self::Breaks(p) => vec![Rule::Break(p)],
-            Self::Truncate(p) => vec![Rule::Truncate(p)],
+            Self::Breaks(odds) => vec![Rule::Break(odds)],
+            Self::Truncate(odds) => vec![Rule::Truncate(odds)],
             Self::HalfOpen(target) => vec![Rule::HalfOpen(strike.resolve(target))],
             Self::Bandwidth(bytes) => vec![Rule::Bandwidth(bytes)],
             Self::WrongPeer(dialled, responder) => {
@@ -175,8 +176,8 @@ impl NetworkFault {
             Self::PortClosed(target) => vec![Rule::PortClosed(strike.resolve(target))],
             Self::Mtu(target, bytes) => {
                 let node = strike.resolve(target);
-                let both = |other| [Rule::Mtu(node, other, bytes), Rule::Mtu(other, node, bytes)];
-                strike.others(node).flat_map(both).collect()
+                let both_ways = |other| [Rule::Mtu(node, other, bytes), Rule::Mtu(other, node, bytes)];
+                strike.others(node).flat_map(both_ways).collect()
             }
             Self::RoundTrip(ms) => {
                 let nodes: Vec<Place> = strike.world.machines.net.nodes().collect();
@@ -187,7 +188,7 @@ impl NetworkFault {
                 Rule::slow_link(node, strike.others(node), bytes)
             }
         };
-        strike.during(rules, longer).await;
+        strike.during(rules, extra_time).await;
     }
 }
 
@@ -221,6 +222,8 @@ impl Strike {
         if from == to { Vec::new() } else { vec![rule(from, to)] }
     }
 
+    /// Returns the rules that partition the leader and as many followers as still form a minority from the rest.
+    /// `choice` decides which followers.
     fn leader_in_minority(&self, choice: u64) -> Vec<Rule> {
         let leader = self.resolve(Target::Leader);
         let mut others: Vec<Place> = self.others(leader).collect();
@@ -236,13 +239,14 @@ impl Strike {
         self.others(dialled).map(|from| Rule::Misroute(from, dialled, stranger)).collect()
     }
 
-    /// Holds back some nodes one by one in the first half of its time, and releases them in the second.
+    /// Holds back the messages of random nodes, one more node at a time in the first half of the fault. Releases them
+    /// in another order in the second half.
     async fn swizzle(&self, choice: u64) {
         let net = &self.world.machines.net;
         let mut rng = SmallRng::seed_from_u64(choice);
         let mut chosen: Vec<Place> = net.nodes().filter(|_| rng.random_bool(0.5)).collect();
         let pause = self.lasts / (2 * chosen.len().max(1) as u32);
-        let clogged = |nodes: &[Place]| -> Vec<Rule> {
+        let clog_rules = |nodes: &[Place]| -> Vec<Rule> {
             let mut rules = Vec::new();
             for &node in nodes {
                 for other in self.others(node) {
@@ -251,14 +255,16 @@ impl Strike {
             }
             rules
         };
+
+        // Each `begin` replaces the earlier rules of this fault.
         chosen.shuffle(&mut rng);
         for count in 1..=chosen.len() {
-            net.begin(self.number, clogged(&chosen[..count]));
+            net.begin(self.number, clog_rules(&chosen[..count]));
             tokio::time::sleep(pause).await;
         }
         chosen.shuffle(&mut rng);
         while chosen.pop().is_some() {
-            net.begin(self.number, clogged(&chosen));
+            net.begin(self.number, clog_rules(&chosen));
             tokio::time::sleep(pause).await;
         }
         net.end(self.number);

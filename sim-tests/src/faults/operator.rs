@@ -132,14 +132,14 @@ pub(crate) async fn keep_undrained(world: World) {
         let state = world.machines.oracle.committed_state();
         for record in state.records() {
             let node = record.incarnation.node;
-            let leaves = match state.members.get(node) {
+            let is_leaving_cluster = match state.members.get(node) {
                 Some(Member::Present(member)) => member.role == Role::Leaving,
                 // The record of a removed node stays as it was.
                 Some(Member::Removed(_)) => continue,
                 None => state.workers.get(node).is_some_and(|worker| worker.is_leaving),
             };
-            if record.draining != leaves {
-                set_drained(&world, node.0, leaves).await;
+            if record.draining != is_leaving_cluster {
+                set_drained(&world, node.0, is_leaving_cluster).await;
             }
         }
         tokio::time::sleep(Duration::from_millis(500)).await;
@@ -170,13 +170,13 @@ pub(crate) async fn set_drained(world: &World, node: Place, is_drained: bool) {
     post_to_any_node(world, &path, &Bytes::new()).await;
 }
 
-/// Calls one node after another until one responds.
+/// Sends a POST request to one node after another, until one responds with success.
 async fn post_to_any_node(world: &World, path: &str, body: &Bytes) {
     let net = &world.machines.net;
-    for through in net.nodes() {
+    for node in net.nodes() {
         let call = Request::post(path).header(CONTENT_TYPE, "application/json").body(body.clone());
         let call = call.expect("its parts are legal");
-        if net.http(through, call, PATIENCE).await.is_ok_and(|it| it.status().is_success()) {
+        if net.http(node, call, PATIENCE).await.is_ok_and(|response| response.status().is_success()) {
             return;
         }
     }

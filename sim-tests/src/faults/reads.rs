@@ -73,10 +73,11 @@ impl ReadFault {
                 strike.set_speeds(&DiskSpeed::default());
             }
             Self::ReadsAtDeposedLeader => {
-                let ways = followers.iter().flat_map(|follower| [(leader, *follower), (*follower, leader)]);
-                let cut =
-                    |(from, to)| [Channel::Raft, Channel::Heartbeat].map(|it| Rule::CutChannel(from, to, it));
-                net.begin(strike.number, ways.flat_map(cut).collect());
+                let links = followers.iter().flat_map(|follower| [(leader, *follower), (*follower, leader)]);
+                let cut = |(from, to)| {
+                    [Channel::Raft, Channel::Heartbeat].map(|channel| Rule::CutChannel(from, to, channel))
+                };
+                net.begin(strike.number, links.flat_map(cut).collect());
                 strike.write_and_read_often(strike.resolve(Target::Follower(0)), &[leader]).await;
             }
             Self::ReadsAtLaggingFollower(which, lag_ms) => {
@@ -108,21 +109,23 @@ impl Strike {
         join_all((0..WRITES).map(later)).await;
     }
 
-    /// Writes through one node. As soon as that is acknowledged, reads through others.
+    /// Writes a variable through `writer`. As soon as that is acknowledged, reads it through all `readers`, and
+    /// reports a violation if one responds from an older log index.
     pub(super) async fn write_and_read(&self, writer: Place, readers: &[Place]) {
         let machines = &self.world.machines;
-        let index_at = async |node, request: http::request::Builder| {
+        let response_index = async |node, request: http::request::Builder| {
             let request = request.body(Bytes::new()).expect("its parts are legal");
             let response = machines.net.http(node, request, TIMEOUT).await.ok()?;
             let index = index_of(&response)?;
             let shows_state = response.status().is_success() || response.status() == 404;
             if shows_state { Some(index) } else { None }
         };
-        let Some(written) = index_at(writer, Request::put(VARIABLE)).await else { return };
+        let Some(written) = response_index(writer, Request::put(VARIABLE)).await else { return };
+
         // Name the consistency, because a plan may have changed the default of reads.
         let linearizable = format!("{VARIABLE}?consistency=linearizable");
-        let read = async |node: &Place| {
-            let Some(index) = index_at(*node, Request::get(&linearizable)).await else { return };
+        let check_read = async |node: &Place| {
+            let Some(index) = response_index(*node, Request::get(&linearizable)).await else { return };
             probes::judged(NAME);
             if index < written {
                 let default = machines.oracle.committed_state().settings.read_consistency();
@@ -133,6 +136,6 @@ impl Strike {
                 machines.oracle.violated(NAME, found);
             }
         };
-        join_all(readers.iter().map(read)).await;
+        join_all(readers.iter().map(check_read)).await;
     }
 }

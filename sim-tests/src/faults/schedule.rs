@@ -26,32 +26,36 @@ pub struct Swarm {
 pub fn schedule(swarm: &Swarm) -> Vec<Planned> {
     let mut rng = SmallRng::seed_from_u64(swarm.seed);
     let density = Density::draw(&mut rng);
+
     let kind_odds = density.kind_odds();
-    let mut drawn: Vec<Vec<&Kind>> = Vec::new();
+    let mut chosen_families: Vec<Vec<&Kind>> = Vec::new();
     for family in families() {
         let kinds: Vec<&Kind> = family.iter().filter(|_| rng.random_bool(kind_odds)).collect();
         if !kinds.is_empty() {
-            drawn.push(kinds);
+            chosen_families.push(kinds);
         }
     }
-    let (preferred, times) = density.preferred();
-    if let Some(one) = preferred.choose(&mut rng) {
-        drawn.extend(std::iter::repeat_n(vec![*one], times));
+    // One preferred kind counts as several families, so that it is chosen more often.
+    let (preferred, weight) = density.preferred();
+    if let Some(kind) = preferred.choose(&mut rng) {
+        chosen_families.extend(std::iter::repeat_n(vec![*kind], weight));
     }
+
     let gap_ms_max = rng.random_range(density.gap_ms_max());
     let long_odds = density.long_odds();
     let long_ms = 4_000..(2 * swarm.timing.owner_lost_after).as_millis() as u64;
     let mut draw = Draw { rng: SmallRng::seed_from_u64(rng.random()), nodes: swarm.nodes };
+
     let mut planned = Vec::new();
     let mut at = Duration::from_secs(2);
-    while !drawn.is_empty() {
+    while !chosen_families.is_empty() {
         at += Duration::from_millis(rng.random_range(100..=gap_ms_max));
         if at >= swarm.time {
             break;
         }
         let lasts_ms = if rng.random_bool(long_odds) { long_ms.clone() } else { 50..4_000 };
         let lasts = Duration::from_millis(rng.random_range(lasts_ms));
-        let family = &drawn[rng.random_range(0..drawn.len())];
+        let family = &chosen_families[rng.random_range(0..chosen_families.len())];
         let kind = &family[rng.random_range(0..family.len())];
         let is_strike = density == Density::Crowded && rng.random_bool(STRIKE_ODDS);
         let fault = if is_strike { guided::somewhere(&mut draw) } else { (kind.draw)(&mut draw) };

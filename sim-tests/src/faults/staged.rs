@@ -194,11 +194,8 @@ impl StagedFault {
                 let node = strike.resolve(target);
                 strike.world.machines.strike(node, Loss::Process);
                 tokio::time::sleep(DOWN).await;
-                strike
-                    .world
-                    .machines
-                    .net
-                    .begin(strike.number, strike.cut_channel_to(node, Channel::Heartbeat));
+                let no_heartbeats = strike.cut_channel_to(node, Channel::Heartbeat);
+                strike.world.machines.net.begin(strike.number, no_heartbeats);
                 strike.world.boot(node);
                 tokio::time::sleep(strike.lasts / 2).await;
                 operator::start_work_on_all_nodes(&strike.world).await;
@@ -242,9 +239,10 @@ impl StagedFault {
             Self::CellSilent(target, over_ms, kills_leader) => {
                 let node = strike.resolve(target);
                 let silent_after = liveness::cell_silent_after(strike.world.timing());
-                let over = Duration::from_millis(over_ms.unsigned_abs());
-                let until = if over_ms < 0 { silent_after.saturating_sub(over) } else { silent_after + over };
-                strike.with_rules_for(strike.mute(node), until).await;
+                let offset = Duration::from_millis(over_ms.unsigned_abs());
+                let mute_time =
+                    if over_ms < 0 { silent_after.saturating_sub(offset) } else { silent_after + offset };
+                strike.with_rules_for(strike.mute(node), mute_time).await;
                 if kills_leader {
                     let leader = strike.resolve(Target::Leader);
                     strike.world.machines.strike(leader, Loss::Process);
@@ -305,7 +303,8 @@ impl Strike {
         self.with_rules_for(self.isolate(node), away).await;
     }
 
-    /// A leader declares a node lost, although the next leader receives its messages. This must have no
+    /// Mutes a node until `early` before it would be declared lost, and then cuts the Raft connections of the leader.
+    /// That leader may still declare the node lost, while the next one receives its messages. This must have no
     /// effect.
     async fn let_deposed_leader_declare_lost(&self, target: Target, early: Duration) {
         let node = self.resolve(target);
@@ -316,14 +315,17 @@ impl Strike {
         let timing = self.world.timing();
         let net = &self.world.machines.net;
         self.with_rules_for(self.mute(node), timing.owner_lost_after.saturating_sub(early)).await;
+
         let both_ways = |other| {
             let cut = |from, to| Rule::CutChannel(from, to, Channel::Raft);
             [cut(leader, other), cut(other, leader)]
         };
-        let deposed: Vec<Rule> = self.others(leader).flat_map(both_ways).collect();
-        net.begin(self.number, [self.mute(node), deposed.clone()].concat());
+        let leader_cut: Vec<Rule> = self.others(leader).flat_map(both_ways).collect();
+        net.begin(self.number, [self.mute(node), leader_cut.clone()].concat());
         tokio::time::sleep(early + timing.ack_age_max).await;
-        net.begin(self.number, deposed);
+
+        // The node can be heard again, while the old leader stays cut off.
+        net.begin(self.number, leader_cut);
         operator::start_work_on_all_nodes(&self.world).await;
         tokio::time::sleep(3 * timing.election_max).await;
         net.end(self.number);
@@ -336,11 +338,12 @@ impl Strike {
         let machines = &self.world.machines;
         let is_follower = |node| node != leader && !machines.is_worker(node);
         let Some(node) = self.longest_process_node_among(LONG_RUN, is_follower).await else { return };
+
         let is_leaving = || {
             let record = machines.oracle.committed_state().nodes.get(&NodeId(node)).cloned();
             record.is_some_and(|record| record.leaving)
         };
-        let left = tokio::task::spawn_local(operator::leave(self.clone(), node));
+        let leave_task = tokio::task::spawn_local(operator::leave(self.clone(), node));
         let leave_committed = async {
             while !is_leaving() {
                 tokio::time::sleep(POLL_INTERVAL).await;
@@ -349,8 +352,8 @@ impl Strike {
         if tokio::time::timeout(DOWN * 8, leave_committed).await.is_ok() {
             let cut = self.others(node).map(|other| Rule::CutChannel(node, other, Channel::Forward));
             machines.net.begin(self.number, cut.collect());
-            // The node may crash before.
-            let _ = tokio::time::timeout(LEAVE_TIMEOUT, left).await;
+            // The wait is limited, because the node may crash before it has left.
+            let _ = tokio::time::timeout(LEAVE_TIMEOUT, leave_task).await;
             machines.net.end(self.number);
         }
     }
@@ -375,16 +378,17 @@ impl Strike {
         let leader = self.resolve(Target::Leader);
         let (sender, truncated) = oneshot::channel();
         let machines = Arc::downgrade(&self.world.machines);
-        let blow = Box::new(move |node| {
+        let slow_down_disk = Box::new(move |node| {
             if let Some(machines) = machines.upgrade() {
                 machines.disk(node).set_speed(disk::slow(4_000));
             }
             // The receiver may have given up.
             let _ = sender.send(());
         });
+
         self.depose(leader).await;
         let name = truncation().name();
-        probes::lay(self.number, Ambush { name, node: Some(leader), spares: 0, blow });
+        probes::lay(self.number, Ambush { name, node: Some(leader), spares: 0, blow: slow_down_disk });
         if tokio::time::timeout(EFFECT_TIMEOUT, truncated).await.is_ok() {
             tokio::time::sleep(after).await;
             self.world.machines.strike(leader, loss);
@@ -394,7 +398,8 @@ impl Strike {
         self.world.machines.disk(leader).set_speed(DiskSpeed::default());
     }
 
-    /// A node gets no response to its commands, and then refusals. It must not conclude that nothing happened.
+    /// Drops the responses to the commands that a node forwards, and then fills the disk of the leader, so that it
+    /// refuses them. The node must not conclude that nothing happened.
     async fn refuse_in_doubt(&self, target: Target) {
         let node = self.resolve(target);
         let leader = self.resolve(Target::Leader);
@@ -402,6 +407,7 @@ impl Strike {
             return;
         }
         let machines = &self.world.machines;
+        // A slow disk keeps the node from seeing that its commands were executed.
         machines.disk(node).set_speed(disk::slow(6_000));
         self.with_rules_for(self.cut_channel_to(node, Channel::Forward), Duration::from_millis(1_200)).await;
         machines.disk(leader).set_room(Some(10_000));
@@ -411,25 +417,25 @@ impl Strike {
         self.check_stopped_writing(leader);
     }
 
-    /// Renews the lease of a node that is being declared lost, and keeps it from learning that. It then runs
-    /// something only if it got the work while the others received nothing from it.
+    /// Mutes a node until `over_ms` after it is due to be declared lost. Then it can renew its lease, but receives no
+    /// Raft messages, so it does not learn of its loss. With `leader_dies`, the leader is killed at that moment.
     async fn unmute_around_loss(&self, target: Target, over_ms: i64, leader_dies: bool) {
         const CUT_BEFORE_LOSS: Duration = Duration::from_millis(600);
         let node = self.resolve(target);
         let net = &self.world.machines.net;
         self.with_rules_for(self.mute(node), self.lost_after().saturating_sub(CUT_BEFORE_LOSS)).await;
+
+        // The node can run something afterwards only if it gets the work while it is mute.
         self.set_speeds(&disk::slow(1_000));
         let world = self.world.clone();
         drop(tokio::task::spawn_local(async move { operator::start_work_on_all_nodes(&world).await }));
         let raft_cut = self.cut_channel_to(node, Channel::Raft);
         net.begin(self.number, [self.mute(node), raft_cut.clone()].concat());
         let over = Duration::from_millis(over_ms.unsigned_abs());
-        tokio::time::sleep(if over_ms < 0 {
-            CUT_BEFORE_LOSS.saturating_sub(over)
-        } else {
-            CUT_BEFORE_LOSS + over
-        })
-        .await;
+        let until_unmuted =
+            if over_ms < 0 { CUT_BEFORE_LOSS.saturating_sub(over) } else { CUT_BEFORE_LOSS + over };
+        tokio::time::sleep(until_unmuted).await;
+
         if leader_dies {
             let leader = self.resolve(Target::Leader);
             self.world.machines.strike(leader, Loss::Process);

@@ -41,6 +41,8 @@ pub(super) const KINDS: &[Kind] = &[
 ];
 
 impl VersionsFault {
+    /// Asks for the next cluster version, and strikes around that moment. Does nothing if the cluster has the newest
+    /// version.
     pub(super) async fn carry_out(self, strike: Strike) {
         let world = &strike.world;
         if world.machines.oracle.committed_state().version() >= versions::NEWEST {

@@ -123,13 +123,13 @@ impl WorkerFault {
             return;
         }
         let servers: Vec<Place> = machines.net.nodes().collect();
-        let chosen = |which| strike.resolve(Target::Worker(which));
+        let worker = |which| strike.resolve(Target::Worker(which));
         match self {
             Self::GatewayLost(which) => {
-                let Some(gateway) = machines.net.gateway_of(chosen(which)) else { return };
+                let Some(gateway) = machines.net.gateway_of(worker(which)) else { return };
                 strike.stop_node(gateway, Loss::Process);
                 strike
-                    .with_rules_for(cut_between(&[chosen(which)], &servers), timing.silent_after() * 3 / 2)
+                    .with_rules_for(cut_between(&[worker(which)], &servers), timing.silent_after() * 3 / 2)
                     .await;
             }
             Self::GatewayLags(which) => {
@@ -139,15 +139,15 @@ impl WorkerFault {
             Self::RunnerApart => strike.partition_busy_worker(timing, false).await,
             Self::BreaksAfterCommit(which) => {
                 // `break_after_commits` loops for ever, so the timeout always ends it.
-                let _ = timeout(strike.lasts + EXTRA_WAIT, strike.break_after_commits(chosen(which))).await;
+                let _ = timeout(strike.lasts + EXTRA_WAIT, strike.break_after_commits(worker(which))).await;
             }
             Self::Copied(which) => {
                 // A copy that is not refused has taken the place of the worker. Its operator then ends it.
                 let patience = timing.connection_idle_max() * 4;
-                let _ = timeout(patience, strike.world.run_copy(chosen(which))).await;
+                let _ = timeout(patience, strike.world.run_copy(worker(which))).await;
             }
             Self::Alarm(which, ms) => {
-                let _alarm = machines.link(chosen(which)).map(RaisedAlarm::of);
+                let _alarm = machines.link(worker(which)).map(RaisedAlarm::of);
                 tokio::time::sleep(Duration::from_millis(ms)).await;
             }
             Self::AllWorkersApart(ms) => {
@@ -192,8 +192,8 @@ impl Strike {
     /// Partitions a busy worker until it is declared lost. With `has_gateway`, its gateway is on its side.
     async fn partition_busy_worker(&self, timing: WorkerTiming, has_gateway: bool) {
         let machines = &self.world.machines;
-        let silence = timing.lost_after + LOST_WITHIN;
-        let Some(worker) = self.longest_process_node_among(silence, |node| machines.is_worker(node)).await
+        let until_lost = timing.lost_after + LOST_WITHIN;
+        let Some(worker) = self.longest_process_node_among(until_lost, |node| machines.is_worker(node)).await
         else {
             return;
         };
@@ -202,21 +202,24 @@ impl Strike {
             _ => vec![worker],
         };
         let others: Vec<Place> = machines.all().into_iter().filter(|node| !side.contains(node)).collect();
-        self.during(cut_between(&side, &others), silence).await;
+        self.during(cut_between(&side, &others), until_lost).await;
     }
 
     /// Breaks the connections of a worker after each commit that leaves it fewer tries, tasks or instances.
     async fn break_after_commits(&self, worker: Place) {
         let machines = &self.world.machines;
-        let count = || {
+        let work_counts = || {
             let state = machines.oracle.committed_state();
-            let given = state.record(NodeId(worker)).map(|record| Assignment::of(&state, record.incarnation));
-            given.map_or([0; 3], |given| [given.tries.len(), given.tasks.len(), given.instances.len()])
+            let assignment =
+                state.record(NodeId(worker)).map(|record| Assignment::of(&state, record.incarnation));
+            assignment.map_or([0; 3], |assignment| {
+                [assignment.tries.len(), assignment.tasks.len(), assignment.instances.len()]
+            })
         };
-        let mut before = count();
+        let mut before = work_counts();
         loop {
             machines.oracle.next_commit().await;
-            let now = count();
+            let now = work_counts();
             if now.iter().zip(before).any(|(now, before)| *now < before) {
                 sometimes!("a connection breaks between a commit and its response");
                 machines.net.break_pipes(worker);

@@ -198,6 +198,7 @@ impl Drivers for SimDrivers {
         .boxed()
     }
 
+    /// Creates the driver of an instance, and the addresses at which it is reachable.
     fn instance(
         &self,
         key: &ActualKey,
@@ -205,25 +206,28 @@ impl Drivers for SimDrivers {
         definition: &Definition,
         has_tls: bool,
     ) -> Result<DrivenUnit, DriverError> {
+        // An instance keeps the TLS mode with which it began, also after a restart of its node.
         let mut tls_by_guid = self.has_tls.lock().expect("nothing panics while holding it");
         let has_tls = *tls_by_guid.entry(instance.instance_guid).or_insert(has_tls);
         let unit = Unit::Instance { key: key.clone(), instance };
         let contents =
             Contents::new(&definition.rootfs, &definition.env, &definition.sandbox, definition.bindings());
         let driver = self.driver(unit, instance.instance_guid, &definition.ports, contents)?;
+
         let mappings = driver
             .ports
             .ports()
             .iter()
-            .map(|it| PortMapping { container_port: it.container, host_port: it.host });
+            .map(|port| PortMapping { container_port: port.container, host_port: port.host });
+        let tunnel_port = definition.sandbox.network.as_ref().map(|_| TunnelPort {
+            port: 1,
+            token: instance.instance_guid.to_be_bytes(),
+            secret: has_tls.then_some([7; 32]),
+        });
         let net = NetInfo {
             address: self.address().to_string().into(),
             ports: mappings.collect(),
-            tunnel_port: definition.sandbox.network.as_ref().map(|_| TunnelPort {
-                port: 1,
-                token: instance.instance_guid.to_be_bytes(),
-                secret: has_tls.then_some([7; 32]),
-            }),
+            tunnel_port,
             has_filter: has_tls && has_own_network(&definition.rootfs, &definition.sandbox),
             ..NetInfo::default()
         };
@@ -259,8 +263,9 @@ impl Drivers for SimDrivers {
         _: CancellationToken,
     ) -> BoxFuture<'static, Result<(), DriverError>> {
         let rootfs = Arc::clone(&definition.rootfs);
-        let draw = u128::from(version) << 32 | u128::from(key.index);
-        async move { images::pull(&rootfs, draw).await }.boxed()
+        // No instance exists yet, so version and index take the place of its guid, which seeds the pull.
+        let seed = u128::from(version) << 32 | u128::from(key.index);
+        async move { images::pull(&rootfs, seed).await }.boxed()
     }
 
     fn has_volume(&self, name: &str) -> BoxFuture<'static, Result<bool, DriverError>> {
@@ -336,6 +341,8 @@ impl Driver for SimDriver {
         self.ask(Order::End).map(drop).boxed()
     }
 
+    /// Asks the guardian to start the process under the next number. A process without a path runs the entrypoint of
+    /// the image.
     fn start(&self, mut process: Process) -> BoxFuture<'_, Result<RunningProcess, DriverError>> {
         if let ("", [program, args @ ..]) = (&*process.path, &self.contents.entrypoint[..]) {
             process.path = program.as_str().into();
@@ -344,9 +351,9 @@ impl Driver for SimDriver {
         let number = ProcessNo(self.last_number.fetch_add(1, Ordering::Relaxed) + 1);
         let (end, ended) = oneshot::channel();
         let start = Box::new(UnitStart { options: self.options(&process), number, process, end });
-        let answered = self.ask(|response| Order::Start(start, response));
+        let start_result = self.ask(|response| Order::Start(start, response));
         async move {
-            let started = answered.await.map_err(|_| DriverError::Process(guardian_gone()))?;
+            let started = start_result.await.map_err(|_| DriverError::Process(guardian_gone()))?;
             let is_executed = started?;
             let executed = ready(is_executed).boxed();
             let end = ended.map(|end| end.unwrap_or_else(|_| ProcessEnd::Failed(guardian_gone()))).boxed();

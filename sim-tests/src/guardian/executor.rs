@@ -116,6 +116,7 @@ impl Executor for SimExecutor {
         self.line.tell(Message::Adopt(keys));
     }
 
+    /// Asks the guardian to start the process. If it was started before, returns its status instead.
     fn start(&self, spec: StartSpec) -> BoxFuture<'static, Result<StartOutcome, StartRefused>> {
         let key = spec.key;
         let reports = Arc::clone(&self.reports);
@@ -126,6 +127,7 @@ impl Executor for SimExecutor {
                 StartResponse::Registered(ProcessStage::Running) => {
                     Ok(StartOutcome::Before(ProcessStatus::Running))
                 }
+                // The outcome is missing if the node has already told the guardian to forget the process.
                 StartResponse::Registered(ProcessStage::Ended) => match reports.lock().get(&key) {
                     Some(outcome) => Ok(StartOutcome::Before(ProcessStatus::Ended(Arc::clone(outcome)))),
                     None => Err(StartRefused::Settled { key }),
@@ -149,20 +151,21 @@ impl Executor for SimExecutor {
         }
     }
 
+    /// Lists the processes that the guardian knows. Leaves out ended ones whose outcome this node does not hold.
     fn register(&self) -> BoxFuture<'static, Result<Vec<RegisterEntry>, GuardianGone>> {
         let reports = Arc::clone(&self.reports);
         let asked = self.line.ask(Message::List);
         async move {
             let entries = asked.await?;
             let ended = reports.lock();
-            let status = |(key, stage)| match stage {
+            let to_entry = |(key, stage)| match stage {
                 ProcessStage::Running => Some(RegisterEntry { key, status: ProcessStatus::Running }),
                 ProcessStage::Ended => {
                     let outcome = Arc::clone(ended.get(&key)?);
                     Some(RegisterEntry { key, status: ProcessStatus::Ended(outcome) })
                 }
             };
-            Ok(entries.into_iter().filter_map(status).collect())
+            Ok(entries.into_iter().filter_map(to_entry).collect())
         }
         .boxed()
     }
@@ -218,6 +221,7 @@ impl Executor for SimExecutor {
         &self,
         key: TryKey,
     ) -> BoxFuture<'static, Result<Arc<dyn BlobSource>, ArtifactError>> {
+        // Exit codes from 128 on stand for signals.
         let has_exited = self.reports.lock().get(&ProcessKey::Try(key)).is_some_and(|ended| ended.exit < 128);
         let archive: Arc<dyn BlobSource> =
             Arc::new(Bytes::from(artifact_of(&(key.request, key.job, key.try_no))));

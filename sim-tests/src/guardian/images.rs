@@ -91,8 +91,9 @@ pub(super) fn built(key: TryKey) -> (ImageId, ImageFiles) {
     (ImageId { name: "built".into(), sha256: sha256::of(manifest.expect("it is in memory")) }, files)
 }
 
-/// `docker:///slow` takes some seconds. So does `docker:///flaky`, which then fails for every second instance, and
-/// [`MISSING_IMAGE`], which always does. All other images are present.
+/// Simulates the pull of an image. `docker:///slow` takes some seconds. So does `docker:///flaky`, which then fails
+/// for every second instance, and [`MISSING_IMAGE`], which always does. All other images are present. The guid
+/// decides the duration and the failure.
 pub(super) async fn pull(rootfs: &str, guid: u128) -> Result<(), DriverError> {
     let draw = xxh3_64(&guid.to_be_bytes());
     let fails = match rootfs {

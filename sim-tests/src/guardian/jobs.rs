@@ -39,6 +39,8 @@ pub(super) struct Child {
 }
 
 impl Guardian {
+    /// Starts the process of a try, unless it is known already, no incarnation has begun, or the lease is over. Its
+    /// behaviour and its end are decided here, in advance.
     pub(super) fn start(&mut self, spec: &StartSpec) -> StartResponse {
         let ProcessKey::Try(key) = spec.key else {
             unreachable!("calls are not simulated");
@@ -53,25 +55,29 @@ impl Guardian {
         }
         self.kept.enter(spec);
         let grace = spec.grace;
+
+        // Decide what the process does.
         let Post { node, processes, clock, scarcity, oracle, stand_ins, .. } = &self.post;
         let (spec, launch) = &launcher::unwrap(spec);
         let given = launcher::given(spec, launch);
         let is_spawned = !self.rng.random_ratio(scarcity.load(Ordering::Relaxed), 1_000);
-        let course = match stand_ins {
+        let behaviour = match stand_ins {
             _ if !is_spawned => Err(program::spawn_failure(&mut self.rng)),
             Some(stand_ins) => Ok(stand_in::step_course(stand_ins, oracle, key, launch, &mut self.rng)),
             None => program::course(spec)
-                .map(|course| launcher::add_launcher_effects(key, launch, &given, course)),
+                .map(|behaviour| launcher::add_launcher_effects(key, launch, &given, behaviour)),
         };
-        let ignores_sigterm = course.as_ref().is_ok_and(|course| course.ignores_sigterm);
-        let starting = self.rng.random_range(Duration::ZERO..START_MAX);
-        let takes = starting + course.as_ref().map_or(Duration::ZERO, |course| course.runs + course.lingers);
-        let since_start = |at: Instant| {
+        let ignores_sigterm = behaviour.as_ref().is_ok_and(|behaviour| behaviour.ignores_sigterm);
+        let startup_time = self.rng.random_range(Duration::ZERO..START_MAX);
+        let lifetime = startup_time
+            + behaviour.as_ref().map_or(Duration::ZERO, |behaviour| behaviour.runs + behaviour.lingers);
+
+        let micros_since_start = |at: Instant| {
             u64::try_from((at - self.post.start).as_micros()).expect("a run is shorter than 500 years")
         };
-        let ends_at = Instant::now() + takes;
-        let started_us = since_start(Instant::now());
-        let foreseen_us = since_start(ends_at);
+        let ends_at = Instant::now() + lifetime;
+        let started_us = micros_since_start(Instant::now());
+        let foreseen_us = micros_since_start(ends_at);
         let number = processes.started(Process {
             key,
             node: *node,
@@ -85,6 +91,8 @@ impl Guardian {
             given,
         });
         let tried = (key.request, key.job, key.try_no);
+
+        // `chatty` writes a log while it runs.
         if spec.program == "chatty" && is_spawned && stand_ins.is_none() {
             self.post.logs.begin(tried, spec.args[2].parse().expect("it is the id of the root request"));
         }
@@ -93,12 +101,12 @@ impl Guardian {
             tried,
             program: spec.program.clone(),
             started_at: clock.wall(),
-            stdout: course.as_ref().map(|course| course.stdout.clone()).unwrap_or_default(),
-            flooded: course.as_ref().map_or(0, |course| course.flooded),
+            stdout: behaviour.as_ref().map(|behaviour| behaviour.stdout.clone()).unwrap_or_default(),
+            flooded: behaviour.as_ref().map_or(0, |behaviour| behaviour.flooded),
             ignores_sigterm,
-            job_data: course.as_ref().map(|course| course.job_data.clone()).unwrap_or_default(),
+            job_data: behaviour.as_ref().map(|behaviour| behaviour.job_data.clone()).unwrap_or_default(),
             ends_at,
-            end: course.map_or_else(End::NotStarted, |course| course.end),
+            end: behaviour.map_or_else(End::NotStarted, |behaviour| behaviour.end),
             cut: None,
             kill_at: None,
         };
@@ -126,18 +134,19 @@ impl Guardian {
         child.kill_at = Some(child.kill_at.map_or(grace_end, |known| known.min(grace_end)));
     }
 
-    /// Kills the processes of jobs whose deadlines have passed. With `has_node_ended`, also all that have no grace
-    /// period.
+    /// Kills the processes of jobs whose deadlines have passed. With `has_node_ended`, also kills those that the
+    /// guardian does not keep for the next incarnation.
     pub(super) fn kill_expired_jobs(&mut self, has_node_ended: bool) {
         let now = self.now();
         for (key, child) in self.register.all_running_mut().filter(|(_, child)| !child.is_condemned()) {
             let is_kept = self.kept.contains(&key);
-            let is_ignored = if is_kept { mutant!("grace-never-ends") } else { ignores_lease() };
-            let is_late = self.kept.deadline(&key, &self.lease).is_some_and(|at| at <= now) && !is_ignored;
+            let bug_ignores_deadline = if is_kept { mutant!("grace-never-ends") } else { ignores_lease() };
+            let is_late =
+                self.kept.deadline(&key, &self.lease).is_some_and(|at| at <= now) && !bug_ignores_deadline;
             sometimes!("a lease ends while processes run", is_late && !is_kept);
             sometimes!("a guardian kills a step at the end of its grace period", is_late && is_kept);
-            let ends_with_lease = has_node_ended && !is_kept;
-            if is_late || ends_with_lease {
+            let ends_with_node = has_node_ended && !is_kept;
+            if is_late || ends_with_node {
                 let killed_at = Instant::now() + self.rng.random_range(Duration::ZERO..KILLED_MAX);
                 child.kill(KillReason::LeaseOver, killed_at);
             }
@@ -149,6 +158,8 @@ impl Guardian {
         self.register.running().any(|(_, child)| child.is_condemned())
     }
 
+    /// Records the end of a process, and reports its outcome to the node. The outcome of a kept try may have to wait
+    /// for its adoption.
     pub(super) fn report(&mut self, key: ProcessKey, child: Child) {
         self.post.processes.ended(child.number, child.end);
         // A process writes its result as it exits.
@@ -164,6 +175,7 @@ impl Guardian {
             stderr: CapturedOutput::default(),
             is_scratch_removed: false,
         };
+
         let context = Context { node: NodeId(self.post.node), program: &child.program, directory: "" };
         if let Some(outcome) = self.kept.note_end(&key, Outcome::decide(&context, report, Ok(result))) {
             self.reports.ended(key, outcome);

@@ -30,6 +30,8 @@ pub(super) fn unwrap(spec: &StartSpec) -> (StartSpec, JobLaunch) {
         !spec.is_trusted || is_detached,
         "a process with the node's token has the surroundings of its step"
     );
+
+    // Simulated programs stand in for compose and for builds.
     if launch.command.ends_with(&Subcommand::Compose.args()) {
         capstan_model::sometimes!("a compose step deploys its files", spec.is_trusted);
         launch.command = ["moody", "800", "0"].map(str::to_owned).into();
@@ -38,15 +40,10 @@ pub(super) fn unwrap(spec: &StartSpec) -> (StartSpec, JobLaunch) {
     }
 
     let args = launch.command.split_off(1);
-    (
-        strip_shell(StartSpec {
-            args,
-            env: spec.env.clone(),
-            limits: spec.limits,
-            ..StartSpec::new(spec.key, launch.command.concat())
-        }),
-        *launch,
-    )
+    let program = launch.command.concat();
+    let inner =
+        StartSpec { args, env: spec.env.clone(), limits: spec.limits, ..StartSpec::new(spec.key, program) };
+    (strip_shell(inner), *launch)
 }
 
 /// Replaces a call of a shell by the command in its script. The script is only split into words.
@@ -92,22 +89,27 @@ pub(super) fn mount(path: &str, is_read_only: bool) -> String {
     format!("{}:{path}", if is_read_only { "ro" } else { "rw" })
 }
 
-/// A step writes the output `out`, and prints up to three lines. It does so even if it fails, as a plugin may.
-/// The variable `OUT` chooses the value.
+/// Adds the outputs of a step to the behaviour of its process, even if it fails, as a plugin may. A step prints up to
+/// three lines, and writes the output `out`, whose value the variable `OUT` can choose. A build writes `image`
+/// instead. If the reference interpreter knows the process, it decides the running time, the exit code and the output
+/// `v`.
 pub(super) fn add_launcher_effects(
     key: TryKey,
     launch: &JobLaunch,
     given: &Given,
     mut course: JobBehaviour,
 ) -> JobBehaviour {
-    let behaviour = reference::observe(given).map(|(_, behaviour)| behaviour);
-    if let Some(behaviour) = &behaviour {
-        course.runs = behaviour.takes / reference::SPEED;
-        course.end = End::Exited(behaviour.fails.into());
+    let reference_behaviour = reference::observe(given).map(|(_, behaviour)| behaviour);
+    if let Some(reference_behaviour) = &reference_behaviour {
+        course.runs = reference_behaviour.takes / reference::SPEED;
+        course.end = End::Exited(reference_behaviour.fails.into());
     }
+
     if let Some(step) = &launch.step {
-        let lines = "line\n".repeat((course.runs.as_millis() % 7 % 4) as usize);
-        let (name, out) = match launch.build {
+        // The running time stands in for a random number.
+        let line_count = (course.runs.as_millis() % 7 % 4) as usize;
+        let lines = "line\n".repeat(line_count);
+        let (name, value) = match launch.build {
             Some(_) => {
                 let (image, _) = super::images::built(key);
                 ("image", image.to_string())
@@ -117,9 +119,9 @@ pub(super) fn add_launcher_effects(
                 ("out", chosen.unwrap_or_else(|| output_of(&(key.request, key.job, key.try_no))))
             }
         };
-        let output = match behaviour {
-            Some(behaviour) => ("v".into(), JsonText::from(&json!(behaviour.output))),
-            None => (name.into(), JsonText::string(&out)),
+        let output = match reference_behaviour {
+            Some(reference_behaviour) => ("v".into(), JsonText::from(&json!(reference_behaviour.output))),
+            None => (name.into(), JsonText::string(&value)),
         };
         let data = step.job_data([output].into(), lines.as_bytes(), &launch.masks());
         course.job_data = data.expect("these outputs are small");

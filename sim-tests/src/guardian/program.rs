@@ -76,26 +76,26 @@ pub(super) fn course(spec: &StartSpec) -> Result<JobBehaviour, StartFailure> {
         "moody" => xxh3_64(format!("{:?}", spec.key).as_bytes()) % 6 <= numeric_arg(1),
         _ => try_no <= numeric_arg(1),
     };
+
     let floods = spec.program == "flood";
     let line = format!("{} {}, try {try_no}\n", spec.program, spec.args.join(" "));
+    let exit_code = if fails && spec.program == "killed" { EXIT_KILLED } else { i32::from(fails) };
+    let job_data: JsonMap = match spec.key {
+        ProcessKey::Try(key) => {
+            let names = [format!("of-{}", key.job), "newest".to_owned()];
+            let value = JsonText::string(&format!("{} {try_no}", key.job));
+            names.into_iter().map(|name| (name.into(), value.clone())).collect()
+        }
+        ProcessKey::Call(_) => JsonMap::new(),
+    };
     Ok(JobBehaviour {
         runs: Duration::from_millis(numeric_arg(0)),
-        end: End::Exited(match fails {
-            true if spec.program == "killed" => EXIT_KILLED,
-            fails => i32::from(fails),
-        }),
+        end: End::Exited(exit_code),
         ignores_sigterm,
         stdout: if floods { line.repeat(STREAM_BYTES_MAX / line.len()) } else { line },
         flooded: if floods { FLOOD } else { 0 },
         lingers: if spec.program == "daemon" { LINGERS } else { Duration::ZERO },
-        job_data: match spec.key {
-            ProcessKey::Try(key) => {
-                let names = [format!("of-{}", key.job), "newest".to_owned()];
-                let value = JsonText::string(&format!("{} {try_no}", key.job));
-                names.into_iter().map(|name| (name.into(), value.clone())).collect()
-            }
-            ProcessKey::Call(_) => JsonMap::new(),
-        },
+        job_data,
     })
 }
 
@@ -130,29 +130,31 @@ pub(super) const AT_ONCE: Duration = Duration::from_millis(5);
 /// not exist.
 pub(super) fn unit_course(process: &Process, guid: u128, earlier_checks: u32) -> UnitBehaviour {
     let numeric_arg = |at: usize| process.args.get(at).and_then(|word| word.parse::<u64>().ok()).unwrap_or(0);
-    let draw = xxh3_64(&guid.to_le_bytes());
+    let guid_hash = xxh3_64(&guid.to_le_bytes());
     let exited = |status| {
         let is_held = process.keep == Keep::Held && &*process.path == "head";
         let held = if is_held { b"the result".to_vec() } else { Vec::new() };
         ProcessEnd::Exited { status, out_of_memory: false, held }
     };
-    let is_sick = {
+    let check_fails = {
         let late = numeric_arg(0);
         let sick = numeric_arg(1);
         let earlier_checks = u64::from(earlier_checks);
         earlier_checks < late || (sick > 0 && earlier_checks - late >= sick)
     };
+
     let millis = Duration::from_millis;
     let (runs, end) = match &*process.path {
         "serve" | "stubborn" | "page" => (FOR_EVER, exited(0)),
-        "crashy" if draw.is_multiple_of(2) => (FOR_EVER, exited(0)),
-        "crashy" => (millis(draw % numeric_arg(0).max(1)), exited(1)),
+        "crashy" if guid_hash.is_multiple_of(2) => (FOR_EVER, exited(0)),
+        "crashy" => (millis(guid_hash % numeric_arg(0).max(1)), exited(1)),
         "quits" | "head" => (AT_ONCE, exited(0)),
         "work" | "deaf" => (millis(numeric_arg(0)), exited(i32::try_from(numeric_arg(1)).unwrap_or(1))),
         "flaky" => (AT_ONCE + millis(numeric_arg(0)), exited(i32::from(earlier_checks % 2 == 1))),
-        "check" => (AT_ONCE, exited(i32::from(is_sick))),
+        "check" => (AT_ONCE, exited(i32::from(check_fails))),
         _ => (Duration::ZERO, ProcessEnd::Failed("no such program".to_owned())),
     };
+
     let ignores_sigterm = matches!(&*process.path, "stubborn" | "deaf");
     let listens = (&*process.path == "page").then(|| {
         let late = millis(numeric_arg(0));

@@ -22,6 +22,8 @@ pub(crate) const EXIT_FAILED: i32 = 1;
 /// The running time of a command that prepares an instance.
 const SETUP_TIME: Duration = Duration::from_secs(1);
 
+/// Decides in advance what the process of a step does, from the stand-in with the name of its job, or else the
+/// default one.
 pub(super) fn step_course(
     stand_ins: &StandIns,
     oracle: &Oracle,
@@ -46,8 +48,8 @@ pub(super) fn step_course(
     }
 }
 
-/// The outputs that other steps read. One that nobody gave stays missing, even `stdout`, so that no expression
-/// continues with an empty value.
+/// Returns the outputs that other steps read, each named `STEP.NAME`. An output that the stand-in lacks stays
+/// missing, even `stdout`, so that no expression continues with an empty value.
 fn job_data(key: TryKey, launch: &JobLaunch, mut outputs: JsonMap) -> JsonMap {
     let Some(step) = &launch.step else { return JsonMap::new() };
     if launch.build.is_some() {

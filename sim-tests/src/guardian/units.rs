@@ -116,16 +116,16 @@ impl Units {
     pub(super) fn handle(&mut self, post: &Post, rng: &mut SmallRng, owner: Owner, guid: u128, order: Order) {
         match order {
             Order::Open(unit, ports, bindings) => self.open(post, owner, guid, unit, ports, bindings),
-            Order::Start(start, to) => answer(to, self.start(post, rng, owner, guid, *start)),
+            Order::Start(start, response) => answer(response, self.start(post, rng, owner, guid, *start)),
             Order::Signal(number, signal) => self.signal(rng, (guid, number), signal),
-            Order::Check(to) => {
+            Order::Check(response) => {
                 let listens = self.listens(guid);
                 if let Some(open) = self.open.get(&guid) {
                     post.instances.checked(&open.unit, listens);
                 }
-                answer(to, listens);
+                answer(response, listens);
             }
-            Order::Since(step, to) => answer(to, self.since(guid, step)),
+            Order::Since(step, response) => answer(response, self.since(guid, step)),
             Order::End(gone) => {
                 if let Some(open) = self.open.get(&guid) {
                     post.instances.closed(&open.unit);
@@ -135,6 +135,7 @@ impl Units {
         }
     }
 
+    /// Opens an instance or a task. If an earlier incarnation has opened it, hands its running processes to `owner`.
     fn open(
         &mut self,
         post: &Post,
@@ -173,6 +174,8 @@ impl Units {
         let is_serving = self.listens(guid);
         let open = self.open.get_mut(&guid).ok_or(DriverError::Ended)?;
         open.last_number = open.last_number.max(number.0);
+
+        // After a restart the node asks for the same steps again. It gets the recorded end, or the running process.
         let step = process.step.map(|step| step.0);
         if let Some(step) = step {
             if let Some(end) = open.ended.get(&step) {
@@ -191,11 +194,13 @@ impl Units {
                 return Ok(is_executed);
             }
         }
+
         if rng.random_ratio(post.scarcity.load(Ordering::Relaxed), 1_000) {
             sometimes!("an instance cannot start a process");
             post.instances.refused(&open.unit);
             return Err(DriverError::Process("no room for another process".to_owned()));
         }
+
         let UnitBehaviour { runs, end, ignores_sigterm, is_check, listens } = match &post.stand_ins {
             Some(stand_ins) => stand_in::unit_course(stand_ins, &open.unit, &process, is_serving, rng),
             None => unit_course(&process, guid, open.checks),
@@ -204,6 +209,7 @@ impl Units {
         let is_executed = !matches!(end, ProcessEnd::Failed(_));
         let now = Instant::now();
         let entry = UnitProcess {
+            // `Instances::started` assigns the number.
             number: 0,
             unit: open.unit.clone(),
             node: post.node,
@@ -218,8 +224,9 @@ impl Units {
             started_us: u64::try_from((now - post.start).as_micros())
                 .expect("a run is shorter than 500 years"),
         };
+        let table_number = post.instances.started(entry);
         let child = Child {
-            number: post.instances.started(entry),
+            number: table_number,
             step,
             ignores_sigterm,
             listens: listens.map(|times| now + times.start..now + times.end),
@@ -293,7 +300,8 @@ impl Units {
         }
     }
 
-    /// Reports the processes that have ended.
+    /// Reports the processes that have ended, and remembers the ends of steps. Then notifies the callers that wait
+    /// for an instance without any process left.
     pub(super) fn tick(&mut self, post: &Post) {
         let now = Instant::now();
         for ((guid, _), child) in self.children.extract_if(.., |_, child| child.ends_at <= now) {
@@ -303,6 +311,7 @@ impl Units {
             }
             answer(child.end_sender, child.end);
         }
+
         let children = &self.children;
         let is_over = |guid: &u128| children.range(keys_of(*guid)).next().is_none();
         for (_, waiting) in self.ending.extract_if(.., |guid, _| is_over(guid)) {

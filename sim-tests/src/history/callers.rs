@@ -126,26 +126,31 @@ impl Callers {
                 _ => true,
             };
         };
+
         let (Some(right), Some(roles)) = (required_right(command), self.roles(author.credential, at)) else {
             return false;
         };
+
         // Clients with scoped roles write only variables.
         let owner = if let Command::PutVariable { name, .. } = command {
             self.owner(ObjectName::Prefixed(name.as_str()))
         } else {
             None
         };
-        let counted = self.effective_roles(owner, roles);
-        sometimes!("a scoped role writes in its project", counted != self.effective_roles(None, roles));
-        if counted.is_empty() && !roles.is_empty() {
+        let effective = self.effective_roles(owner, roles);
+        sometimes!("a scoped role writes in its project", effective != self.effective_roles(None, roles));
+        // A caller whose roles are all scoped to other projects may do nothing here.
+        if effective.is_empty() && !roles.is_empty() {
             return false;
         }
-        let roles = counted.as_slice();
+
+        let roles = effective.as_slice();
         if roles.iter().any(|role| self.admin_roles.contains(role)) {
             return true;
         }
         match right {
             "requests:start" | "requests:stop" => self.is_granted(author.acl.as_ref(), roles, right),
+            // Unless the policy requires tokens, every known caller has the other rights.
             _ if !self.is_required => true,
             "auth:admin" => false,
             "specs:write" => has_role(roles, right),
@@ -167,6 +172,8 @@ impl Callers {
         if may_have_changed {
             return None;
         }
+
+        // A scoped role counts only if all objects belong to its project.
         let mut owners = objects.iter().map(|object| self.owner(*object));
         let first_owner = owners.next().flatten();
         let common_owner = if owners.all(|other| other == first_owner) { first_owner } else { None };
@@ -195,6 +202,7 @@ impl Callers {
         roles.iter().filter_map(counted).collect()
     }
 
+    /// Applies a change of a project to this model, and returns the correct response.
     fn change_project(&mut self, change: &ProjectChange) -> Reply {
         let name = Arc::clone(&change.name);
         let is_existing = self.projects.get(&name) == Some(&true);
@@ -205,10 +213,11 @@ impl Callers {
             }
             (_, false) => return Err(Rejection::NoSuchProject { name }),
             (ProjectAction::Remove, true) => {
+                // A removed project is remembered only while a token has a role that is scoped to it.
                 let roles: Vec<_> = self.tokens.values().flat_map(|bearer| &bearer.roles).collect();
                 self.projects.insert(name, false);
                 self.projects.retain(|name, exists| {
-                    *exists || roles.iter().any(|it| it.ends_with(&format!("@{name}")))
+                    *exists || roles.iter().any(|role| role.ends_with(&format!("@{name}")))
                 });
             }
         }
@@ -229,6 +238,8 @@ impl Callers {
         }
     }
 
+    /// Whether the ACL of a request lets these roles start or stop it. Without an ACL, or with an empty one, the
+    /// policy decides.
     fn is_granted(&self, acl: Option<&Acl>, roles: &[Arc<str>], right: &str) -> bool {
         let Some(Acl(entries)) = acl else { return !self.is_required };
         if entries.is_empty() {
@@ -240,7 +251,8 @@ impl Callers {
         })
     }
 
-    /// Notes a successful command.
+    /// Records a successful command in `done`, with its caller and its right, if it has a token. A sign-in and a
+    /// recorded denial name their caller in the command itself.
     pub(crate) fn note(&mut self, index: u64, author: Option<&Author>, command: &Command) {
         if let Command::Auth(AuthCommand::Exchange(exchange)) = command {
             let caller = Arc::clone(&exchange.caller);
@@ -263,7 +275,7 @@ impl Callers {
         }
     }
 
-    /// The correct response to a command about tokens or the policy.
+    /// Applies a command about tokens or the policy to this model, and returns the correct response.
     pub(crate) fn execute(&mut self, command: &AuthCommand, at: Timestamp) -> Reply {
         self.is_touched = true;
         if let AuthCommand::CreateToken(create) = command {
@@ -282,6 +294,7 @@ impl Callers {
                 Ok(CommandOutput::TokenCreated { id: create.id })
             }
             AuthCommand::SetIssuers(issuers) => {
+                // Changing or removing an issuer revokes its tokens.
                 for changed in self.issuers.iter().filter(|old| !issuers.contains(old)) {
                     self.tokens.retain(|_, bearer| !bearer.name.starts_with(&format!("{}:", changed.name)));
                 }
@@ -344,20 +357,22 @@ impl Callers {
         Ok(CommandOutput::TokenCreated { id: *id })
     }
 
-    /// Creates a code. [`Self::may`] has checked the caller.
+    /// Creates a code. If its token has too many codes and sessions, drops the one that ends first. [`Self::may`] has
+    /// checked the caller.
     fn create_code(&mut self, create: &CreateCode, at: Timestamp) -> Reply {
-        let by = &self.tokens[&create.by];
-        let parent = by.parent.unwrap_or(create.by);
+        let creator = &self.tokens[&create.by];
+        let parent = creator.parent.unwrap_or(create.by);
         // Codes and sessions end just before their token.
-        let latest = by.ends.map(|ends| Timestamp(ends.0 - 1));
-        let end = |time| {
+        let latest = creator.ends.map(|ends| Timestamp(ends.0 - 1));
+        let end_after = |time| {
             let wanted = at.after(time);
             latest.map_or(wanted, |latest| latest.min(wanted))
         };
-        let name = Arc::clone(&by.name);
-        let roles = by.roles.clone();
-        let ends = Some(end(CODE_MAX));
-        let opens_until = Some(end(SESSION_MAX));
+        let name = Arc::clone(&creator.name);
+        let roles = creator.roles.clone();
+        let ends = Some(end_after(CODE_MAX));
+        let opens_until = Some(end_after(SESSION_MAX));
+
         let children = || self.tokens.iter().filter(|(_, bearer)| bearer.parent == Some(parent));
         let first_to_end = children().min_by_key(|(_, bearer)| bearer.ends).map(|(id, _)| *id);
         if children().count() >= CHILDREN_MAX
@@ -376,6 +391,8 @@ impl Callers {
         Ok(CommandOutput::TokenCreated { id: open.id })
     }
 
+    /// Applies a change of the policy to this model, and returns the correct response. Tokens can be required only
+    /// while an admin has one that never expires.
     fn change_policy(&mut self, change: &PolicyChange) -> Reply {
         let is_required = change.required.unwrap_or(self.is_required);
         let mut admin_roles = change.admin_roles.clone().unwrap_or_else(|| self.admin_roles.clone());
@@ -419,15 +436,16 @@ impl Callers {
         Ok(())
     }
 
+    /// Fails if the entry creates a request without a successful command that asks for it.
     fn stores_nothing_else(&self, committed: &Committed) -> Result<(), String> {
-        let may_store = |wanted: &CreateRequest| {
+        let has_successful_command = |wanted: &CreateRequest| {
             committed.commands.iter().any(|(command, reply)| {
                 request_to_create(command).is_some_and(|create| create.id == wanted.id) && reply.is_ok()
             })
         };
         for event in committed.workflow_events() {
             if let WorkflowEvent::RequestCreated { request, .. } = event
-                && !may_store(request)
+                && !has_successful_command(request)
             {
                 return Err(format!(
                     "index {} stores a request that no caller was allowed to create: {request:?}",
@@ -465,12 +483,14 @@ pub(crate) fn carries_its_acl(author: &Author, command: &Command, specs: &SpecSt
     if create.request_type.starts_with("run:") {
         return Ok(());
     }
+
     let files = specs.files(version).map(|(path, text)| (&**path, &**text));
     let expected = marked::acl_of(&create.request_type, files);
     // Steps are for operators under some policies, and the policy may have changed since the call.
     let operators = Acl(vec![AclEntry { role: "operator".into(), admin: true, start: true, stop: true }]);
     let path = format!("{}.yaml", create.request_type);
     let has_steps = specs.files(version).any(|(file, text)| **file == *path && !text.contains("sequences:"));
+
     let is_expected_acl = |acl: &Acl| *acl == expected || (has_steps && *acl == operators);
     if author.acl.as_ref().is_some_and(is_expected_acl) {
         return Ok(());

@@ -52,16 +52,21 @@ struct Search<'a> {
 }
 
 impl<'a> Search<'a> {
+    /// Prepares the search over the operations of one key: sorts those that need a place in the order, and finds the
+    /// writer of each value and the revision of each write. Fails if a read value has no writer, or a write has two
+    /// revisions.
     fn new(all: Vec<&'a Operation>) -> Result<Self, String> {
         let mut operations: Vec<_> =
             all.iter().copied().filter(|operation| needs_place_in_order(operation)).collect();
         operations.sort_by_key(|operation| (operation.invoked_us, operation.returned_us, operation.client));
+
         let mut writers = BTreeMap::new();
         for (number, operation) in operations.iter().enumerate() {
             if let Call::Put { value, .. } = &operation.call {
                 writers.insert(value, number);
             }
         }
+
         let mut revisions = vec![None; operations.len()];
         // Stale reads show revisions too, and clients use them as conditions.
         for operation in all {
@@ -77,6 +82,8 @@ impl<'a> Search<'a> {
                 return Err(format!("one write has two revisions: {operation:?}"));
             }
         }
+
+        // Writes that no response has shown cannot be told apart, so the first one stands for all.
         let is_unseen =
             |number: &usize| operations[*number].outcome == Outcome::Unknown && revisions[*number].is_none();
         let unseen = (0..operations.len()).find(is_unseen);
@@ -90,7 +97,7 @@ impl<'a> Search<'a> {
         let mut register: Register = None;
         let mut tried: HashSet<(Vec<u64>, Register)> = HashSet::new();
         let mut path: Vec<(Step, Register)> = Vec::new();
-        let mut from = 0;
+        let mut first_candidate = 0;
         let mut steps = 0_u64;
         let mut deepest = 0;
         loop {
@@ -103,7 +110,7 @@ impl<'a> Search<'a> {
                     "undecided after {STEPS_MAX} steps, {deepest} of {count} operations in order"
                 ));
             }
-            match self.next(&done, register, from) {
+            match self.next(&done, register, first_candidate) {
                 Some(step) => {
                     done.insert(step.number);
                     let is_new_position = tried.insert((done.bits.clone(), step.after));
@@ -111,19 +118,20 @@ impl<'a> Search<'a> {
                         path.push((step, register));
                         deepest = deepest.max(path.len());
                         register = step.after;
-                        from = 0;
+                        first_candidate = 0;
                     } else {
                         done.remove(step.number);
-                        from = self.next_alternative(step);
+                        first_candidate = self.next_alternative(step);
                     }
                 }
                 None => {
-                    let Some((step, before)) = path.pop() else {
+                    // No operation fits here, so undo the last step and try its alternatives.
+                    let Some((step, register_before)) = path.pop() else {
                         return Err(self.describe_failure(deepest));
                     };
                     done.remove(step.number);
-                    register = before;
-                    from = self.next_alternative(step);
+                    register = register_before;
+                    first_candidate = self.next_alternative(step);
                 }
             }
         }
@@ -146,27 +154,30 @@ impl<'a> Search<'a> {
         Some(Step { number, after, is_only_way: false })
     }
 
-    /// The operations that may come next. No other open operation ended before they began, and the register
-    /// can give their response.
+    /// Returns the operations that may come next, each with the register after it. No other open operation ended
+    /// before they began, and the register can give their response.
     fn candidates(&self, done: &Done, register: Register) -> impl Iterator<Item = (usize, Register)> {
         let undone = (done.first..self.operations.len()).filter(|number| !done.contains(*number));
-        let mut returned_first = u64::MAX;
+        let mut earliest_return_us = u64::MAX;
         let timely = undone.take_while(move |number| {
             let operation = self.operations[*number];
-            let is_timely = operation.invoked_us <= returned_first;
-            returned_first = returned_first.min(operation.returned_us);
+            let is_timely = operation.invoked_us <= earliest_return_us;
+            earliest_return_us = earliest_return_us.min(operation.returned_us);
             is_timely
         });
-        let mut had_put = false;
-        let mut had_delete = false;
+
+        // Two rules prune operations with an unknown outcome: of several equal writes only the first is tried, and
+        // one that would change nothing is left out.
+        let mut has_seen_unknown_put = false;
+        let mut has_seen_unknown_delete = false;
         timely.filter_map(move |number| {
             let operation = self.operations[number];
             let is_unknown = operation.outcome == Outcome::Unknown;
             let follows_equal_write = match operation.call {
                 Call::Put { if_revision: None, .. } if is_unknown && self.revisions[number].is_none() => {
-                    std::mem::replace(&mut had_put, true)
+                    std::mem::replace(&mut has_seen_unknown_put, true)
                 }
-                Call::Delete if is_unknown => std::mem::replace(&mut had_delete, true),
+                Call::Delete if is_unknown => std::mem::replace(&mut has_seen_unknown_delete, true),
                 _ => false,
             };
             let after = self.step(number, register)?;
@@ -180,24 +191,26 @@ impl<'a> Search<'a> {
         let operation = self.operations[number];
         let has_revision =
             |wanted: u64| register.is_some_and(|writer| self.revisions[writer] == Some(wanted));
+        let written: Register = Some(number);
+        let absent: Register = None;
         match (&operation.call, &operation.outcome) {
             (Call::Put { if_revision, .. }, outcome) => {
                 let applies = if_revision.is_none_or(has_revision);
                 match outcome {
                     Outcome::Put { created, .. } => {
-                        (applies && *created == register.is_none()).then_some(Some(number))
+                        (applies && *created == register.is_none()).then_some(written)
                     }
                     Outcome::Mismatch => (!applies).then_some(register),
                     Outcome::Unknown if !applies => Some(register),
                     Outcome::Unknown if self.revisions[number].is_none() => Some(self.unseen),
-                    Outcome::Unknown => Some(Some(number)),
+                    Outcome::Unknown => Some(written),
                     _ => None,
                 }
             }
-            (Call::Delete, Outcome::Deleted) => register.is_some().then_some(None),
-            (Call::Delete, Outcome::Absent) => register.is_none().then_some(None),
-            (Call::Delete, Outcome::Unknown) => Some(None),
-            (Call::Get, Outcome::Absent) => register.is_none().then_some(None),
+            (Call::Delete, Outcome::Deleted) => register.is_some().then_some(absent),
+            (Call::Delete, Outcome::Absent) => register.is_none().then_some(absent),
+            (Call::Delete, Outcome::Unknown) => Some(absent),
+            (Call::Get, Outcome::Absent) => register.is_none().then_some(absent),
             (Call::Get, Outcome::Found { value, .. }) => {
                 let is_current = register.is_some() && self.writers.get(value).copied() == register;
                 is_current.then_some(register)

@@ -73,8 +73,8 @@ pub(crate) struct Executed {
 }
 
 impl Registers {
-    /// Takes the next entry. Fails if a command has a wrong response, or if the state has wrong variables,
-    /// specs or tokens.
+    /// Applies the next committed entry to this model. Fails if a command has a wrong response, or if the state has
+    /// wrong variables, specs or tokens.
     pub(crate) fn heed(&mut self, committed: &Committed) -> Result<(), Broken> {
         let at = committed.after.log_time();
         let window = committed.before.settings.idempotency_window();
@@ -87,6 +87,7 @@ impl Registers {
             {
                 self.keys.remove(&call.scope);
             }
+            // The later commands are applied even after a failure.
             first_failure = first_failure.and(self.check_reply(committed, at, sent, (command, reply)));
         }
         first_failure?;
@@ -116,7 +117,8 @@ impl Registers {
         Self { puts: BTreeMap::from([(value, executions)]), ..Self::default() }
     }
 
-    /// Compares the response to a command with the correct one, if this model knows it.
+    /// Applies a command to this model. Fails if it was wrongly allowed or denied, or if its response is not the one
+    /// that the model expects.
     fn check_reply(
         &mut self,
         committed: &Committed,
@@ -125,6 +127,7 @@ impl Registers {
         (command, reply): (&Command, &Reply),
     ) -> Result<(), Broken> {
         let describe = || format!("index {}: {command:?} of {sent:?} is answered {reply:?}", committed.index);
+        // The response to a command with a natural key is not checked, but the model of the callers follows it.
         if command.has_natural_key() {
             if let Command::Auth(command) = command {
                 drop(self.callers.execute(command, at));
@@ -134,12 +137,15 @@ impl Registers {
         if is_not_executed(reply) {
             return Ok(());
         }
+
         let expected = match self.answers.get(&sent.id) {
+            // A repeated command must get its first response.
             Some(known) => Some(known.clone()),
             None => {
                 let is_denied = is_denial(reply);
                 self.answers.insert(sent.id, reply.clone());
                 let is_allowed = match sent.author.as_ref().and_then(Author::release_attempt) {
+                    // If the attempt begins or ends within this entry, either response is correct.
                     Some(attempt) => callers::may_attempt(committed, attempt).unwrap_or(!is_denied),
                     None => self.callers.may(sent.author.as_ref(), command, at),
                 };
@@ -166,7 +172,8 @@ impl Registers {
         }
     }
 
-    /// The correct response to a permitted command; `None` if this model does not know it.
+    /// Returns the correct response to a permitted command; `None` if this model does not know it. A known
+    /// idempotency key gets its first response. Any other command is executed, and remembered under its key.
     fn expected_reply(
         &mut self,
         index: u64,
@@ -182,6 +189,7 @@ impl Registers {
             }
             return Some(known.reply.clone());
         }
+
         if reply.is_ok() {
             self.callers.note(index, sent.author.as_ref(), command);
         }
@@ -215,19 +223,22 @@ impl Registers {
             WriteCondition::Revision(revision) => current == Some(*revision),
             WriteCondition::Absent => current.is_none(),
         };
-        let (done, reply) = match (value, current) {
-            _ if !applies => (None, Err(Rejection::RevisionMismatch { name: name.clone(), current })),
-            (None, None) => (None, Err(Rejection::NoSuchVariable { name: name.clone() })),
+
+        let mut done = None;
+        let reply = match (value, current) {
+            _ if !applies => Err(Rejection::RevisionMismatch { name: name.clone(), current }),
+            (None, None) => Err(Rejection::NoSuchVariable { name: name.clone() }),
             (None, Some(_)) => {
                 self.variables.remove(name);
-                (None, Ok(CommandOutput::VariableDeleted))
+                Ok(CommandOutput::VariableDeleted)
             }
             (Some(value), _) => {
                 self.revision += 1;
                 self.variables.insert(name.clone(), (self.revision, value.clone()));
                 let revision = self.revision;
                 let created = current.is_none();
-                (Some((revision, created)), Ok(CommandOutput::VariablePut { revision, created }))
+                done = Some((revision, created));
+                Ok(CommandOutput::VariablePut { revision, created })
             }
         };
         if let Some(value) = value {

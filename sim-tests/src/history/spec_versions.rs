@@ -35,7 +35,7 @@ pub(crate) struct SpecVersions {
 }
 
 impl SpecVersions {
-    /// Begins an entry.
+    /// Begins an entry: notes the contents of the versions that it drops.
     pub(crate) fn begin(&mut self, committed: &Committed) {
         let numbers = committed.events.iter().filter_map(|event| match event {
             Event::SpecsDropped { number } => Some(number.0),
@@ -44,7 +44,8 @@ impl SpecVersions {
         self.dropped = numbers.filter_map(|number| self.kept.get(&number).copied()).collect();
     }
 
-    /// The correct response to a push.
+    /// Applies a push to this model, and returns the correct response. `reply` is the real one, and decides where two
+    /// responses are correct.
     pub(crate) fn push(&mut self, push: &PushSpecs, reply: &Reply) -> Reply {
         let (number, current) =
             self.kept.last_key_value().map_or((0, None), |(number, id)| (*number, Some(*id)));
@@ -52,9 +53,13 @@ impl SpecVersions {
         let stale = Err(Rejection::OtherSpecs { current });
         let is_gone = |id: SpecsId| {
             let is_kept = self.kept.values().any(|kept| *kept == id);
+            // The push may come before or after the command that drops this version.
             let may_be_gone = self.dropped.contains(&id);
             !is_kept || (may_be_gone && *reply == stale)
         };
+
+        // A push from an older version succeeds only if it was checked, that version is still kept, and the files of
+        // its project have not changed since.
         if push.expected != current {
             let is_project_changed = project_files(push.expected) != project_files(current);
             if push.checked.is_none() || push.expected.is_some_and(is_gone) || is_project_changed {
@@ -66,6 +71,8 @@ impl SpecVersions {
         if is_built_from_other {
             return Err(Rejection::BuiltFromOtherSpecs { current });
         }
+
+        // The new version has the pushed files for this project, and the current ones for all others.
         let mut parts = current.map(|id| self.parts[&id].clone()).unwrap_or_default();
         parts.insert(push.project.clone(), push.files.clone());
         parts.retain(|_, files| !files.is_empty());
@@ -103,6 +110,8 @@ impl SpecVersions {
         }
     }
 
+    /// Makes `id` the newest version unless it is that already, and returns the correct response. Rejects it if the
+    /// current version is not `expected`.
     fn append(&mut self, expected: Option<SpecsId>, id: SpecsId) -> Reply {
         let newest = self.kept.last_key_value().map(|(number, id)| (*number, *id));
         let current = newest.map(|(_, id)| id);
@@ -142,6 +151,8 @@ impl SpecVersions {
         newest_has_its_content(&committed.after)
     }
 
+    /// Removes a version from this model. Fails if it must stay: it is the newest, too few would remain, or it is the
+    /// last one with the content that a live request was built from.
     fn drop_version(&mut self, number: u64, committed: &Committed) -> Result<(), String> {
         let index = committed.index;
         let is_newest = self.kept.last_key_value().is_some_and(|(newest, _)| *newest == number);

@@ -37,8 +37,8 @@ fn check_state_at_index(operation: &Operation, oracle: &Oracle) -> Result<(), St
     }
 }
 
-/// A successful write is in the log by the index of its response. A failed one is not there. None is there
-/// twice.
+/// Checks a put against the log. A successful one is there by the index of its response, a failed one is not, and
+/// none is there twice.
 fn check_executions(operation: &Operation, registers: &Registers, end: &State) -> Result<(), String> {
     let Call::Put { value, .. } = &operation.call else { return Ok(()) };
     let executions = registers.executions(value);
@@ -46,15 +46,15 @@ fn check_executions(operation: &Operation, registers: &Registers, end: &State) -
     // A forgotten key no longer protects from repeats.
     let window = end.settings.idempotency_window();
     let is_repeated = done.windows(2).any(|pair| pair[1].at.since(pair[0].at) < window);
-    let holds = match &operation.outcome {
-        Outcome::Put { revision, created } => {
-            done.iter().any(|it| it.done == Some((*revision, *created)) && it.index <= operation.index)
-        }
+    let matches_outcome = match &operation.outcome {
+        Outcome::Put { revision, created } => done.iter().any(|execution| {
+            execution.done == Some((*revision, *created)) && execution.index <= operation.index
+        }),
         Outcome::Mismatch => done.is_empty() && !executions.is_empty(),
         Outcome::NotDone | Outcome::KeyReused => done.is_empty(),
         _ => true,
     };
-    if holds && !is_repeated { Ok(()) } else { Err(format!("{executions:?}: {operation:?}")) }
+    if matches_outcome && !is_repeated { Ok(()) } else { Err(format!("{executions:?}: {operation:?}")) }
 }
 
 fn variable<'a>(state: &'a State, key: &str) -> Option<&'a Variable> {
@@ -62,6 +62,7 @@ fn variable<'a>(state: &'a State, key: &str) -> Option<&'a Variable> {
     state.variables.get(&name)
 }
 
+/// Checks that the response to an operation agrees with the state at its log index.
 fn check_against_state(operation: &Operation, state: &State) -> Result<(), String> {
     let found = variable(state, &operation.key);
     let holds = match (&operation.call, &operation.outcome) {
@@ -91,32 +92,36 @@ fn check_against_state(operation: &Operation, state: &State) -> Result<(), Strin
     if holds { Ok(()) } else { Err(format!("index {} has {found:?}: {operation:?}", state.index())) }
 }
 
-/// A call sees at least the index of every earlier response, and a write gets a later one.
+/// Checks that each call sees at least the log index of every response that came before it began, and that a write
+/// gets a later index. A stale read needs only the index that it asked for.
 fn check_real_time_order(history: &[Operation], registers: &Registers) -> Result<(), String> {
-    let answered = |operation: &&Operation| {
+    let is_answered = |operation: &&Operation| {
         operation.index > 0
             && !matches!(operation.outcome, Outcome::NotDone | Outcome::KeyReused | Outcome::Unknown)
     };
-    let mut returns: Vec<&Operation> = history.iter().filter(answered).collect();
-    returns.sort_by_key(|operation| operation.returned_us);
-    let mut invokes = returns.clone();
-    invokes.sort_by_key(|operation| operation.invoked_us);
-    let mut returns = returns.into_iter().peekable();
-    let mut newest = 0;
-    for operation in invokes {
-        while let Some(returned) = returns.next_if(|returned| returned.returned_us < operation.invoked_us) {
-            newest = newest.max(returned.index);
+    let mut by_return: Vec<&Operation> = history.iter().filter(is_answered).collect();
+    by_return.sort_by_key(|operation| operation.returned_us);
+    let mut by_invocation = by_return.clone();
+    by_invocation.sort_by_key(|operation| operation.invoked_us);
+
+    let mut by_return = by_return.into_iter().peekable();
+    let mut newest_returned_index = 0;
+    for operation in by_invocation {
+        while let Some(returned) = by_return.next_if(|returned| returned.returned_us < operation.invoked_us) {
+            newest_returned_index = newest_returned_index.max(returned.index);
         }
         let least = match operation.call {
             Call::GetStale { at_least } => at_least,
-            Call::Get | Call::List | Call::Put { .. } | Call::Delete => newest,
+            Call::Get | Call::List | Call::Put { .. } | Call::Delete => newest_returned_index,
         };
         // The index in the response to a write is that of the visible state, which may be later than the write.
-        let executed = match &operation.call {
+        let executed_index = match &operation.call {
             Call::Put { value, .. } => registers.executions(value).first().map(|first| first.index),
             _ => None,
         };
-        if operation.index < least || executed.is_some_and(|executed| executed <= newest) {
+        if operation.index < least
+            || executed_index.is_some_and(|executed_index| executed_index <= newest_returned_index)
+        {
             return Err(format!("index {least} had been answered before: {operation:?}"));
         }
     }
@@ -125,20 +130,22 @@ fn check_real_time_order(history: &[Operation], registers: &Registers) -> Result
 
 /// Acknowledged writes that are gone, though no later write or deletion can have replaced them.
 fn lost_writes(history: &[Operation], end: &State) -> Vec<String> {
-    let mut newest: BTreeMap<&str, (u64, &Operation)> = BTreeMap::new();
+    let mut newest_puts: BTreeMap<&str, (u64, &Operation)> = BTreeMap::new();
     for operation in history {
         if let Outcome::Put { revision, .. } = operation.outcome {
-            let known = newest.entry(&operation.key).or_insert((revision, operation));
+            let known = newest_puts.entry(&operation.key).or_insert((revision, operation));
             let (known_revision, _) = *known;
             if revision > known_revision {
                 *known = (revision, operation);
             }
         }
     }
+
     let mut lost = Vec::new();
-    for (key, (revision, put)) in newest {
+    for (key, (revision, put)) in newest_puts {
         let is_kept = match variable(end, key) {
             Some(variable) => variable.revision >= revision,
+            // The variable may be gone only if a deletion may have come after the put.
             None => history.iter().any(|other| {
                 other.key == key
                     && other.call == Call::Delete

@@ -19,13 +19,14 @@ impl Files {
         self.drop_unreachable();
     }
 
+    /// Deletes the inodes that no path from the root leads to.
     fn drop_unreachable(&mut self) {
         let mut reached = BTreeMap::new();
-        let mut next = VecDeque::from([ROOT]);
-        while let Some(inode) = next.pop_front() {
+        let mut queue = VecDeque::from([ROOT]);
+        while let Some(inode) = queue.pop_front() {
             let Some(node) = self.inodes.remove(&inode) else { continue };
             if let Node::Dir(dir) = &node {
-                next.extend(dir.names.values());
+                queue.extend(dir.names.values());
             }
             reached.insert(inode, node);
         }
@@ -56,15 +57,18 @@ impl File {
         if self.content != self.durable && rng.random_bool(0.5) {
             let appended_from = if self.content.starts_with(&self.durable) { self.durable.len() } else { 0 };
             let grain = GRAINS[rng.random_range(0..GRAINS.len())];
-            let kept = appended_from + loses.kept(self.content.len() - appended_from, rng);
-            let torn = (kept - kept % grain).max(appended_from);
-            let is_torn = torn < self.content.len();
+            let kept_len = appended_from + loses.kept(self.content.len() - appended_from, rng);
+            // Only whole grains survive, but an append never loses synced bytes.
+            let aligned_len = (kept_len - kept_len % grain).max(appended_from);
+            let is_torn = aligned_len < self.content.len();
             capstan_model::sometimes!("a power cut leaves a part of a file", is_torn);
-            self.durable = self.content[..torn].to_vec();
+            self.durable = self.content[..aligned_len].to_vec();
             if is_torn && rng.random_bool(0.3) {
                 self.durable.resize(self.content.len(), 0);
             }
         }
+
+        // After the power cut, readers see only the durable content.
         if self.content != self.durable {
             self.content = self.durable.clone();
             self.rows = None;
