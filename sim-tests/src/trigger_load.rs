@@ -71,6 +71,7 @@ steps:
   only: {sleep: 100ms}
 ";
 
+/// Returns the name and the text of each spec with triggers, with the placeholders `CAUSE` and `LATE` filled in.
 pub(crate) fn files(rng: &mut SmallRng) -> Vec<(String, String)> {
     let cause = "{cause: '${{ event.name }}:${{ event.state }}:${{ event.id }}'}";
     let late = format!("{}s", rng.random_range(1..=3));
@@ -83,19 +84,18 @@ pub(crate) fn files(rng: &mut SmallRng) -> Vec<(String, String)> {
 /// Plans a fault of the leader around each due time. A run begins at a full minute. Some of these faults outlast the
 /// next due time too.
 pub(crate) fn faults(rng: &mut SmallRng, safety: Duration) -> Vec<Planned> {
-    let around = |minute: u64| Planned {
-        at: Duration::from_millis(minute * 60_000 - 600 + rng.random_range(0..700)),
-        lasts: Duration::from_millis(if rng.random_bool(0.15) {
-            65_000
-        } else {
-            rng.random_range(500..6_000)
-        }),
-        fault: match rng.random_range(0..5) {
+    let around = |minute: u64| {
+        // From 600 ms before the due time to 100 ms after it.
+        let at_ms = minute * 60_000 - 600 + rng.random_range(0..700);
+        let outlasts_next_due_time = rng.random_bool(0.15);
+        let lasts_ms = if outlasts_next_due_time { 65_000 } else { rng.random_range(500..6_000) };
+        let fault = match rng.random_range(0..5) {
             0 => Fault::Process(ProcessFault::Kill(Target::Leader)),
             1 => Fault::Process(ProcessFault::KillMany(Target::Leader, 2)),
             2 => Fault::Process(ProcessFault::Pause(Target::Leader)),
             _ => Fault::Network(NetworkFault::Isolate(Target::Leader)),
-        },
+        };
+        Planned { at: Duration::from_millis(at_ms), lasts: Duration::from_millis(lasts_ms), fault }
     };
     (1..=safety.as_secs() / 60).map(around).collect()
 }
@@ -107,14 +107,16 @@ pub(crate) async fn set_up(client: &mut PipelineClient) {
     }
 }
 
+/// Does one random thing: pushes the specs, pauses, resumes or runs a trigger, calls the webhook, or lists the
+/// triggers. The width of a range is its weight.
 pub(crate) async fn act(client: &mut PipelineClient) {
     let state = client.state();
-    let all = [&SCHEDULES[..], &OTHERS].concat();
+    let trigger_names = [&SCHEDULES[..], &OTHERS].concat();
     let paused = state.triggers.iter().find(|(_, trigger)| trigger.paused.is_some());
     match (client.rng.random_range(0..40), paused) {
         (0, _) => client.push().await,
         (1..3, _) => {
-            let name = all[client.rng.random_range(0..all.len())];
+            let name = trigger_names[client.rng.random_range(0..trigger_names.len())];
             change(client, name, "pause").await;
         }
         (3..10, Some((name, _))) => change(client, name, "resume").await,
@@ -131,7 +133,8 @@ async fn change(client: &mut PipelineClient, name: &str, verb: &str) {
     client.write(&Call::new(Method::POST, format!("/cluster/v1/triggers/{name}/{verb}"))).await;
 }
 
-/// Calls the webhook twice with one delivery id. One caller in ten has a wrong token.
+/// Calls the webhook twice with one delivery id. Checks that at most one request starts, and that only a caller with
+/// the secret is authorized. One caller in ten has a wrong token.
 async fn deliver(client: &mut PipelineClient) {
     let knows_secret = client.rng.random_bool(0.9);
     let body = json!({ "fails": client.rng.random_range(0..2).to_string() });
@@ -145,6 +148,7 @@ async fn deliver(client: &mut PipelineClient) {
         [client.send(&call).await, client.send(&call).await].into_iter().flatten().collect();
     let ids: Vec<_> = responses.iter().filter_map(pipelines::created).collect();
     sometimes!("a webhook is delivered twice", ids.len() == 2);
+
     let oracle = client.shared.calls.oracle();
     // If log time jumps, the cluster may have forgotten the first delivery.
     let has_started_twice = ids.iter().collect::<BTreeSet<_>>().len() > 1 && !oracle.was_clock_off();
@@ -164,7 +168,8 @@ pub(crate) async fn settle(client: &mut PipelineClient) {
     let healed_at = client.state().log_time();
     loop {
         let state = client.state();
-        let mut active = state.triggers.iter().filter(|(_, it)| it.next.is_some() && it.paused.is_none());
+        let mut active =
+            state.triggers.iter().filter(|(_, trigger)| trigger.next.is_some() && trigger.paused.is_none());
         let Some((name, trigger)) = active.next() else { return };
         let waits_for_previous_run =
             matches!(trigger.when, TriggerSource::Cron { overlap: Overlap::Wait, .. })

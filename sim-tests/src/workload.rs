@@ -151,7 +151,8 @@ impl Client {
         Self { key_odds: 0.0, ..self }
     }
 
-    /// Calls until the workload is closed.
+    /// Makes random calls until the workload is closed. One in ten tests idempotency keys, and the others are plain
+    /// reads and writes.
     pub async fn run(mut self, load: Load) {
         while !self.workload.is_closed.get() {
             tokio::time::sleep(self.rng.random_range(Duration::ZERO..=load.think_max)).await;
@@ -188,8 +189,10 @@ impl Client {
         self.call(node, key, Call::Put { value, if_revision: None }).await
     }
 
+    /// Makes one call with the idempotency key of `sending`, and adds it to the history. Checks that the cluster
+    /// reports a key as reused only if another call shares it.
     async fn call_as(&mut self, node: Place, key: &str, call: Call, sending: &Sending) -> Outcome {
-        let place = self.begin(key, &call);
+        let history_position = self.begin(key, &call);
         let (outcome, index) = self.attempt(node, key, &call, sending).await;
         if outcome == Outcome::KeyReused && !sending.is_shared {
             let found = format!("{call:?} of {key}, {sending:?}");
@@ -197,11 +200,11 @@ impl Client {
                 .oracle
                 .violated("a key that was used for one call is refused to others only", found);
         }
-        self.end(place, outcome.clone(), index);
+        self.end(history_position, outcome.clone(), index);
         outcome
     }
 
-    /// Adds a call to the history, with an unknown outcome for now.
+    /// Adds a call to the history, with an unknown outcome and no return time yet. Returns its position.
     fn begin(&self, key: &str, call: &Call) -> usize {
         let mut history = self.workload.history.borrow_mut();
         history.push(Operation {
@@ -216,24 +219,29 @@ impl Client {
         history.len() - 1
     }
 
-    fn end(&mut self, place: usize, outcome: Outcome, index: u64) {
+    /// Records the outcome of the call at `history_position` in the history, the trace and the timeline. Remembers its
+    /// log index and revision for later calls.
+    fn end(&mut self, history_position: usize, outcome: Outcome, index: u64) {
         self.index = self.index.max(index);
         if let Outcome::Put { revision, .. } | Outcome::Found { revision, .. } = outcome {
             self.revision = revision;
         }
+
         let mut history = self.workload.history.borrow_mut();
-        let operation = &mut history[place];
+        let operation = &mut history[history_position];
         operation.index = index;
+        // A call with an unknown outcome may still take effect later, so it gets no return time.
         if outcome != Outcome::Unknown {
             operation.returned_us = self.workload.trace.now_us();
         }
-        let told = format!("{} {:?} {outcome:?}", operation.key, operation.call);
+
+        let description = format!("{} {:?} {outcome:?}", operation.key, operation.call);
         operation.outcome = outcome;
-        self.workload.trace.event(0, "operation", &[self.id, index], told.as_bytes());
+        self.workload.trace.event(0, "operation", &[self.id, index], description.as_bytes());
         self.workload.oracle.tell_about(&operation.key, || {
-            let sent = Duration::from_micros(operation.invoked_us).as_secs_f64();
+            let sent_secs = Duration::from_micros(operation.invoked_us).as_secs_f64();
             format!(
-                "client {} gets its response from index {index} to a call of {sent:.3} s: {told:.200}",
+                "client {} gets its response from index {index} to a call of {sent_secs:.3} s: {description:.200}",
                 self.id
             )
         });
@@ -253,23 +261,31 @@ impl Client {
 
     /// Sends a call. Repeats a write with a key until its outcome is known or the attempts are used up. Returns the
     /// outcome, and the log index of the response or 0.
-    async fn attempt(&mut self, first: Place, key: &str, call: &Call, sending: &Sending) -> (Outcome, u64) {
-        let at = self.workload.oracle.committed_state().log_time();
+    async fn attempt(
+        &mut self,
+        first_node: Place,
+        key: &str,
+        call: &Call,
+        sending: &Sending,
+    ) -> (Outcome, u64) {
+        let log_time_before = self.workload.oracle.committed_state().log_time();
         let idempotency_key = sending.idempotency_key.as_deref();
         let attempts = if idempotency_key.is_some() { ATTEMPTS_MAX } else { 1 };
-        let mut node = first;
+        let mut node = first_node;
         let mut may_have_happened = false;
         for _ in 0..attempts {
-            let is_twice = idempotency_key.is_some() && self.rng.random_bool(TWICE_ODDS);
+            let uses_two_nodes = idempotency_key.is_some() && self.rng.random_bool(TWICE_ODDS);
             let mut nodes = vec![node];
-            if is_twice {
+            if uses_two_nodes {
                 nodes.push(self.workload.net.any(&mut self.rng));
             }
             let net = &self.workload.net;
-            let sent =
+            let requests =
                 nodes.into_iter().map(|node| net.http(node, request(key, call, idempotency_key), PATIENCE));
-            let mut known: Option<(Outcome, u64, ComparableResponse)> = None;
-            for response in futures::future::join_all(sent).await {
+
+            // Keep the first definite result. If both nodes give one, their responses must be equal.
+            let mut definite_result: Option<(Outcome, u64, ComparableResponse)> = None;
+            for response in futures::future::join_all(requests).await {
                 let (outcome, index) = match &response {
                     Ok(response) => self.outcome_of(call, response),
                     Err(NoResponse::Refused) => (Outcome::NotDone, 0),
@@ -279,47 +295,59 @@ impl Client {
                     (Outcome::Unknown, _) => may_have_happened = true,
                     (Outcome::NotDone, _) | (_, Err(_)) => {}
                     (outcome, Ok(response)) => {
-                        let told = ComparableResponse::new(&response);
-                        match (&known, idempotency_key) {
-                            (Some((_, _, first_told)), Some(name)) => {
-                                self.workload.check_same_answer(call, name, first_told, &told);
+                        let comparable = ComparableResponse::new(&response);
+                        match (&definite_result, idempotency_key) {
+                            (Some((_, _, first_comparable)), Some(name)) => {
+                                self.workload.check_same_answer(call, name, first_comparable, &comparable);
                             }
-                            _ => known = Some((outcome, index, told)),
+                            _ => definite_result = Some((outcome, index, comparable)),
                         }
                     }
                 }
             }
-            if let Some((outcome, index, told)) = known {
+
+            if let Some((outcome, index, comparable)) = definite_result {
                 if outcome != Outcome::KeyReused {
-                    self.remember_answer(at, key, call, sending, told);
+                    self.remember_answer(log_time_before, key, call, sending, comparable);
                 }
                 return (outcome, index);
             }
             node = self.workload.net.any(&mut self.rng);
         }
-        (if may_have_happened { Outcome::Unknown } else { Outcome::NotDone }, 0)
+
+        let outcome = if may_have_happened { Outcome::Unknown } else { Outcome::NotDone };
+        (outcome, 0)
     }
 
-    /// The outcome that a response shows, and its log index or 0.
+    /// Returns the outcome that a response shows, and its log index or 0. An unexpected response is a violation, and
+    /// its outcome is unknown.
     fn outcome_of(&self, call: &Call, response: &Response<Bytes>) -> (Outcome, u64) {
-        let number = |name: &str| {
+        let header_number = |name: &str| {
             let text = response.headers().get(name).and_then(|value| value.to_str().ok());
             text.and_then(|text| text.trim_matches('"').parse::<u64>().ok())
         };
-        let index = number(INDEX_HEADER).unwrap_or(0);
+        let index = header_number(INDEX_HEADER).unwrap_or(0);
         let is_read = matches!(call, Call::Get | Call::GetStale { .. });
-        let listed = |list: VariableList| {
-            let listed = list.variables.into_iter();
-            let listed = listed.map(|it| Listed { key: it.name, revision: it.revision, size: it.size });
-            list.next.is_none().then(|| Outcome::Listed(listed.collect()))
+        let list_outcome = |list: VariableList| {
+            let variables = list.variables.into_iter();
+            let listed = variables.map(|variable| Listed {
+                key: variable.name,
+                revision: variable.revision,
+                size: variable.size,
+            });
+            let is_complete = list.next.is_none();
+            is_complete.then(|| Outcome::Listed(listed.collect()))
         };
+
         let outcome = match (response.status(), call) {
             (status @ (StatusCode::OK | StatusCode::CREATED), Call::Put { .. }) => {
                 let put: Option<VariablePut> = serde_json::from_slice(response.body()).ok();
                 put.map(|put| Outcome::Put { revision: put.revision, created: status == StatusCode::CREATED })
             }
-            (StatusCode::OK, Call::List) => serde_json::from_slice(response.body()).ok().and_then(listed),
-            (StatusCode::OK, _) if is_read => number(header::ETAG.as_str())
+            (StatusCode::OK, Call::List) => {
+                serde_json::from_slice(response.body()).ok().and_then(list_outcome)
+            }
+            (StatusCode::OK, _) if is_read => header_number(header::ETAG.as_str())
                 .map(|revision| Outcome::Found { value: response.body().clone(), revision }),
             (StatusCode::NO_CONTENT, Call::Delete) => Some(Outcome::Deleted),
             (StatusCode::NOT_FOUND, Call::Delete | Call::Get | Call::GetStale { .. }) => {
@@ -349,6 +377,7 @@ impl Client {
     }
 }
 
+/// Builds the HTTP request for a call about the variable `key`.
 fn request(key: &str, call: &Call, idempotency_key: Option<&str>) -> Request<Bytes> {
     let (method, query, body) = match call {
         Call::Put { value, .. } => (Method::PUT, "", value.clone()),
@@ -360,6 +389,7 @@ fn request(key: &str, call: &Call, idempotency_key: Option<&str>) -> Request<Byt
         Call::List => "/cluster/v1/variables".to_owned(),
         _ => format!("/cluster/v1/variables/{key}{query}"),
     };
+
     let mut request = Request::builder().method(method).uri(path);
     if let Call::GetStale { at_least } = call {
         request = request.header(INDEX_HEADER, *at_least);
@@ -367,10 +397,10 @@ fn request(key: &str, call: &Call, idempotency_key: Option<&str>) -> Request<Byt
     if let Call::Put { if_revision: Some(revision), .. } = call {
         request = request.header(header::IF_MATCH, format!("\"{revision}\""));
     }
-    if let Some(key) = idempotency_key
+    if let Some(idempotency_key) = idempotency_key
         && !capstan_model::mutant!("idempotency-key-lost")
     {
-        request = request.header(IDEMPOTENCY_HEADER, key);
+        request = request.header(IDEMPOTENCY_HEADER, idempotency_key);
     }
     request.body(body).expect("its parts are legal")
 }

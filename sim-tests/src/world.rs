@@ -173,8 +173,8 @@ impl World {
         Self::with(seed, ground, trace, oracle)
     }
 
-    /// A world without machines for a cluster that was made of the one here. The new cluster has its entries
-    /// up to `last`, and `founding` is the entry that has made it.
+    /// Creates a world without machines for a new cluster that is made from this one's data. Its log has this cluster's
+    /// entries up to the index `last`, and then the entry `founding` at the position `at`.
     pub(crate) fn for_new_cluster(
         &self,
         seed: u64,
@@ -203,6 +203,8 @@ impl World {
         Ok(world)
     }
 
+    /// Creates a world that reports to `oracle`, with the machines of the bootstrap nodes. Starts the tasks that run
+    /// the network and clean up after crashes, but no node.
     fn with(seed: u64, ground: Ground, trace: Arc<Trace>, oracle: Arc<Oracle>) -> Self {
         let mut rng = SmallRng::seed_from_u64(seed);
         oracle.observe(&Observation::Configured(&ground.timing));
@@ -214,6 +216,7 @@ impl World {
                 (node, Machine::new(&mut rng, start, address_of_founder(node), newest))
             })
             .collect();
+
         let machines = Arc::new(Machines {
             net: Arc::clone(&net),
             names: Arc::default(),
@@ -244,6 +247,7 @@ impl World {
         for (node, machine) in founders {
             machines.add(node, machine);
         }
+
         let world = Self {
             machines,
             hosts: Rc::default(),

@@ -27,20 +27,25 @@ pub(super) struct ClusterLayout {
 }
 
 impl ClusterLayout {
-    /// Adds machines that match a `where` or an `everywhere`.
+    /// Adds workers that match the selector of a `where` or an `everywhere`. A selector for servers adds its labels to
+    /// the servers instead.
     pub(super) fn add_machines(&mut self, selector: &Selector) {
         let is_new = self.selectors.insert(selector.clone());
         if selector.is_empty() || !is_new {
             return;
         }
+
+        // One allowed value of each label is enough to match.
         let is_built_in = |key: &str| key == KIND || key == NAME;
         let custom_terms = selector.terms().filter(|(key, _)| !is_built_in(key));
         let labels: MachineLabels = custom_terms
             .filter_map(|(key, values)| Some((key.to_string(), values.first()?.to_string())))
             .collect();
         if values_of(selector, KIND) == [SERVER] {
-            return self.server_labels.extend(labels);
+            self.server_labels.extend(labels);
+            return;
         }
+
         let mut names = values_of(selector, NAME);
         if names.is_empty() {
             let numbers = (self.workers.len() + 1..).take(WORKERS_PER_SELECTOR);
@@ -51,13 +56,13 @@ impl ClusterLayout {
         }
     }
 
-    /// Adds the volumes of work with this `where`.
+    /// Adds the volumes among `mounts`. Each keeps the first non-empty selector of the work that mounts it.
     pub(super) fn add_volumes(&mut self, mounts: &[Mount], selector: &Selector) {
         for mount in mounts {
             let MountOrigin::Volume(name) = &mount.source else { continue };
-            let known = self.volumes.entry(name.to_string()).or_default();
-            if known.is_empty() {
-                known.clone_from(selector);
+            let volume_selector = self.volumes.entry(name.to_string()).or_default();
+            if volume_selector.is_empty() {
+                volume_selector.clone_from(selector);
             }
         }
     }

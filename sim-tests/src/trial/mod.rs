@@ -86,11 +86,13 @@ impl Trial {
         let (sender, finished) = mpsc::channel();
         let mut results = Vec::new();
         thread::scope(|scope| {
+            // `vec!` consumes the original sender, so the channel closes when the last thread ends.
             for sender in vec![sender; jobs.max(1)] {
                 scope.spawn(move || {
                     let seeds = std::iter::repeat_with(|| next_seed.fetch_add(1, Ordering::Relaxed));
                     for seed in seeds.take_while(|seed| *seed <= count) {
-                        let (result, _) = self.with_fault(seed).execute(false);
+                        let keeps_timeline = false;
+                        let (result, _) = self.with_fault(seed).execute(keeps_timeline);
                         sender.send((seed, result)).expect("the receiver outlives the threads");
                     }
                 });
@@ -100,6 +102,7 @@ impl Trial {
                 on_run();
             }
         });
+
         results.sort_by_key(|(seed, _)| *seed);
         TrialSummary::new(&self.input, &self.baseline, results.into_iter().map(|(_, result)| result))
     }
@@ -127,6 +130,7 @@ fn working_outcome(input: &TrialInput, result: RunResult) -> Result<RunOutcome, 
         }
     };
     let Some(error) = &outcome.error else { return Ok(outcome) };
+
     let missing_outputs = match &input.work {
         Work::Request(pipeline) => pipeline.missing_outputs_example(),
         Work::Services(_) => None,

@@ -61,6 +61,7 @@ pub(super) async fn create_cluster(world: &World, layout: &ClusterLayout, seed: 
     Ok(())
 }
 
+/// Joins this many workers, and waits until every machine has a cell and the cluster has the newest version.
 async fn join_machines(world: &World, workers: usize, seed: u64) {
     worker_load::join_all(world.clone(), workers as u64, seed).await;
     loop {
@@ -73,6 +74,7 @@ async fn join_machines(world: &World, workers: usize, seed: u64) {
     }
 }
 
+/// Gives the servers their labels, and each worker its name and labels from the layout.
 async fn label_machines(world: &World, layout: &ClusterLayout) -> Result<(), String> {
     if !layout.server_labels.is_empty() {
         for server in world.machines.net.nodes() {

@@ -88,8 +88,8 @@ impl StandIns {
         job_types.enable_containers(Arc::new(SimContainers));
         // A job that deploys needs an address to start, although its stand-in calls none.
         let addresses = vec!["stand-in.invalid:8641".to_owned()];
-        job_types
-            .set_api_config(watch::channel(ApiClientConfig { addresses, ..ApiClientConfig::default() }).1);
+        let (_, api_config) = watch::channel(ApiClientConfig { addresses, ..ApiClientConfig::default() });
+        job_types.set_api_config(api_config);
         for (name, sets) in &self.programs.plugins {
             job_types.add(Arc::new(PluginStandIn { name: Arc::clone(name), sets: sets.clone() }));
         }

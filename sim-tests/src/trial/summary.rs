@@ -79,27 +79,36 @@ pub struct ViolationSummary {
 }
 
 impl TrialSummary {
-    /// `results` are in the order of their seeds.
+    /// Adds up the run without faults (`baseline`) and the `results` of the other runs, which are in the order of their
+    /// seeds.
     pub(super) fn new(
         input: &TrialInput,
         baseline: &RunOutcome,
         results: impl IntoIterator<Item = RunResult>,
     ) -> Self {
-        let (request_type, has_duration) = match &input.work {
-            Work::Request(pipeline) => (Some(pipeline.request_type.to_string()), true),
-            Work::Services(stack) => (None, !stack.updates.is_empty()),
+        let request_type = match &input.work {
+            Work::Request(pipeline) => Some(pipeline.request_type.to_string()),
+            Work::Services(_) => None,
         };
+        // Only a request or an update has a duration.
+        let has_duration = match &input.work {
+            Work::Request(_) => true,
+            Work::Services(stack) => !stack.updates.is_empty(),
+        };
+        // The count starts at 0 if the request has `finally`, and stays `None` otherwise.
+        let finally_completed = baseline.is_finally_complete.map(|_| 0);
         let mut summary = Self {
             file: input.name.clone(),
             request_type,
             faultless_secs: has_duration.then_some(baseline.duration.as_secs_f64()),
-            finally_completed: baseline.is_finally_complete.map(|_| 0),
+            finally_completed,
             warnings: input.warnings.clone(),
             ..Self::default()
         };
         if let Work::Request(pipeline) = &input.work {
             summary.warnings.extend(pipeline.warnings(&baseline.reached_steps));
         }
+
         summary.add_findings(baseline);
         for result in results {
             summary.add_run(result);
@@ -110,6 +119,8 @@ impl TrialSummary {
         summary
     }
 
+    /// Adds one run to the counts, the outages and the findings. A refusal counts as a violation, because the run
+    /// without faults has accepted the same work.
     fn add_run(&mut self, result: RunResult) {
         self.runs += 1;
         let outcome = match result {
@@ -120,6 +131,7 @@ impl TrialSummary {
                 return self.violations.push(ViolationSummary { seed, invariant, found: reason });
             }
         };
+
         self.completed += u64::from(outcome.is_complete);
         if let Some(count) = &mut self.finally_completed {
             *count += u64::from(outcome.is_finally_complete == Some(true));
@@ -130,6 +142,7 @@ impl TrialSummary {
         self.add_findings(&outcome);
     }
 
+    /// Merges the findings of one run into `findings` or `notes`, by their message and advice.
     fn add_findings(&mut self, outcome: &RunOutcome) {
         // A run counts once, also if several items of a step have the same finding.
         let distinct: BTreeMap<(&str, Advice), &Finding> = outcome
@@ -179,6 +192,7 @@ impl FindingSummary {
         }
     }
 
+    /// Adds the counts of the same finding from other runs. The run with the longest outage becomes the example.
     fn merge(&mut self, other: Self) {
         self.runs += other.runs;
         for (fault, runs) in other.faults {

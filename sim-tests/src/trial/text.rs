@@ -24,6 +24,7 @@ impl TrialSummary {
         paragraphs.join("\n\n")
     }
 
+    /// Returns the first lines of the report: how often the work completed, and the outages of each service.
     fn statistics(&self) -> Vec<String> {
         let Self { file, runs, completed, .. } = self;
         if *runs == 0 {
@@ -42,8 +43,8 @@ impl TrialSummary {
         for (service, outage) in &self.outages {
             lines.push(match outage.runs {
                 0 => format!("  {service} always had a healthy instance"),
-                down => format!(
-                    "  {service} had no healthy instance in {down} of {runs}, for {:.1} s on average and {:.1} s at most",
+                runs_with_outage => format!(
+                    "  {service} had no healthy instance in {runs_with_outage} of {runs}, for {:.1} s on average and {:.1} s at most",
                     outage.mean_secs, outage.longest_secs
                 ),
             });

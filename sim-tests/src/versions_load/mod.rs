@@ -131,7 +131,8 @@ impl VersionsLoad {
     }
 }
 
-/// Replaces programs and asks for versions, for as long as the run lasts.
+/// Acts as an operator, for as long as the run lasts: upgrades a random node, downgrades it while the version is not
+/// raised, sets its upgrade choice, or proposes a command of a newer version.
 pub(crate) async fn operate(world: World, load: VersionsLoad, seed: u64) {
     let mut rng = SmallRng::seed_from_u64(seed);
     loop {
@@ -145,11 +146,10 @@ pub(crate) async fn operate(world: World, load: VersionsLoad, seed: u64) {
             3..6 if is_old => install(&world, node, NEWEST, loss),
             0 if !is_raised => {
                 sometimes!("a node goes back to the old program");
-                match rng.random_bool(0.5) {
-                    true => install(&world, node, load.old_version, loss),
-                    false => {
-                        restart_load::upgrade(&world, node, load.old_version, REPLACED_WITHIN).await;
-                    }
+                if rng.random_bool(0.5) {
+                    install(&world, node, load.old_version, loss);
+                } else {
+                    restart_load::upgrade(&world, node, load.old_version, REPLACED_WITHIN).await;
                 }
             }
             6..9 => {
@@ -187,7 +187,7 @@ async fn try_new_command(world: &World, node: Place, rng: &mut SmallRng) {
         return;
     }
     let Some(handle) = world.machines.handle(node) else { return };
-    let before = handle.view().state().version();
+    let version_before = handle.view().state().version();
     let command = match rng.random_range(0..4) {
         0 => Command::SetSetting(Setting::parse("voters", "3").expect("a legal value")),
         1 => Command::Lrp(LrpCommand::Promote(OfVersion {
@@ -207,8 +207,9 @@ async fn try_new_command(world: &World, node: Place, rng: &mut SmallRng) {
     };
     if let Some(Err(ProposeError::NotYet { since, .. })) = console::propose(world, node, command).await {
         sometimes!("a node holds a command back, because the version does not allow it");
-        if before >= since {
-            let found = format!("node {node} held a command of version {since} back at version {before}");
+        if version_before >= since {
+            let found =
+                format!("node {node} held a command of version {since} back at version {version_before}");
             world.machines.oracle.violated("a version allows its commands", found);
         }
     }

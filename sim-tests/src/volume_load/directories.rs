@@ -41,7 +41,8 @@ impl VolumeDirectories {
         self.lock().contains(&(node, volume.to_owned()))
     }
 
-    /// Nothing happens if the directory is already present, or already absent.
+    /// Creates or deletes the directory of a volume on a node, and reports that to the trace and the oracle. A creation
+    /// or deletion that changes nothing is not reported. An installation always is, because it replaces the data.
     pub(crate) fn change(&self, node: Place, volume: &str, change: DirectoryChange) {
         let directory = (node, volume.to_owned());
         let has_effect = match change {

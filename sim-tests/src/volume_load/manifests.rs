@@ -21,6 +21,8 @@ pub(super) enum Kind {
     LikeDocker,
 }
 
+/// Generates a random manifest with the binding `kind`. Only `Kind::Volume` uses `volume`, and only `Kind::Cell` uses
+/// `cell`.
 pub(super) fn lrp(rng: &mut SmallRng, guid: &str, kind: Kind, volume: &str, cell: &str) -> Value {
     let mut manifest = json!({
         "process_guid": guid,
@@ -34,6 +36,7 @@ pub(super) fn lrp(rng: &mut SmallRng, guid: &str, kind: Kind, volume: &str, cell
     if program == "quits" {
         manifest["restart"] = json!("on-failure");
     }
+
     let has_image = kind == Kind::LikeDocker || rng.random_bool(0.4);
     if has_image {
         manifest["rootfs"] = json!(IMAGES.choose(rng));
@@ -46,10 +49,12 @@ pub(super) fn lrp(rng: &mut SmallRng, guid: &str, kind: Kind, volume: &str, cell
     if rng.random_bool(0.25) {
         manifest["health"] = json!({ "command": ["check", "1", "0"], "every": "1s" });
     }
+
     match kind {
         Kind::Volume => {
             manifest["volumes"] =
                 json!([{ "name": volume, "path": if has_image { "/data" } else { "data" } }]);
+            // `memory_mb` is random from 1 to 3, so a third of these manifests overlap.
             manifest["overlap"] = json!(manifest["memory_mb"] == 3);
         }
         Kind::FixedPort => manifest["publish"] = json!([PORTS.choose(rng)]),
@@ -82,15 +87,15 @@ pub(crate) fn task(rng: &mut SmallRng, volume: &str) -> Value {
 
 /// The body of an ad hoc run, in which one step or all have an image.
 pub(super) fn run(rng: &mut SmallRng) -> Value {
-    let of_all = if rng.random_bool(0.5) { "image: alpine\n" } else { "" };
-    let with_service = "  s: {run: [work, '300', '0'], needs: [], idempotent: true, services: {db: {image: db, ports: [1]}}}\n";
-    let build = "  i: {build: {name: built}, needs: [], idempotent: true}\n";
-    let last = ["", with_service, build][rng.random_range(0..3)];
+    let default_image = if rng.random_bool(0.5) { "image: alpine\n" } else { "" };
+    let step_with_service = "  s: {run: [work, '300', '0'], needs: [], idempotent: true, services: {db: {image: db, ports: [1]}}}\n";
+    let build_step = "  i: {build: {name: built}, needs: [], idempotent: true}\n";
+    let extra_step = ["", step_with_service, build_step][rng.random_range(0..3)];
     let steps = "steps:
   a: {run: [work, '300', '0'], idempotent: true}
   b: {run: [work, '900', '0'], idempotent: true, image: busybox}
 ";
-    json!({ "spec": "own.yaml", "files": [{ "path": "own.yaml", "text": format!("{of_all}{steps}{last}") }] })
+    json!({ "spec": "own.yaml", "files": [{ "path": "own.yaml", "text": format!("{default_image}{steps}{extra_step}") }] })
 }
 
 /// The body of an ad hoc run whose steps mount a volume, and compete for the memory of a cell.

@@ -80,12 +80,12 @@ pub(crate) fn is_stuck(state: &State, live: &LiveRequest) -> bool {
     live.chain().places().filter(|job| live.job_at(*job).phase == JobPhase::Ready).any(|job| {
         let Some(needs) = live.policy.part(job).map(|part| &part.needs) else { return false };
         let mut cells = state.records().filter_map(|record| state.lrps.cell_of(record.incarnation));
-        let is_full = cells.any(|cell| {
+        let is_any_cell_full = cells.any(|cell| {
             state.lrps.used(cell.incarnation).memory_mb + u64::from(needs.peak_mb())
                 > u64::from(cell.capacity.memory_mb)
         });
         let needs_cell = needs.demand.as_ref().is_some_and(|demand| demand.needs_cell);
-        needs_cell && (is_full || state.why_no_host(needs).is_some())
+        needs_cell && (is_any_cell_full || state.why_no_host(needs).is_some())
     })
 }
 
@@ -133,10 +133,12 @@ pub(crate) async fn move_spares(world: World) {
 }
 
 impl VolumeClient {
+    /// Picks an LRP, and makes one random call about it or its volume. The width of a range is its weight. A missing
+    /// volume or LRP is created first.
     async fn act(&mut self, load: VolumeLoad) {
         let state = self.state();
         let (guid, kind, volume) = LRPS[self.rng.random_range(0..LRPS.len())];
-        let lrp = format!("/cluster/v1/lrps/{guid}");
+        let lrp_path = format!("/cluster/v1/lrps/{guid}");
         if state.volumes.get(volume).is_none() {
             return self.create(volume, load).await;
         }
@@ -149,8 +151,8 @@ impl VolumeClient {
                 let volume = VOLUMES[self.rng.random_range(0..VOLUMES.len())];
                 self.apply(guid, kind, volume).await;
             }
-            10..12 => self.send(Method::POST, &format!("{lrp}/restart"), &Value::Null).await,
-            12..14 => self.send(Method::POST, &format!("{lrp}/revert"), &Value::Null).await,
+            10..12 => self.send(Method::POST, &format!("{lrp_path}/restart"), &Value::Null).await,
+            12..14 => self.send(Method::POST, &format!("{lrp_path}/revert"), &Value::Null).await,
             14..16 => {
                 self.send(Method::DELETE, &format!("/v1/actual_lrps/{guid}/index/0"), &Value::Null).await;
             }
@@ -171,8 +173,8 @@ impl VolumeClient {
             31..34 => self.back_up(volume).await,
             34 => self.send(Method::GET, "/cluster/v1/volumes", &Value::Null).await,
             35..=38 if kind == Kind::FixedPort => self.poll_endpoints(guid).await,
-            n if n >= 40 && state.allows(versions::V5) => self.transfer(volume).await,
-            _ => self.send(Method::GET, &format!("{lrp}/explain"), &Value::Null).await,
+            draw if draw >= 40 && state.allows(versions::V5) => self.transfer(volume).await,
+            _ => self.send(Method::GET, &format!("{lrp_path}/explain"), &Value::Null).await,
         }
     }
 
@@ -194,11 +196,14 @@ impl VolumeClient {
         self.send(Method::PUT, &format!("/cluster/v1/lrps/{guid}"), &manifest).await;
     }
 
+    /// Starts a run that mounts the volume, and competes for the free memory of its cell. Sometimes also tries to move
+    /// the volume meanwhile.
     async fn back_up(&mut self, volume: &str) {
         let state = self.state();
         let cell = state.volumes.get(volume).and_then(|volume| state.lrps.cell_on(volume.node));
         let Some(cell) = cell else { return };
-        if state.requests.len() >= 8 {
+        let has_many_live_requests = state.requests.len() >= 8;
+        if has_many_live_requests {
             return;
         }
         let free_mb =
@@ -225,7 +230,8 @@ impl VolumeClient {
 
     /// Removes the LRPs that mount a volume, and waits until they have stopped. Some operators forget that.
     async fn stop_users_of(&mut self, volume: &str) {
-        if self.rng.random_bool(0.2) {
+        let forgets = self.rng.random_bool(0.2);
+        if forgets {
             return;
         }
         let name = volume.parse().expect("it is a name");
@@ -261,6 +267,7 @@ impl VolumeClient {
         let kind = ["move", "move", "move", "import", "export", "live_export"][self.rng.random_range(0..6)];
         let state = self.state();
         let is_lost = state.volumes.get(volume).is_some_and(|volume| state.is_gone(volume.node));
+        // A move needs a target cell. So does a volume whose node is gone, which is always imported.
         let cell = (is_lost || kind == "move").then(|| cell_id(self.any_node()));
         let kind = if is_lost { "import" } else { kind };
         let body = json!({ "kind": kind, "cell": cell, "ticket": self.rng.random::<u64>() });
@@ -281,7 +288,8 @@ impl VolumeClient {
         self.world.machines.oracle.committed_state()
     }
 
-    /// Sends a call once. The state may refuse it, but it is valid.
+    /// Sends a call once, and reports an unexpected error to the oracle. The call is valid, so only 404 and 409 are
+    /// expected, if the state does not allow it.
     async fn send(&mut self, method: Method, path: &str, body: &Value) {
         let call = Call::new(method, path);
         let call = if body.is_null() { call } else { call.with_body(body.to_string()) };

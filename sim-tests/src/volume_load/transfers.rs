@@ -28,13 +28,15 @@ impl Transfers for SimTransfers {
         sleep(copy_time(transfer) * 2).boxed()
     }
 
+    /// Stages the data of a transfer, which takes time, and returns whether the copy is complete.
     fn receive<'a>(&'a self, name: &'a str, transfer: Transfer) -> BoxFuture<'a, bool> {
         async move {
             let key = (self.node, transfer.number());
             self.directories.staged().insert(key, false);
             sleep(copy_time(transfer)).await;
             let has_source = transfer.sender().is_none_or(|sender| self.directories.has(sender.0, name));
-            let is_whole = has_source && !transfer.ticket.is_multiple_of(3);
+            let client_dies = transfer.ticket.is_multiple_of(3);
+            let is_whole = has_source && !client_dies;
             sometimes!("the copy of a volume is interrupted", !is_whole);
             self.directories.staged().entry(key).and_modify(|staged| *staged = is_whole);
             is_whole
@@ -42,6 +44,7 @@ impl Transfers for SimTransfers {
         .boxed()
     }
 
+    /// Replaces the directory of the volume with the staged data of the transfer. Does nothing if none is staged.
     fn install<'a>(&'a self, name: &'a str, transfer: Transfer) -> BoxFuture<'a, Result<(), DriverError>> {
         async move {
             sleep(INSTALL_TIME).await;

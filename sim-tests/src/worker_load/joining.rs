@@ -67,6 +67,8 @@ async fn join(world: World, seed: u64) {
     let Endpoint { key, newest, .. } = machine.setup().endpoint;
     // Some machines have the same host name.
     let name: Arc<str> = format!("rack-{}", rng.random_range(0..12)).into();
+
+    // Try each invitation a few times, and then get a new one, until the machine has joined.
     let (joined, seeds) = 'joined: loop {
         sleep(AGAIN).await;
         let Some(token) = invite(&world, &mut rng).await else { continue };
@@ -85,6 +87,7 @@ async fn join(world: World, seed: u64) {
             }
         }
     };
+
     let JoinResult { cluster, node, peers: servers, .. } = joined;
     machine.make_worker(WorkerIdentity {
         cluster,
@@ -108,6 +111,7 @@ async fn invite(world: &World, rng: &mut SmallRng) -> Option<JoinToken> {
     let id = InvitationId(rng.random());
     let secret = rng.random();
     let token = JoinToken { id, secret, addresses: addresses.collect(), is_worker: true };
+
     let (key, value) = work::label(rng);
     let terms =
         WorkerTerms { labels: [(key.into(), value.into())].into(), is_reserved: rng.random_bool(0.2) };
@@ -116,7 +120,8 @@ async fn invite(world: &World, rng: &mut SmallRng) -> Option<JoinToken> {
     propose(world, machines.net.any(rng), command).await.then_some(token)
 }
 
-/// A machine tries to become a server with the token of a worker. It would then get all secrets.
+/// Tries to join as a server with the token of a worker, and reports a violation if that succeeds. The machine would
+/// then get all secrets.
 async fn join_as_server(world: &World, rng: &mut SmallRng, token: &JoinToken) {
     let machines = &world.machines;
     let endpoint = world.new_machine().setup().endpoint;

@@ -22,7 +22,8 @@ use crate::{net::Place, oracle::Observation, world::World};
 /// The longest pause between two lies.
 const LIES_EVERY_MAX: Duration = Duration::from_secs(2);
 
-/// Lets the worker at this position lie, for as long as the faults last.
+/// Makes the worker at this position in the list of workers send nonsense, or false reports about the work of others,
+/// for as long as the faults last. An accepted report is a violation.
 pub(super) async fn lie(world: World, position: usize, seed: u64) {
     let machines = &world.machines;
     let mut rng = SmallRng::seed_from_u64(seed);
@@ -37,11 +38,12 @@ pub(super) async fn lie(world: World, position: usize, seed: u64) {
         let Some(lie) = lies(&machines.oracle.committed_state(), liar).into_iter().choose(&mut rng) else {
             continue;
         };
+
         let oracle = Arc::clone(&machines.oracle);
         if let HostReport::TaskEnded { guid, .. } = &lie {
             oracle.observe(&Observation::LiedAbout { worker: liar, task: guid.as_str() });
         }
-        let told = async move {
+        let report_lie = async move {
             match link.report(lie.clone()).await {
                 Ok(ReportOutcome::Accepted) => {
                     oracle.violated(
@@ -52,7 +54,8 @@ pub(super) async fn lie(world: World, position: usize, seed: u64) {
                 reported => sometimes!("the lie of a worker is refused", reported.is_ok()),
             }
         };
-        machines.net.give(liar, Box::new(move || Box::pin(told)));
+        // The report runs as a task of the lying node.
+        machines.net.give(liar, Box::new(move || Box::pin(report_lie)));
     }
 }
 
@@ -60,14 +63,14 @@ pub(super) async fn lie(world: World, position: usize, seed: u64) {
 fn lies(state: &State, liar: Place) -> Vec<HostReport> {
     let mut lies = Vec::new();
     for record in state.records().filter(|record| record.incarnation.node.0 != liar) {
-        let theirs = Assignment::of(state, record.incarnation);
-        lies.extend(theirs.instances.iter().map(|(guid, given)| HostReport::Crashed {
-            key: given.key.clone(),
+        let assignment = Assignment::of(state, record.incarnation);
+        lies.extend(assignment.instances.iter().map(|(guid, instance)| HostReport::Crashed {
+            key: instance.key.clone(),
             instance_guid: *guid,
             reason: "a lie".into(),
             cause: None,
         }));
-        lies.extend(theirs.tasks.values().map(|task| HostReport::TaskEnded {
+        lies.extend(assignment.tasks.values().map(|task| HostReport::TaskEnded {
             guid: task.guid.clone(),
             created_at: task.created_at,
             outcome: TaskResult { failed: false, failure_reason: "".into(), result: "a lie".into() },
@@ -97,6 +100,7 @@ fn completed(TryId { request, job, try_no, epoch, .. }: TryId) -> HostReport {
 async fn send_nonsense(world: &World, liar: Place, rng: &mut SmallRng) {
     let machines = &world.machines;
     let address = machines.machine(machines.net.any(rng)).setup().endpoint.address;
+    // The random shift makes small values more frequent.
     let bytes: Vec<u8> =
         (0..rng.random_range(1..200)).map(|_| rng.random::<u8>() >> rng.random_range(0..8)).collect();
     if let Ok((mut stream, _)) = machines.dialer(liar).dial(&address).await {

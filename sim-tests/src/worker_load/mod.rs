@@ -63,6 +63,8 @@ pub(crate) fn operate(tasks: &mut JoinSet<()>, world: &World, load: WorkerLoad, 
     if load.machines == 0 {
         return;
     }
+
+    // Each task gets its own seed, which is derived from `seed`.
     let mut seeds = (1_u64..).map(|number| seed.wrapping_add(number << 32));
     for seed in seeds.by_ref().take(load.clients as usize) {
         tasks.spawn_local(placing::operate(world.clone(), load.think_max, seed));

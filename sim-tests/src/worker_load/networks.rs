@@ -19,25 +19,27 @@ const LRPS: [&str; 3] = ["member-a", "member-b", "member-c"];
 pub(super) async fn operate(world: World, think_max: Duration, seed: u64) {
     let mut client = PlacingClient::new(world, seed);
     loop {
-        let has_rules = client.think(think_max).await.allows(versions::V7);
+        let allows_rules = client.think(think_max).await.allows(versions::V7);
         let rng = &mut client.rng;
         let guid = LRPS[rng.random_range(0..LRPS.len())];
         let (method, path, body) = match rng.random_range(0..10) {
-            0..2 if has_rules => {
+            0..2 if allows_rules => {
                 (Method::PUT, "settings/mapped_ports".to_owned(), json!(MappedPorts::NAMES.choose(rng)))
             }
-            2 if has_rules => {
+            2 if allows_rules => {
                 (Method::PUT, "settings/diego_fields".to_owned(), json!(["ignore", "enforce"].choose(rng)))
             }
-            3..5 if has_rules => (Method::POST, format!("lrps/{guid}/restart"), Value::Null),
+            3..5 if allows_rules => (Method::POST, format!("lrps/{guid}/restart"), Value::Null),
             5 => (Method::GET, "network".to_owned(), Value::Null),
-            _ => (Method::PUT, format!("lrps/{guid}"), member(rng, guid, has_rules)),
+            _ => (Method::PUT, format!("lrps/{guid}"), member(rng, guid, allows_rules)),
         };
         client.send(method, &format!("/cluster/v1/{path}"), &body).await;
     }
 }
 
-fn member(rng: &mut SmallRng, guid: &str, has_rules: bool) -> Value {
+/// Generates the manifest of a container in the network `private`, sometimes with egress rules. `allows_rules` says
+/// whether the version of the cluster has the field `egress`.
+fn member(rng: &mut SmallRng, guid: &str, allows_rules: bool) -> Value {
     let mut manifest = json!({
         "process_guid": guid,
         "domain": "apps",
@@ -50,7 +52,7 @@ fn member(rng: &mut SmallRng, guid: &str, has_rules: bool) -> Value {
         "update": { "healthy_for": "500ms", "within": "20s" },
     });
     match rng.random_range(0..4) {
-        0 if has_rules => manifest["egress"] = json!(["10.0.0.0/8:5432"]),
+        0 if allows_rules => manifest["egress"] = json!(["10.0.0.0/8:5432"]),
         1 => manifest["egress_rules"] = json!([{ "protocol": "all", "destinations": ["10.0.0.0/8"] }]),
         _ => {}
     }

@@ -56,6 +56,8 @@ impl PlacingClient {
         self.world.machines.oracle.committed_state()
     }
 
+    /// Makes one random call. The width of a range is its weight. While too many requests are live, a draw that would
+    /// start one stops one instead.
     async fn act(&mut self, state: &State) {
         let machine = self.world.machines.any(&mut self.rng);
         let (guid, is_system) = work::LRPS[self.rng.random_range(0..work::LRPS.len())];
@@ -108,7 +110,8 @@ impl PlacingClient {
         self.send(Method::PATCH, &format!("/cluster/v1/nodes/{machine}/labels"), &change).await;
     }
 
-    /// Lets any server call a worker, as it does for output. The worker replies with its id.
+    /// Makes a random server call a worker, as it does for output, and checks that a reply has the id of that worker
+    /// and echoes the content. Does nothing if the machine is not a worker.
     fn call_worker(&mut self, worker: Place) {
         let machines = &self.world.machines;
         let server = self.calls.any_node(&mut self.rng);
@@ -116,9 +119,10 @@ impl PlacingClient {
         if !machines.is_worker(worker) {
             return;
         }
+
         let content = Bytes::from(self.rng.random::<u64>().to_string());
         let oracle = Arc::clone(&machines.oracle);
-        let called = async move {
+        let call_and_check = async move {
             let call = PeerRequest::Application(Opaque { number: 0, content: content.clone() });
             match transport.call(NodeId(worker), Channel::Forward, call, PATIENCE).await {
                 Ok(PeerReply::Application(reply))
@@ -134,10 +138,11 @@ impl PlacingClient {
                 }
             }
         };
-        machines.net.give(server, Box::new(move || Box::pin(called)));
+        machines.net.give(server, Box::new(move || Box::pin(call_and_check)));
     }
 
-    /// Sends a call once, with a string as plain text. The state may refuse it, but it is valid.
+    /// Sends a call once, with a string body as plain text. The call is valid, so it reports any error to the oracle,
+    /// except those with which the state may refuse it.
     pub(super) async fn send(&mut self, method: Method, path: &str, body: &Value) {
         let call = Call::new(method, path);
         let call = match body {
@@ -146,15 +151,16 @@ impl PlacingClient {
             json => call.with_body(json.to_string()),
         };
         let Answer::Response(response) = self.calls.read(&mut self.rng, &call).await else { return };
+
         let text = String::from_utf8_lossy(response.body());
-        let is_refused = match response.status() {
+        let is_expected_refusal = match response.status() {
             // Only some runs have `placed.yaml` in their specs.
-            StatusCode::BAD_REQUEST => {
-                ["everywhere: ", "no request type", "cannot find specs"].iter().any(|it| text.contains(it))
-            }
+            StatusCode::BAD_REQUEST => ["everywhere: ", "no request type", "cannot find specs"]
+                .iter()
+                .any(|message| text.contains(message)),
             status => [StatusCode::NOT_FOUND, StatusCode::CONFLICT].contains(&status),
         };
-        if !response.status().is_success() && !is_refused {
+        if !response.status().is_success() && !is_expected_refusal {
             self.calls.misunderstood(&format!("{call:?}"), &response);
         }
     }

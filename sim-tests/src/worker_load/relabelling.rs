@@ -32,6 +32,7 @@ const AMBUSH: u64 = u64::MAX;
 /// The operator repeats the auction for this many indexes, and as many tasks.
 const WORK_MAX: usize = 64;
 
+/// Again and again sets a failpoint that relabels the chosen worker between the leader's next auction and its proposal.
 /// Runs for as long as the faults last.
 pub(super) async fn operate(machines: Arc<Machines>, seed: u64) {
     let mut rng = SmallRng::seed_from_u64(seed);
@@ -47,6 +48,7 @@ pub(super) async fn operate(machines: Arc<Machines>, seed: u64) {
     }
 }
 
+/// Removes all labels from the worker that an auction would choose now, and then restores them.
 fn relabel(leader: ClusterHandle) {
     let view = leader.view();
     let Some(node) = chosen_worker(view.state()) else { return };

@@ -32,13 +32,14 @@ pub(crate) async fn settle(world: &World, joining: JoinHandle<()>) {
         // A server that has lost its data before the upgrade holds the cluster at a version without workers.
         let may_join = state.allows(versions::V4)
             || !machines.net.nodes().any(|node| machines.is_damaged_for_good(node));
-        let mut found = None;
+        let mut problem = None;
         if may_join && !joining.is_finished() {
-            found = Some("a machine has not joined".to_owned());
+            problem = Some("a machine has not joined".to_owned());
         }
+
         for worker in machines.workers() {
             if !is_back(world, &state, worker) {
-                found = Some(format!("node {worker} is not back: {:?}", state.workers.get(NodeId(worker))));
+                problem = Some(format!("node {worker} is not back: {:?}", state.workers.get(NodeId(worker))));
                 refresh_known_servers(world, worker);
             }
         }
@@ -46,18 +47,19 @@ pub(crate) async fn settle(world: &World, joining: JoinHandle<()>) {
             // A join may have succeeded although its machine gave up on it. That leaves a worker without a machine.
             let has_no_machine = joining.is_finished() && !machines.workers().contains(&node.0);
             if worker.is_leaving || has_no_machine {
-                found = Some(format!("node {node} is not forgotten: {worker:?}"));
+                problem = Some(format!("node {node} is not forgotten: {worker:?}"));
                 if !worker.is_revoked {
                     revoke(world, node).await;
                 }
             }
         }
-        let Some(found) = found else { return };
+
+        let Some(problem) = problem else { return };
         if start.elapsed() > SETTLED_WITHIN {
             joining.abort();
             return machines
                 .oracle
-                .violated("all workers of a healed cluster are connected, or forgotten", found);
+                .violated("all workers of a healed cluster are connected, or forgotten", problem);
         }
         sleep(AGAIN).await;
     }
@@ -69,7 +71,8 @@ fn is_back(world: &World, state: &State, worker: Place) -> bool {
     link.zip(record).is_some_and(|(link, record)| link.incarnation() == record.incarnation)
 }
 
-/// Restarts a worker with a new token, if every server that it knows has moved or is gone.
+/// Restarts a worker with the current list of servers, as a new token would give it, if every server that it knows has
+/// moved or is gone.
 fn refresh_known_servers(world: &World, worker: Place) {
     let machines = &world.machines;
     let servers = world.serving().into_iter().map(|node| {
@@ -112,9 +115,9 @@ pub(crate) async fn stop_unmatched(world: World) {
         let state = world.machines.oracle.committed_state();
         let machines = [world.serving(), world.machines.workers()].concat();
         for live in state.requests.iter() {
-            let mut awaited = live.chain().places().filter_map(|job| live.awaited_host(job));
-            let is_unmatched =
-                awaited.any(|needs| state.matching(&needs.selector).all(|node| !machines.contains(&node.0)));
+            let mut host_requirements = live.chain().places().filter_map(|job| live.awaited_host(job));
+            let is_unmatched = host_requirements
+                .any(|needs| state.matching(&needs.selector).all(|node| !machines.contains(&node.0)));
             if is_unmatched || crate::volume_load::is_stuck(&state, live) {
                 sometimes!("no machine matches a part");
                 call(&world, Method::PUT, &format!("/cluster/v1/requests/{}/force-stop", live.root())).await;

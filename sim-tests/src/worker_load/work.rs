@@ -49,18 +49,20 @@ pub(super) fn run(rng: &mut SmallRng, name: &str) -> Value {
     json!({ "spec": path, "files": [{ "path": path, "text": steps(rng, name).to_string() }] })
 }
 
-/// A program with its time, its failures and its mark. Some run until their worker would be declared lost.
+/// Generates the command line of a simulated program: its name, its duration in milliseconds, 0 or 1 for whether it is
+/// set to fail, and its mark. Some run until their worker would be declared lost.
 fn command(rng: &mut SmallRng) -> [String; 4] {
     let program = ["work", "work", "work", "moody", "deaf"][rng.random_range(0..5)];
     let ms =
         if rng.random_bool(0.12) { rng.random_range(10_000..25_000) } else { 50 << rng.random_range(0..7) };
-    [program.to_owned(), ms.to_string(), u8::from(rng.random_bool(0.15)).to_string(), mark(rng)]
+    let failures = u8::from(rng.random_bool(0.15));
+    [program.to_owned(), ms.to_string(), failures.to_string(), mark(rng)]
 }
 
-/// Adds the keys that choose the machines of a step.
-fn placed(rng: &mut SmallRng, name: &str, mut keys: Value) -> Value {
+/// Adds a random `where` or `everywhere` to the `keys` of a step. `machine_name` is for a step that names its machine.
+fn placed(rng: &mut SmallRng, machine_name: &str, mut keys: Value) -> Value {
     match rng.random_range(0..8) {
-        0 => keys["where"] = json!({ "name": name }),
+        0 => keys["where"] = json!({ "name": machine_name }),
         1 | 2 => {
             keys["everywhere"] = selector(rng);
             keys["skip_down"] = rng.random_bool(0.8).into();
@@ -71,7 +73,9 @@ fn placed(rng: &mut SmallRng, name: &str, mut keys: Value) -> Value {
     keys
 }
 
-fn steps(rng: &mut SmallRng, name: &str) -> Value {
+/// Generates a spec with two or three steps that choose their machines. Some have a lock, a workspace, a timeout or a
+/// list.
+fn steps(rng: &mut SmallRng, machine_name: &str) -> Value {
     let step = |rng: &mut SmallRng| json!({ "run": command(rng), "retry": rng.random_range(0..=2), "idempotent": rng.random_bool(0.5) });
     let mut first = step(rng);
     if rng.random_bool(0.2) {
@@ -82,7 +86,7 @@ fn steps(rng: &mut SmallRng, name: &str) -> Value {
         1 => json!({ "run": command(rng), "timeout": "2s", "continue_on_error": true }),
         _ => step(rng),
     };
-    let mut steps = json!({ "a": placed(rng, name, first), "b": placed(rng, name, second) });
+    let mut steps = json!({ "a": placed(rng, machine_name, first), "b": placed(rng, machine_name, second) });
     if rng.random_bool(0.3) {
         steps["e"] =
             json!({ "run": command(rng), "each": ["x", "y", "z"], "needs": [], "where": selector(rng) });
@@ -99,6 +103,7 @@ pub(super) fn request(rng: &mut SmallRng, name: &str) -> Value {
     json!({ "type": if rng.random_bool(0.6) { "placed" } else { "placed-everywhere" }, "args": args })
 }
 
+/// Generates a manifest with a random selector: `everywhere` for a system LRP, and `where` for any other.
 pub(super) fn lrp(rng: &mut SmallRng, guid: &str, is_system: bool) -> Value {
     let program = if rng.random_bool(0.2) { "stubborn" } else { "serve" };
     let mut manifest = json!({

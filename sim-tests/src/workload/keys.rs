@@ -87,14 +87,17 @@ impl Client {
     /// Writes another value under a used key. The cluster must refuse it, so it has no effect even if the
     /// response is lost.
     pub(super) async fn reuse_earlier_key(&mut self) {
-        let Some(first) = self.random_answered_call().filter(|it| matches!(it.call, Call::Put { .. })) else {
+        let Some(first) =
+            self.random_answered_call().filter(|answered| matches!(answered.call, Call::Put { .. }))
+        else {
             return;
         };
         let node = self.workload.net.any(&mut self.rng);
         let call = Call::Put { value: self.new_value(), if_revision: None };
         let sending = Sending { idempotency_key: Some(first.idempotency_key.clone()), is_shared: true };
-        let place = self.begin(&first.name, &call);
+        let history_position = self.begin(&first.name, &call);
         let (mut outcome, index) = self.attempt(node, &first.name, &call, &sending).await;
+
         if self.is_key_remembered(&first) {
             match outcome {
                 Outcome::KeyReused | Outcome::NotDone => {}
@@ -108,7 +111,7 @@ impl Client {
                 }
             }
         }
-        self.end(place, outcome, index);
+        self.end(history_position, outcome, index);
     }
 
     /// Writes two values under one key at the same time, through two nodes. At most one may have an effect.
@@ -119,13 +122,13 @@ impl Client {
         let sending = Sending { idempotency_key: Some(idempotency_key), is_shared: true };
         let mut clients = [0, 1].map(|_| self.workload.client(self.id, self.rng.random()));
         let [first, second] = &mut clients;
-        let [a, b] = values.map(|value| Call::Put { value, if_revision: None });
+        let [first_call, second_call] = values.map(|value| Call::Put { value, if_revision: None });
         let outcomes = futures::join!(
-            first.call_as(nodes[0], name, a.clone(), &sending),
-            second.call_as(nodes[1], name, b.clone(), &sending)
+            first.call_as(nodes[0], name, first_call.clone(), &sending),
+            second.call_as(nodes[1], name, second_call.clone(), &sending)
         );
         if let (Outcome::Put { .. }, Outcome::Put { .. }) = outcomes {
-            let found = format!("{a:?} and {b:?} have {outcomes:?}");
+            let found = format!("{first_call:?} and {second_call:?} have {outcomes:?}");
             self.workload.oracle.violated("of two calls under one key one has an effect", found);
         }
     }
@@ -144,8 +147,8 @@ impl Client {
         }
         // Half of the calls are among the newest, which may still be in flight. The others are from any time.
         let newest = answered.len() - 1;
-        let least = if self.rng.random_bool(0.5) { newest.saturating_sub(8) } else { 0 };
-        let chosen = &answered[self.rng.random_range(least..=newest)];
+        let oldest = if self.rng.random_bool(0.5) { newest.saturating_sub(8) } else { 0 };
+        let chosen = &answered[self.rng.random_range(oldest..=newest)];
         if self.is_key_remembered(chosen) { Some(chosen.clone()) } else { None }
     }
 

@@ -80,9 +80,9 @@ impl MachineClock {
         if inner.rate == 0 {
             return None;
         }
-        let left = reading.saturating_sub(inner.read);
-        let left_ns = u64::try_from(left.as_nanos()).expect("a run is shorter than 500 years");
-        let needed_ns = left_ns.saturating_mul(u64::from(RIGHT)) / u64::from(inner.rate);
+        let remaining = reading.saturating_sub(inner.read);
+        let remaining_ns = u64::try_from(remaining.as_nanos()).expect("a run is shorter than 500 years");
+        let needed_ns = remaining_ns.saturating_mul(u64::from(RIGHT)) / u64::from(inner.rate);
         // Rounded up, because a timer must not end early.
         let rounded_ns = if needed_ns > 0 { needed_ns + 1 } else { 0 };
         Some(inner.since + Duration::from_nanos(rounded_ns))
@@ -100,12 +100,14 @@ impl Inner {
 }
 
 impl Clock for MachineClock {
-    /// The wall clock does not follow the monotonic one, because others keep it right.
+    /// Returns the true time, shifted by the injected errors. The rate of the monotonic clock does not affect it,
+    /// because time synchronisation keeps a wall clock right.
     fn wall(&self) -> Timestamp {
-        let (off_ns, behind) = {
-            let inner = self.lock();
-            (inner.off_ms * 1_000_000, inner.behind)
-        };
+        let inner = self.lock();
+        let off_ns = inner.off_ms * 1_000_000;
+        let behind = inner.behind;
+        drop(inner);
+
         let elapsed =
             u64::try_from(self.start.elapsed().as_nanos()).expect("a run is shorter than 500 years");
         Timestamp((EPOCH_NS + elapsed).saturating_add_signed(off_ns)).before(behind)

@@ -64,9 +64,9 @@ impl Conditions {
         let records = workers.filter_map(|(_, worker)| worker.record.as_ref());
         let running: Vec<_> = records.filter(|record| !record.lost && !record.leaving).collect();
         let unhealthy = running.iter().filter(|record| !self.healthy.contains(&record.incarnation)).count();
-        let are_all = running.len() >= 3 && unhealthy == running.len();
-        let are_most = running.len() >= 10 && 2 * unhealthy > running.len();
-        are_all || are_most
+        let are_all_unhealthy = running.len() >= 3 && unhealthy == running.len();
+        let are_most_unhealthy = running.len() >= 10 && 2 * unhealthy > running.len();
+        are_all_unhealthy || are_most_unhealthy
     }
 }
 
@@ -90,12 +90,13 @@ impl World {
         let state = machines.oracle.committed_state();
         let voters = machines.oracle.voters();
         let healthy = self.healthy_incarnations(leader);
-        let is_healthy = |node: &Place| healthy.iter().any(|it| it.node.0 == *node);
+        let is_healthy = |node: &Place| healthy.iter().any(|incarnation| incarnation.node.0 == *node);
         let has_majority =
-            |set: &BTreeSet<Place>| 2 * set.iter().filter(|it| is_healthy(it)).count() > set.len();
+            |set: &BTreeSet<Place>| 2 * set.iter().filter(|voter| is_healthy(voter)).count() > set.len();
         if !state.allows(V6) || !is_healthy(&leader) || !voters.iter().all(has_majority) {
             return None;
         }
+
         let now = machines.start.elapsed();
         let mut silent = heard.clone();
         silent.retain(|node, at| *node != leader && now - *at > HEARTBEAT_INTERVAL_MAX);
@@ -114,6 +115,7 @@ impl World {
         })
     }
 
+    /// Returns the incarnations that have a lease, a healthy machine, and a network path to the leader without faults.
     fn healthy_incarnations(&self, leader: Place) -> BTreeSet<Incarnation> {
         let machines = &self.machines;
         let net = &self.machines.net;
@@ -122,6 +124,7 @@ impl World {
         let has_lease = |node: Place, until: Option<Duration>| {
             until.is_some_and(|until| machines.machine(node).clock.monotonic() < until)
         };
+
         let mut healthy = BTreeSet::new();
         for node in net.nodes().filter(|node| is_unhindered(*node)) {
             let Some(handle) = machines.handle(node) else { continue };
@@ -129,6 +132,8 @@ impl World {
                 healthy.insert(handle.incarnation());
             }
         }
+
+        // A worker also needs a path without faults to its gateway, which must be a healthy server.
         let gateways: Vec<Place> = healthy.iter().map(|server| server.node.0).collect();
         for worker in machines.workers().into_iter().filter(|worker| is_unhindered(*worker)) {
             let gateway = net.gateway_of(worker).filter(|gateway| gateways.contains(gateway));
@@ -145,11 +150,11 @@ impl World {
         let machine = self.machines.machine(node);
         let is_responsive = self.hosts.borrow().get(&node).is_some_and(|host| host.is_responsive());
         let has_healthy_disks = machine.disk.is_healthy() && machine.blob_disk.is_healthy();
-        let starts_processes = machine.scarcity.load(Ordering::Relaxed) == 0;
+        let spawn_failure_rate = machine.scarcity.load(Ordering::Relaxed);
         let has_own_data = self.machines.has_undamaged_data(node) && !machine.was_copied();
         is_responsive
             && has_healthy_disks
-            && starts_processes
+            && spawn_failure_rate == 0
             && has_own_data
             && machine.clock.has_right_rate()
     }

@@ -24,11 +24,14 @@ impl Machines {
         let mut guardians = self.guardians.lock().expect("nothing panics while holding it");
         let Some(guardian) = guardians.get(&node) else { return false };
         match loss {
+            // The node was already down, so there is nothing to report.
             Loss::Process if !is_up => return true,
             Loss::Process => guardian.node_gone(),
             Loss::Power => guardian.power_lost(),
         }
-        if loss == Loss::Power || !guardian.is_service() {
+        // Only a guardian that is a service of its own outlives its node.
+        let guardian_ends = loss == Loss::Power || !guardian.is_service();
+        if guardian_ends {
             guardians.remove(&node);
         }
         true

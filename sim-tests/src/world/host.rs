@@ -41,17 +41,20 @@ impl Host {
 
     /// Runs the tasks until [`Self::drop_tasks`]. Polls them only while `is_current` is true.
     pub(super) async fn run(self: Rc<Self>, is_current: impl Fn() -> bool) {
-        let mut lateness = None;
+        let mut delay_timer = None;
         poll_fn(|context| {
             self.waker.replace(Some(context.waker().clone()));
             let mut tasks = self.tasks.borrow_mut();
             let Some(tasks) = tasks.as_mut() else { return Poll::Ready(()) };
-            if let Some(late) = self.lateness(&mut lateness)
-                && late.as_mut().poll(context).is_pending()
+
+            // A slow node waits for a random delay before each poll of its tasks.
+            if let Some(delay) = self.lateness(&mut delay_timer)
+                && delay.as_mut().poll(context).is_pending()
             {
                 return Poll::Pending;
             }
-            lateness = None;
+            delay_timer = None;
+
             if !self.is_paused.get() && is_current() {
                 let _entered = runtime::enter(self.node);
                 // Without tasks, the set waits for new ones.
@@ -62,14 +65,15 @@ impl Host {
         .await;
     }
 
-    /// The delay before the node reacts, if it is slow.
-    fn lateness<'a>(&self, waiting: &'a mut Option<Pin<Box<Sleep>>>) -> Option<&'a mut Pin<Box<Sleep>>> {
+    /// Returns the running timer that delays the next reaction of the node. Starts one with a random delay if the node
+    /// is slow and none runs.
+    fn lateness<'a>(&self, timer: &'a mut Option<Pin<Box<Sleep>>>) -> Option<&'a mut Pin<Box<Sleep>>> {
         let late_max = self.late_max.get();
-        if waiting.is_none() && !late_max.is_zero() {
-            let late = self.rng.borrow_mut().random_range(Duration::ZERO..=late_max);
-            *waiting = Some(Box::pin(tokio::time::sleep(late)));
+        if timer.is_none() && !late_max.is_zero() {
+            let delay = self.rng.borrow_mut().random_range(Duration::ZERO..=late_max);
+            *timer = Some(Box::pin(tokio::time::sleep(delay)));
         }
-        waiting.as_mut()
+        timer.as_mut()
     }
 
     /// Sets the longest delay of its reactions; zero ends it.

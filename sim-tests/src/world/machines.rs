@@ -18,15 +18,15 @@ use crate::{
 };
 
 impl Machines {
-    /// Ends a node at once. From this moment on it has no effect.
+    /// Crashes a node at once: cuts its connections, and crashes its disks, so that it has no more effect. A loss of
+    /// power also ends the processes on its machine.
     pub fn strike(&self, node: Place, loss: Loss) {
         let is_up =
             self.incarnations.lock().expect("nothing panics while holding it").remove(&node).is_some();
         if is_up {
             self.trace.event(node, if loss == Loss::Power { "power lost" } else { "killed" }, &[], &[]);
-            for worker in
-                self.workers().into_iter().filter(|worker| self.net.gateway_of(*worker) == Some(node))
-            {
+            let uses_node_as_gateway = |worker: &Place| self.net.gateway_of(*worker) == Some(node);
+            for worker in self.workers().into_iter().filter(uses_node_as_gateway) {
                 self.oracle
                     .observe(&Observation::GatewayLost { worker, silent_after: self.timing.silent_after() });
             }
@@ -37,6 +37,8 @@ impl Machines {
             self.handles.lock().expect("nothing panics while holding it").remove(&node);
             self.links.lock().expect("nothing panics while holding it").remove(&node);
         }
+
+        // A guardian may outlive its node, so a loss of power also affects a machine whose node is down.
         let has_guardian = self.report_crash_to_guardian(node, loss, is_up);
         if loss == Loss::Power && (is_up || has_guardian) {
             if !is_up {
@@ -46,6 +48,7 @@ impl Machines {
             self.machine(node).logs.end_all();
             self.instances.power_lost(node);
         }
+
         if is_up {
             self.oracle.crashed(node, loss);
             self.struck.notify_one();

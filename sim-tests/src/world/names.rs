@@ -132,6 +132,7 @@ impl ResolvingTransport {
         self.resolver.follow(SERVER_REFRESH, servers).await;
     }
 
+    /// Resolves the address of a peer, unless this channel is already connected to its current incarnation.
     async fn connect(&self, to: NodeId, channel: Channel) -> io::Result<()> {
         // A call to a node that is down fails in any case.
         let Some(incarnation) = self.machines.incarnation_of(to.0) else { return Ok(()) };

@@ -111,6 +111,8 @@ impl NodeParts {
         if let Some(resolving) = &resolving {
             self.transport = Arc::new(resolving.clone());
         }
+
+        // Start the Raft store.
         let entropy = Arc::new(SimEntropy::new(self.entropy_seed));
         let parts = NodeEnvironment {
             clock: Arc::clone(&self.clock) as _,
@@ -151,6 +153,7 @@ impl NodeParts {
         };
         self.raise_version_at_once(&handle);
         let watcher = self.watcher();
+
         // From here on, the parts start in the same order as in a real node.
         let keeps_instances = self.has_service && handle.view().state().allows(versions::UPDATES);
         let executor: Arc<dyn Executor> = Arc::new(self.executor.with_kept_units(keeps_instances));
@@ -168,6 +171,8 @@ impl NodeParts {
             Arc::clone(&self.clock) as _,
             self.ground.timing.clone(),
         ));
+
+        // Create the cell, the keyring and the blob store.
         let authorities = Arc::new(RandomAuthorities(Arc::clone(&entropy)));
         let transfers = self.drivers.transfers();
         let mut cell = self.ground.cell(self.node, self.drivers);
@@ -199,6 +204,8 @@ impl NodeParts {
             Arc::clone(&entropy) as _,
         );
         *machine.server_link() = Some(Arc::new(link));
+
+        // Create the gateway for workers, and the parts of the API.
         let mut api_parts =
             ApiParts { secret_keys: Arc::new(keyring.clone()), blobs: Arc::new(blobs.clone()), ..api_parts };
         if let Some(stand_ins) = &self.ground.stand_ins {
@@ -230,6 +237,8 @@ impl NodeParts {
             api_parts.repositories = Arc::clone(&tools.repositories);
             api_parts.captures = Arc::clone(&tools.captures);
         }
+
+        // The peer services and the actors refer to the API, which is created after them.
         let own_api = Arc::<OnceLock<Api>>::default();
         let peers = Arc::new(PeerServices {
             store: peers,
@@ -277,6 +286,8 @@ impl NodeParts {
             health: Arc::new(Health(gateway.clone())),
             ..api_parts
         });
+
+        // Serve clients and peers, and start the observers and the actors.
         self.machines
             .handles
             .lock()
@@ -297,9 +308,10 @@ impl NodeParts {
         }
     }
 
-    /// The bootstrap nodes of the cluster, if this node is one of them.
+    /// The bootstrap nodes of the cluster if this node is one of them, and an empty range otherwise.
     fn founders(&self) -> RangeInclusive<Place> {
-        let last = if self.node <= self.ground.nodes { self.ground.nodes } else { 0 };
+        let is_founder = self.node <= self.ground.nodes;
+        let last = if is_founder { self.ground.nodes } else { 0 };
         1..=last
     }
 
@@ -358,12 +370,14 @@ impl Ground {
         job_types
     }
 
+    /// Builds the cell of a node from the plan's resources and the simulated drivers.
     pub(super) fn cell(&self, node: Place, drivers: SimDrivers) -> CellTools {
         let mut rootfs = self.cells.rootfs(node);
         if self.volumes.lacks_images(node) {
             rootfs.schemes.clear();
         }
         if self.stand_ins.is_some() {
+            // The manifests of a trial are written for real cells, whose preloaded rootfs is `host`.
             rootfs.preloaded = vec!["host".into()];
         }
         CellTools {
@@ -394,7 +408,8 @@ impl Machines {
             self.allow_stop_and_restart(node);
         }
         self.replace_old_program(node);
-        if !self.is_to_start_again(node) && !self.is_damaged_for_good(node) && !self.is_gone(node) {
+        let may_stop = self.is_to_start_again(node) || self.is_damaged_for_good(node) || self.is_gone(node);
+        if !may_stop {
             self.oracle.violated(invariant, format!("node {node}: {reason}"));
         }
         self.strike(node, Loss::Process);
@@ -461,6 +476,8 @@ async fn seed(watcher: Watcher, files: Arc<[SpecFile]>, handle: ClusterHandle) {
     }
 }
 
+/// Shows each state that this incarnation publishes to the oracle, and any bugs that it has counted. Returns when the
+/// incarnation ends.
 async fn watch_published(watcher: Watcher, handle: ClusterHandle) {
     let Watcher { node, incarnation_no, machines } = watcher;
     let mut applied = handle.watch();
@@ -480,15 +497,16 @@ async fn watch_published(watcher: Watcher, handle: ClusterHandle) {
     }
 }
 
+/// Tells the oracle each term in which this incarnation leads. Returns when the incarnation ends.
 async fn watch_leadership(watcher: Watcher, handle: ClusterHandle) {
     let Watcher { node, incarnation_no, machines } = watcher;
     let mut leadership = handle.leadership();
     loop {
-        let led = *leadership.borrow_and_update();
+        let led_term = *leadership.borrow_and_update();
         if !machines.is_current(node, incarnation_no) {
             return;
         }
-        if let Some(term) = led {
+        if let Some(term) = led_term {
             machines.oracle.observe(&Observation::Leads { node, term });
         }
         if leadership.changed().await.is_err() {
@@ -561,6 +579,8 @@ struct CallbackReceivers {
 }
 
 impl Callbacks for CallbackReceivers {
+    /// Reports a callback to the oracle, and simulates its receiver. A URL that ends with a number gets that status, or
+    /// no response for 0. Any other gets a random delay and a random result.
     fn post(&self, url: &str, body: String) -> BoxFuture<'static, io::Result<u16>> {
         self.oracle.observe(&Observation::CalledBack { url, body: &body });
         let last_segment = url.rsplit('/').next().unwrap_or_default();
@@ -568,6 +588,8 @@ impl Callbacks for CallbackReceivers {
             let result = if status == 0 { Err(io::Error::other("nobody is there")) } else { Ok(status) };
             return Box::pin(std::future::ready(result));
         }
+
+        // One random number gives both the delay (its remainder) and the result (its quotient).
         let draw = self.entropy.u64();
         Box::pin(async move {
             tokio::time::sleep(Duration::from_millis(draw % 200)).await;

@@ -40,6 +40,7 @@ pub(super) struct PeerServices {
 }
 
 impl PeerService for PeerServices {
+    /// Offers an application message to each service in turn, until one knows it. The store gets all other requests.
     fn handle(&self, from: NodeId, request: PeerRequest) -> BoxFuture<'static, PeerReply> {
         if let PeerRequest::Application(message) = &request {
             if let Some(reply) =

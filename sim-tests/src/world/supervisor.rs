@@ -52,6 +52,7 @@ impl World {
         self.start(node);
     }
 
+    /// Starts a new incarnation of a node, unless it is up. If its guardian fails to start, tries again later.
     fn start(&self, node: Place) {
         if self.machines.incarnation_of(node).is_some() {
             return;
@@ -59,13 +60,17 @@ impl World {
         self.drop_crashed_tasks();
         let machine = self.machines.machine(node);
         let setup = machine.setup();
-        let scarcity = machine.scarcity.load(Ordering::Relaxed);
+        let spawn_failures_per_mille = machine.scarcity.load(Ordering::Relaxed);
         let needs_guardian = !self.machines.has_guardian(node);
-        if scarcity > 0 && needs_guardian && self.rng.borrow_mut().random_ratio(scarcity, 1_000) {
+        if spawn_failures_per_mille > 0
+            && needs_guardian
+            && self.rng.borrow_mut().random_ratio(spawn_failures_per_mille, 1_000)
+        {
             sometimes!("a node does not start, because its guardian cannot");
             self.machines.trace.event(node, "guardian not made", &[], &[]);
             return self.boot_later(node, STARTED_AGAIN_AFTER);
         }
+
         let incarnation_no = self.machines.next_incarnation.fetch_add(1, Ordering::Relaxed);
         self.machines.trace.event(node, "booted", &[incarnation_no], &[]);
         self.machines.oracle.booted(node, setup.endpoint.newest);
@@ -74,6 +79,7 @@ impl World {
             .lock()
             .expect("nothing panics while holding it")
             .insert(node, incarnation_no);
+
         let (job_sender, jobs) = mpsc::unbounded_channel();
         let transport = self.machines.net.connect(node, incarnation_no, setup.endpoint.clone(), job_sender);
         let (executor, drivers) = self.connect_to_guardian(node, incarnation_no, &machine);
@@ -92,6 +98,7 @@ impl World {
             entropy_seed: self.rng.borrow_mut().random(),
             ground: self.ground.clone(),
         };
+
         let tasks = LocalSet::new();
         if machine.is_worker() {
             tasks.spawn_local(parts.run_worker(jobs));
@@ -144,7 +151,9 @@ impl World {
         }
     }
 
+    /// Drops the tasks of each node that has crashed, and schedules a restart for those that are marked for one.
     fn drop_crashed_tasks(&self) {
+        // The borrow of `hosts` ends before the destructors of the tasks run.
         let dead: Vec<(Place, Rc<Host>)> = {
             let mut hosts = self.hosts.borrow_mut();
             let dead: Vec<Place> =

@@ -56,6 +56,7 @@ impl NodeParts {
         if executor.begin(link.incarnation()).await.is_err() || self.drivers.take_over().await.is_err() {
             return; // The machine has lost its power.
         }
+
         let watched =
             Arc::new(WatchedLink { link: link.clone(), watcher: watcher.clone(), seen: Mutex::default() });
         runtime::spawn(lease::follow(link.lease(), Arc::clone(&executor)));
@@ -68,10 +69,13 @@ impl NodeParts {
             cell: Some(self.ground.cell(self.node, self.drivers)),
             alarm: Alarm::default(),
         };
+
         let tries = machine.tries(TryList::Assignment(link.clone()), &tools.executor, &tools.jobs);
+        // The worker serves calls for output, and echoes all others.
         let echo = echo(self.node);
         let serve: CallHandler =
             Arc::new(move |call: Opaque| tries.serve_output(&call).unwrap_or_else(|| echo(call)));
+
         self.machines.links.lock().expect("nothing panics while holding it").insert(self.node, link);
         tokio::task::spawn_local(watcher.clone().run_actors(actors::host::run(tools)));
         runtime::spawn(connection.run(serve).map(move |ended| end_when_rejected(&watcher, &ended)));
@@ -91,6 +95,8 @@ impl Machines {
         SimDialer { net, worker, key: endpoint.key, newest: endpoint.newest, clock }
     }
 
+    /// Creates a worker's link to the servers, and the connection that the caller must run. `nonce` tells this
+    /// incarnation from others with the same boot number.
     fn new_link(
         &self,
         ground: &Ground,
@@ -141,14 +147,14 @@ fn echo(worker: Place) -> CallHandler {
 }
 
 /// Ends an incarnation that the cluster refuses, as a real worker does.
-fn end_when_rejected(Watcher { node, incarnation_no, machines }: &Watcher, ended: &DisconnectReason) {
+fn end_when_rejected(Watcher { node, incarnation_no, machines }: &Watcher, reason: &DisconnectReason) {
     if !machines.is_current(*node, *incarnation_no) {
         return;
     }
-    machines.trace.event(*node, "refused", &[*incarnation_no], format!("{ended:?}").as_bytes());
+    machines.trace.event(*node, "refused", &[*incarnation_no], format!("{reason:?}").as_bytes());
     let is_removed =
-        machines.oracle.committed_state().workers.get(NodeId(*node)).is_none_or(|it| it.is_revoked);
-    match ended {
+        machines.oracle.committed_state().workers.get(NodeId(*node)).is_none_or(|worker| worker.is_revoked);
+    match reason {
         DisconnectReason::Revoked if is_removed => {
             sometimes!("a worker learns that it was removed, and ends");
             machines.remove_from_world(*node);
@@ -162,7 +168,7 @@ fn end_when_rejected(Watcher { node, incarnation_no, machines }: &Watcher, ended
             *node,
             *incarnation_no,
             "the cluster refuses no honest worker",
-            &ended.to_string(),
+            &reason.to_string(),
         ),
     }
 }
@@ -179,16 +185,19 @@ impl Link for WatchedLink {
         self.link.incarnation()
     }
 
+    /// Returns the worker's assignment, and shows it to the oracle if it has changed since the last call.
     fn assignment(&self) -> Arc<Assignment> {
-        let now = self.link.assignment();
+        let current = self.link.assignment();
         let Watcher { node, incarnation_no, machines } = &self.watcher;
-        let before =
-            std::mem::replace(&mut *self.seen.lock().expect("nothing panics while holding it"), now.clone());
-        let is_new = now.index > 0 && !Arc::ptr_eq(&before, &now);
+        let previous = std::mem::replace(
+            &mut *self.seen.lock().expect("nothing panics while holding it"),
+            current.clone(),
+        );
+        let is_new = current.index > 0 && !Arc::ptr_eq(&previous, &current);
         if is_new && machines.is_current(*node, *incarnation_no) {
-            machines.oracle.assigned(self.incarnation(), &now);
+            machines.oracle.assigned(self.incarnation(), &current);
         }
-        now
+        current
     }
 
     fn changes(&self) -> watch::Receiver<u64> {

@@ -32,6 +32,7 @@ pub(super) struct LintedSpecs {
 }
 
 impl LintedSpecs {
+    /// Reads and lints the spec at `path`, and the specs that it mentions. Fails if the linter finds an error.
     pub(super) fn read(path: &Path) -> Result<Self, TrialError> {
         let own_name = path.file_name().unwrap_or_default().to_string_lossy();
         let files = with_mentioned_files(path)?;
@@ -43,6 +44,7 @@ impl LintedSpecs {
         if !report.is_ok() {
             return Err(lint_errors(path, &report));
         }
+
         let is_own = |sequence: &&Sequence| {
             report.sequences.iter().any(|linted| linted.name == sequence.name && *linted.file == *own_name)
         };
@@ -55,7 +57,8 @@ impl LintedSpecs {
         })
     }
 
-    /// The type that the user has named, or else the only one of the file.
+    /// Returns the request type that the user has `named`, or else the only one that the file defines. The error lists
+    /// the choices.
     pub(super) fn request_type(&self, path: &Path, named: Option<&str>) -> Result<Arc<str>, TrialError> {
         let file = path.display();
         let (message, choices) = match (named, &self.own_types[..]) {
@@ -97,20 +100,24 @@ fn texts(files: &[SpecFile]) -> impl Iterator<Item = (&String, Result<&String, P
     files.iter().map(|(path, text)| (path, text.as_ref().map_err(Clone::clone)))
 }
 
-/// The spec with its data, and the specs beside it that it needs.
+/// Reads the spec at `path` with its data, and each spec in the same directory that it mentions, directly or through
+/// others.
 fn with_mentioned_files(path: &Path) -> Result<Vec<SpecFile>, TrialError> {
-    let own = directory::read(path).map_err(|error| TrialError::input(error.to_string(), "name a spec"))?;
-    let mut wanted = mentions_of(&own.files);
-    let mut defined = names_of(&own.files);
-    let mut files = BTreeMap::from_iter(own.files);
+    let own_spec =
+        directory::read(path).map_err(|error| TrialError::input(error.to_string(), "name a spec"))?;
+    let mut names_to_resolve = mentions_of(&own_spec.files);
+    let mut resolved_names = names_of(&own_spec.files);
+    let mut files = BTreeMap::from_iter(own_spec.files);
+
+    // The directory is read only if the spec mentions a name that it does not define.
     let mut neighbours = None;
-    while let Some(name) = wanted.pop_first() {
-        if !defined.insert(name.clone()) {
+    while let Some(name) = names_to_resolve.pop_first() {
+        if !resolved_names.insert(name.clone()) {
             continue;
         }
         let neighbours = neighbours.get_or_insert_with(|| neighbours_of(path));
         if let Some((_, spec)) = neighbours.iter().find(|(names, _)| names.contains(&name)) {
-            wanted.extend(mentions_of(spec));
+            names_to_resolve.extend(mentions_of(spec));
             files.extend(spec.iter().cloned());
         }
     }
@@ -142,6 +149,7 @@ fn mentions_of(files: &[SpecFile]) -> BTreeSet<String> {
     names
 }
 
+/// Adds to `names` each request type and sequence that a YAML tree refers to, at any depth.
 fn add_mentions(tree: &Tree, names: &mut BTreeSet<String>) {
     let calls_sequence =
         tree.fields().any(|(key, value)| key == "category" && value.literal() != Some("job"));
@@ -149,6 +157,7 @@ fn add_mentions(tree: &Tree, names: &mut BTreeSet<String>) {
         let mentioned: Vec<&str> = match key {
             "request" => Vec::from_iter(value.literal()),
             "type" if calls_sequence => Vec::from_iter(value.literal()),
+            // The branches of a conditional name sequences.
             "eq" => value.fields().filter_map(|(_, branch)| branch.literal()).collect(),
             "after" => scalars(value).filter_map(|source| source.strip_prefix("request/")).collect(),
             _ => Vec::new(),

@@ -61,6 +61,8 @@ impl Service {
     }
 }
 
+/// Reads the services of a file and of its optional update, and gives each the start time and the failure rate from the
+/// stand-in file.
 pub(super) fn read(files: &TrialFiles, stand_in_file: &StandInFile) -> Result<TrialInput, TrialError> {
     let update_file = update_file(files)?;
     let mut reader = StackReader::default();
@@ -69,19 +71,23 @@ pub(super) fn read(files: &TrialFiles, stand_in_file: &StandInFile) -> Result<Tr
         update_file.map(|path| reader.read_update(&path, &services)).transpose()?.unwrap_or_default();
 
     let StackReader { layout, mut programs, warnings } = reader;
-    let mut names = BTreeSet::new();
+    let mut service_names = BTreeSet::new();
     for service in services.iter().chain(&updates) {
-        let given = stand_in_file.service(&service.name).cloned().unwrap_or_default();
+        let entry = stand_in_file.service(&service.name).cloned().unwrap_or_default();
         let stand_in = programs.services.entry(service.guid().to_owned()).or_default();
-        stand_in.starts_in = given.duration.unwrap_or(START_TIME);
-        stand_in.failure_rate = given.failure_rate;
-        names.insert(service.name.clone());
+        stand_in.starts_in = entry.duration.unwrap_or(START_TIME);
+        stand_in.failure_rate = entry.failure_rate;
+        service_names.insert(service.name.clone());
     }
-    stand_in_file.check_names(&BTreeSet::new(), &names)?;
+    let step_names = BTreeSet::new();
+    stand_in_file.check_names(&step_names, &service_names)?;
+
     let work = Work::Services(Stack { services, updates });
     Ok(TrialInput { name: files.file.display().to_string(), work, layout, programs, warnings })
 }
 
+/// Returns the path of the second file on the command line, which updates the first. Rejects `--request` and
+/// `key=value` args, which only a spec takes.
 fn update_file(files: &TrialFiles) -> Result<Option<PathBuf>, TrialError> {
     let not_a_spec = |what: &str, next: &str| {
         TrialError::input(format!("{} is not a spec, so it takes no {what}", files.file.display()), next)
@@ -102,6 +108,8 @@ struct StackReader {
 }
 
 impl StackReader {
+    /// Reads the services of a manifest or a compose file, adapts them to the simulated cluster, and records what they
+    /// need from it.
     fn read_file(&mut self, path: &Path) -> Result<Vec<Service>, TrialError> {
         let mut services = match FileKind::of(path)? {
             FileKind::Manifest => vec![read_manifest(path)?],
@@ -112,11 +120,12 @@ impl StackReader {
                 return Err(TrialError::input(message, "to try a task, write it as a step of a pipeline"));
             }
         };
+
         for service in &mut services {
+            // The cluster's own image store is empty, so images come from a stand-in registry.
             let rootfs = &mut service.manifest.lrp.rootfs;
             *rootfs = rootfs.replace(Image::STORE, REGISTRY);
-            let added = self.add_requirements(service);
-            added.map_err(|reason| {
+            self.add_requirements(service).map_err(|reason| {
                 TrialError::input(format!("{}: {reason}", path.display()), CORRECT_MANIFEST)
             })?;
             if gets_home_cell(service) {
@@ -130,6 +139,7 @@ impl StackReader {
         Ok(services)
     }
 
+    /// Reads the file that updates the services `before`. Fails if it shares no service with them, or changes nothing.
     fn read_update(&mut self, path: &Path, before: &[Service]) -> Result<Vec<Service>, TrialError> {
         let updates = self.read_file(path)?;
         let is_known = |update: &Service| before.iter().any(|service| service.guid() == update.guid());
@@ -138,7 +148,9 @@ impl StackReader {
                 format!("{} updates nothing, because its name is not that of the first file", path.display());
             return Err(TrialError::input(message, "give both files the same `name`"));
         }
-        let manifests = |services: &[Service]| Vec::from_iter(services.iter().map(|it| json!(it.manifest)));
+
+        let manifests =
+            |services: &[Service]| Vec::from_iter(services.iter().map(|service| json!(service.manifest)));
         if manifests(&updates) == manifests(before) {
             let message = format!("{} changes nothing", path.display());
             return Err(TrialError::input(message, "leave it out, or name the file of the next version"));
@@ -146,6 +158,8 @@ impl StackReader {
         Ok(updates)
     }
 
+    /// Converts a compose file to one service for each LRP. The notes of the loader, and the tasks, which a trial
+    /// leaves out, become warnings.
     fn read_compose(&mut self, path: &Path) -> Result<Vec<Service>, TrialError> {
         let mut selection = Selection::default();
         selection.files = vec![path.to_owned()];
@@ -154,6 +168,7 @@ impl StackReader {
             lines.0.push(error.to_string());
             TrialError::input(lines.0.join("\n"), error.next_step())
         })?;
+
         for line in &lines.0 {
             let text = ["note: ", "warning: "].iter().find_map(|level| line.strip_prefix(level));
             self.warnings.push(text.unwrap_or(line).to_owned());
@@ -162,6 +177,7 @@ impl StackReader {
             let name = task["task_guid"].as_str().unwrap_or_default();
             self.warnings.push(format!("the trial leaves out {name}, which runs to completion"));
         }
+
         let prefix = format!("{}-", stack["project"].as_str().unwrap_or_default());
         let manifests: Vec<Extended<LrpManifest>> =
             serde_json::from_value(stack["lrps"].clone()).expect("they were just serialised");
@@ -217,9 +233,10 @@ fn read_manifest(path: &Path) -> Result<Service, TrialError> {
     Ok(Service { name, manifest, is_of_compose: false, is_pinned_by_port: false })
 }
 
-/// Finds the commands for whose ends the instance waits. `must_end` says whether it waits for this whole action.
+/// Records in `stand_in` the commands of `action` that must exit before the instance can go on. `must_end` says whether
+/// the instance waits for this whole action. Fails on an action that the simulator lacks.
 fn add_setup_commands(action: &Action, must_end: bool, stand_in: &mut ServiceStandIn) -> Result<(), String> {
-    let (inner, is_serial): (Vec<&Action>, bool) = match action.kind() {
+    let (children, is_serial): (Vec<&Action>, bool) = match action.kind() {
         None => return Ok(()),
         Some(ActionKind::Download(_) | ActionKind::Upload(_)) => {
             return Err(
@@ -242,8 +259,9 @@ fn add_setup_commands(action: &Action, must_end: bool, stand_in: &mut ServiceSta
         }
         Some(ActionKind::Serial(list)) => (list.actions.iter().flatten().collect(), true),
     };
-    for (position, action) in inner.iter().enumerate() {
-        let has_successor = is_serial && position + 1 < inner.len();
+    for (position, action) in children.iter().enumerate() {
+        // In a serial list, each action but the last must end before the next one starts.
+        let has_successor = is_serial && position + 1 < children.len();
         add_setup_commands(action, must_end || has_successor, stand_in)?;
     }
     Ok(())

@@ -67,7 +67,7 @@ impl StandInFile {
         find(&self.services, name)
     }
 
-    /// Rejects the entries that would have no effect.
+    /// Rejects an entry whose name is not among `steps` or `services`, because it would have no effect.
     pub(super) fn check_names(
         &self,
         steps: &BTreeSet<String>,
@@ -94,6 +94,7 @@ impl StandInFile {
             match key.value.as_str() {
                 "steps" => self.steps = parse_entries(value, "steps", &STEP_KEYS)?,
                 "services" => self.services = parse_entries(value, "services", &SERVICE_KEYS)?,
+                // `known_fields` leaves only `machines`.
                 _ => self.machines = Some(parse_machines(value)?),
             }
         }
@@ -110,6 +111,7 @@ fn find<'a>(entries: &'a [(Text, StandInEntry)], name: &str) -> Option<&'a Stand
     entries.iter().find(|(known, _)| known.value == name).map(|(_, entry)| entry)
 }
 
+/// Parses the section `steps` or `services`, whose entries may have only the given `keys`.
 fn parse_entries(tree: &Tree, section: &str, keys: &[&str]) -> Result<Vec<(Text, StandInEntry)>, ParseError> {
     let mut entries = Vec::new();
     for (name, body) in fields(tree, section)? {
@@ -120,6 +122,7 @@ fn parse_entries(tree: &Tree, section: &str, keys: &[&str]) -> Result<Vec<(Text,
             match key.value.as_str() {
                 "fails" => entry.failure_rate = parse_rate(value, &path)?,
                 "outputs" => entry.outputs = parse_outputs(value, &path)?,
+                // The remaining key is `takes` for a step, and `starts_in` for a service.
                 _ => entry.duration = Some(parse_duration(value, &path)?),
             }
         }

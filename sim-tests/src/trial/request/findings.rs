@@ -87,6 +87,7 @@ pub(super) fn outcome(
     let repeats = history.repeats.iter().filter(|repeat| history.root(repeat.job.0) == root);
     findings.extend(repeats.map(|repeat| analysis.explain_repeat(repeat)));
     findings.extend(history.failures.iter().filter_map(|failure| analysis.explain_tolerated(failure)));
+
     let reached = history.reached.iter().map(|job| analysis.written_name(*job).to_owned());
     RunOutcome {
         reached_steps: reached.collect(),
@@ -105,6 +106,7 @@ struct RequestAnalysis<'a> {
 }
 
 impl RequestAnalysis<'_> {
+    /// Returns the error of the root request. If that has completed, returns the first failure that it has tolerated.
     fn first_error(&self) -> Option<String> {
         if !self.is_complete(self.root) {
             return Some(self.error_of(self.root));
@@ -118,13 +120,13 @@ impl RequestAnalysis<'_> {
     fn explain_failure(&self, request: RequestId) -> Finding {
         let error = self.error_of(request);
         let Some(position) = self.history.reasons.get(&request) else {
-            return match self.history.timed_out.contains(&request) {
-                true => self.explain_timeout(request, &error),
-                false => {
-                    self.about_request(FindingKind::RequestFailed, "failed", &error, Advice::READ_TIMELINE)
-                }
-            };
+            // The request blames none of its steps.
+            if self.history.timed_out.contains(&request) {
+                return self.explain_timeout(request, &error);
+            }
+            return self.about_request(FindingKind::RequestFailed, "failed", &error, Advice::READ_TIMELINE);
         };
+
         let failure = &self.history.failures[*position];
         match self.history.children.get(&failure.job) {
             Some(child) if !self.is_complete(*child) => self.explain_failure(*child),
@@ -140,11 +142,12 @@ impl RequestAnalysis<'_> {
         }
     }
 
+    /// Builds the finding for a step whose failure has failed its request, with advice that fits the cause.
     fn explain_step(&self, failure: &JobFailure) -> Finding {
         let JobFailure { job, cause, error } = failure;
         let (request, place) = *job;
         let has_retry = self.history.claims.spec(request, place).retry > 0;
-        let (kind, news, advice) = match cause {
+        let (kind, what_happened, advice) = match cause {
             FailureCause::Program if has_retry => {
                 (FindingKind::StepFailed, "failed in all its tries", RAISE_RETRY)
             }
@@ -169,7 +172,7 @@ impl RequestAnalysis<'_> {
         };
         let consequence =
             if self.is_in_finally(*job) { "`finally` did not complete" } else { "the request failed" };
-        self.about_step(kind, *job, &format!("{news}, so {consequence}"), error, advice)
+        self.about_step(kind, *job, &format!("{what_happened}, so {consequence}"), error, advice)
     }
 
     /// The advice for a step that only one machine can run, so that its own retries do not help.
@@ -185,8 +188,10 @@ impl RequestAnalysis<'_> {
         runs_everywhere.then_some(SKIP_DOWN)
     }
 
+    /// Returns the advice for a job that has lost its machine.
     fn advice_for_interruption(&self, job: JobRef, has_retry: bool) -> Advice {
-        let may_become_idempotent = self.step(job).is_some() && !self.is_idempotent(job);
+        let is_in_steps_format = self.step(job).is_some();
+        let may_become_idempotent = is_in_steps_format && !self.is_idempotent(job);
         if may_become_idempotent && self.lacks_grace(job) {
             OUTLAST_OUTAGE
         } else if may_become_idempotent {
@@ -214,8 +219,10 @@ impl RequestAnalysis<'_> {
         is_tolerated.then(|| self.about_step(FindingKind::FailureTolerated, *job, "failed", error, advice))
     }
 
+    /// Builds the finding for a step that started again although its earlier process had not failed, or still ran.
     fn explain_repeat(&self, repeat: &Repeat) -> Finding {
-        let advice = if self.step(repeat.job).is_none() {
+        let is_spin_cycle_job = self.step(repeat.job).is_none();
+        let advice = if is_spin_cycle_job {
             Advice::note("in Spin Cycle's format every job must be safe to start twice")
         } else if self.is_idempotent(repeat.job) {
             Advice::note("the step is idempotent, which allows that")
@@ -224,18 +231,20 @@ impl RequestAnalysis<'_> {
         } else {
             DECLARE_IDEMPOTENT
         };
-        let (kind, news) = match repeat.overlaps {
+        let (kind, what_happened) = match repeat.overlaps {
             true => (FindingKind::TriesOverlapped, "started beside its own earlier try, whose machine hung"),
             false => (FindingKind::RanTwice, "ran twice, although its program had not failed"),
         };
-        self.about_step(kind, repeat.job, news, "", advice)
+        self.about_step(kind, repeat.job, what_happened, "", advice)
     }
 
+    /// Builds a finding with the message "step NAME WHAT_HAPPENED". It also names the request type, if that differs
+    /// from the type of the root request.
     fn about_step(
         &self,
         kind: FindingKind,
         job: JobRef,
-        news: &str,
+        what_happened: &str,
         detail: &str,
         advice: Advice,
     ) -> Finding {
@@ -243,14 +252,15 @@ impl RequestAnalysis<'_> {
         let (request, _) = job;
         let request_type = self.request_type(request);
         let is_of_root = request_type == self.request_type(self.root);
-        let owner = if is_of_root { String::new() } else { format!(" of {request_type}") };
-        let message = format!("step {subject}{owner} {news}");
+        let type_suffix = if is_of_root { String::new() } else { format!(" of {request_type}") };
+        let message = format!("step {subject}{type_suffix} {what_happened}");
         Finding { kind, subject, message, detail: detail.to_owned(), advice }
     }
 
-    fn about_request(&self, kind: FindingKind, news: &str, detail: &str, advice: Advice) -> Finding {
+    fn about_request(&self, kind: FindingKind, what_happened: &str, detail: &str, advice: Advice) -> Finding {
         let subject = self.request_type(self.root).to_owned();
-        Finding { kind, subject, message: format!("the request {news}"), detail: detail.to_owned(), advice }
+        let message = format!("the request {what_happened}");
+        Finding { kind, subject, message, detail: detail.to_owned(), advice }
     }
 
     fn is_in_finally(&self, job: JobRef) -> bool {

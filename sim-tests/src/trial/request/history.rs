@@ -113,6 +113,7 @@ impl RequestHistory {
         self.claims.policy(request).parent.map_or(request, |parent| parent.root)
     }
 
+    /// Updates the history with a committed event.
     fn record_event(&mut self, event: &WorkflowEvent) {
         match event {
             WorkflowEvent::RequestCreated { request, .. } => {
@@ -121,6 +122,7 @@ impl RequestHistory {
                 }
             }
             WorkflowEvent::TryStarted { request, job, .. } => {
+                // The child request of an earlier try says nothing about this try.
                 self.children.remove(&(*request, *job));
             }
             WorkflowEvent::TryOverdue { request, job } => {
@@ -136,6 +138,7 @@ impl RequestHistory {
             }
             WorkflowEvent::TryEnded(ended) => self.record_end(ended),
             WorkflowEvent::FailureNoted { request, .. } => {
+                // The request gives the newest failure of its jobs as its reason.
                 let newest = self.failures.iter().rposition(|failure| failure.job.0 == *request);
                 if let Some(position) = newest {
                     self.reasons.insert(*request, position);
@@ -151,15 +154,17 @@ impl RequestHistory {
         }
     }
 
+    /// Records a failure with its cause, if this try was the last of its job and has failed.
     fn record_end(&mut self, ended: &EndedTry) {
         if self.claims.real_end(ended) != AfterTry::Failed {
             return;
         }
-        let tried = self.claims.name(ended.request, ended.job, ended.try_no);
+
+        let try_id = self.claims.name(ended.request, ended.job, ended.try_no);
         let may_have_started =
             ended.report.started_at != Timestamp::ZERO || ended.cause == Some(TryCause::NodeLost);
-        let otherwise = if may_have_started { FailureCause::Other } else { FailureCause::NotStarted };
-        let cause = self.causes.get(&tried).copied().unwrap_or(otherwise);
+        let default_cause = if may_have_started { FailureCause::Other } else { FailureCause::NotStarted };
+        let cause = self.causes.get(&try_id).copied().unwrap_or(default_cause);
         self.failures.push(JobFailure {
             job: (ended.request, ended.job),
             cause,
@@ -167,6 +172,8 @@ impl RequestHistory {
         });
     }
 
+    /// Records the start of a process. It counts as a repeat if an earlier try of the same step still runs, or if the
+    /// previous try has no known cause of failure.
     fn record_start(&mut self, process: &Process) {
         let request = process.key.request;
         let place = self.claims.created(request).chain.place(process.key.job).expect("a try has a job");
@@ -176,13 +183,13 @@ impl RequestHistory {
         let ancestors = std::iter::successors(Some(job), |(request, _)| self.parent(*request));
         let path = (self.root(request), ancestors.map(|(_, place)| place).collect());
 
-        let earlier = self.tries.entry(path).or_default();
-        let overlaps = earlier.iter().any(|tried| self.running.contains(tried));
-        let follows_no_failure = earlier.last().is_some_and(|tried| !self.causes.contains_key(tried));
+        let earlier_tries = self.tries.entry(path).or_default();
+        let overlaps = earlier_tries.iter().any(|try_id| self.running.contains(try_id));
+        let follows_no_failure = earlier_tries.last().is_some_and(|try_id| !self.causes.contains_key(try_id));
         if overlaps || follows_no_failure {
             self.repeats.push(Repeat { job, overlaps });
         }
-        earlier.push(process.try_id());
+        earlier_tries.push(process.try_id());
         self.running.insert(process.try_id());
     }
 

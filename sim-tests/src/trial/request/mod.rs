@@ -61,6 +61,8 @@ impl<'a> RequestTrial<'a> {
         Ok(Self { context, id, history, approvers_seed })
     }
 
+    /// Injects the fault and decides approvals until the request ends or the trial gives up. Returns what the request
+    /// did.
     pub(super) async fn observe(self) -> RunOutcome {
         let injector = FaultInjector::starting_now();
         let obstacle = tokio::select! {
@@ -70,7 +72,8 @@ impl<'a> RequestTrial<'a> {
             obstacle = self.await_end(&injector) => obstacle,
         };
         let fault = injector.injected();
-        let outcome = findings::outcome(&self.history.lock(), self.id, fault.map(|it| it.kind), obstacle);
+        let outcome =
+            findings::outcome(&self.history.lock(), self.id, fault.map(|fault| fault.kind), obstacle);
         RunOutcome { fault, duration: injector.elapsed(), ..outcome }
     }
 
@@ -100,12 +103,13 @@ impl<'a> RequestTrial<'a> {
 
     /// Why no machine can run one of the steps that are due.
     fn lack_of_host(&self, state: &State) -> Option<String> {
-        let mut family = state.requests.iter().filter(|live| live.root() == self.id);
-        family.find_map(|live| {
-            let mut due = live.chain().places().filter(|job| live.job_at(*job).phase == JobPhase::Ready);
-            due.find_map(|job| {
-                let reason = state.why_no_host(&live.policy.part(job)?.needs)?;
-                Some(format!("step {} waits: {reason}", live.chain().job(job).name))
+        let mut root_and_descendants = state.requests.iter().filter(|request| request.root() == self.id);
+        root_and_descendants.find_map(|request| {
+            let mut ready_jobs =
+                request.chain().places().filter(|job| request.job_at(*job).phase == JobPhase::Ready);
+            ready_jobs.find_map(|job| {
+                let reason = state.why_no_host(&request.policy.part(job)?.needs)?;
+                Some(format!("step {} waits: {reason}", request.chain().job(job).name))
             })
         })
     }

@@ -95,16 +95,19 @@ pub(super) fn of_outages(
 ) -> Vec<Finding> {
     let explain = |service: &Service| {
         let outage = *outcome.outages.get(&service.name)?;
-        let usual = baseline
+        let baseline_outage = baseline
             .and_then(|baseline| baseline.outages.get(&service.name))
-            .filter(|usual| !usual.is_zero());
-        let tolerated = usual.map_or(Duration::ZERO, |usual| *usual + OUTAGE_TOLERANCE);
+            .filter(|baseline_outage| !baseline_outage.is_zero());
+        let tolerated =
+            baseline_outage.map_or(Duration::ZERO, |baseline_outage| *baseline_outage + OUTAGE_TOLERANCE);
         if outage <= tolerated {
             return None;
         }
+
         let desired = state.lrps.desired(service.guid())?;
-        let is_crash = |it: &Finding| it.kind == FindingKind::Crashed && it.subject == service.name;
-        let (news, advice) = match baseline {
+        let is_crash =
+            |earlier: &Finding| earlier.kind == FindingKind::Crashed && earlier.subject == service.name;
+        let (what_happened, advice) = match baseline {
             Some(_) if outcome.findings.iter().any(is_crash) => ("had no healthy instance", CRASHES),
             Some(_) => ("had no healthy instance", advice_for_fault(state, service, desired)),
             None => ("had no healthy instance during its update", advice_for_update(state, service, desired)),
@@ -112,7 +115,7 @@ pub(super) fn of_outages(
         Some(finding(
             FindingKind::Outage,
             service,
-            news,
+            what_happened,
             format!("down for {:.1} s", outage.as_secs_f64()),
             advice,
         ))
@@ -120,6 +123,7 @@ pub(super) fn of_outages(
     stack.newest().iter().filter_map(explain).collect()
 }
 
+/// Returns the advice for a service to which a fault has caused an outage.
 fn advice_for_fault(state: &State, service: &Service, desired: &DesiredRecord) -> Advice {
     let bindings = desired.definition.bindings();
     let is_pinned = bindings.is_some_and(|bindings| bindings.is_pinned() || !bindings.volumes.is_empty());
@@ -137,6 +141,7 @@ fn advice_for_fault(state: &State, service: &Service, desired: &DesiredRecord) -
     }
 }
 
+/// Returns the advice for a service that is down during its update even without a fault.
 fn advice_for_update(state: &State, service: &Service, desired: &DesiredRecord) -> Advice {
     let is_exclusive = desired.definition.bindings().is_some_and(|bindings| bindings.is_exclusive());
     let order = state.lrps.rollout(service.guid()).map(|rollout| rollout.rules.order);
@@ -152,7 +157,8 @@ fn has_health_check(service: &Service) -> bool {
     service.manifest.own.health.is_some() || service.manifest.lrp.monitor.is_some()
 }
 
-/// A service that is down or still updating when the trial gives up.
+/// Builds the finding for a service that is down or still updating when the trial gives up. The detail is the first
+/// placement error or crash reason of its instances.
 fn of_unsettled(state: &State, service: &Service) -> Finding {
     let reason = records(state, service).find_map(|record| match &record.phase {
         InstancePhase::Unclaimed { placement_error } if !placement_error.is_empty() => {
@@ -165,6 +171,7 @@ fn of_unsettled(state: &State, service: &Service) -> Finding {
     finding(FindingKind::Stuck, service, "did not become healthy", detail, Advice::READ_TIMELINE)
 }
 
+/// Returns a finding if the update of the service has failed.
 fn of_update(state: &State, service: &Service) -> Option<Finding> {
     let failure = state.lrps.rollout(service.guid())?.failed.as_ref()?;
     let detail = failure.reason.to_string();
@@ -177,7 +184,13 @@ fn of_update(state: &State, service: &Service) -> Option<Finding> {
     ))
 }
 
-fn finding(kind: FindingKind, service: &Service, news: &str, detail: String, advice: Advice) -> Finding {
+fn finding(
+    kind: FindingKind,
+    service: &Service,
+    what_happened: &str,
+    detail: String,
+    advice: Advice,
+) -> Finding {
     let subject = service.name.clone();
-    Finding { kind, message: format!("service {subject} {news}"), subject, detail, advice }
+    Finding { kind, message: format!("service {subject} {what_happened}"), subject, detail, advice }
 }

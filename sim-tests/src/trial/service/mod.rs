@@ -69,6 +69,8 @@ impl<'a> ServiceTrial<'a> {
         }
     }
 
+    /// Waits until the first deployment is healthy. Then applies the update, injects the fault, and measures the
+    /// outages until the services have settled.
     async fn deploy_and_disturb(&self) -> Result<RunOutcome, String> {
         // The first deployment has no fault to wait for.
         let is_fault_over = Cell::new(true);
@@ -114,7 +116,8 @@ impl<'a> ServiceTrial<'a> {
         Ok(())
     }
 
-    /// Adds up the outages until the fault is over and all services have settled.
+    /// Polls the services, and adds up their outages, until the fault is over and all have settled. Gives up at the
+    /// time limit of the run, or if an instance finds no machine although there is no fault.
     async fn watch(
         &self,
         services: &[Service],
@@ -128,7 +131,7 @@ impl<'a> ServiceTrial<'a> {
         loop {
             sleep(POLL_INTERVAL).await;
             let state = self.context.world.machines.oracle.committed_state();
-            let mut unsettled = None;
+            let mut first_unsettled = None;
             for service in services {
                 let health = self.health(&state, service, injector);
                 let outage = outages.entry(service.name.clone()).or_default();
@@ -136,20 +139,21 @@ impl<'a> ServiceTrial<'a> {
                     *outage += POLL_INTERVAL;
                 }
                 if health != ServiceHealth::Settled {
-                    unsettled.get_or_insert(service);
+                    first_unsettled.get_or_insert(service);
                 }
                 if self.may_crash(service) && records(&state, service).any(|record| record.crash_count > 0) {
                     crashed.insert(service.name.as_str());
                 }
             }
+
             if state.lrps.unplaced().next().is_none() {
                 all_placed_at = injector.elapsed();
             }
             let is_hopeless = is_faultless && injector.elapsed() > all_placed_at + NO_MACHINE_TIME_MAX;
             let gives_up = is_hopeless || injector.elapsed() > self.context.run.time_max();
-            let has_settled = unsettled.is_none() && is_fault_over.get();
+            let has_settled = first_unsettled.is_none() && is_fault_over.get();
             if has_settled || gives_up {
-                let outcome = findings::outcome(&state, services, unsettled, &crashed);
+                let outcome = findings::outcome(&state, services, first_unsettled, &crashed);
                 return RunOutcome {
                     fault: injector.injected(),
                     duration: injector.elapsed(),
@@ -184,6 +188,8 @@ impl<'a> ServiceTrial<'a> {
         stand_in.is_some_and(|stand_in| stand_in.failure_rate > 0.0)
     }
 
+    /// Whether the process is an instance that serves, that the cluster has not asked to stop, and whose machine is
+    /// reachable.
     fn is_healthy(&self, state: &State, process: &UnitProcess, injector: &FaultInjector) -> bool {
         let Unit::Instance { key, instance } = &process.unit else { return false };
         let Some(stand_in) = self.context.run.stand_ins.programs.services.get(key.guid.as_str()) else {
@@ -191,11 +197,13 @@ impl<'a> ServiceTrial<'a> {
         };
         let age = Duration::from_micros(self.context.trace.now_us() - process.started_us);
         let serves = process.listens && age >= stand_in.starts_in;
-        let is_own = |record: &ActualRecord| {
-            record.instance().is_some_and(|it| it.instance_guid == instance.instance_guid)
+
+        let is_record_of_process = |record: &ActualRecord| {
+            record.instance().is_some_and(|recorded| recorded.instance_guid == instance.instance_guid)
         };
         let mut records = state.lrps.group(key).into_iter().flat_map(Group::records);
-        let has_to_stop = records.any(|(_, record)| is_own(record) && record.stopping().is_some());
+        let has_to_stop =
+            records.any(|(_, record)| is_record_of_process(record) && record.stopping().is_some());
         serves && !has_to_stop && !injector.is_unreachable(process.node)
     }
 
