@@ -105,6 +105,8 @@ struct Comparisons {
     round_trips: Vec<RoundTrips>,
 }
 
+/// Measures Capstan and etcd in alternating rounds, and reports their medians. With `--delay`, also reports how many
+/// round trips a write takes.
 pub(crate) async fn run(args: &AgainstEtcdArgs) -> anyhow::Result<()> {
     let plan = args.load.plan()?;
     let mut round_trip_ms = None;
@@ -114,6 +116,7 @@ pub(crate) async fn run(args: &AgainstEtcdArgs) -> anyhow::Result<()> {
     }
     let data = &args.cluster.data;
     fs::create_dir_all(data).with_context(|| format!("cannot create {}", data.display()))?;
+
     let mut recorder = Recorder { plan, journal: Journal::of(data), samples: Samples::new() };
     for round in 1..=args.rounds {
         eprintln!("round {round} of {}: capstan", args.rounds);
@@ -121,8 +124,11 @@ pub(crate) async fn run(args: &AgainstEtcdArgs) -> anyhow::Result<()> {
         eprintln!("round {round} of {}: etcd", args.rounds);
         measure_etcd(args, &mut recorder).await?;
     }
+
     let samples = &recorder.samples;
-    let compare = |what| args.load.clients.iter().map(|n| (*n, Comparison::of(samples, what, *n))).collect();
+    let compare = |what| {
+        args.load.clients.iter().map(|clients| (*clients, Comparison::of(samples, what, *clients))).collect()
+    };
     let mut round_trips = Vec::new();
     if let (Some(_), Some(round_trip_ms)) = (args.link.delay, round_trip_ms) {
         for at in [LEADER, FOLLOWER] {
@@ -145,6 +151,8 @@ const FOLLOWER: &str = "follower";
 
 const ETCD_WAYS: [(Subject, Way); 2] = [(Subject::EtcdGrpc, Way::Grpc), (Subject::EtcdJson, Way::Json)];
 
+/// Runs one round on a new Capstan cluster: writes and reads for each number of clients. With `--delay`, also measures
+/// writes that go only to the leader, and only to a follower.
 async fn measure_ours(args: &AgainstEtcdArgs, recorder: &mut Recorder) -> anyhow::Result<()> {
     let mut relayed =
         args.link.needs_relays().then(|| RelayedCluster::start(&args.cluster, args.link)).transpose()?;
@@ -162,8 +170,11 @@ async fn measure_ours(args: &AgainstEtcdArgs, recorder: &mut Recorder) -> anyhow
     if args.link.delay.is_none() {
         return Ok(());
     }
+
     let leader_id = cluster.wait_for_agreed_leader().await?;
-    for (at, address) in leader_and_follower(&cluster.addresses, usize::try_from(leader_id)? - 1) {
+    // Node ids start at 1.
+    let leader_index = usize::try_from(leader_id)? - 1;
+    for (at, address) in leader_and_follower(&cluster.addresses, leader_index) {
         for &clients in &args.load.clients {
             let callers = NodeCaller::spread(Kind::Write, clients, &[address]).await?;
             recorder.record((at, Subject::Ours, clients), callers).await;
@@ -176,6 +187,8 @@ async fn measure_ours(args: &AgainstEtcdArgs, recorder: &mut Recorder) -> anyhow
     Ok(())
 }
 
+/// Runs one round on a new etcd cluster, over gRPC and over JSON: writes and reads for each number of clients. With
+/// `--delay`, also measures writes that go only to the leader, and only to a follower.
 async fn measure_etcd(args: &AgainstEtcdArgs, recorder: &mut Recorder) -> anyhow::Result<()> {
     let etcd =
         Etcd::start(args.etcd_port, &args.cluster.data, args.grpc_clients_per_connection, args.link).await?;
@@ -191,6 +204,7 @@ async fn measure_etcd(args: &AgainstEtcdArgs, recorder: &mut Recorder) -> anyhow
     if args.link.delay.is_none() {
         return Ok(());
     }
+
     let leader = etcd.leader().await?;
     for (at, address) in leader_and_follower(&etcd.addresses, leader) {
         for &clients in &args.load.clients {
@@ -216,9 +230,11 @@ struct Recorder {
 }
 
 impl Recorder {
+    /// Runs the load of `callers`, prints its figures, and adds them as a sample under `key`.
     async fn record<C: load::Caller>(&mut self, key: SampleKey, callers: Vec<C>) {
         let read_commits = async || self.journal.as_ref().and_then(Journal::commits);
-        let (measured, before, after) = load::run(callers, self.plan, read_commits).await;
+        let (measured, commits_before, commits_after) = load::run(callers, self.plan, read_commits).await;
+
         let (what, subject, clients) = key;
         eprintln!(
             "  {what:8} {clients:4} clients {:9} {:8.0}/s  p50 {:.2} ms  p99 {:.2} ms",
@@ -230,8 +246,9 @@ impl Recorder {
         if let Some(error) = &measured.example {
             eprintln!("  {} calls failed, for example: {error}", measured.errors);
         }
+
         let successes = Some(measured.latency_us.len()).filter(|count| *count > 0);
-        let commits = after.zip(before).map(|(after, before)| after - before);
+        let commits = commits_after.zip(commits_before).map(|(after, before)| after - before);
         self.samples.entry(key).or_default().push(Sample {
             per_second: measured.per_second(),
             p50_ms: successes.map(|_| measured.percentile_ms(50.0)),
@@ -247,6 +264,7 @@ fn median_of(samples: &Samples, key: SampleKey, figure: fn(&Sample) -> Option<f6
 }
 
 impl Comparison {
+    /// Compares the medians of Capstan with those of etcd's faster protocol. `what` is [`WRITES`] or [`READS`].
     fn of(samples: &Samples, what: &'static str, clients: usize) -> Self {
         let rounds = |subject| -> Vec<f64> {
             let rounds = samples.get(&(what, subject, clients)).into_iter().flatten();
@@ -315,6 +333,7 @@ impl Comparisons {
             }
         }
         println!("{}", render_table(rates));
+
         if !self.round_trips.is_empty() {
             let mut round_trips = table(&["round trips for a write at", "clients", "Capstan", "etcd"]);
             for run in &self.round_trips {

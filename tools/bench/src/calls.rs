@@ -42,10 +42,14 @@ impl NodeCaller {
         clients: usize,
         nodes: &[SocketAddr],
     ) -> anyhow::Result<Vec<Rotating<Self>>> {
-        let mut made = 0;
+        let mut caller_number = 0;
         Rotating::spread(clients, nodes.len(), async |node| {
-            made += 1;
-            Ok(Self { http: HttpClient::new(nodes[node]), workload: Workload::new(made).over(keys), kind })
+            caller_number += 1;
+            Ok(Self {
+                http: HttpClient::new(nodes[node]),
+                workload: Workload::new(caller_number).over(keys),
+                kind,
+            })
         })
         .await
     }

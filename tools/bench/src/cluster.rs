@@ -111,6 +111,8 @@ impl Cluster {
         Self::start_in(scratch, args, &["--specs".as_ref(), directory.as_os_str()]).await
     }
 
+    /// Runs `capstan dev` with its data in `scratch`, and waits until it has written its ready file and all nodes agree
+    /// on a leader.
     async fn start_in(scratch: Scratch, args: &ClusterArgs, extra_args: &[&OsStr]) -> anyhow::Result<Self> {
         let ready_file = scratch.path().join("ready.json");
         let mut command = Command::new(args.program()?);
@@ -119,12 +121,14 @@ impl Cluster {
         command.arg("--data").arg(scratch.path().join("nodes")).arg("--ready-file").arg(&ready_file);
         command.args(extra_args).envs([capstan_testing::isolation()]);
         let mut supervisor = Process::start(&mut command, &scratch.path().join("log"))?;
+
         let begun = Instant::now();
         while !ready_file.exists() {
             supervisor.check()?;
             ensure!(begun.elapsed() < READY_TIMEOUT, "the nodes were not ready within {READY_TIMEOUT:?}");
             tokio::time::sleep(POLL_EVERY).await;
         }
+
         let addresses =
             read_ready_file(&ready_file)?.iter().map(ReadyNode::address).collect::<Result<_, _>>()?;
         let cluster = Self {
@@ -168,6 +172,7 @@ impl Cluster {
         }
     }
 
+    /// Asks each node once, and returns the id of the leader. Fails unless all are ready and report the same one.
     async fn common_leader(&self) -> anyhow::Result<u64> {
         let mut common = None;
         for address in &self.addresses {

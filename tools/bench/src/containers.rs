@@ -62,6 +62,7 @@ pub(crate) fn run(args: &ContainersArgs) -> anyhow::Result<()> {
     let program = args.capstan.clone().map_or_else(default_capstan_binary, Ok)?;
     let scratch = Scratch::below(&args.data)?;
     let figures = compare(args, &program, scratch.path());
+    // Remove the images even if the comparison has failed.
     capstan_command(&program, ImageRequest::Remove { dir: scratch.path().join("images") }.invocation())
         .status()?;
     let figures = figures?;
@@ -74,6 +75,8 @@ pub(crate) fn run(args: &ContainersArgs) -> anyhow::Result<()> {
     write_json(args.json.as_deref(), &figures)
 }
 
+/// Starts the shell `--rounds` times as a host process, in a container and with podman. Returns the median start time
+/// and memory of each kind.
 fn compare(args: &ContainersArgs, program: &Path, dir: &Path) -> anyhow::Result<Vec<Started>> {
     let mut host = Command::new(SHELL[0]);
     host.args(&SHELL[1..]);
@@ -81,6 +84,7 @@ fn compare(args: &ContainersArgs, program: &Path, dir: &Path) -> anyhow::Result<
     podman.args(["run", "--rm", "--interactive", "--entrypoint", SHELL[0]]);
     podman.args(&args.podman).arg(&args.image).args(&SHELL[1..]);
     let container = launcher_command(program, dir, &args.image)?;
+
     let mut kinds = [("host process", host), ("container", container), ("podman run", podman)]
         .map(|(kind, command)| (kind, command, Vec::new()));
     // The kinds take turns, so that other load slows all alike. In round 0, podman pulls the image.
@@ -92,6 +96,7 @@ fn compare(args: &ContainersArgs, program: &Path, dir: &Path) -> anyhow::Result<
             }
         }
     }
+
     let medians = kinds.map(|(kind, _, starts)| {
         let (times, memories) = starts.into_iter().unzip();
         Started { kind, start_ms: median(times), anonymous_mib: median(memories) }
@@ -111,10 +116,12 @@ fn launcher_command(program: &Path, dir: &Path, image: &str) -> anyhow::Result<C
     let pull = ImageRequest::Pull { store: store.clone(), image: image.to_owned(), progress: None };
     let output = capstan_command(program, pull.invocation()).stderr(Stdio::inherit()).output()?;
     let pulled: PulledImage = serde_json::from_slice(&output.stdout).context("the pull has failed")?;
+
+    let image_name = image.split_once('@').map_or(image, |(name, _)| name);
     let launch = Launch {
         guid: String::new(),
         store,
-        image: format!("{}@{}", image.split_once('@').map_or(image, |(name, _)| name), pulled.digest),
+        image: format!("{image_name}@{}", pulled.digest),
         dir: dir.join("container"),
         name: "bench".to_owned(),
         container: serde_json::from_value(serde_json::json!({"entrypoint": SHELL}))?,
@@ -144,20 +151,25 @@ fn capstan_command(program: &Path, invocation: Invocation) -> Command {
     command
 }
 
-/// Returns the milliseconds and the MiB of one start.
+/// Runs the command once. Returns the milliseconds until its first line of output, and the anonymous memory in MiB of
+/// the processes that it has started, except podman's client.
 fn measure_start(command: &mut Command) -> anyhow::Result<(f64, f64)> {
-    let earlier = descendants("self");
+    let earlier_pids = descendants("self");
     let begun = Instant::now();
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
     let mut line = String::new();
     BufReader::new(child.stdout.as_mut().context("it has no output")?).read_line(&mut line)?;
     let took = begun.elapsed();
+
     let is_podman =
         |pid: &str| fs::read_to_string(format!("/proc/{pid}/comm")).is_ok_and(|name| name == "podman\n");
-    let started = descendants("self").into_iter().filter(|pid| !earlier.contains(pid) && !is_podman(pid));
+    let new_pids =
+        descendants("self").into_iter().filter(|pid| !earlier_pids.contains(pid) && !is_podman(pid));
     // A process that has ended meanwhile has no memory.
-    let memories = started.filter_map(|pid| Memory::largest([pid]).ok());
+    let memories = new_pids.filter_map(|pid| Memory::largest([pid]).ok());
     let mib = memories.map(|memory| memory.anonymous_mib).sum();
+
+    // `wait` closes stdin, which makes the shell exit.
     let status = child.wait()?;
     ensure!(line == "ready\n" && status.success(), "it has failed: {status}");
     Ok((ms(took), mib))

@@ -81,6 +81,8 @@ struct Resumed {
     at: Instant,
 }
 
+/// Kills the leader `--kills` times while clients write, and reports the pause until the first writer, and until each
+/// writer, succeeds again. Fails above the budget.
 pub(crate) async fn run(args: &FailoverArgs) -> anyhow::Result<()> {
     let mut cluster = Cluster::start(&args.cluster).await?;
     let kills = Arc::new(AtomicU64::new(0));
@@ -92,20 +94,22 @@ pub(crate) async fn run(args: &FailoverArgs) -> anyhow::Result<()> {
         writers.spawn(write_until_aborted(writer, nodes, Arc::clone(&kills), sender.clone()));
     }
     drop(sender);
+
     let mut next_write = histogram();
     let mut each_writer = histogram();
-    for number in 1..=args.kills {
+    for kill_number in 1..=args.kills {
         sleep(QUIET).await;
         let leader = cluster.wait_for_agreed_leader().await?;
         let processes = cluster.processes()?;
         let process = processes.iter().find(|node| node.id == leader).context("the leader has a process")?;
-        let killed = Instant::now();
+        let killed_at = Instant::now();
         kill(Pid::from_raw(process.pid), Signal::SIGKILL)?;
-        kills.store(number, Ordering::SeqCst);
+        kills.store(kill_number, Ordering::SeqCst);
+
         let mut pauses_ms = Vec::new();
         for _ in 0..args.writers {
-            let at = next_resumed_writer(&mut resumed, number).await?;
-            let pause_ms = u64::try_from((at - killed).as_millis())?;
+            let resumed_at = next_resumed_writer(&mut resumed, kill_number).await?;
+            let pause_ms = u64::try_from((resumed_at - killed_at).as_millis())?;
             each_writer.saturating_record(pause_ms);
             pauses_ms.push(pause_ms);
         }
@@ -114,6 +118,7 @@ pub(crate) async fn run(args: &FailoverArgs) -> anyhow::Result<()> {
         wait_for_restart(&mut cluster, leader, process.pid).await?;
     }
     writers.shutdown().await;
+
     let report = FailoverReport {
         kills: args.kills,
         writers: args.writers,

@@ -82,6 +82,8 @@ struct Report {
     grown: Vec<Grown>,
 }
 
+/// Measures the cluster four times: with its first content, and after multiplying its variables, then its LRPs, and
+/// then its finished requests.
 pub(crate) async fn run(args: &GrowthArgs) -> anyhow::Result<()> {
     ensure!(args.variables > 0 && args.times > 0, "--variables and --times must be positive");
     ensure!(args.clients > 0 && args.rounds > 0, "--clients and --rounds must be positive");
@@ -89,16 +91,17 @@ pub(crate) async fn run(args: &GrowthArgs) -> anyhow::Result<()> {
     let mut cluster = Cluster::start_with_specs(&args.cluster, requests::SPECS).await?;
     let idle = largest_node_memory(&cluster)?;
     let first = Content { variables: args.variables, lrps: args.lrps, finished: args.finished };
-    let variables = Content { variables: first.variables * args.times, ..first };
-    let lrps = Content { lrps: first.lrps * args.times, ..variables };
-    let finished = Content { finished: first.finished * args.times, ..lrps };
-    let mut before = Content::default();
+    let more_variables = Content { variables: first.variables * args.times, ..first };
+    let more_lrps = Content { lrps: first.lrps * args.times, ..more_variables };
+    let more_finished = Content { finished: first.finished * args.times, ..more_lrps };
+
+    let mut current = Content::default();
     let mut grown = Vec::new();
-    for content in [first, variables, lrps, finished] {
+    for content in [first, more_variables, more_lrps, more_finished] {
         let Content { variables, lrps, finished } = content;
         eprintln!("creating {variables} variables, {lrps} LRPs and {finished} finished requests");
-        before.grow_to(content, &cluster.addresses).await?;
-        before = content;
+        current.grow_to(content, &cluster.addresses).await?;
+        current = content;
         grown.push(content.measure(&cluster, plan, args).await?);
         cluster.check()?;
     }
@@ -115,14 +118,16 @@ impl Content {
         requests::run_sleeps(content.finished - self.finished, CREATORS, nodes).await
     }
 
+    /// Measures writes in a cluster that has this content. Returns the medians over `--rounds`, and the memory
+    /// afterwards.
     async fn measure(self, cluster: &Cluster, plan: Plan, args: &GrowthArgs) -> anyhow::Result<Grown> {
         let mut runs = Vec::new();
         for _ in 0..args.rounds {
             let writers =
                 NodeCaller::spread_over(self.variables, Kind::Write, args.clients, &cluster.addresses)
                     .await?;
-            let count = async || Counters::sum(&cluster.addresses).await;
-            let (measured, before, after) = load::run(writers, plan, count).await;
+            let read_counters = async || Counters::sum(&cluster.addresses).await;
+            let (measured, before, after) = load::run(writers, plan, read_counters).await;
             measured.print_errors("writes");
             runs.push(Run::new(&measured, after.since(before), cluster.addresses.len()));
         }

@@ -70,6 +70,7 @@ impl HttpClient {
         Ok(response)
     }
 
+    /// Sends one request and reads its response. Connects first if there is no connection.
     async fn exchange(
         &mut self,
         method: Method,
@@ -84,6 +85,7 @@ impl HttpClient {
                 closed.insert(socket)
             }
         };
+
         let address = self.address;
         let header = self.header;
         let bytes = body.len();
@@ -94,6 +96,7 @@ impl HttpClient {
         )?;
         self.sending.extend_from_slice(body);
         socket.write_all(&self.sending).await?;
+
         let head = loop {
             ensure!(socket.read_buf(&mut self.received).await? > 0, "the server closed the connection");
             if let Some(head) = Head::parse(&self.received)? {

@@ -82,16 +82,18 @@ struct Grown {
     lost_cell_ms: f64,
 }
 
+/// Grows a store to each number of running instances in `--at`, and measures it there.
 pub(crate) async fn run(args: &InstancesArgs) -> anyhow::Result<()> {
     let scratch = Scratch::below(&args.data)?;
     let stores = stores::start(&scratch, 1).await?;
     let cluster = &stores[0].handle;
     let api = local_api::new(cluster);
     register_cells(cluster).await?;
-    let mut all = Vec::new();
+
+    let mut results = Vec::new();
     let mut lrps = 0;
     for &instances in &args.at {
-        let before = cluster.view().state().lrps.groups().count();
+        let count_before = cluster.view().state().lrps.groups().count();
         let begun = Instant::now();
         while lrps * args.per_lrp < instances {
             desire(&api, lrps, args.per_lrp).await?;
@@ -99,13 +101,13 @@ pub(crate) async fn run(args: &InstancesArgs) -> anyhow::Result<()> {
         }
         place_and_run_all(cluster).await?;
         let count = cluster.view().state().lrps.groups().count();
-        let seconds_each = begun.elapsed().as_secs_f64() / (count - before).max(1) as f64;
-        all.push(measure(cluster, &api, count, seconds_each).await?);
+        let seconds_each = begun.elapsed().as_secs_f64() / (count - count_before).max(1) as f64;
+        results.push(measure(cluster, &api, count, seconds_each).await?);
         eprintln!("{count} instances are running");
     }
     stores[0].stop().await;
-    print(&all);
-    write_json(args.json.as_deref(), &all)
+    print(&results);
+    write_json(args.json.as_deref(), &results)
 }
 
 fn cell_incarnation(node: u64) -> Incarnation {
@@ -178,6 +180,8 @@ async fn place_and_run_all(cluster: &ClusterHandle) -> anyhow::Result<()> {
         for command in commands(outcomes, rand::random) {
             propose(cluster, command).await?;
         }
+
+        // Look up the instance that each index has got.
         let view = cluster.view();
         let placed: Vec<(ActualKey, InstanceKey)> = waiting
             .iter()
@@ -190,10 +194,12 @@ async fn place_and_run_all(cluster: &ClusterHandle) -> anyhow::Result<()> {
                 Ok((key.clone(), actual.instance().context("no cell has room for an instance")?))
             })
             .collect::<anyhow::Result<_>>()?;
+
+        // Report each as running, as its cell would.
         stream::iter(placed.into_iter().enumerate().map(Ok))
-            .try_for_each_concurrent(IN_FLIGHT, |(at, (key, instance))| async move {
+            .try_for_each_concurrent(IN_FLIGHT, |(position, (key, instance))| async move {
                 let ports =
-                    vec![PortMapping { container_port: 8_080, host_port: 61_000 + u16::try_from(at)? }];
+                    vec![PortMapping { container_port: 8_080, host_port: 61_000 + u16::try_from(position)? }];
                 let net = NetInfo { address: "10.0.0.1".into(), ports, ..NetInfo::default() }.into();
                 propose(cluster, Command::Lrp(LrpCommand::Running { key, instance, net })).await
             })
@@ -201,39 +207,45 @@ async fn place_and_run_all(cluster: &ClusterHandle) -> anyhow::Result<()> {
     }
 }
 
+/// Measures a store with this many running instances: its memory, its lists, idle passes of the converger and the
+/// auctioneer, and the loss of a cell. `seconds_each` is the time that it took to add an instance.
 async fn measure(
     cluster: &ClusterHandle,
     api: &Api,
     instances: usize,
     seconds_each: f64,
 ) -> anyhow::Result<Grown> {
-    let page = format!("/v1/actual_lrps?limit={PAGE}");
-    let mut pages = Vec::new();
+    let page_path = format!("/v1/actual_lrps?limit={PAGE}");
+    let mut page_times = Vec::new();
     for _ in 0..ROUNDS {
-        pages.push(time_get(api, &page).await?);
+        page_times.push(time_get(api, &page_path).await?);
     }
-    pages.sort();
+    page_times.sort();
     let resident_mib = process::resident_mib("self")?;
-    let whole = time_get(api, "/v1/actual_lrps").await?;
+    let whole_list_time = time_get(api, "/v1/actual_lrps").await?;
+
     let view = cluster.view();
     let state = view.state();
-    let at = view.state().log_time();
+    let log_time = view.state().log_time();
     let begun = Instant::now();
-    let steps = convergence::steps(state, at).count();
+    let steps = convergence::steps(state, log_time).count();
     let convergence = begun.elapsed();
     anyhow::ensure!(steps == 0, "the converger has {steps} steps to do, expected none");
+
     let begun = Instant::now();
     anyhow::ensure!(work(state, Timestamp::ZERO, BATCH).is_empty(), "an instance still waits for a cell");
     let nothing_to_place = begun.elapsed();
+
+    let lost_cell_time = lose_cell(cluster).await?;
     Ok(Grown {
         instances,
         us_per_instance: seconds_each * 1e6,
         resident_mib,
-        page_ms: ms(pages[ROUNDS / 2]),
-        whole_list_ms: ms(whole),
+        page_ms: ms(page_times[ROUNDS / 2]),
+        whole_list_ms: ms(whole_list_time),
         convergence_ms: ms(convergence),
         nothing_to_place_ms: ms(nothing_to_place),
-        lost_cell_ms: ms(lose_cell(cluster).await?),
+        lost_cell_ms: ms(lost_cell_time),
     })
 }
 
@@ -249,6 +261,7 @@ async fn lose_cell(cluster: &ClusterHandle) -> anyhow::Result<Duration> {
     }
     place_and_run_all(cluster).await?;
     let took = begun.elapsed();
+    // Bring the cell back for later measurements.
     propose(cluster, Command::Lrp(LrpCommand::CellHeard { incarnation: lost })).await?;
     Ok(took)
 }

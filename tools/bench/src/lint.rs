@@ -49,6 +49,7 @@ pub(crate) fn run(args: &LintArgs) -> anyhow::Result<()> {
     write_json(args.json.as_deref(), &all)
 }
 
+/// Times the linter on this many sequences: once without findings, and once with a misspelt name in every job.
 fn measure(sequences: usize) -> Checked {
     let clean = generate_specs(sequences);
     let wrong: Vec<_> =
@@ -87,6 +88,7 @@ fn generate_specs(sequences: usize) -> Vec<(String, String)> {
     (0..sequences).step_by(SEQUENCES_PER_FILE).map(file).collect()
 }
 
+/// Appends the YAML of sequence `number` to `text`: a chain of jobs, and then calls of the next two of all `sequences`.
 fn write_sequence(text: &mut String, number: usize, sequences: usize) {
     let mut add =
         |line: std::fmt::Arguments<'_>| writeln!(text, "{line}").expect("writing to a String never fails");

@@ -147,16 +147,17 @@ struct Tally {
     example: Option<String>,
 }
 
+/// Makes calls in a closed loop until the window ends. Counts only those whose responses arrive within the window.
 async fn run_client(mut caller: impl Caller, window: Arc<Window>) -> Tally {
     let mut tally = Tally { latency_us: histogram(), errors: 0, example: None };
-    let mut sent = Instant::now();
-    while window.ends_after(sent) {
+    let mut sent_at = Instant::now();
+    while window.ends_after(sent_at) {
         let response = caller.call().await;
-        let answered = Instant::now();
-        let is_measured = window.from <= answered && window.ends_after(answered);
+        let answered_at = Instant::now();
+        let is_measured = window.from <= answered_at && window.ends_after(answered_at);
         match response {
             Ok(()) if is_measured => {
-                let micros = u64::try_from((answered - sent).as_micros()).unwrap_or(u64::MAX);
+                let micros = u64::try_from((answered_at - sent_at).as_micros()).unwrap_or(u64::MAX);
                 tally.latency_us.saturating_record(micros);
             }
             Ok(()) => {}
@@ -166,7 +167,7 @@ async fn run_client(mut caller: impl Caller, window: Arc<Window>) -> Tally {
                 sleep(PAUSE_AFTER_ERROR).await;
             }
         }
-        sent = Instant::now();
+        sent_at = Instant::now();
     }
     tally
 }
@@ -183,8 +184,8 @@ pub(crate) struct Rotating<C> {
 }
 
 impl<C> Rotating<C> {
-    /// Spreads clients over servers. Usually each client has one server. With fewer clients than servers,
-    /// each has all of them, so that the figures do not depend on which server leads. `connect` receives the
+    /// Creates `clients` clients, spread over `servers`. Usually each has one server. With fewer clients than servers,
+    /// each has all of them, so that the figures do not depend on which server leads. `connect` receives the index of a
     /// server.
     pub(crate) async fn spread(
         clients: usize,

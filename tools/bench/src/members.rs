@@ -30,6 +30,8 @@ const WRITERS: usize = 16;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const TIMEOUT: Duration = Duration::from_secs(120);
 
+/// Times the bootstrap of a cluster, the longest pause of writes while it grows and shrinks, and its recovery from one
+/// node. Fails if one exceeds its budget.
 pub(crate) async fn run(args: &ClusterArgs) -> anyhow::Result<()> {
     let mut servers = Servers { args, running: Vec::new(), scratch: Scratch::below(&args.data)? };
     let begun = Instant::now();
@@ -63,6 +65,7 @@ impl Servers<'_> {
         self.scratch.path().join(index.to_string())
     }
 
+    /// Starts one more server, on the next ports and data directory, with these extra options.
     fn start_next(&mut self, options: &[&str]) -> anyhow::Result<()> {
         let index = self.running.len();
         let address = |first_port: u16| format!("127.0.0.1:{}", usize::from(first_port) + index);
@@ -96,9 +99,11 @@ impl Servers<'_> {
             client.remove_node(last_node, is_lost, any_revision).await?;
             self.running.pop().context("a server runs")?.wait_for_exit(TIMEOUT).await?;
         }
+
         client.put_setting("voters", &count.to_string()).await?;
         while self.running.len() < count {
-            self.start_next(&["--join", &client.invite(&InvitationCreate::default()).await?.token])?;
+            let invitation = client.invite(&InvitationCreate::default()).await?;
+            self.start_next(&["--join", &invitation.token])?;
             let started = self.running.len();
             let has_joined = async || {
                 let status = client.cluster_status().await.ok()?;
@@ -106,6 +111,7 @@ impl Servers<'_> {
             };
             self.poll_until("a new member", has_joined).await?;
         }
+
         let all_vote = async || {
             let status = client.cluster_status().await.ok()?;
             (status.voters.len() == count).then_some(())
@@ -167,6 +173,7 @@ async fn longest_pause(
         result = change => result?,
         _ = join_all(writers) => unreachable!("the writers never end"),
     }
+    // A pause that still lasts counts too.
     Ok(longest.get().max(last_success.get().elapsed()))
 }
 

@@ -79,29 +79,31 @@ struct Round {
     received_kib: f64,
 }
 
+/// Measures writes in each round twice, without and with open pages, and prints the figures side by side.
 pub(crate) async fn run(args: &PagesArgs) -> anyhow::Result<()> {
     ensure!(args.rounds > 0 && args.clients > 0, "--rounds and --clients must be positive");
     let plan = Plan { warm_up: WARM_UP, measured: Duration::try_from_secs_f64(args.seconds)? };
     let mut cluster = Cluster::start_with_specs(&args.cluster, SPECS).await?;
-    let running = start_requests(&cluster.addresses).await?;
+    let running_requests = start_requests(&cluster.addresses).await?;
     let mut rounds = Vec::new();
     for _ in 0..args.rounds {
-        let (without, cpus_alone, _) =
+        let (writes_alone, cpus_alone, _) =
             measure_writes(args, plan, &cluster.addresses, &AtomicU64::new(0)).await?;
-        let mut pages = OpenPages::open(args.pages, &cluster.addresses, &running).await?;
-        let (with, cpus_with_pages, received) =
+        let mut pages = OpenPages::open(args.pages, &cluster.addresses, &running_requests).await?;
+        let (writes_with_pages, cpus_with_pages, received_bytes_per_second) =
             measure_writes(args, plan, &cluster.addresses, &pages.received_bytes).await?;
         pages.check()?;
         cluster.check()?;
         rounds.push(Round {
-            alone: without.per_second(),
-            with_pages: with.per_second(),
-            ratio: with.per_second() / without.per_second(),
+            alone: writes_alone.per_second(),
+            with_pages: writes_with_pages.per_second(),
+            ratio: writes_with_pages.per_second() / writes_alone.per_second(),
             cpus_alone,
             cpus_with_pages,
-            received_kib: received / 1_024.0,
+            received_kib: received_bytes_per_second / 1_024.0,
         });
     }
+
     let columns: [Column<Round>; 6] = [
         ("writes/s alone", 0, |round| round.alone),
         ("with pages", 0, |round| round.with_pages),
@@ -123,13 +125,14 @@ async fn measure_writes(
     received: &AtomicU64,
 ) -> anyhow::Result<(Measured, f64, f64)> {
     let writers = NodeCaller::spread(Kind::Write, args.clients, nodes).await?;
-    let count = async || (Counters::sum(nodes).await, received.load(Ordering::Relaxed));
+    let read_counters = async || (Counters::sum(nodes).await, received.load(Ordering::Relaxed));
     let (measured, (counters_before, bytes_before), (counters_after, bytes_after)) =
-        load::run(writers, plan, count).await;
+        load::run(writers, plan, read_counters).await;
     measured.print_errors("writes");
     let seconds = measured.elapsed.as_secs_f64();
     let cpus = counters_after.since(counters_before).cpu_seconds / seconds;
-    Ok((measured, cpus, (bytes_after - bytes_before) as f64 / seconds))
+    let received_per_second = (bytes_after - bytes_before) as f64 / seconds;
+    Ok((measured, cpus, received_per_second))
 }
 
 /// Starts requests for the pages to show. Returns the ids of those that run until the end.
@@ -143,6 +146,8 @@ async fn start_requests(nodes: &[SocketAddr]) -> anyhow::Result<Vec<String>> {
     for _ in 0..ENDED {
         start("one-sleep", json!({})).await?;
     }
+
+    // Each of the hundred jobs sleeps for a day.
     let mut running = Vec::with_capacity(RUNNING);
     for _ in 0..RUNNING {
         running.push(start("many-in-parallel", json!({ "durations": vec!["86400000"; 100] })).await?);

@@ -66,12 +66,13 @@ pub(crate) fn run(args: &PlannerArgs) -> anyhow::Result<()> {
     write_json(args.json.as_deref(), &all)
 }
 
+/// Runs the auction of `instances` waiting instances on `cells` empty cells several times, and returns the median.
 fn measure(cells: u64, instances: u32, per_lrp: u32) -> Planned {
     let mut times = Vec::new();
     let mut unplaced = 0;
     for _ in 0..ROUNDS {
         let mut auction = Auction::new((1..=cells).map(|node| bidder(node, cells, instances)));
-        let work = (0..instances).map(|at| waiting(at / per_lrp, at % per_lrp)).collect();
+        let work = (0..instances).map(|number| waiting(number / per_lrp, number % per_lrp)).collect();
         let begun = Instant::now();
         let outcomes = plan(&mut auction, work);
         times.push(begun.elapsed().as_secs_f64());
@@ -91,10 +92,12 @@ fn measure(cells: u64, instances: u32, per_lrp: u32) -> Planned {
 /// A cell with room for one and a half times its share of the instances.
 fn bidder(node: u64, cells: u64, instances: u32) -> Bidder {
     let share = u32::try_from(u64::from(instances) / cells).expect("a share of a u32 fits") + 1;
+    // Each instance needs 128 MB of memory and of disk.
+    let capacity_mb = share * 192;
     Bidder {
         incarnation: Incarnation { node: NodeId(node), boot: 1, nonce: node },
         zone: ZONES[node as usize % ZONES.len()].into(),
-        capacity: Capacity { memory_mb: share * 192, disk_mb: share * 192, containers: share * 3 / 2 + 1 },
+        capacity: Capacity { memory_mb: capacity_mb, disk_mb: capacity_mb, containers: share * 3 / 2 + 1 },
         used: UsedResources::default(),
         rootfs: RootfsProviders { preloaded: vec!["host".into()], schemes: vec![] },
         tasks: 0,

@@ -77,6 +77,7 @@ impl Process {
         Ok(())
     }
 
+    /// Sends SIGTERM, and blocks until the program has ended. After [`STOP_TIMEOUT`], kills it and fails.
     fn stop(&mut self) -> anyhow::Result<()> {
         if self.child.try_wait()?.is_some() {
             return Ok(());

@@ -35,22 +35,25 @@ pub(crate) struct RaftArgs {
     data: std::path::PathBuf,
 }
 
+/// Measures the fsync rate of the disk, and then the writes to three stores in this process, for each number of
+/// clients.
 pub(crate) async fn run(args: &RaftArgs) -> anyhow::Result<()> {
     let plan = args.load.plan()?;
     let metrics = Metrics::start()?;
     let scratch = Scratch::below(&args.data)?;
-    let disk = disk::fsyncs_per_second(scratch.path(), DISK_PROBE)?;
+    let disk_fsyncs_per_second = disk::fsyncs_per_second(scratch.path(), DISK_PROBE)?;
     let nodes = stores::start(&scratch, NODES).await?;
-    let mut report = Report::new("writes/s", disk);
+
+    let mut report = Report::new("writes/s", disk_fsyncs_per_second);
     for &clients in &args.load.clients {
-        let mut made = 0;
+        let mut caller_number = 0;
         let callers = Rotating::spread(clients, nodes.len(), async |node| {
-            made += 1;
-            Ok(Proposer { cluster: nodes[node].handle.clone(), workload: Workload::new(made) })
+            caller_number += 1;
+            Ok(Proposer { cluster: nodes[node].handle.clone(), workload: Workload::new(caller_number) })
         })
         .await?;
-        let count = async || Counters::parse(&metrics.render()).with_switches_of(["self"]);
-        let (measured, before, after) = load::run(callers, plan, count).await;
+        let read_counters = async || Counters::parse(&metrics.render()).with_switches_of(["self"]);
+        let (measured, before, after) = load::run(callers, plan, read_counters).await;
         report.add(clients, Run::new(&measured, after.since(before), nodes.len()));
     }
     for node in &nodes {

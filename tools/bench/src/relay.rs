@@ -96,6 +96,7 @@ impl Network {
         let listener = std::net::TcpListener::bind(listen)?;
         listener.set_nonblocking(true)?;
         let address = listener.local_addr()?;
+        // `from_std` registers the listener with the current runtime, which must be that of the relays.
         let _context = self.runtime.enter();
         let listener = TcpListener::from_std(listener)?;
         let links = Arc::clone(&self.links);
@@ -119,11 +120,14 @@ impl Network {
     pub(crate) async fn measure_round_trip_ms(args: LinkArgs) -> io::Result<f64> {
         let network = Self::start(args)?;
         let listener = TcpListener::bind(ANY_PORT).await?;
-        let relay = network.relay(ANY_PORT, listener.local_addr()?, 0, |_| None)?;
+        let server_index = 0;
+        let relay = network.relay(ANY_PORT, listener.local_addr()?, server_index, |_| None)?;
+        // The relay connects to its target only after the first byte.
         let mut near = TcpStream::connect(relay).await?;
         near.write_u8(0).await?;
         let (mut far, _) = listener.accept().await?;
         far.read_u8().await?;
+
         let mut times = Vec::new();
         for _ in 0..PROBES {
             let begun = Instant::now();
@@ -170,6 +174,7 @@ impl Links {
                 let sent = self.reserve(direction, chunk.len()).await;
                 let arrival = sent + self.args.one_way_delay();
                 sender.send((arrival, chunk)).await.map_err(io::Error::other)?;
+                // Pause reading until the backlog of the link is short again.
                 sleep_until(sent - BACKLOG_MAX).await;
             }
         };

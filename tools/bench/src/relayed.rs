@@ -20,12 +20,14 @@ pub(crate) struct RelayedCluster {
 }
 
 impl RelayedCluster {
+    /// Starts the servers, each with a relay of its own to every peer. Does not wait until they are ready.
     pub(crate) fn start(args: &ClusterArgs, link: LinkArgs) -> anyhow::Result<Self> {
         let scratch = Scratch::below(&args.data)?;
         let network = Network::start(link)?;
         let count = u16::try_from(args.nodes)?;
         let addresses: Vec<SocketAddr> = (0..count).map(|node| loopback(args.base_port + node)).collect();
         let voters: String = (1..).zip(&addresses).map(|(id, address)| voter_config(id, *address)).collect();
+
         let mut servers = Vec::new();
         for dialer in 0..args.nodes {
             let id = dialer + 1;
@@ -38,6 +40,7 @@ impl RelayedCluster {
                  endpoints.dns = \"{ANY_PORT}\"\n"
             );
             fs::write(&file, config + &voters)?;
+
             let mut command = Command::new(args.program()?);
             command.args(["server", "--config"]).arg(file).envs([capstan_testing::isolation()]);
             for peer in (0..args.nodes).filter(|peer| *peer != dialer) {

@@ -40,7 +40,7 @@ impl Run {
         let seconds = measured.elapsed.as_secs_f64();
         let fsyncs_per_second = counted.log_fsyncs / seconds / nodes as f64;
         let per_second = measured.per_second();
-        let each = |count: f64| count / measured.calls().max(1) as f64;
+        let per_call = |count: f64| count / measured.calls().max(1) as f64;
         Self {
             per_second,
             p50_ms: measured.percentile_ms(50.0),
@@ -51,9 +51,9 @@ impl Run {
             fsyncs_per_second,
             calls_per_fsync: if fsyncs_per_second > 0.0 { per_second / fsyncs_per_second } else { 0.0 },
             node_cpus: counted.cpu_seconds / seconds,
-            cpu_us_each: each(counted.cpu_seconds) * 1e6,
-            syncs_each: each(counted.log_fsyncs + counted.state_fsyncs),
-            switches_each: counted.switches.map(each),
+            cpu_us_each: per_call(counted.cpu_seconds) * 1e6,
+            syncs_each: per_call(counted.log_fsyncs + counted.state_fsyncs),
+            switches_each: counted.switches.map(per_call),
         }
     }
 }

@@ -92,8 +92,10 @@ struct RequestsReport {
     ratio_to_spin_cycle: f64,
 }
 
+/// Runs all cases on one cluster, from many small requests to a single large one, and reports their figures.
 pub(crate) async fn run(args: &RequestsArgs) -> anyhow::Result<()> {
     let case = |name, kind, listed, requests: usize| Case { name, kind, listed, requests: requests.max(1) };
+    // Each case has a name, a request type, the length of its list arg, and a number of requests.
     let cases = [
         case("one sleep", "one-sleep", 0, args.requests),
         case("one process", "one-process", 0, args.requests / 10),
@@ -104,14 +106,15 @@ pub(crate) async fn run(args: &RequestsArgs) -> anyhow::Result<()> {
         // With its noops, this is the largest allowed request.
         case("9,990 in parallel", "many-in-parallel", 9_990, 1),
     ];
+
     let mut cluster = Cluster::start_with_specs(&args.cluster, SPECS).await?;
-    let mut ran = Vec::new();
+    let mut results = Vec::new();
     for case in cases {
-        ran.push(case.run(&cluster, args.clients).await.context(case.name)?);
+        results.push(case.run(&cluster, args.clients).await.context(case.name)?);
         cluster.check()?;
     }
-    let ratio_to_spin_cycle = ran[0].finished_per_second / SPIN_CYCLE_PER_SECOND;
-    let report = RequestsReport { cases: ran, ratio_to_spin_cycle };
+    let ratio_to_spin_cycle = results[0].finished_per_second / SPIN_CYCLE_PER_SECOND;
+    let report = RequestsReport { cases: results, ratio_to_spin_cycle };
     report.print();
     write_json(args.json.as_deref(), &report)
 }
@@ -124,39 +127,45 @@ pub(crate) async fn run_sleeps(requests: usize, clients: usize, nodes: &[SocketA
 }
 
 impl Case {
+    /// Creates the requests of this case, waits until all have ended, and returns their rates, latencies and the nodes'
+    /// use of resources. Fails if one has not completed.
     async fn run(&self, cluster: &Cluster, clients: usize) -> anyhow::Result<Ran> {
         let nodes = cluster.processes()?;
         let memory_before_mib = memory_mib(&nodes)?;
         let written_before = bytes_written(&nodes)?;
         let counted_before = Counters::sum(&cluster.addresses).await;
+
         let begun = Instant::now();
         let create_max = self.create(&cluster.addresses, clients).await?;
-        let created = begun.elapsed();
+        let time_to_create = begun.elapsed();
         self.wait(&cluster.addresses).await?;
-        let finished = begun.elapsed();
+        let time_to_finish = begun.elapsed();
         let counted = Counters::sum(&cluster.addresses).await.since(counted_before);
         let written = bytes_written(&nodes)? - written_before;
+
         let requests = self.list_requests(cluster.addresses[0]).await?;
         let jobs = requests[0].total_jobs;
-        let mut took = Histogram::<u64>::new(3)?;
+        let mut latencies_us = Histogram::<u64>::new(3)?;
         for request in &requests {
             ensure!(request.state == State::Complete, "request {} ended {}", request.id, request.state);
             let end = request.finished_at.context("a finished request has no end time")?;
-            took.record(u64::try_from(end.unix_nanos() - request.created_at.unix_nanos())? / 1_000)?;
+            let latency_ns = u64::try_from(end.unix_nanos() - request.created_at.unix_nanos())?;
+            latencies_us.record(latency_ns / 1_000)?;
         }
-        let count = self.requests as f64;
+
+        let request_count = self.requests as f64;
         Ok(Ran {
             case: self.name,
             requests: self.requests,
             jobs,
-            created_per_second: count / created.as_secs_f64(),
-            finished_per_second: count / finished.as_secs_f64(),
-            jobs_per_second: count * jobs as f64 / finished.as_secs_f64(),
-            p50_ms: took.value_at_quantile(0.5) as f64 / 1e3,
-            p99_ms: took.value_at_quantile(0.99) as f64 / 1e3,
+            created_per_second: request_count / time_to_create.as_secs_f64(),
+            finished_per_second: request_count / time_to_finish.as_secs_f64(),
+            jobs_per_second: request_count * jobs as f64 / time_to_finish.as_secs_f64(),
+            p50_ms: latencies_us.value_at_quantile(0.5) as f64 / 1e3,
+            p99_ms: latencies_us.value_at_quantile(0.99) as f64 / 1e3,
             create_max_ms: create_max.as_secs_f64() * 1e3,
-            written_per_job: written as f64 / (count * jobs as f64),
-            cpu_us_per_job: counted.cpu_seconds * 1e6 / (count * jobs as f64),
+            written_per_job: written as f64 / (request_count * jobs as f64),
+            cpu_us_per_job: counted.cpu_seconds * 1e6 / (request_count * jobs as f64),
             memory_before_mib,
             memory_after_mib: memory_mib(&nodes)?,
         })

@@ -32,8 +32,10 @@ pub(super) async fn make(directory: &Path, finished: u64, file: &Path) -> anyhow
     let clock = Arc::new(SpreadClock::over(DAYS, finished, start));
     let mut stores = stores::start_on(scratch.path(), 1, clock.clone()).await?;
     let store = stores.pop().context("one store was started")?;
+    // Raise the cluster to the newest version.
     capstan_testing::raise(&store.handle, Some(Box::new(RealAuthorities.make(None, now)))).await;
     Dataset::new(clock)?.fill(&store.handle, finished).await?;
+
     let mut backup = store.handle.backup(Consistency::Linearizable).await?;
     let mut output = BufWriter::new(File::create(file)?);
     while let Some(piece) = backup.pieces.recv().await {

@@ -66,9 +66,11 @@ struct Round {
     grown_during_mib: f64,
 }
 
+/// Restores a cluster with many finished requests. Each round then measures the writes and the memory growth, first
+/// without a backup and then during one.
 pub(crate) async fn run(args: &BackupArgs) -> anyhow::Result<()> {
     ensure!(args.rounds > 0 && args.clients > 0, "--rounds and --clients must be positive");
-    let alone = Duration::try_from_secs_f64(args.seconds)?;
+    let time_without_backup = Duration::try_from_secs_f64(args.seconds)?;
     let scratch = Scratch::below(&args.cluster.data)?;
     let program = args.cluster.program()?;
     let file = scratch.path().join("capstan.backup");
@@ -85,10 +87,11 @@ pub(crate) async fn run(args: &BackupArgs) -> anyhow::Result<()> {
         let writers = NodeCaller::spread(Kind::Write, args.clients, &cluster.addresses).await?;
         // A `sleep` counts from its creation. The async block delays that until the warm-up is over.
         let wait = async {
-            sleep(alone).await;
+            sleep(time_without_backup).await;
         };
-        let (without, grown) = load::run_during(writers, WARM_UP, with_memory_growth(&pids, wait)).await;
-        let ((), grown_alone_mib) = grown?;
+        let (writes_alone, result_and_growth) =
+            load::run_during(writers, WARM_UP, with_memory_growth(&pids, wait)).await;
+        let ((), grown_alone_mib) = result_and_growth?;
 
         let writers = NodeCaller::spread(Kind::Write, args.clients, &cluster.addresses).await?;
         let save = async {
@@ -96,17 +99,18 @@ pub(crate) async fn run(args: &BackupArgs) -> anyhow::Result<()> {
             capstan(&program, &["backup", "save"], &file, &addresses).await?;
             anyhow::Ok(begun.elapsed())
         };
-        let (with, grown) = load::run_during(writers, WARM_UP, with_memory_growth(&pids, save)).await;
-        let (took, grown_during_mib) = grown?;
+        let (writes_during, result_and_growth) =
+            load::run_during(writers, WARM_UP, with_memory_growth(&pids, save)).await;
+        let (backup_time, grown_during_mib) = result_and_growth?;
         cluster.check()?;
-        for measured in [&without, &with] {
+        for measured in [&writes_alone, &writes_during] {
             measured.print_errors("writes");
         }
         rounds.push(Round {
-            alone: without.per_second(),
-            during: with.per_second(),
-            ratio: with.per_second() / without.per_second(),
-            backup_seconds: took?.as_secs_f64(),
+            alone: writes_alone.per_second(),
+            during: writes_during.per_second(),
+            ratio: writes_during.per_second() / writes_alone.per_second(),
+            backup_seconds: backup_time?.as_secs_f64(),
             backup_mib: fs::metadata(&file)?.len() as f64 / MIB,
             grown_alone_mib,
             grown_during_mib,
@@ -130,18 +134,18 @@ async fn capstan(program: &Path, command: &[&str], file: &Path, nodes: &str) -> 
 async fn with_memory_growth<T>(processes: &[u32], work: impl Future<Output = T>) -> anyhow::Result<(T, f64)> {
     let resident = || processes.iter().map(resident_mib).collect::<Result<Vec<_>, _>>();
     let before = resident()?;
-    let mut most = 0_f64;
+    let mut growth_max_mib = 0_f64;
     pin!(work);
     loop {
-        let done = select! {
-            done = &mut work => Some(done),
+        let result = select! {
+            result = &mut work => Some(result),
             () = sleep(POLL_INTERVAL) => None,
         };
         for (now, before) in resident()?.iter().zip(&before) {
-            most = most.max(now - before);
+            growth_max_mib = growth_max_mib.max(now - before);
         }
-        if let Some(done) = done {
-            return Ok((done, most));
+        if let Some(result) = result {
+            return Ok((result, growth_max_mib));
         }
     }
 }

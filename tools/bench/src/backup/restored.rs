@@ -68,17 +68,17 @@ impl Restored {
         Ok(cluster)
     }
 
-    /// Starts a node with one more argument.
+    /// Starts the next server on its own ports and data directory. `add_argument` adds `--restore` or `--join`.
     fn add(
         &mut self,
         args: &ClusterArgs,
         add_argument: impl FnOnce(&mut Command) -> &mut Command,
     ) -> anyhow::Result<()> {
         let number = u16::try_from(self.nodes.len())?;
-        let port =
+        let peer_port =
             args.base_port.checked_add(number + PEER_PORTS_AFTER).context("--base-port is too high")?;
-        let peer = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-        let http = SocketAddr::from((Ipv4Addr::LOCALHOST, port - PEER_PORTS_AFTER));
+        let peer = SocketAddr::from((Ipv4Addr::LOCALHOST, peer_port));
+        let http = SocketAddr::from((Ipv4Addr::LOCALHOST, peer_port - PEER_PORTS_AFTER));
         let directory = self.scratch.path().join(format!("n{number}"));
         let mut server = Command::new(args.program()?);
         server.args(["server", "--log-level", "warn", "--cell-enabled", "false", "--data"]).arg(&directory);

@@ -89,9 +89,9 @@ async fn time_removal(
         anyhow::Ok(begun)
     };
     // The calls to the nodes start before the removal, so each node responds as soon as its list changes.
-    let absent = try_join_all(nodes.iter_mut().map(|node| node.wait_until_unlisted(&endpoint)));
-    let (absent, begun) = try_join(absent, removed).await?;
-    let last = absent.into_iter().max().context("the cluster has no nodes")?;
+    let unlisted = try_join_all(nodes.iter_mut().map(|node| node.wait_until_unlisted(&endpoint)));
+    let (unlisted_times, begun) = try_join(unlisted, removed).await?;
+    let last = unlisted_times.into_iter().max().context("the cluster has no nodes")?;
     Ok(last - begun)
 }
 

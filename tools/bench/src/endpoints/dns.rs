@@ -35,7 +35,8 @@ pub(super) struct DnsArgs {
     seconds: f64,
 }
 
-/// Measures the first node of the cluster.
+/// Sends DNS queries to the first node for `--seconds`. Returns their latencies, and their rate with the CPU use of the
+/// node.
 pub(super) async fn measure(cluster: &GuardedCluster, args: &DnsArgs) -> anyhow::Result<(Measured, Load)> {
     let plan = Plan { warm_up: WARM_UP, measured: Duration::try_from_secs_f64(args.seconds)? };
     let mut resolvers = Vec::new();

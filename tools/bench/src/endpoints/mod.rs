@@ -60,6 +60,8 @@ struct Load {
     node_cpus: f64,
 }
 
+/// Deploys web instances, and measures how soon a killed or retired one leaves all endpoint lists. Then scales down to
+/// a few instances, and measures DNS queries.
 pub(crate) async fn run(args: &EndpointsArgs) -> anyhow::Result<()> {
     ensure!(
         args.rounds <= 2 * args.instances,
@@ -79,11 +81,13 @@ pub(crate) async fn run(args: &EndpointsArgs) -> anyhow::Result<()> {
         let times = absence::measure(&cluster, &client, removal, args.rounds, args.instances).await?;
         rows.push(Row::of(removal.name(), &times, "100 ms at p99"));
     }
+
     manifest.own.instances = Some(dns::INSTANCES.into());
     web::deploy(&client, &manifest).await?;
     let (responses, load) = dns::measure(&cluster, &args.dns).await?;
     rows.push(Row { load: Some(load), ..Row::of("DNS query → answer", &responses.latency_us, "20000/s") });
     cluster.check()?;
+
     print(&rows);
     write_json(args.json.as_deref(), &rows)?;
     responses.print_errors("DNS queries");

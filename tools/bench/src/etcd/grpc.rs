@@ -55,6 +55,8 @@ impl Grpc {
         response.context("no answer in time").flatten().with_context(|| uri.to_string())
     }
 
+    /// Sends one gRPC message, reads the whole response, and returns its length in bytes. Fails unless the gRPC status
+    /// is 0 (OK).
     async fn exchange(&self, uri: &Uri, message: Bytes) -> anyhow::Result<usize> {
         let mut connection = self.connection.clone().ready().await?;
         let request = Request::builder()
@@ -63,8 +65,11 @@ impl Grpc {
             .header(header::CONTENT_TYPE, "application/grpc")
             .header(header::TE, "trailers")
             .body(())?;
-        let (response, mut sending) = connection.send_request(request, false)?;
-        sending.send_data(message, true)?;
+        let headers_end_stream = false;
+        let (response, mut sending) = connection.send_request(request, headers_end_stream)?;
+        let data_ends_stream = true;
+        sending.send_data(message, data_ends_stream)?;
+
         let (head, mut body) = response.await?.into_parts();
         let mut bytes = 0;
         while let Some(chunk) = body.data().await {
@@ -72,12 +77,13 @@ impl Grpc {
             body.flow_control().release_capacity(chunk.len())?;
             bytes += chunk.len();
         }
+
         // The gRPC status is in the trailers, or in the headers if the call has failed at once.
         let trailers = body.trailers().await?.unwrap_or_default();
-        let text = |headers: &HeaderMap, name| {
-            headers.get(name).map(|v| String::from_utf8_lossy(v.as_bytes()).into_owned())
+        let header_text = |headers: &HeaderMap, name| {
+            headers.get(name).map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned())
         };
-        let find = |name| text(&trailers, name).or_else(|| text(&head.headers, name));
+        let find = |name| header_text(&trailers, name).or_else(|| header_text(&head.headers, name));
         let status = find("grpc-status");
         ensure!(
             status.as_deref() == Some("0"),

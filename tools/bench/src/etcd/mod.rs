@@ -65,10 +65,12 @@ impl Etcd {
     ) -> anyhow::Result<Self> {
         let scratch = Scratch::below(data)?;
         let network = link.needs_relays().then(|| start_relays(port, link)).transpose()?;
+        // With relays, each node advertises its relay, so that its peers dial that.
         let advertised_port = port + if network.is_some() { RELAY_PORT_OFFSET } else { PEER_PORT_OFFSET };
         let url = |port: u16| format!("http://127.0.0.1:{port}");
         let peers: Vec<String> =
             (0..NODES).map(|node| format!("n{node}={}", url(advertised_port + node))).collect();
+
         let mut nodes = Vec::new();
         for node in 0..NODES {
             let client = url(port + node);
@@ -86,6 +88,8 @@ impl Etcd {
             ]);
             nodes.push(Process::start(&mut command, &scratch.path().join(format!("{name}.log")))?);
         }
+
+        // Wait until each node accepts a write.
         let addresses: Vec<SocketAddr> =
             (0..NODES).map(|node| ([127, 0, 0, 1], port + node).into()).collect();
         let begun = Instant::now();
@@ -142,7 +146,7 @@ impl Etcd {
         bail!("etcd has no leader")
     }
 
-    /// Spreads `clients` clients over `nodes`.
+    /// Creates `clients` callers, spread over `nodes`. Up to `clients_per_connection` gRPC callers share a connection.
     pub(crate) async fn spread(
         &self,
         kind: Kind,

@@ -64,6 +64,7 @@ impl GuardedCluster {
         // The benchmark may replace this copy.
         let program = scratch.path().join("capstan");
         copy(&args.program()?, &program)?;
+
         let count = u16::try_from(args.nodes)?;
         let addresses: Vec<SocketAddr> = (0..count).map(|node| loopback(args.base_port + node)).collect();
         let voters: String = (1..).zip(&addresses).map(|(id, address)| voter_config(id, *address)).collect();
@@ -74,6 +75,7 @@ impl GuardedCluster {
                 config(id, *address, &data, instance_ports(id, count, capacity)?, capacity) + &voters;
             nodes.push(Node::start(id.into(), &program, data, &config).await?);
         }
+
         let cluster = Cluster::running(addresses).await;
         // First reports a node that has ended, because that explains more than a missing answer.
         nodes.iter_mut().try_for_each(Node::check)?;
@@ -155,7 +157,8 @@ pub(crate) fn voter_config(id: u16, http: SocketAddr) -> String {
     )
 }
 
-/// An equal part of the ports for each node, since all are on this machine.
+/// Returns the first and the last host port for the instances of node `id`. Each node gets an equal share, since all
+/// are on this machine.
 fn instance_ports(id: u16, nodes: u16, capacity: CellCapacity) -> anyhow::Result<(u16, u16)> {
     let (first, last) = INSTANCE_PORTS;
     let size = (last - first) / nodes;
@@ -172,7 +175,7 @@ fn config(
     id: u16,
     http: SocketAddr,
     data: &Path,
-    (first, last): (u16, u16),
+    (first_port, last_port): (u16, u16),
     capacity: CellCapacity,
 ) -> String {
     let dns = with_port_offset(http, DNS_PORTS_AFTER);
@@ -182,7 +185,7 @@ fn config(
         "node = {{ id = {id}, data = {data:?} }}\n\
          log = {{ level = \"warn\", color = false }}\n\
          endpoints = {{ dns = \"{dns}\" }}\n\
-         \n[cell]\nports = \"{first}-{last}\"\nallow_root = {is_root}\n\
+         \n[cell]\nports = \"{first_port}-{last_port}\"\nallow_root = {is_root}\n\
          containers = {instances}\nmemory_mb = {}\n",
         instances * memory_mb,
     )

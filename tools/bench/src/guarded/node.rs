@@ -39,7 +39,8 @@ pub(super) fn command(program: &Path) -> Command {
 }
 
 impl Node {
-    /// Starts the guardian first, as systemd does.
+    /// Writes the configuration, starts the guardian, waits until it responds, and then starts the server. systemd uses
+    /// the same order.
     pub(super) async fn start(id: u64, program: &Path, data: PathBuf, config: &str) -> anyhow::Result<Self> {
         let file = data.with_extension("toml");
         fs::create_dir(&data)?;
@@ -65,6 +66,7 @@ impl Node {
     /// Restarts the node as systemd does. Returns the time in which its guardian answered a greeting while
     /// the node was away. If there is a new program, the guardian first replaces its own.
     pub(super) async fn restart(&mut self) -> anyhow::Result<Duration> {
+        // SIGUSR1 makes the server exit for a restart.
         self.server.signal(Signal::SIGUSR1)?;
         let status = self.server.wait_for_exit(STEP_MAX).await?;
         ensure!(status.success(), "node {} ended with {status} instead of restarting", self.id);

@@ -131,11 +131,14 @@ impl Dataset {
             .await
     }
 
+    /// Creates request `number`, and finishes its only job. Of 50 requests, three fail, one is stopped, and the others
+    /// complete.
     async fn create_and_finish(&self, cluster: &ClusterHandle, number: u64) -> anyhow::Result<()> {
         self.clock.tick();
         let id =
             RequestId::from_parts(u32::try_from(self.clock.wall().as_secs())?, mixed(number).to_be_bytes());
         let kind = Self::kind(number);
+        // One slow query relies on no request having both `kind-0` and `side=right`.
         let side = if kind == "kind-0" { "left" } else { "right" };
         let args =
             [("host", self.host(number)), ("ticket", format!("T-{number}")), ("side", side.to_owned())];
@@ -149,6 +152,7 @@ impl Dataset {
             trace_parent: None,
         };
         propose(cluster, Command::CreateRequest(Arc::new(create))).await?;
+
         let end = match (mixed(number) >> 16) % 50 {
             0..=2 => TryEnd::Failed,
             3 => TryEnd::Stopped,
@@ -157,6 +161,7 @@ impl Dataset {
         if end == TryEnd::Stopped {
             propose(cluster, Command::StopRequest(StopRequest { request: id, force: false })).await?;
         }
+
         let request = id;
         let job = self.job;
         let incarnation = cluster.incarnation();
@@ -179,22 +184,24 @@ impl Dataset {
 
     /// Deletes the oldest `count` requests, as the converger of the leader does.
     pub(super) async fn trim(&self, cluster: &ClusterHandle, count: u64) -> anyhow::Result<Trimmed> {
+        // The setting allows no limit below 1,000.
         let keep = (self.count - count).max(1_000);
         propose(cluster, Command::SetSetting(Setting::ArchiveRequestsMax(keep))).await?;
-        let before = cluster.view().state().archive.count();
+
+        let count_before = cluster.view().state().archive.count();
         let begun = Instant::now();
-        let mut longest = Duration::ZERO;
+        let mut longest_commit = Duration::ZERO;
         loop {
             let view = cluster.view();
             let now = view.state().log_time();
             let Some(trim) = archive::trim_requests(view.state(), &view, now)? else { break };
-            let proposed = Instant::now();
+            let proposed_at = Instant::now();
             propose(cluster, Command::TrimRequests(Box::new(trim))).await?;
-            longest = longest.max(proposed.elapsed());
+            longest_commit = longest_commit.max(proposed_at.elapsed());
         }
-        let requests = before - cluster.view().state().archive.count();
+        let requests = count_before - cluster.view().state().archive.count();
         let per_second = requests as f64 / begun.elapsed().as_secs_f64();
-        Ok(Trimmed { requests, per_second, longest_ms: ms(longest) })
+        Ok(Trimmed { requests, per_second, longest_ms: ms(longest_commit) })
     }
 }
 
@@ -234,16 +241,18 @@ fn chain() -> anyhow::Result<ValidChain> {
         format!("{job_count:04}").parse().expect("four digits")
     };
     let mut builder = Builder::new(specs, "of-one", &JsonMap::new(), next_job_id);
-    let mut created = Vec::new();
+
+    // The builder asks for each job to be created. Reply with empty outputs until the chain is complete.
+    let mut responses = Vec::new();
     loop {
-        match builder.step(std::mem::take(&mut created)) {
+        match builder.step(std::mem::take(&mut responses)) {
             BuildProgress::Done(built) => return Ok(built.chain),
             BuildProgress::Refused(error) => bail!("{error}"),
             BuildProgress::Need(calls) => {
                 let made = calls
                     .into_iter()
                     .map(|call| CreateResponse { job: call.job, result: Ok(CreateOutput::default()) });
-                created.extend(made);
+                responses.extend(made);
             }
         }
     }

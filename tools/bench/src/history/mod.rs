@@ -106,26 +106,31 @@ struct Report {
     trimmed: Trimmed,
 }
 
+/// Fills a store up to each number of requests in `--at`, and there measures memory, start time, queries and disk
+/// space. In the end, measures the deletion of a tenth of the requests.
 pub(crate) async fn run(args: &HistoryArgs) -> anyhow::Result<()> {
     if let Some(directory) = &args.started_with {
         return start_and_print(directory).await;
     }
-    let last = *args.at.last().context("--at needs a number of requests")?;
+    let requests_max = *args.at.last().context("--at needs a number of requests")?;
     ensure!(args.at.is_sorted() && args.rounds > 0, "--at must be in ascending order, and --rounds positive");
     let scratch = Scratch::below(&args.dir)?;
-    let clock = Arc::new(SpreadClock::over(DAYS, last, SystemClock.wall()));
+    let clock = Arc::new(SpreadClock::over(DAYS, requests_max, SystemClock.wall()));
     let mut dataset = Dataset::new(clock.clone())?;
+
     let mut grown = Vec::new();
     for &requests in &args.at {
         let (store, _) = start_store(scratch.path(), clock.clone()).await?;
         let begun = Instant::now();
-        let before = dataset.count();
+        let count_before = dataset.count();
         dataset.fill(&store.handle, requests).await?;
-        let filled_per_second = (requests - before) as f64 / begun.elapsed().as_secs_f64();
+        let filled_per_second = (requests - count_before) as f64 / begun.elapsed().as_secs_f64();
         eprintln!("{requests} requests have ended");
         let resident_filled_mib = resident_mib("self")?;
         store.stop().await;
         drop(store);
+
+        // The other process needs the files, so the store is stopped meanwhile.
         let started = measure_start_in_subprocess(scratch.path()).await?;
         let (store, _) = start_store(scratch.path(), clock.clone()).await?;
         let api = local_api::new(&store.handle);
@@ -137,8 +142,9 @@ pub(crate) async fn run(args: &HistoryArgs) -> anyhow::Result<()> {
         let disk_mib = disk_usage(scratch.path())? as f64 / MIB;
         grown.push(Grown { requests, filled_per_second, resident_filled_mib, disk_mib, started, lists });
     }
+
     let (store, _) = start_store(scratch.path(), clock).await?;
-    let trimmed = dataset.trim(&store.handle, (last / 10).max(1)).await?;
+    let trimmed = dataset.trim(&store.handle, (requests_max / 10).max(1)).await?;
     store.stop().await;
     let report = Report { grown, trimmed };
     report.print();
@@ -150,18 +156,18 @@ const MIB: f64 = 1024.0 * 1024.0;
 /// Starts the store as soon as its previous incarnation has released the files. Returns the time of the start
 /// without the wait.
 async fn start_store(directory: &Path, clock: Arc<dyn Clock>) -> anyhow::Result<(Store, Duration)> {
-    let first = Instant::now();
+    let first_attempt_at = Instant::now();
     loop {
-        let begun = Instant::now();
+        let attempt_at = Instant::now();
         let error = match stores::start_on(directory, 1, clock.clone()).await {
             Ok(mut stores) => {
-                return Ok((stores.pop().context("one store was started")?, begun.elapsed()));
+                return Ok((stores.pop().context("one store was started")?, attempt_at.elapsed()));
             }
             Err(error) => error,
         };
         let mut causes = error.chain().filter_map(|cause| cause.downcast_ref::<io::Error>());
         let is_locked = causes.any(|cause| cause.kind() == io::ErrorKind::ResourceBusy);
-        if !is_locked || first.elapsed() > TIMEOUT {
+        if !is_locked || first_attempt_at.elapsed() > TIMEOUT {
             return Err(error.context("the store does not start"));
         }
         sleep(POLL_EVERY).await;
@@ -191,19 +197,21 @@ async fn start_and_print(directory: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Runs a query `rounds` times, or a twentieth as often if it is slow, and returns its latencies. Fails if it finds an
+/// unexpected number of requests.
 async fn measure(api: &Api, dataset: &Dataset, query: &Query, rounds: u32) -> anyhow::Result<Listed> {
     let rounds = if query.is_slow { rounds.div_ceil(20) } else { rounds };
-    let mut took = Histogram::<u64>::new(3)?;
+    let mut latencies_us = Histogram::<u64>::new(3)?;
     for round in 0..rounds {
         let path = (query.path)(dataset, round);
         let begun = Instant::now();
         let response = local_api::call(api, Request::get(&path).body(Bytes::new())?).await.context(path)?;
-        took.record(u64::try_from(begun.elapsed().as_micros())?)?;
-        let found: Vec<serde_json::Value> = serde_json::from_slice(response.body())?;
-        ensure!(query.finds.contains(&found.len()), "the list has {} requests", found.len());
+        latencies_us.record(u64::try_from(begun.elapsed().as_micros())?)?;
+        let requests: Vec<serde_json::Value> = serde_json::from_slice(response.body())?;
+        ensure!(query.finds.contains(&requests.len()), "the list has {} requests", requests.len());
     }
-    let at = |quantile| took.value_at_quantile(quantile) as f64 / 1e3;
-    Ok(Listed { name: query.name, p50_ms: at(0.5), p99_ms: at(0.99) })
+    let quantile_ms = |quantile| latencies_us.value_at_quantile(quantile) as f64 / 1e3;
+    Ok(Listed { name: query.name, p50_ms: quantile_ms(0.5), p99_ms: quantile_ms(0.99) })
 }
 
 /// The bytes of all files below a directory. A file with several names counts once.
@@ -229,6 +237,8 @@ fn disk_usage(directory: &Path) -> anyhow::Result<u64> {
 }
 
 impl Report {
+    /// Prints a table of the sizes and start times, a table of the query latencies at each size, and the speed of
+    /// deletion.
     fn print(&self) {
         let heads = ["requests", "filled/s", "filled MiB", "disk MiB", "started MiB", "start ms"];
         let mut rows = table(&heads);
@@ -243,6 +253,7 @@ impl Report {
             ]);
         }
         println!("{}", render_table(rows));
+
         let percentile_heads = self
             .grown
             .iter()
@@ -257,6 +268,7 @@ impl Report {
             rows.add_row(std::iter::once(query.name.to_owned()).chain(figures).collect::<Vec<_>>());
         }
         println!("{}", render_table(rows));
+
         let Trimmed { requests, per_second, longest_ms } = &self.trimmed;
         println!("{requests} requests deleted, {per_second:.0}/s; longest commit {longest_ms:.1} ms");
     }

@@ -26,6 +26,7 @@ impl Follower {
         timeout(TIMEOUT, self.next()).await.context("timed out: no further instance runs")?
     }
 
+    /// Skips events until an instance changes to `RUNNING`, and returns that instance.
     async fn next(&mut self) -> anyhow::Result<ActualLrp> {
         loop {
             let notice = self.0.next().await?;

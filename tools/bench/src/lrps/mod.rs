@@ -58,18 +58,21 @@ struct Row {
     budget_ms: Option<u64>,
 }
 
+/// Measures starts and kills of single processes, and then kills of followers and leaders. A count of 0 skips its part.
 pub(crate) async fn run(args: &LrpsArgs) -> anyhow::Result<()> {
     let mut rows = Vec::new();
     if args.starts > 0 {
         let (starts, kills) = single::measure(args).await?;
-        rows.push(Row::of("POST → RUNNING", &starts, Some(100)));
+        let budget_ms = Some(100);
+        rows.push(Row::of("POST → RUNNING", &starts, budget_ms));
         rows.push(Row::of("process killed → RUNNING", &kills, None));
     }
     if args.rounds > 0 {
-        let others = nodes::measure(args, nodes::Victim::Follower).await?;
-        rows.push(Row::of("follower killed → all its instances RUNNING elsewhere", &others, Some(6_000)));
+        let budget_ms = Some(6_000);
+        let followers = nodes::measure(args, nodes::Victim::Follower).await?;
+        rows.push(Row::of("follower killed → all its instances RUNNING elsewhere", &followers, budget_ms));
         let leaders = nodes::measure(args, nodes::Victim::Leader).await?;
-        rows.push(Row::of("leader killed → all its instances RUNNING elsewhere", &leaders, Some(6_000)));
+        rows.push(Row::of("leader killed → all its instances RUNNING elsewhere", &leaders, budget_ms));
     }
     print(&rows);
     println!("each killed node had {} instances", args.instances);

@@ -38,16 +38,19 @@ pub(crate) async fn measure(args: &LrpsArgs, victim: Victim) -> anyhow::Result<H
     Ok(measured)
 }
 
+/// Starts a cluster with `--instances` on each node, kills the victim, and records in `measured` the time until all its
+/// instances run elsewhere.
 async fn round(args: &LrpsArgs, victim: Victim, measured: &mut Histogram<u64>) -> anyhow::Result<()> {
-    let pids = Scratch::below(&args.cluster.data)?;
-    let directory = pids.path().to_str().context("the name of the data folder is not UTF-8")?;
+    let pid_files = Scratch::below(&args.cluster.data)?;
+    let directory = pid_files.path().to_str().context("the name of the data folder is not UTF-8")?;
     let mut cluster = Cluster::start_without_restart(&args.cluster).await?;
-    let wanted = args.instances * cluster.addresses.len();
+    let instance_count = args.instances * cluster.addresses.len();
     let mut http = HttpClient::json(cluster.addresses[0]);
-    let mut follower = Follower::start(&cluster.addresses).await?;
-    http.call_expecting_success(Method::POST, "/v1/desired_lrps", desired(GUID, wanted, directory)).await?;
-    for _ in 0..wanted {
-        follower.next_running().await?;
+    let mut events = Follower::start(&cluster.addresses).await?;
+    http.call_expecting_success(Method::POST, "/v1/desired_lrps", desired(GUID, instance_count, directory))
+        .await?;
+    for _ in 0..instance_count {
+        events.next_running().await?;
     }
 
     let leader = cluster.wait_for_agreed_leader().await?;
@@ -59,20 +62,25 @@ async fn round(args: &LrpsArgs, victim: Victim, measured: &mut Histogram<u64>) -
     let list =
         http.call_expecting_success(Method::GET, &format!("/v1/actual_lrps/{GUID}"), Bytes::new()).await?;
     let instances: Vec<ActualLrp> = serde_json::from_slice(&list)?;
-    let of_cell = instances.iter().filter(|instance| instance.cell_id == cell);
-    let mut lost: BTreeSet<_> = of_cell.map(|instance| instance.index).collect();
-    ensure!(lost.len() == args.instances, "{cell} has {} of {} instances", lost.len(), args.instances);
+    let on_victim = instances.iter().filter(|instance| instance.cell_id == cell);
+    let mut lost_indexes: BTreeSet<_> = on_victim.map(|instance| instance.index).collect();
+    ensure!(
+        lost_indexes.len() == args.instances,
+        "{cell} has {} of {} instances",
+        lost_indexes.len(),
+        args.instances
+    );
     let survivors = processes.iter().filter(|node| node.id != process.id).map(ReadyNode::address);
     let survivors = survivors.collect::<Result<Vec<_>, _>>()?;
-    let mut follower = Follower::start(&survivors).await?;
+    let mut events = Follower::start(&survivors).await?;
 
-    let killed = Instant::now();
+    let killed_at = Instant::now();
     kill(Pid::from_raw(process.pid), Signal::SIGKILL)?;
-    while !lost.is_empty() {
-        let instance = follower.next_running().await?;
+    while !lost_indexes.is_empty() {
+        let instance = events.next_running().await?;
         ensure!(instance.cell_id != cell, "an instance is reported as running on {cell}, which was killed");
-        lost.remove(&instance.index);
+        lost_indexes.remove(&instance.index);
     }
-    record(measured, killed.elapsed());
+    record(measured, killed_at.elapsed());
     cluster.check()
 }

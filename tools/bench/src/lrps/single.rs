@@ -23,34 +23,36 @@ const POLL_EVERY: Duration = Duration::from_millis(5);
 
 /// Returns the times from each POST until the instance runs, and from each kill until the next instance runs.
 pub(crate) async fn measure(args: &LrpsArgs) -> anyhow::Result<(Histogram<u64>, Histogram<u64>)> {
-    let pids = Scratch::below(&args.cluster.data)?;
-    let directory = pids.path().to_str().context("the name of the data folder is not UTF-8")?;
+    let pid_files = Scratch::below(&args.cluster.data)?;
+    let directory = pid_files.path().to_str().context("the name of the data folder is not UTF-8")?;
     let mut cluster = Cluster::start(&args.cluster).await?;
-    let mut follower = Follower::start(&cluster.addresses).await?;
+    let mut events = Follower::start(&cluster.addresses).await?;
     let mut nodes: Vec<_> = cluster.addresses.iter().map(|address| HttpClient::json(*address)).collect();
-    let count = nodes.len();
-    let mut starts = histogram();
-    let mut kills = histogram();
+    let node_count = nodes.len();
+
+    let mut start_times = histogram();
+    let mut restart_times = histogram();
     let mut running = Vec::new();
     for number in 0..args.starts {
         let guid = format!("lrp-{number}");
         let begun = Instant::now();
-        nodes[number % count]
+        nodes[number % node_count]
             .call_expecting_success(Method::POST, "/v1/desired_lrps", desired(&guid, 1, directory))
             .await?;
-        running.push(wait_until_running(&mut follower, &guid).await?);
-        record(&mut starts, begun.elapsed());
+        running.push(wait_until_running(&mut events, &guid).await?);
+        record(&mut start_times, begun.elapsed());
     }
     cluster.check()?;
+
     for instance in running.iter().take(args.kills) {
-        let pid = pid_of(pids.path(), instance).await?;
+        let pid = pid_of(pid_files.path(), instance).await?;
         let killed = Instant::now();
         kill(pid, Signal::SIGKILL)?;
-        let next = wait_until_running(&mut follower, &instance.process_guid).await?;
-        record(&mut kills, killed.elapsed());
+        let next = wait_until_running(&mut events, &instance.process_guid).await?;
+        record(&mut restart_times, killed.elapsed());
         ensure!(next.instance_guid != instance.instance_guid, "{} has no new instance", next.process_guid);
     }
-    Ok((starts, kills))
+    Ok((start_times, restart_times))
 }
 
 async fn wait_until_running(follower: &mut Follower, guid: &str) -> anyhow::Result<ActualLrp> {

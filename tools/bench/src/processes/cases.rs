@@ -94,6 +94,8 @@ impl Case {
         }
     }
 
+    /// Measures this case once for each subject: Capstan in each spec format on a new cluster, then the baseline
+    /// without an orchestrator, and then a competitor.
     pub(super) async fn round(self, args: &ProcessesArgs, competitors: Competitors) -> anyhow::Result<Round> {
         let mut round = Round::new();
         let mut sleep_mib = Vec::new();
@@ -101,8 +103,10 @@ impl Case {
             let mut cluster = Cluster::start_with_spec_files(&args.cluster, &specs::files()).await?;
             let figure = self.measure_capstan(&cluster, format, &mut sleep_mib).await?;
             cluster.check()?;
-            round.push((if self.formats().len() > 1 { format.name() } else { "Capstan" }, figure));
+            let subject = if self.formats().len() > 1 { format.name() } else { "Capstan" };
+            round.push((subject, figure));
         }
+
         if self == Self::Memory {
             round.push(("sleep", median(sleep_mib)));
         }
@@ -113,6 +117,8 @@ impl Case {
         Ok(round)
     }
 
+    /// Returns Capstan's figure for this case, in its [unit](Self::unit). `Memory` also adds the PSS of one `sleep` to
+    /// `sleep_mib`.
     async fn measure_capstan(
         self,
         cluster: &Cluster,
@@ -127,15 +133,17 @@ impl Case {
             clients::time(&cluster.addresses, format.one(), cluster.addresses.len(), 1).await?;
             clients::time(&cluster.addresses, body, clients, each).await
         };
+        let time_one_request = async |body| time(body, 1, 1).await;
         match self {
-            Self::Parallel => time(format.parallel(PARALLEL_JOBS), 1, 1).await,
-            Self::Steps => time(format.parallel(PARALLEL_STEPS), 1, 1).await,
-            Self::Jobs => time(format.parallel(ALLOCATIONS), 1, 1).await,
-            Self::Sequence => time(format.sequence(), 1, 1).await,
-            Self::Scripts => time(specs::parallel_scripts(PARALLEL_STEPS), 1, 1).await,
-            Self::ScriptSequence => time(specs::script_sequence(), 1, 1).await,
+            Self::Parallel => time_one_request(format.parallel(PARALLEL_JOBS)).await,
+            Self::Steps => time_one_request(format.parallel(PARALLEL_STEPS)).await,
+            Self::Jobs => time_one_request(format.parallel(ALLOCATIONS)).await,
+            Self::Sequence => time_one_request(format.sequence()).await,
+            Self::Scripts => time_one_request(specs::parallel_scripts(PARALLEL_STEPS)).await,
+            Self::ScriptSequence => time_one_request(specs::script_sequence()).await,
             Self::Requests => {
-                Ok(per_second(REQUESTS_EACH, time(format.one(), CLIENTS, REQUESTS_EACH).await?))
+                let seconds = time(format.one(), CLIENTS, REQUESTS_EACH).await?;
+                Ok(per_second(REQUESTS_EACH, seconds))
             }
             Self::Memory => {
                 let each = memory::for_each_process(cluster, format).await?;
@@ -167,6 +175,8 @@ impl Case {
         })
     }
 
+    /// Starts Temporal or Nomad, and returns its name and its figure for this case. Returns `None` if the case has no
+    /// competitor, or that is not installed.
     async fn measure_competitor(
         self,
         args: &ProcessesArgs,
@@ -176,10 +186,13 @@ impl Case {
         let nomad = || Nomad::start(&args.cluster.data, args.nomad_port);
         Ok(Some(match self {
             Self::Sequence if competitors.temporal => {
-                ("Temporal", temporal().await?.time(SEQUENCE_JOBS, 1, 1).await?)
+                let clients = 1;
+                let workflows_each = 1;
+                ("Temporal", temporal().await?.time(SEQUENCE_JOBS, clients, workflows_each).await?)
             }
             Self::Requests if competitors.temporal => {
-                let seconds = temporal().await?.time(1, CLIENTS, WORKFLOWS_EACH).await?;
+                let jobs = 1;
+                let seconds = temporal().await?.time(jobs, CLIENTS, WORKFLOWS_EACH).await?;
                 ("Temporal", per_second(WORKFLOWS_EACH, seconds))
             }
             Self::Jobs if competitors.nomad => ("Nomad", nomad().await?.time_jobs(ALLOCATIONS).await?),

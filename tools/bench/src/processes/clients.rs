@@ -18,38 +18,40 @@ use tokio::{
 use super::TIMEOUT;
 use crate::http_client::HttpClient;
 
-/// Runs `each` requests for each client, one after another, with the clients spread over the nodes. Returns
+/// Runs `requests_each` requests for each client, one after another, with the clients spread over the nodes. Returns
 /// the seconds from the first API call until the last request is known to be complete.
 pub(super) async fn time(
     nodes: &[SocketAddr],
     body: Bytes,
     clients: usize,
-    each: usize,
+    requests_each: usize,
 ) -> anyhow::Result<f64> {
     let mut events = Events::follow(nodes[0]).await?;
     // A request may end before its client has the id. `Notify` stores that wakeup until the client waits.
     let ends = RefCell::new(HashMap::<String, Rc<Notify>>::new());
     let end_of = |id| Rc::clone(ends.borrow_mut().entry(id).or_default());
-    let loops = (0..clients).map(|client| {
+
+    let client_loops = (0..clients).map(|client| {
         let mut http = HttpClient::json(nodes[client % nodes.len()]);
         let body = &body;
         let end_of = &end_of;
         async move {
-            for _ in 0..each {
+            for _ in 0..requests_each {
                 let end = end_of(create(&mut http, body.clone()).await?);
                 end.notified().await;
             }
             anyhow::Ok(())
         }
     });
-    let follow = async {
-        for _ in 0..clients * each {
+    let notify_ends = async {
+        for _ in 0..clients * requests_each {
             end_of(events.next_complete().await?).notify_one();
         }
         anyhow::Ok(())
     };
+
     let begun = Instant::now();
-    let all = try_join(try_join_all(loops), follow);
+    let all = try_join(try_join_all(client_loops), notify_ends);
     timeout(TIMEOUT, all).await.with_context(|| format!("not all requests ended within {TIMEOUT:?}"))??;
     Ok(begun.elapsed().as_secs_f64())
 }

@@ -31,19 +31,21 @@ pub(super) struct Pss {
 /// idle helpers of earlier jobs would hide the growth.
 pub(super) async fn for_each_process(cluster: &Cluster, format: Format) -> anyhow::Result<Pss> {
     let nodes: Vec<String> = cluster.processes()?.iter().map(|node| node.pid.to_string()).collect();
-    let below = || nodes.iter().flat_map(|node| descendants(node)).collect::<Vec<_>>();
+    let node_descendants = || nodes.iter().flat_map(|node| descendants(node)).collect::<Vec<_>>();
     let slots = thread::available_parallelism()?.get() * SLOTS_PER_CORE;
     let count = nodes.len() * slots;
-    let before = Pss::of(&below())?;
+    let before = Pss::of(&node_descendants())?;
+
     // Each node gets a request, because a `shell-command` job runs on the node that owns its request.
-    let mut ids = Vec::new();
+    let mut request_ids = Vec::new();
     for &node in &cluster.addresses {
-        ids.push(clients::create(&mut HttpClient::json(node), format.sleeps(slots)).await?);
+        request_ids.push(clients::create(&mut HttpClient::json(node), format.sleeps(slots)).await?);
     }
-    wait_for_sleeps(below, count).await?;
-    let after = Pss::of(&below())?;
+    wait_for_sleeps(node_descendants, count).await?;
+    let after = Pss::of(&node_descendants())?;
+
     let client = Client::new(vec![cluster.addresses[0].to_string()])?;
-    for id in &ids {
+    for id in &request_ids {
         client.stop_request(id).await?;
     }
     let helpers_mib = (after.helpers_mib - before.helpers_mib) / count as f64;
@@ -63,6 +65,7 @@ pub(super) async fn wait_for_sleeps(processes: impl Fn() -> Vec<String>, count: 
 }
 
 impl Pss {
+    /// Adds up the PSS of these processes, separately for `sleep` and for all others. Skips those that have ended.
     pub(super) fn of(processes: &[String]) -> anyhow::Result<Self> {
         let mut sum = Self::default();
         for process in processes {

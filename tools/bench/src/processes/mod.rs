@@ -61,6 +61,7 @@ struct Row {
     ratios: Vec<f64>,
 }
 
+/// Says which competitors are missing, runs `--rounds` rounds of each chosen case, and prints the medians.
 pub(crate) async fn run(args: &ProcessesArgs) -> anyhow::Result<()> {
     ensure!(args.rounds > 0, "--rounds must be positive");
     let mut with_temporal = args.only.iter().any(|case| matches!(case, Case::Sequence | Case::Requests));
@@ -75,6 +76,7 @@ pub(crate) async fn run(args: &ProcessesArgs) -> anyhow::Result<()> {
     if !Right::SwitchUsers.is_held() {
         println!("the nodes do not isolate their work: run this as root");
     }
+
     let mut rows = Vec::new();
     for &case in &args.only {
         let mut rounds = Vec::new();

@@ -40,7 +40,8 @@ pub(super) struct Nomad {
 }
 
 impl Nomad {
-    /// Uses three ports from `port`. Returns after a first job, which is not measured.
+    /// Starts an agent on three ports from `port`, as `nobody` under root. Returns after a first job, which warms it
+    /// up.
     pub(super) async fn start(data: &Path, port: u16) -> anyhow::Result<Self> {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         // Fails if the port is in use, so that the benchmark never sends its load to another server.
@@ -50,6 +51,7 @@ impl Nomad {
         let ports = json!({ "ports": { "http": port, "rpc": port + 1, "serf": port + 2 } });
         fs::write(dir.join("ports.json"), ports.to_string())?;
         fs::write(dir.join("nomad.hcl"), include_str!("nomad.hcl"))?;
+
         let mut command = Command::new("nomad");
         // Its own process group shields the agent from ctrl-C: it must live until `drop` has killed its tasks.
         command
@@ -62,6 +64,7 @@ impl Nomad {
             command.uid(NOBODY).gid(NOBODY);
         }
         let agent = Process::start(&mut command, &dir.join("log"))?;
+
         let mut nomad = Self { http: HttpClient::json(address), agent, _scratch: scratch };
         nomad.wait_for("/v1/nodes", "/0/Status", json!("ready")).await?;
         nomad.time_jobs(1).await?;
@@ -78,15 +81,24 @@ impl Nomad {
         self.time("service", &["/bin/sleep", "600"], count, "Running").await
     }
 
-    async fn time(&mut self, kind: &str, words: &[&str], count: usize, state: &str) -> anyhow::Result<f64> {
+    /// Submits a job of the type `kind` with `count` allocations of `command_line`. Returns the seconds until all are
+    /// in `state`.
+    async fn time(
+        &mut self,
+        kind: &str,
+        command_line: &[&str],
+        count: usize,
+        state: &str,
+    ) -> anyhow::Result<f64> {
         let id = format!("{kind}-{count}");
         let task = json!({
-            "Name": "task", "Driver": "raw_exec", "Config": { "command": words[0], "args": words[1..] },
+            "Name": "task", "Driver": "raw_exec", "Config": { "command": command_line[0], "args": command_line[1..] },
             "Resources": { "CPU": 1, "MemoryMB": MEMORY_MB }, "LogConfig": { "MaxFiles": 1, "MaxFileSizeMB": 1 },
         });
         let group =
             json!({ "Name": "all", "Count": count, "EphemeralDisk": { "SizeMB": 10 }, "Tasks": [task] });
         let job = json!({ "Job": { "ID": id, "Type": kind, "TaskGroups": [group] } });
+
         let begun = Instant::now();
         self.http.call_expecting_success(Method::POST, "/v1/jobs", job.to_string().into()).await?;
         self.wait_for(&format!("/v1/job/{id}/summary"), &format!("/Summary/all/{state}"), json!(count))
@@ -99,13 +111,16 @@ impl Nomad {
         let begun = Instant::now();
         loop {
             let body = self.http.call_expecting_success(Method::GET, path, Bytes::new()).await;
-            let last = match body.and_then(|body| Ok(serde_json::from_slice::<Value>(&body)?)) {
+            let last_response = match body.and_then(|body| Ok(serde_json::from_slice::<Value>(&body)?)) {
                 Ok(response) if response.pointer(pointer) == Some(&wanted) => return Ok(()),
                 Ok(response) => response.to_string(),
                 Err(error) => format!("{error:#}"),
             };
             self.agent.check()?;
-            ensure!(begun.elapsed() < TIMEOUT, "Nomad's {path} lacks {wanted} after {TIMEOUT:?}: {last}");
+            ensure!(
+                begun.elapsed() < TIMEOUT,
+                "Nomad's {path} lacks {wanted} after {TIMEOUT:?}: {last_response}"
+            );
             tokio::time::sleep(POLL_EVERY).await;
         }
     }

@@ -39,6 +39,7 @@ pub(super) struct Temporal {
 }
 
 impl Temporal {
+    /// Starts Temporal's development server on `port`, waits until it listens, and then starts the Python worker.
     pub(super) async fn start(data: &Path, port: u16) -> anyhow::Result<Self> {
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         // Fails if the port is in use, so that the benchmark never sends its load to another server.
@@ -46,11 +47,13 @@ impl Temporal {
         let scratch = Scratch::below(data)?;
         let dir = scratch.path();
         fs::write(dir.join(SCRIPT), include_str!("temporal.py"))?;
+
         let mut command = Command::new("temporal");
         command.args(["server", "start-dev", "--headless", "--log-level", "error"]);
         command.args(["--ip", &address.ip().to_string(), "--port", &port.to_string()]);
         command.arg("--db-filename").arg(dir.join("temporal.db"));
         let mut server = Process::start(&mut command, &dir.join("server.log"))?;
+
         let begun = Instant::now();
         while TcpStream::connect(address).is_err() {
             server.check()?;
@@ -67,6 +70,8 @@ impl Temporal {
         command.args([jobs, clients, each].map(|number| number.to_string()));
         let log = self.scratch.path().join("clients.log");
         let status = Process::start(&mut command, &log)?.wait_for_exit(TIMEOUT).await;
+
+        // If the server or the worker has ended, report that before the error of the clients.
         self.server.check()?;
         self.worker.check()?;
         let status = status.context("Temporal's clients")?;
