@@ -15,8 +15,8 @@ pub enum DataDirectoryError {
     Home(home::HomeError),
 }
 
-/// The directory that a flag or variable names, or else the one in the configuration file. `capstan server`
-/// uses the same one.
+/// Returns the data directory that `capstan server` would use: `given`, which comes from a flag or an environment
+/// variable, or else `node.data` in the file `config`.
 ///
 /// # Errors
 /// Neither `given` nor a configuration file names a directory, or the file cannot be read.

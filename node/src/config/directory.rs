@@ -103,6 +103,7 @@ impl Directory {
     }
 }
 
+/// Returns the id of the node whose identity is stored in the data directory `path`, if any.
 fn owner(path: &Path) -> Result<Option<NodeId>, DirectoryError> {
     let identity = RocksDisk::open(path).and_then(|disk| identity_of(&disk));
     let identity = identity.map_err(|error| unreadable(&path.join(IDENTITY), &error))?;
@@ -171,7 +172,7 @@ fn write_if_changed(data: &Path, name: &str, line: &str) -> io::Result<()> {
     }
 }
 
-/// Removes one of these files, if it exists. The removal survives a power cut.
+/// Removes the file `name` from the data directory, if it exists. The removal survives a power cut.
 pub(crate) fn remove(data: &Path, name: &str) -> io::Result<()> {
     match fs::remove_file(data.join(name)) {
         Ok(()) => File::open(data)?.sync_all(),

@@ -24,8 +24,8 @@ const TOKEN_PREFIX: &str = "CAPSTAN_TOKEN_";
 /// The most added, missing, wrong or swapped letters of a misspelt name; at most half of a short one.
 const TYPOS_MAX: usize = 2;
 
-/// Parses the command line as [`Parser::parse`] does, without empty variables: a systemd unit or a container
-/// unsets a variable with `CAPSTAN_LOG_LEVEL=`.
+/// Parses the command line as [`Parser::parse`] does, but treats empty environment variables as unset. A systemd unit
+/// or a container unsets a variable by leaving it empty, as in `CAPSTAN_LOG_LEVEL=`.
 pub fn parse<C: Parser>(args: &[OsString]) -> C {
     let mut command = capstan_cli::with_overview(without_empty_variables(C::command()));
     let matches =
@@ -65,6 +65,7 @@ pub fn misspelt_variables() -> Vec<String> {
     misspelt_among(env::vars_os().map(|(name, value)| (text(name), text(value))))
 }
 
+/// Returns a sorted message for each of the `given` environment variables that looks like a misspelt setting.
 fn misspelt_among(given: impl Iterator<Item = (String, String)>) -> Vec<String> {
     let known = known();
     let mut problems: Vec<String> = given
@@ -107,8 +108,8 @@ fn problem(name: &str, known: &BTreeSet<String>) -> Option<String> {
     is_a_section.then(|| format!("{name} is not a setting; similar ones are {}", neighbours.join(", ")))
 }
 
-/// Whether Kubernetes has set this variable, as it does for each service in a container's namespace. Those of a service
-/// `capstan-http` begin like settings.
+/// Whether this is one of the variables that Kubernetes sets for each service in a container's namespace. For a
+/// service named `capstan-http` they begin with `CAPSTAN_HTTP_`, and would be mistaken for misspelt settings.
 fn is_kubernetes_variable(name: &str, value: &str) -> bool {
     let is_number = |port: &str| port.starts_with(|c: char| c.is_ascii_digit());
     let has_port_number = name.split("_PORT_").skip(1).any(is_number);

@@ -69,7 +69,8 @@ fn time(text: &str) -> Result<Timestamp, &'static str> {
 pub struct GivenSettings(Option<ArgMatches>);
 
 impl GivenSettings {
-    /// Replaces settings of the file by these.
+    /// Overrides the `settings` from the configuration file with the values of flags and environment variables. Dial
+    /// addresses from flags are added to those of the file.
     pub(super) fn overlay(&self, settings: &mut Settings) {
         let Some(given) = &self.0 else { return };
         settings.update_from_arg_matches(given).expect("their values were parsed");

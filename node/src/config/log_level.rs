@@ -111,6 +111,7 @@ fn is_module(word: &str) -> bool {
     word.contains(['_', ':', '[']) || CRATES.iter().any(|part| word.starts_with(part))
 }
 
+/// Returns the canonical name of the log level `word`, which may be an alias and may have any case.
 fn level(word: &str) -> Option<&'static str> {
     let word = word.to_ascii_lowercase();
     let found = LEVELS.iter().find(|(name, others)| *name == word || others.contains(&&*word));

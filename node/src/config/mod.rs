@@ -209,7 +209,8 @@ impl Config {
         }
     }
 
-    /// `host:port` for the other nodes. `host` is that of this node.
+    /// Returns the `host:port` at which other nodes reach this one. A configured voter uses the address in its
+    /// `[[voter]]` entry, unless `peer.address` is set. Any other node uses its own `host` with the peer port.
     pub fn peer_address(&self, host: &str) -> String {
         match self.me() {
             Some(me) if self.settings.peer.address.is_none() => me.peer.clone(),

@@ -2,7 +2,7 @@
 
 use capstan_formats::text_file::wrong_value::{self, Format};
 
-/// Rewrites one message. An unknown message stays as it is.
+/// Rewrites an error message of the TOML parser in plain words. A message that it does not recognise stays as it is.
 pub(super) fn plain(message: &str) -> String {
     let message = message.trim_end();
     if let Some(rest) = message.strip_prefix("unknown field ") {

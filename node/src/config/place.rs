@@ -34,7 +34,7 @@ impl SourceLocation {
     }
 }
 
-/// The header of a table without the rest of its line.
+/// Returns the TOML header `[table]` or `[[table]]` at the start of `line`, without the rest of the line.
 fn header(line: &str) -> &str {
     let end = line.find(']').map_or(line.len(), |end| end + 1);
     let is_array_of_tables = line[end..].starts_with(']');

@@ -384,7 +384,8 @@ pub enum LogFormat {
 }
 
 impl Settings {
-    /// Name, value and lower bound of numbers. The value is `None` if the number is not set or has no effect.
+    /// Returns the numeric settings that have a minimum, as `(name, value, minimum)`. The value is `None` if the
+    /// setting is unset or has no effect.
     pub(super) fn numbers(&self) -> [(&'static str, Option<u64>, u64); 6] {
         let backup = Some(&self.backup).filter(|backup| backup.directory.is_some());
         let cell = Some(&self.cell).filter(|cell| cell.enabled);
@@ -420,7 +421,8 @@ impl Settings {
     }
 }
 
-/// The settings as arguments of a command, in the order above.
+/// Returns a command-line argument for each setting, in the order of declaration. For example, `log.level` gets the
+/// flag `--log-level` and the variable `CAPSTAN_LOG_LEVEL`.
 pub(super) fn arguments() -> Vec<Arg> {
     let named = |arg: &Arg| {
         let name = arg.get_id().as_str();
@@ -431,8 +433,9 @@ pub(super) fn arguments() -> Vec<Arg> {
 }
 
 impl TimingSettings {
-    /// The periods of a node. Without `lease`, the lease is as long as `owner_lost_after` allows: a file may
-    /// have a value for it that fits only the shorter default lease of earlier versions.
+    /// Converts these settings into a [`Timing`]. If `lease` is unset, the default lease is shortened to fit within
+    /// `owner_lost_after`, because a file may have chosen `owner_lost_after` for the shorter default lease of an
+    /// earlier version.
     pub(super) fn timing(&self) -> Timing {
         let default = Timing::default();
         let mut timing = Timing {
@@ -456,7 +459,8 @@ impl TimingSettings {
     }
 }
 
-/// A section with the default of every setting.
+/// Returns a section in which every setting has its default. Clap knows the defaults, so this parses an empty command
+/// line.
 fn with_defaults<T: Args>() -> T {
     let section = T::augment_args(Command::new("section"));
     let unset = section.try_get_matches_from(["section"]).and_then(|unset| T::from_arg_matches(&unset));

@@ -94,7 +94,8 @@ impl RestoreSource {
         self.from.as_os_str() == "-"
     }
 
-    /// Whether it is a repository of restic. A file with such a name stays a file.
+    /// Whether the source of the restore is a restic repository. An existing file whose name looks like the address
+    /// of a remote repository counts as a file.
     pub fn is_repository(&self) -> bool {
         let is_remote = RepositoryAccess::is_remote(&self.from.to_string_lossy()) && !self.from.exists();
         let is_local = || self.from.join("config").is_file() && self.from.join("snapshots").is_dir();

@@ -212,6 +212,8 @@ fn encode<T: Serialize>(content: &T) -> Bytes {
     postcard::to_stdvec(content).expect("calls are serialisable").into()
 }
 
+/// Decodes the content of `message`. Returns `None` if the message has another `number`, is malformed, or has
+/// trailing bytes.
 fn decode<T: DeserializeOwned>(number: u32, message: &Opaque) -> Option<T> {
     if message.number != number {
         return None;

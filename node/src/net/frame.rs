@@ -132,7 +132,8 @@ impl Frames {
         self.take_with(decode)
     }
 
-    /// As [`Self::take_as`], with another decoder of the payload.
+    /// Removes the next frame from the buffer, verifies its checksum, and decodes its payload with `decode`. Returns
+    /// `None` if the frame has not arrived completely.
     pub(crate) fn take_with<M>(
         &mut self,
         decode: fn(&[u8]) -> Result<M, ReadError>,

@@ -44,6 +44,8 @@ impl ProviderCalls for HttpProviders {
         let ca = ca.to_owned();
         Box::pin(async move {
             let is_post = form.is_some();
+            // Concurrent POSTs are limited, because anybody can make a server redeem a code, and each call takes a
+            // thread.
             let permit = if is_post { posts.acquire_owned().await.ok() } else { None };
             let called = spawn_blocking(move || {
                 let _permit = permit;

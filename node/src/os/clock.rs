@@ -21,7 +21,7 @@ impl Clock for SystemClock {
     }
 }
 
-/// A wall clock before 1970 gives zero.
+/// Reads `clock`. Returns zero if the wall clock is set to a time before 1970.
 fn now(clock: ClockId) -> Duration {
     let time = clock_gettime(clock).expect("Linux has both clocks");
     let secs = u64::try_from(time.tv_sec());

@@ -18,7 +18,8 @@ pub(crate) fn create_unlistable_directory(directory: &Path) -> io::Result<()> {
     fs::set_permissions(directory, Permissions::from_mode(0o711))
 }
 
-/// The only directory in `above`. Other users can reach it only if they are told its random name, which outlasts restarts.
+/// Returns the only directory in `above`, and creates it with a random name if there is none. Other users cannot list
+/// `above`, so they can reach the directory only if they are told its name. The name survives restarts.
 pub(crate) fn secret_directory(above: &Path) -> io::Result<PathBuf> {
     create_unlistable_directory(above)?;
     let directory = match fs::read_dir(above)?.next() {

@@ -58,7 +58,8 @@ impl WorkUser {
         self.run_with_input(program, invocation, None, directory, limit).await
     }
 
-    /// As [`Self::run`]. If the program is a helper, `launch` is its request.
+    /// Runs a program as [`Self::run`] does. If the program is one of the node's helpers, `launch` is the request
+    /// that the helper reads.
     pub(crate) async fn run_with_input(
         &self,
         program: &str,

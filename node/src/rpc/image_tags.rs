@@ -46,7 +46,8 @@ pub struct TagResolver {
     pub transport: Arc<dyn Transport>,
 }
 
-/// Asks the registry, with the logins of this node. It has no `drivers` if it is not a cell.
+/// Sends `query` to the image's registry, with the registry logins of this node. `drivers` is `None` if this node is
+/// not a cell.
 pub(crate) fn of_this_node(
     drivers: Option<&dyn Drivers>,
     query: ImageQuery,
@@ -74,7 +75,7 @@ impl TagResolver {
         nodes
     }
 
-    /// Whether a cell with images is silent, or its node is restarting.
+    /// Whether any cell that runs images is unreachable, or is on a node that is restarting.
     fn has_absent_cell(&self) -> bool {
         let view = self.cluster.view();
         let state = view.state();

@@ -55,6 +55,7 @@ pub(crate) fn of_this_node(
     async move {
         let deadline = Instant::now() + SEARCH_TIME_MAX;
         let is_search = query.grep.is_some();
+        // Concurrent searches are limited, so that they leave CPU time to the instances.
         let permit = if is_search { SEARCHES.acquire().await.ok() } else { None };
         let read = spawn_blocking(move || {
             let _permit = permit;

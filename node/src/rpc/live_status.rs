@@ -119,7 +119,8 @@ fn read(sources: Vec<(TryKey, Source)>, executor: Arc<dyn Executor>) -> BoxFutur
     within_bounds(statuses.filter_map(ready)).boxed()
 }
 
-/// The statuses that come within [`READ_MAX`], up to [`STATUS_BYTES_MAX`].
+/// Collects statuses until [`READ_MAX`] has passed, or until the next one would bring their total size above
+/// [`STATUS_BYTES_MAX`].
 async fn within_bounds(statuses: impl Stream<Item = TryStatus>) -> Vec<TryStatus> {
     let in_time = statuses.take_until(sleep(READ_MAX));
     let bounded = in_time.scan(0, |bytes, status| {

@@ -27,7 +27,8 @@ pub(crate) const PRUNE_EVERY: Duration = Duration::from_secs(10 * 60);
 const POLL_EVERY: Duration = Duration::from_secs(5);
 
 impl AllTries {
-    /// While this server leads, prunes all machines, because a worker does not know the archive. Never returns.
+    /// While this server leads, removes the job logs of deleted requests from each machine, once per `every`. The
+    /// leader does this because a worker cannot tell which requests are still archived. Never returns.
     pub async fn prune_logs(self: Arc<Self>, cluster: ClusterHandle, every: Duration) {
         let mut pruned_at = BTreeMap::<Incarnation, Instant>::new();
         loop {

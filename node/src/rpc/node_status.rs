@@ -71,7 +71,7 @@ pub(super) fn own_pulls(images: Option<&Images>) -> PeerReply {
     IMAGE_PULLS.reply_json(&pulls)
 }
 
-/// The response of this node. `api` is `None` until the node serves callers.
+/// Serves [`NODE_STATUS`] with the status of this node. `api` is `None` until the node serves its API.
 pub(crate) fn of_this_node(api: Option<&Api>) -> PeerReply {
     match api {
         Some(api) => NODE_STATUS.reply_json(&api.status()),

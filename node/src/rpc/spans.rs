@@ -20,6 +20,8 @@ pub(crate) struct WithRequestIds {
 }
 
 impl Transport for WithRequestIds {
+    /// Makes the call. If it serves an HTTP request, wraps it with the id of that request, so that the other node can
+    /// log the id.
     fn call(
         &self,
         to: NodeId,
@@ -42,8 +44,9 @@ impl Transport for WithRequestIds {
     }
 }
 
-/// The call inside a message, and the span of the HTTP request that it serves, if any. A worker does not know
-/// which node it is `from`.
+/// Unwraps a call that another node made on behalf of an HTTP request, and returns it with a tracing span for that
+/// request. Any other message is returned as it is, with an empty span. `from` is `None` on a worker, which does not
+/// know the calling node.
 pub(crate) fn unwrap(from: Option<NodeId>, message: Opaque) -> (Opaque, Span) {
     let Some((id, number, content)) = FOR_HTTP_REQUEST.read_request(&message) else {
         return (message, Span::none());

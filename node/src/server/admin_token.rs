@@ -31,8 +31,9 @@ const FIRST: &str = "admin";
 /// The API opens without the token after this time, because a cluster without a majority cannot create one.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// Creates a requested token in the background. The node serves only after the returned future, so that a command which
-/// follows `systemctl start` can use the token.
+/// Creates an admin token in the background, if the operator has requested one. The returned future waits for that,
+/// for at most [`WAIT_MAX`]. The node awaits it before it serves, so that a command right after `systemctl start` can
+/// use the token.
 pub(super) fn start(
     data: PathBuf,
     cluster: ClusterHandle,

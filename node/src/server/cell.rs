@@ -106,6 +106,7 @@ fn only_work_user_has_ids() -> bool {
         && User::from_name(&default_user()).ok().flatten().is_some_and(|user| has_id_range(user.uid))
 }
 
+/// Returns the user that runs work on this machine. It has no name if work is not isolated from the node.
 fn work_user(config: &Config, executor: &HostExecutor) -> io::Result<WorkUser> {
     let stored_name = directory::work_user(&config.data)?;
     // The data directory still names the work user after isolation is turned off.

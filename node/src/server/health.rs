@@ -108,8 +108,8 @@ impl Health {
         self.draining.store(true, Ordering::Relaxed);
     }
 
-    /// Whether this node waits for its new cluster to leave the first version, which refuses steps, secrets and
-    /// invitations.
+    /// Whether this node has bootstrapped a cluster that is still at the first cluster version, which refuses steps,
+    /// secrets and invitations. The node waits for the upgrade until the cluster is [`VERSION_WAIT_MAX`] old.
     fn awaits_version(&self) -> bool {
         let Some(view) = self.new_cluster.as_ref().map(ClusterHandle::view) else { return false };
         let age = view.state().cluster.map(|cluster| SystemClock.wall().since(cluster.founded_at));

@@ -54,8 +54,8 @@ pub(super) struct JobApiAccess {
 }
 
 impl JobApiAccess {
-    /// Starts with the token of the last start. `newest` is for the jobs, and has the API of the
-    /// configuration.
+    /// Loads the token that an earlier run of the node has stored, and publishes the API configuration for jobs to
+    /// `newest`. The initial value of `newest` must have the configured addresses and credentials.
     pub(super) fn new(
         data: &Path,
         cluster: ClusterHandle,

@@ -68,8 +68,9 @@ impl Systemd {
         self.send("READY=1");
     }
 
-    /// Reports progress for as long as the node runs. While `watchdog_targets` is `None`, the node starts, and
-    /// reports without a check: loading a large state takes its time.
+    /// Sends watchdog notifications to systemd for as long as the node runs, each after the `watchdog_targets` have
+    /// responded to a probe. During startup there are no targets yet, so it notifies without a probe: loading a large
+    /// state can take long.
     pub(super) async fn report_progress(self, watchdog_targets: watch::Receiver<Option<WatchdogTargets>>) {
         let Some(watchdog_timeout) = self.watchdog_timeout else { return };
         if !self.supervisor.exists() {
@@ -135,6 +136,7 @@ async fn probe_disk(data: PathBuf) {
     let _ = spawn_blocking(move || write_pulse(&data)).await;
 }
 
+/// Writes and syncs a small file, because only a write shows that the disk responds.
 fn write_pulse(data: &Path) -> io::Result<()> {
     let mut file = File::options().write(true).create(true).truncate(false).open(data.join(PULSE))?;
     file.write_all(b"1\n")?;

@@ -193,8 +193,8 @@ impl Host {
     }
 }
 
-/// Ends the instances that a guardian service has kept, for a node that is stopped before it could take
-/// them over. They stay if it starts again at once.
+/// Stops the instances that the guardian service has kept from an earlier incarnation. This is for a node that is
+/// stopped before it has taken them over. If the node is restarting, the instances keep running.
 pub(super) async fn end_kept(executor: &HostExecutor, stop: &Stop) {
     if executor.is_service() && !stop.is_restart() {
         // After the time limit, the guardian waits for the next node, and then ends them itself.

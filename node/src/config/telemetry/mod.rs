@@ -92,9 +92,9 @@ fn log_of(settings: &LogSettings, lines: &RecentLines) -> Dispatch {
     }
 }
 
-/// The lines that may be in a support bundle. At the level `trace`, the HTTP client logs whole calls, and
-/// whole URLs even in other lines. URLs of tasks may contain secrets. The access log would displace all
-/// other lines.
+/// Returns the filter for the log lines that may go into a support bundle. It limits the HTTP client `ureq` to
+/// `info`, because at more verbose levels it can log whole requests and URLs, and the URLs of tasks may contain
+/// secrets. It drops the access log, which would displace all other lines.
 fn for_support() -> Targets {
     Targets::new()
         .with_default(LevelFilter::DEBUG)

@@ -19,6 +19,7 @@ pub(crate) fn expect_raft_stop() {
 pub(super) struct RaftStopFilter;
 
 impl<S: Subscriber> Layer<S> for RaftStopFilter {
+    /// Suppresses the errors that openraft logs while Raft is expected to stop.
     fn event_enabled(&self, event: &Event<'_>, _: Context<'_, S>) -> bool {
         let metadata = event.metadata();
         let is_error_of_raft = *metadata.level() == Level::ERROR && metadata.target().starts_with("openraft");

@@ -17,6 +17,7 @@ use super::{BlobReply, BlobStore};
 const SWEEP_EVERY: Duration = Duration::from_secs(30);
 
 impl BlobStore {
+    /// Records a pushed image in the cluster, and returns its id with the blobs that the client still has to upload.
     pub(super) async fn declare_image(&self, push: &ImagePush) -> Result<BlobReply, BlobError> {
         let new = Arc::new(NewImage::of(push)?);
         self.propose(BlobCommand::DeclareImage(Arc::clone(&new))).await?;
@@ -42,7 +43,8 @@ impl BlobStore {
         })
     }
 
-    /// Reads a chunk of one blob of an image. Its other blobs may be lost, because the cell may have those layers.
+    /// Reads a chunk of one blob of an image. This works even if other blobs of the image are lost, because the cell
+    /// that reads may have those layers already.
     pub(super) async fn read_image(
         &self,
         image: &ImageId,
@@ -56,8 +58,8 @@ impl BlobStore {
         self.read_any(self.look_up(stored).await?, offset).await
     }
 
-    /// Runs `find` on the local state, and after an error again on the newest state: the push may have gone through
-    /// another server.
+    /// Runs `find` on the local state. If that fails, runs it again after a linearizable read, because the image may
+    /// have been pushed through another server and the local state may lag.
     pub(crate) async fn look_up<T>(
         &self,
         find: impl Fn(&Blobs) -> Result<T, BlobError>,

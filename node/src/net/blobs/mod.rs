@@ -87,7 +87,8 @@ impl BlobStore {
         Self { cluster, transport, files: Arc::new(BlobFiles::new(data, chunk_bytes)) }
     }
 
-    /// Serves this server, or a worker whose right to the blob the gateway has checked.
+    /// Handles a blob call from this server itself, or from a worker. The gateway has already checked that the worker
+    /// may access the blob.
     pub fn serve(&self, call: BlobCall) -> BoxFuture<'static, Result<BlobReply, BlobError>> {
         let store = self.clone();
         async move {
@@ -125,6 +126,7 @@ impl BlobStore {
         self.with_files(move |files| files.read(blob, offset)).await
     }
 
+    /// Reads a chunk from the local copy of a blob, or from another server if that fails.
     async fn read_any(&self, blob: BlobId, offset: u64) -> Result<Bytes, BlobError> {
         let sources = self.sources(blob)?;
         match self.read_own(blob, offset).await {
@@ -152,7 +154,7 @@ impl BlobStore {
         Ok(self.others(&self.cluster.view().state().blobs.stored(blob)?.holders))
     }
 
-    /// Leaves this server out, and puts the lost ones last.
+    /// Returns `servers` without this one. Servers that are lost or unknown come last.
     fn others(&self, servers: &BTreeSet<NodeId>) -> Vec<NodeId> {
         let view = self.cluster.view();
         let me = self.cluster.node_id();

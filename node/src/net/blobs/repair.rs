@@ -41,7 +41,8 @@ impl BlobStore {
         .boxed()
     }
 
-    /// One round. A part that fails does not stop the others: a full disk needs the deletions most.
+    /// Runs one round of repair, and returns its first error. A step that fails does not stop the later ones, because
+    /// garbage must still be deleted when a full disk causes the failure.
     async fn repair(&self, clock: &dyn Clock, until: Instant) -> Result<(), BlobError> {
         let state = self.cluster.view().state().clone();
         let expired = self.expire(&state, clock).await;
@@ -52,8 +53,9 @@ impl BlobStore {
         expired.and(deleted).and(reported).and(fetched)
     }
 
-    /// On the leader, proposes the expiry of blobs that are due. Log time does not move in an idle cluster, so the wall
-    /// clock decides. Apply checks again.
+    /// On the leader, proposes to expire the blobs that are due. It also consults the wall clock, because log time
+    /// does not advance in an idle cluster. The state machine checks again which blobs are due when it applies the
+    /// command.
     async fn expire(&self, state: &State, clock: &dyn Clock) -> Result<(), BlobError> {
         let leads = self.cluster.leadership().borrow().is_some();
         let now = clock.wall().max(state.log_time());

@@ -20,8 +20,9 @@ use crate::net::calls::{COPY_BLOB, PUT_BLOB};
 const COPY_TURN: Duration = Duration::from_secs(2);
 
 impl BlobStore {
-    /// Passes a chunk to the leader, or takes it here if the leader's disk is full or fails. One server must get all
-    /// chunks, but a load balancer may send each to another one.
+    /// Forwards an uploaded chunk to the leader, because one server must get all chunks of a blob, and a load
+    /// balancer may spread them over several. Falls back to [`Self::upload_any`] if this server leads or knows no
+    /// leader, or if the leader's disk is full or fails.
     pub(super) async fn upload_at_leader(
         &self,
         blob: BlobId,
@@ -39,7 +40,8 @@ impl BlobStore {
         self.upload_any(blob, offset, chunk).await
     }
 
-    /// Takes a chunk at this server. Without room, it passes the chunk on to the first voter that takes it.
+    /// Stores an uploaded chunk on this server. If its disk is full, tries the other voters until one accepts the
+    /// chunk.
     pub(super) async fn upload_any(
         &self,
         blob: BlobId,
@@ -149,8 +151,9 @@ impl BlobStore {
         Ok(Some(holders))
     }
 
-    /// Copies a blob from the server `from` for one turn. Returns whether the copy is complete. This voter must first
-    /// know the reservation, at `index`, or it would take the file for garbage.
+    /// Copies a blob from the server `from` for about [`COPY_TURN`], and returns whether the copy is complete. It
+    /// first waits until this voter has applied the blob's reservation at the log `index`. Otherwise it would delete
+    /// the file as garbage.
     pub(super) async fn copy_upload(
         &self,
         blob: BlobId,

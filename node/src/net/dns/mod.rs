@@ -98,7 +98,8 @@ impl DnsServer {
         Self::bind(DEFAULT).inspect_err(not_serving).ok()
     }
 
-    /// With port 0, the system chooses a port that is free for UDP, and TCP may have it. So this tries several.
+    /// Binds the same port for UDP and TCP. With port 0, the system chooses a port that is free for UDP but may be in
+    /// use for TCP, so this tries several times.
     pub fn bind(address: SocketAddr) -> io::Result<Self> {
         let retries = if address.port() == 0 { PORTS_TRIED_MAX - 1 } else { 0 };
         for _ in 0..retries {
@@ -118,7 +119,8 @@ impl DnsServer {
         Ok(Self { udp, tcp })
     }
 
-    /// The address at which programs of this machine reach it, and its zone.
+    /// Returns the address at which programs on this machine reach the DNS server, and the name of the zone that it
+    /// serves.
     pub fn local(&self) -> io::Result<(SocketAddr, String)> {
         let mut address = self.udp.local_addr()?;
         if address.ip().is_unspecified() {

@@ -69,7 +69,7 @@ pub(super) fn look_up(table: Option<&EndpointTable>, question: &Query, response:
     response.answers = records;
 }
 
-/// The name of the list that a question needs; `None` if it needs none.
+/// Returns the name of the endpoint list that is needed to answer `question`, or `None` if the answer needs no list.
 pub(super) fn list_for(question: &Query) -> Option<String> {
     match &*labels_of(question) {
         // The name of a cell contains its address.
@@ -119,7 +119,8 @@ fn cells(table: &EndpointTable, list: &List) -> Vec<RData> {
     addresses.collect::<BTreeSet<IpAddr>>().into_iter().map(address_record).collect()
 }
 
-/// `None` if the cell has an address that DNS cannot express.
+/// Returns the SRV record that points to the cell and host port of `endpoint`. Returns `None` if the cell's address
+/// is neither an IP address nor a valid DNS name.
 fn srv_record(endpoint: Endpoint<'_>) -> Option<RData> {
     let cell = match endpoint.address.parse() {
         Ok(address) => name_of(address),
@@ -129,7 +130,8 @@ fn srv_record(endpoint: Endpoint<'_>) -> Option<RData> {
     Some(RData::SRV(SRV::new(1, WEIGHT, endpoint.port.host_port, cell)))
 }
 
-/// The cell of an SRV record, if its name is in this zone.
+/// Returns the IP address of the cell that an SRV record points to, if the target is a name that [`name_of`]
+/// generates.
 fn cell_of(record: &Record) -> Option<IpAddr> {
     let RData::SRV(service) = &record.data else { return None };
     let address = address_in(str::from_utf8(service.target.iter().next()?).ok()?)?;
@@ -141,6 +143,7 @@ fn name_of(address: IpAddr) -> Name {
     full_name(&format!("ip-{}.", address.to_canonical().to_string().replace(['.', ':'], "-")))
 }
 
+/// Parses the IP address in a DNS label such as `ip-10-0-0-1`, where dashes stand for dots or colons.
 fn address_in(label: &str) -> Option<IpAddr> {
     let text = label.strip_prefix("ip-")?;
     let parsed = text.replace('-', ".").parse().map(IpAddr::V4);
@@ -155,11 +158,11 @@ fn address_record(address: IpAddr) -> RData {
 }
 
 fn soa_record(table: &EndpointTable) -> RData {
-    // Serial numbers start again after the last one.
+    // The truncation is harmless, because DNS serial numbers wrap around.
     let serial = table.index() as u32;
-    let server = full_name("");
-    let person = full_name("");
-    RData::SOA(SOA::new(server, person, serial, UNUSED, UNUSED, UNUSED, TTL))
+    let primary_server = full_name("");
+    let admin_mailbox = full_name("");
+    RData::SOA(SOA::new(primary_server, admin_mailbox, serial, UNUSED, UNUSED, UNUSED, TTL))
 }
 
 fn full_name(before_zone: &str) -> Name {

@@ -27,6 +27,7 @@ pub(super) struct FollowedState {
     pub(super) servers: Arc<[KnownPeer]>,
 }
 
+/// Follows the cluster state whenever at least one worker is connected, and drops the followed state in between.
 pub(super) async fn run(shared: Arc<GatewayState>) {
     loop {
         shared.sessions.any().await;

@@ -77,7 +77,8 @@ impl ForwardingBoard {
         }
     }
 
-    /// The health of the nodes that have reported trouble lately, by their names. Forgets older reports.
+    /// Returns, by node name, the log forwarding health of up to [`NODES_SHOWN`] nodes that have recently reported
+    /// trouble. Forgets old reports, and all reports if no log collector is configured.
     pub(crate) fn unhealthy_nodes(&self, state: &State) -> BTreeMap<String, ForwardingHealth> {
         let mut troubled = lock(&self.0);
         troubled
@@ -86,8 +87,9 @@ impl ForwardingBoard {
         shown.map(|(node, (_, health))| (state.name(*node).to_string(), health.clone())).collect()
     }
 
-    /// Updates the metrics. Prometheus sees the first loss only if the counter was there before.
+    /// Updates the metrics of log forwarding.
     pub(crate) fn sample(&self, state: &State) {
+        // Adding zero creates the counters. Prometheus sees the first lost line only if its counter existed before.
         count(LineCounts::default());
         let failing = self.unhealthy_nodes(state).values().filter(|health| health.failure.is_some()).count();
         FAILING.as_gauge(&[]).set(failing as f64);

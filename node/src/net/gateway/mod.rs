@@ -134,7 +134,7 @@ impl Gateway {
             Err(closure) => Some(closure),
         };
         if let Some(closure) = closure {
-            // Few connections get here, so the others need no room for this future.
+            // Boxing keeps this rarely used future from enlarging the future of every connection.
             Box::pin(wire.close(&ToWorker::Closed(closure))).await;
         }
     }
@@ -159,7 +159,7 @@ impl Gateway {
         &self.0.forwarding
     }
 
-    /// The attributes of the lines of each origin.
+    /// Returns, for each origin, the resource attributes under which its log lines are forwarded.
     pub(crate) fn describe_output(
         &self,
         origins: Vec<OutputOrigin>,

@@ -57,7 +57,9 @@ impl Rate {
         Self { interval, burst, paid_until: Instant::now() }
     }
 
-    /// Counts a message, and returns the time from which it is within the rate.
+    /// Charges a message of this size to the rate limit, and returns the earliest time at which handling it stays
+    /// within the limit. Each message costs one `interval`, plus one for every [`BYTES_PER_TURN`]. Up to `burst`
+    /// intervals may be owed without a delay.
     pub(super) fn take(&mut self, bytes: usize) -> Instant {
         let now = Instant::now();
         let turns = 1 + bytes / BYTES_PER_TURN;
@@ -85,7 +87,8 @@ impl Default for Requests {
 }
 
 impl Request {
-    /// How many times its bytes count against the rate.
+    /// Returns the factor by which the size of this request is multiplied before it is charged to the worker's rate
+    /// limit.
     pub(super) fn weight(&self) -> usize {
         match self {
             Self::Report(HostReport::TryEnded { .. })
@@ -145,7 +148,8 @@ impl Requests {
 }
 
 impl GatewayState {
-    /// Serves a request of the worker `from`, which was last sent this assignment.
+    /// Serves a request of the worker `from`. `sent` is the last assignment that the worker was sent, which helps to
+    /// decide which secrets and blobs it may access.
     pub(super) async fn respond(
         self: Arc<Self>,
         from: Incarnation,
@@ -244,10 +248,12 @@ impl GatewayState {
         Ok(Response::Secret(self.parts.secret_keys.reveal(state, name).await))
     }
 
+    /// Returns up to [`WINDOW_MAX`] endpoints of `name` for the worker `from`.
     fn endpoints(&self, from: Incarnation, name: &str) -> Result<Response, String> {
         let table = self.tables.get().and_then(|tables| tables.borrow().clone());
         let table = table.ok_or("the server has not listed the endpoints yet")?;
-        // Neighbouring ids get distant windows.
+        // The seed selects which endpoints the worker gets. Hashing spreads workers with consecutive ids over the
+        // list.
         let seed = xxhash_rust::xxh3::xxh3_64(&from.node.0.to_le_bytes());
         Ok(Response::Endpoints(table.window(name, seed, WINDOW_MAX)))
     }

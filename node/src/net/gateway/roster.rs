@@ -86,7 +86,8 @@ impl Roster {
         lock(&self.table).heard(incarnation.node).is_some_and(|heard| heard.incarnation == incarnation)
     }
 
-    /// On the leader: whether this incarnation is connected, and has missed no heartbeat. During the brake none counts.
+    /// On the leader, returns whether this incarnation of a worker is connected and has missed no heartbeat. It is
+    /// false for all workers while the brake is on, that is, while most workers are unreachable at once.
     pub(crate) fn has_timely_heartbeats(&self, incarnation: Incarnation, now: Duration) -> bool {
         let table = lock(&self.table);
         let Some(heard) = table.heard(incarnation.node) else { return false };
@@ -95,7 +96,8 @@ impl Roster {
         !table.summary.brake && is_connected && is_recent
     }
 
-    /// The table of a term; `None` if a later term has begun.
+    /// Locks the roster table for the Raft `term`, and resets it if it is from an earlier term. Returns `None` if a
+    /// later term has begun.
     pub(crate) fn table_of_term(&self, term: u64) -> Option<MutexGuard<'_, RosterTable>> {
         let mut table = lock(&self.table);
         if table.term < term {

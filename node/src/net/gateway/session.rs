@@ -194,12 +194,14 @@ impl<'a> Session<'a> {
         self.last_heartbeat_at + self.shared.roster.timing().connection_idle_max()
     }
 
-    /// Whether the end shows that the worker has failed. It does not if this gateway was too slow for the
-    /// worker, or was paused itself: then all its workers need time to reconnect.
+    /// Whether the way in which the session ended shows that the worker has failed. The worker is not blamed if this
+    /// gateway was slow or paused, because then all its workers need time to reconnect.
     fn is_gone(&self, end: &End) -> bool {
         let timing = self.shared.roster.timing();
         self.acknowledged.is_some_and(|acknowledged| match end {
+            // Without a recent acknowledgement, the worker may have hung up on this gateway.
             End::Wire(_) => acknowledged.elapsed() < timing.response_max(),
+            // If the deadline passed long ago, this gateway was paused.
             End::Idle => self.idle_deadline().elapsed() < timing.heartbeat,
             End::Closed(closure) => *closure == Closure::Lost,
         })

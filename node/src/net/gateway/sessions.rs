@@ -94,7 +94,8 @@ impl Mailbox {
 }
 
 impl Sessions {
-    /// Begins a session that waits for the leader.
+    /// Registers a new session of the worker `node`, which waits until the leader admits it. Closes an older session
+    /// of that worker that is still waiting.
     pub(super) fn open(&self, node: NodeId) -> Arc<Mailbox> {
         let mut inner = lock(&self.inner);
         inner.serial += 1;

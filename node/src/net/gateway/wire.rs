@@ -81,7 +81,7 @@ pub struct Wire {
 impl Wire {
     /// Accepts messages of up to `bytes_max` bytes.
     pub fn new(stream: Box<dyn Stream>, bytes_max: usize) -> Self {
-        // A frame has a few bytes before its piece.
+        // The 8 extra bytes leave room for the fields that precede the piece of a message in each frame.
         let frames = Frames::with_limits(PIECE_BYTES + 8, READ_BYTES);
         Self { stream, frames, partial: Vec::new(), bytes_max, out: BytesMut::new(), queue: VecDeque::new() }
     }
@@ -91,7 +91,8 @@ impl Wire {
         self.queue.push_back(encoding::encode(message).into());
     }
 
-    /// Sends a small message before the queued ones. Drops it if the other end has not read many of them.
+    /// Sends a small message ahead of the queued ones. Drops the message if the output buffer is backed up because
+    /// the other end is not reading.
     pub fn send_urgent(&mut self, message: &impl Serialize) {
         if self.out.len() < 3 * PIECE_BYTES {
             self.write(Piece::Urgent, encoding::encode(message).into());

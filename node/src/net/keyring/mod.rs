@@ -69,6 +69,8 @@ struct KeyringState {
 }
 
 impl Keyring {
+    /// Creates the keyring with the keys that `store` has saved.
+    ///
     /// # Errors
     /// The store cannot be read.
     pub fn open(

@@ -68,7 +68,8 @@ impl ServerLink {
         }
     }
 
-    /// Announces all changes but those of requests, until the store has ended.
+    /// Notifies the watchers of this link of every state change, until the store stops. Changes of requests are left
+    /// to [`Self::announce_request_changes`].
     pub(crate) async fn follow(&self) {
         let mut nodes = self.cluster.watch_nodes();
         while nodes.changed().await.is_ok() {
@@ -76,8 +77,8 @@ impl ServerLink {
         }
     }
 
-    /// Announces the changes of placed tries. The owner of requests calls it after each change, which saves a task
-    /// that would wake for every job.
+    /// Notifies the watchers of this link if the tries or workspaces on this server have changed. The owner of
+    /// requests calls this after each change, so that no separate task has to wake up for every job.
     pub(crate) fn announce_request_changes(&self, state: &State) {
         let me = self.cluster.incarnation();
         let is_host = state.placed_under(me).next().is_some() || state.workspaces_of(me).next().is_some();

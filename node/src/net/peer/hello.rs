@@ -148,8 +148,8 @@ impl ThisNode {
         Ok(Caller::Node(channel, peer))
     }
 
-    /// Whether a node may be connected to this one. That can end at any time: when the node is removed, or
-    /// when plain connections are no longer in use.
+    /// Checks whether `peer` may be connected to this node. The result can change during a connection: the peer may
+    /// be removed, or the cluster may stop allowing unencrypted connections.
     ///
     /// # Errors
     /// The reason to refuse it.

@@ -147,7 +147,8 @@ async fn ask(
     Ok((joined, own_address))
 }
 
-/// Sends a request with the secret of the invitation, once the other end has proved that it knows its hash.
+/// Asks a member to admit this machine, and returns the result. `request` contains the invitation's secret, so it is
+/// sent only after the other end has proved that it knows the hash of that secret.
 pub(super) async fn request_admission<S: AsyncRead + AsyncWrite + Unpin>(
     socket: &mut S,
     secured: &TlsFacts,
@@ -236,8 +237,8 @@ pub(super) enum InvitedPeer {
     Member(Message),
 }
 
-/// Serves a connection that began with an invitation: proves that this member knows it, and admits the machine if
-/// that asks to join.
+/// Serves a connection that began with an invitation id. This member first proves that it knows the invitation. The
+/// other end then either asks to join, or sends a hello because it is a member already.
 pub(super) async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     this: &ThisNode,
     socket: &mut S,

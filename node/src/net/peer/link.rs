@@ -142,7 +142,7 @@ impl Link {
         Ok((CallHandle { link: Arc::clone(self), id, reply }, dial_need))
     }
 
-    /// Asks for a connection without a call.
+    /// Marks the link as being dialled without queueing a call. Returns whether the caller must start a dialler.
     ///
     /// # Errors
     /// `Unreachable`: the last attempt to connect has just failed.
@@ -205,11 +205,12 @@ impl Link {
         self.lock().last_reply = Some((NOTICE_ID, Instant::now()));
     }
 
-    /// The time of the last progress notice, or of the last reply if that was to an earlier call than this one.
+    /// Returns when `call` last made progress. The latest progress notice or reply counts as progress for every call
+    /// with a higher id. Returns `None` if there is none, or if it was the reply to a later call.
     fn progress_of(&self, call: u64) -> Option<Instant> {
         let (replied_id, replied_at) = self.lock().last_reply?;
-        let is_ahead = replied_id < call;
-        is_ahead.then_some(replied_at)
+        let precedes_call = replied_id < call;
+        precedes_call.then_some(replied_at)
     }
 
     /// Fails all calls when the connection has ended. The next calls fail at once until a pause is over.
@@ -283,8 +284,8 @@ impl Drop for CallHandle {
     }
 }
 
-/// The pause after this number of failures in a row. It is random, between half and all of the doubled pause,
-/// so that nodes that have lost the same peer do not dial at the same time.
+/// Returns the backoff before the next dial, which doubles with each failure in a row up to [`PAUSE_MAX`]. `random`
+/// scales it to between 50% and 100%, so that nodes that have lost the same peer do not dial at the same time.
 fn pause(failures: u32, random: u32) -> Duration {
     let doublings = failures.saturating_sub(1).min(10);
     let doubled = PAUSE_MIN.saturating_mul(1 << doublings).min(PAUSE_MAX);

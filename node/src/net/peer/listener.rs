@@ -115,6 +115,8 @@ async fn serve_by_first_bytes(
     }
 }
 
+/// Serves the connection of another server. `first` holds the bytes that were already read from it, which show
+/// whether it begins with a TLS handshake.
 async fn serve_peer(tcp: TcpStream, first: [u8; 3], port: &Port, address: &str) -> Result<(), HelloError> {
     if first == FIRST_BYTES {
         let (socket, secured) = port.shared.tls.accept(tcp).await.map_err(HelloError::Unencrypted)?;

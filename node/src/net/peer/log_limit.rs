@@ -21,7 +21,8 @@ struct LastLogLine {
 }
 
 impl LogLimit {
-    /// Decides whether to log `text` now: `Some` has the number of times that it was suppressed before.
+    /// Decides whether to log `text`. Returns `None` if it repeats the last logged line within [`REPEAT_AFTER`].
+    /// Otherwise returns how many repeats of it were suppressed since it was last logged.
     pub(crate) fn admit(&self, text: &str, now: Instant) -> Option<u64> {
         let mut last = self.0.lock().expect("no code that holds this lock panics");
         if let Some(logged) = last.as_mut()

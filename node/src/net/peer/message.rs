@@ -130,7 +130,8 @@ impl PeerMessage {
         frame::encode_with(&self, &content, out)
     }
 
-    /// Decodes only the head of a message with trailing bytes, and then copies all of those from the payload at once.
+    /// Decodes a message. Some messages end with a field of raw bytes that extends to the end of the payload. For
+    /// those, only the head is decoded, and the field is then filled with a single copy.
     fn decode(payload: &[u8]) -> Result<Self, ReadError> {
         if let Some(head) = payload.get(..Self::HEAD_BYTES)
             && let Ok(mut message) = postcard::from_bytes::<Self>(head)

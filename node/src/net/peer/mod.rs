@@ -99,7 +99,7 @@ struct PeerNetState {
 }
 
 impl PeerNet {
-    /// Calls fail with `Unreachable` until [`Self::serve`].
+    /// Creates the peer network. Its calls fail with `Unreachable` until [`Self::serve`] is called.
     ///
     /// # Panics
     /// Outside a tokio runtime.
@@ -174,7 +174,7 @@ impl PeerNetState {
         Ok(handle)
     }
 
-    /// This node, if it makes calls now.
+    /// Returns this node's side of the handshake, or the reason why the node cannot make calls at present.
     fn running(&self) -> Result<Arc<ThisNode>, String> {
         if self.closing.is_cancelled() {
             return Err("this node is shutting down".to_owned());
@@ -204,7 +204,7 @@ impl Transport for PeerNet {
         async move {
             let started = Instant::now();
             let response = shared.start(to, channel, request, deadline)?.answer(deadline).await?;
-            // The calls of this channel are short, and need no disk.
+            // Only heartbeats measure the round-trip time, because they are short and do not wait for a disk.
             if channel == Channel::Heartbeat {
                 dialer::ROUND_TRIP.as_histogram(&[&to.to_string()]).record(started.elapsed());
             }

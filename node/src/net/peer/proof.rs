@@ -34,6 +34,8 @@ impl TlsFacts {
         hmac::verify(&hmac::Key::new(HMAC_SHA256, secret), &self.statement(side), proof).is_ok()
     }
 
+    /// Returns the message that a proof signs: one byte for the side, and then the keying material exported from this
+    /// TLS session. So a proof is valid only for one side of one connection.
     fn statement(&self, side: ConnectionSide) -> [u8; 33] {
         let mut statement = [side as u8; 33];
         statement[1..].copy_from_slice(&self.exported);

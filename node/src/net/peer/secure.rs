@@ -105,7 +105,7 @@ impl Tls {
         self.connect_on(BufReader::with_capacity(READ_BYTES, tcp)).await
     }
 
-    /// As [`Self::connect`], without a buffer of its own.
+    /// Performs the client's TLS handshake on `stream`. Unlike [`Self::connect`], it adds no read buffer.
     pub(super) async fn connect_on<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         stream: S,
@@ -176,6 +176,8 @@ fn only_tls13() -> Error {
 }
 
 impl ServerCertVerifier for AnyKey {
+    /// Accepts any key. TLS only proves that the server has the private key; the caller decides afterwards whether to
+    /// trust it.
     fn verify_server_cert(
         &self,
         _: &CertificateDer<'_>,
@@ -219,6 +221,8 @@ impl ClientCertVerifier for AnyKey {
         &[]
     }
 
+    /// Accepts any key. TLS only proves that the client has the private key; the caller decides afterwards whether to
+    /// trust it.
     fn verify_client_cert(
         &self,
         _: &CertificateDer<'_>,

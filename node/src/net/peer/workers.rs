@@ -66,7 +66,7 @@ impl TlsDialer {
     /// No address of the token has a server that accepts this machine.
     pub async fn join(&self, token: &JoinToken, name: &str) -> Result<(JoinResult, IpAddr), JoinError> {
         let mut addresses = token.addresses.clone();
-        // Thousands of machines may have the same token.
+        // Thousands of machines may have the same token, so spread them over its servers.
         addresses.shuffle(&mut rand::rng());
         join::try_each_address(addresses, |address| self.request_admission(address, token, name, None)).await
     }

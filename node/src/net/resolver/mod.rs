@@ -90,7 +90,8 @@ struct NameEntry {
 }
 
 impl Resolver {
-    /// Begins with the addresses in the file. It ignores whatever it cannot read there.
+    /// Creates a resolver whose cache starts with the addresses that `backend` has stored. Unreadable entries are
+    /// ignored.
     pub fn new(backend: Arc<dyn ResolverBackend>) -> Self {
         let content = backend.load().unwrap_or_else(|error| {
             warn!(%error, "cannot read the remembered addresses of other nodes");
@@ -166,7 +167,7 @@ impl Resolver {
         }
     }
 
-    /// The first servers whose names do not resolve at present.
+    /// Returns up to [`REPORTED_MAX`] servers whose host names do not resolve at present.
     pub fn unresolved(&self) -> Vec<UnresolvedName> {
         let cache = self.cache.borrow();
         let unresolved = cache.servers.iter().filter_map(|(node, host)| {
@@ -270,6 +271,7 @@ impl NameCache {
         lines.collect()
     }
 
+    /// Returns the cached addresses of `host`, or else the error of its last lookup.
     fn addresses(&self, host: &str) -> io::Result<Vec<IpAddr>> {
         let entry = self.names.get(host);
         if let Some(entry) = entry.filter(|entry| !entry.addresses.is_empty()) {

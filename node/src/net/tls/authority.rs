@@ -124,8 +124,8 @@ fn issuer(authority: &Authority) -> Result<Issuer<'static, KeyPair>, rcgen::Erro
     Ok(Issuer::new(authority_params(&key), key))
 }
 
-/// Parameters with the name of the authority that has this key. Each has its own name, because clients look
-/// up issuers by name. Programs of all versions must derive the same one from a key.
+/// Returns certificate parameters with the name of the CA that has `key`. The name includes a hash of the key,
+/// because clients look up issuers by name. All Capstan versions must derive the same name from a key.
 fn authority_params(key: &KeyPair) -> CertificateParams {
     let [a, b, c, d, ..] = hash_of(key.public_key_raw()).0;
     let mut params = CertificateParams::default();
@@ -139,6 +139,8 @@ fn common_name(name: &str) -> DistinguishedName {
     names
 }
 
+/// Makes the certificate valid until `time` after `now`. It is backdated, so that clients with slow clocks accept it
+/// too.
 fn valid_for(params: &mut CertificateParams, time: Duration, now: Timestamp) {
     let date = |time: Timestamp| date_time_ymd(1970, 1, 1) + Duration::from_secs(time.as_secs());
     params.not_before = date(now.before(VALID_BEFORE));

@@ -36,7 +36,7 @@ pub struct NodeKey {
 }
 
 impl NodeKey {
-    /// Reads the key of the data directory. At the first start it creates both.
+    /// Reads the node's key from the data directory. At the first start it creates the directory and the key.
     ///
     /// # Errors
     /// The file cannot be read or written, or has no key of this kind.

@@ -173,7 +173,8 @@ impl Repository for ResticRepository {
     fn save_whole(&self, snapshot: NewSnapshot, content: Vec<u8>) -> RepositoryResult<SnapshotId> {
         let this = self.clone();
         async move {
-            // From a pipe, restic would save what it has got when this process dies.
+            // Pass a file rather than a pipe. If this process died, restic would save the truncated content of a
+            // pipe.
             let file =
                 memory_file::with(&content).map_err(|error| RepositoryError::Other(error.to_string()))?;
             let output = this.start_backup(&snapshot, file.into())?.finish(STALL_MAX).await?;

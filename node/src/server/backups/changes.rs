@@ -91,7 +91,8 @@ impl Changes {
         }
     }
 
-    /// The last entry that an earlier start has written; 0 if there is none.
+    /// Returns the index of the last log entry that an earlier run of the node has written to the backup directory,
+    /// or 0 if there is none.
     async fn last_written(&self) -> u64 {
         let dir = self.dir.clone();
         let last = spawn_blocking(move || match dir.logs()?.pop_last() {
@@ -132,7 +133,8 @@ impl Changes {
         }
     }
 
-    /// Continues in a new file after `index`. The files lack some entries up to it, so this also requests a backup.
+    /// Continues the backup log in a new file, with the entry after `index`. It also requests a full backup, because
+    /// the existing files lack some of the entries up to `index`.
     fn restart_log_after(&mut self, index: u64) {
         self.last = index;
         self.open = None;

@@ -199,7 +199,7 @@ impl Backups {
         }
     }
 
-    /// The files of this node, once it has a cluster.
+    /// Waits until this node has a cluster id, and returns its backup directory.
     async fn directory_of(&self, cluster: &ClusterHandle) -> BackupDirectory {
         loop {
             if let Some(id) = cluster.cluster_id() {
@@ -221,7 +221,8 @@ impl Backups {
         self.every().saturating_sub(now.since(newest))
     }
 
-    /// Requests a backup for each new key of secrets. The log has the secrets that need it, but not the key.
+    /// Requests a backup whenever the key that encrypts secrets changes. The backup log contains the secrets that are
+    /// encrypted with the new key, but not the key itself.
     async fn follow_key(self, cluster: ClusterHandle) {
         let current = || cluster.view().state().secrets.current_key();
         let mut known = current();

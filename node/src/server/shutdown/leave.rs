@@ -113,7 +113,7 @@ async fn hand_over<F: Future<Output = Result<ReportOutcome, LinkError>>>(
     }
 }
 
-/// Waits until no leader has acknowledged this node within its lease.
+/// Waits until this node's lease has expired, because no leader has acknowledged it in time.
 async fn lease_expired(cluster: &ClusterHandle) {
     let mut lease = cluster.lease();
     while cluster.is_acknowledged() {

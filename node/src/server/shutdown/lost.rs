@@ -12,7 +12,8 @@ use capstan_raft_store::handle::ClusterHandle;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Waits until the state of this server has its incarnation as lost. A worker learns that from its connection.
+/// Waits until the cluster state shows that this server's incarnation was declared lost. Workers do not use this:
+/// they learn it from their connection.
 pub async fn declared(cluster: ClusterHandle) {
     let me = cluster.incarnation();
     let mut polls = tokio::time::interval(POLL_INTERVAL);

@@ -38,7 +38,7 @@ pub(crate) enum StopRequest {
 }
 
 impl Stop {
-    /// Call it on the node's runtime.
+    /// Starts to listen for stop signals and for the end of the supervisor. Call it on the node's runtime.
     pub(crate) fn listen(supervision: Supervision) -> io::Result<Self> {
         Ok(Self {
             interrupt: signal(SignalKind::interrupt())?,

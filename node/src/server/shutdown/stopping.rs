@@ -87,8 +87,8 @@ async fn stop_instances(cell: Option<&CellTools>, link: &dyn Link) {
     }
 }
 
-/// The longest time that a pinned instance may take to stop. No other cell replaces it, and it may have data to write.
-/// So it gets all its time.
+/// Returns the longest time that any pinned instance on this node may take to stop. A pinned instance gets its full
+/// stop time, because no other cell replaces it and it may have data to write.
 fn longest_pinned_stop(link: &dyn Link) -> Duration {
     let assignment = link.assignment();
     let pinned = assignment.instances.values().filter(|instance| instance.is_pinned());

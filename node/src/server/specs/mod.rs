@@ -53,7 +53,7 @@ impl OwnSpecs {
         Ok(Self { specs: Arc::new(specs), files, refusal: Arc::default() })
     }
 
-    /// Pushes them to a cluster without specs.
+    /// Pushes this node's spec files to the cluster if it has no specs yet. Logs and records a refusal.
     pub(super) async fn seed(self, cluster: ClusterHandle) {
         if self.files.is_empty() {
             return;

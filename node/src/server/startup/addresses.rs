@@ -129,14 +129,15 @@ fn listen_on_ipv6(config: &mut Config) {
     }
 }
 
-/// Whether a joining machine reaches its cluster. Then a late network does not explain an unknown name.
+/// Whether this machine is joining a cluster and can connect to one of its members. If so, the network is up, and a
+/// name that does not resolve is a configuration error rather than a temporary failure.
 fn reaches_cluster(start: &Start) -> bool {
     let Start::Join(token) = start else { return false };
     let mut addresses = token.addresses.iter().filter_map(|address| address.to_socket_addrs().ok()).flatten();
     addresses.any(|address| TcpStream::connect_timeout(&address, ISSUER_TIMEOUT).is_ok())
 }
 
-/// The host, with the setting that it comes from.
+/// Describes, for an error message, the setting from which `host` comes.
 fn origin(config: &Config, host: &str) -> String {
     let is_given = |setting: &Option<String>| setting.as_deref() == Some(host);
     if is_given(&config.settings.cell.address) {

@@ -20,8 +20,8 @@ pub(super) struct RequiredSpace {
     reserves: u64,
 }
 
-/// Waits until the node can write the few files that each start needs, such as those of the trial container. A worker needs
-/// no more, and can then be told to delete a volume.
+/// Waits until the data and work directories have room for the few files that each start writes, such as those of the
+/// trial container. That is enough for a worker to start, after which it can be told to delete a volume.
 pub(crate) async fn wait_while_full(keeper: &DiskKeeper) {
     for directory in [&keeper.data, &keeper.work] {
         RequiredSpace::FEW_FILES.wait_for(|| Space::at(directory), keeper).await;
@@ -37,7 +37,8 @@ impl RequiredSpace {
         Self { reserves: self.reserves.saturating_mul(2) }
     }
 
-    /// The required bytes on this disk. They are at most half of it, since more may never become free.
+    /// Returns how many bytes must be free on this disk. The result is at most half of the disk, since more may never
+    /// become free.
     fn bytes(self, space: Space) -> u64 {
         let wanted = match self.reserves {
             0 => FEW_FILES_BYTES,
@@ -49,7 +50,8 @@ impl RequiredSpace {
     /// Waits until the disk has this much free. Without the wait, a supervisor would restart the node again
     /// and again, and the guardian would end the instances.
     pub(super) async fn wait_for(self, space: impl Fn() -> io::Result<Space>, keeper: &DiskKeeper) {
-        // With enough room, the first branch returns at once. So a node that fails for another reason extends no wait.
+        // `biased` polls `make_room` first. If there is room, it returns before `keep_instances` runs. So a node that
+        // keeps failing for another reason does not extend the guardian's wait.
         tokio::select! {
             biased;
             () = self.make_room(space, keeper) => {}

@@ -115,6 +115,8 @@ fn guid_of(sample: &InstanceSample) -> Option<u128> {
     sample.instance.map(|instance| instance.instance_guid)
 }
 
+/// Returns the CPU time that an instance has used between two samples. If the instance is new or has been replaced
+/// since `before`, all its CPU time counts.
 fn cpu_ms_between(before: Option<&InstanceSample>, now: &InstanceSample) -> u64 {
     let Some(usage) = now.usage else { return 0 };
     match before.filter(|before| guid_of(before) == guid_of(now)) {

@@ -115,8 +115,8 @@ impl Sites {
         self.totals.clone()
     }
 
-    /// Adds the difference between two readings to the totals, and to this minute if `before` is recent. An older
-    /// difference is that of many minutes, and would look like a peak.
+    /// Adds the growth of each site's counters from `before` to `now` to the totals. If `before` is recent, also adds
+    /// it to the current minute. Otherwise the growth spans many minutes, and would look like a peak.
     fn add_difference(
         &mut self,
         names: &BTreeSet<String>,

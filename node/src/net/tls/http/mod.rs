@@ -98,7 +98,7 @@ pub(super) struct ServerCertificate {
 }
 
 impl ServerCertificate {
-    /// Shows it to the clients that connect from now on.
+    /// Serves this certificate to the clients that connect from now on, and updates the expiry metric.
     fn publish(self, configs: &Configs) {
         if let Some(expires_at) = self.expires_at {
             EXPIRES.as_gauge(&[]).set(expires_at.as_secs() as f64);
@@ -117,7 +117,8 @@ fn signed_config(
     Ok(prepare(chain, PrivatePkcs8KeyDer::from(key.serialize_der()).into(), sessions)?)
 }
 
-/// TLS 1.2 and 1.3 with this certificate. Clients keep their `sessions` when it is renewed.
+/// Builds the server configuration for TLS 1.2 and 1.3 with this certificate chain. The cache `sessions` is shared
+/// between configurations, so that clients can resume their sessions after the certificate is renewed.
 fn prepare(
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,

@@ -22,7 +22,7 @@ pub(super) fn of_node(state: &State, node: NodeId, given: &[String]) -> Vec<Stri
     usable(given.iter().cloned().chain([host_name]).chain(advertised).chain(networks))
 }
 
-/// The names that a certificate can have, with those of loopback, in a fixed order.
+/// Returns those of `names` that are valid in a certificate, plus the loopback names, sorted and without duplicates.
 fn usable(names: impl Iterator<Item = String>) -> Vec<String> {
     let loopback = ["127.0.0.1", "::1", "localhost"].map(str::to_owned);
     let is_usable = |name: &String| {

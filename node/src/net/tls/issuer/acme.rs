@@ -219,6 +219,7 @@ pub(super) fn renewal_window(config: &Config, chain: &[u8]) -> Option<RenewalWin
     })
 }
 
+/// Returns the identifier under which the CA knows the first certificate of a PEM chain (RFC 9773, 4.1).
 fn identifier(chain: &[u8]) -> Option<CertificateIdentifier<'static>> {
     let leaf = CertificateDer::from_pem_slice(chain).ok()?;
     let [key, serial] = expiry::identifier(&leaf)?;
@@ -227,6 +228,7 @@ fn identifier(chain: &[u8]) -> Option<CertificateIdentifier<'static>> {
 
 /// The JWK thumbprint of a P-256 key (RFC 7638). Servers need it before there is an account.
 pub(super) fn thumbprint(key: &KeyPair) -> String {
+    // The raw key has one byte for its format, followed by the two coordinates of 32 bytes each.
     let (x, y) = key.public_key_raw()[1..].split_at(32);
     let [x, y] = [x, y].map(|half| BASE64_URL_SAFE_NO_PAD.encode(half));
     BASE64_URL_SAFE_NO_PAD.encode(sha256::of(format!(r#"{{"crv":"P-256","kty":"EC","x":"{x}","y":"{y}"}}"#)))

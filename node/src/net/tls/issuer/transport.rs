@@ -46,6 +46,8 @@ pub(super) struct Transport {
 }
 
 impl Transport {
+    /// Creates the HTTPS client for the configured CA. `registration` has the contact to add when an account is
+    /// registered, and the account's key in PKCS#8.
     pub(super) fn new(config: &Config, registration: Option<(String, Vec<u8>)>) -> Self {
         let agent =
             http_client::trusting(&config.acme_ca).timeout_global(Some(CALL_TIMEOUT)).https_only(true);

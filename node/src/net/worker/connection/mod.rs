@@ -172,7 +172,7 @@ impl WorkerLink {
         self.0.has_alarm.store(has_alarm, Ordering::Relaxed);
     }
 
-    /// The attributes of the lines of each origin.
+    /// Asks the server for the resource attributes under which the log lines of each origin are forwarded.
     pub(crate) async fn describe_output(
         self,
         origins: Vec<OutputOrigin>,

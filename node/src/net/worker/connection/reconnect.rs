@@ -91,8 +91,8 @@ impl Connection {
         bound.mul_f64(random_fraction)
     }
 
-    /// Connects to a server, and checks its key. Later attempts wait longer: a server that thousands dial at once
-    /// would waste its work on those that give up.
+    /// Connects to a server, and checks its key. The timeout grows with the number of earlier `failures`. Otherwise a
+    /// server that thousands of workers dial at once would waste its handshakes on workers that have given up.
     async fn dial(&mut self, address: &str, failures: u32) -> Result<Wire, String> {
         let time_max = self.timing.response_max() * failures.clamp(1, 3);
         let dialled = timeout(time_max, self.parts.dialer.dial(address)).await;

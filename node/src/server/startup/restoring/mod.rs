@@ -143,7 +143,8 @@ fn run(
     Ok((restored, keys))
 }
 
-/// Finds the errors that [`begin`] would find in the files, and writes nothing. It reads neither a pipe nor a repository.
+/// Verifies the backup file that [`begin`] would restore, and writes nothing. A pipe is not read. For a repository,
+/// only the access settings are checked.
 pub(crate) fn check(restoration: &RestoreSource) -> Result<(), ServerError> {
     if restoration.is_repository() {
         return Ok(repository::access_of(restoration).map(drop)?);
@@ -168,6 +169,7 @@ fn spool(mut pipe: impl Read, data: &Path) -> io::Result<File> {
     Ok(file)
 }
 
+/// Creates a temporary file in the data directory and unlinks it, so that it disappears when it is closed.
 fn nameless_file(data: &Path) -> io::Result<File> {
     let path = data.join("restore.part");
     let file = File::options().read(true).write(true).create(true).truncate(true).mode(0o600).open(&path)?;
