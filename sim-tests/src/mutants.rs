@@ -577,7 +577,8 @@ impl Mutant {
     }
 }
 
-/// A daily choice of bugs, without the masked ones. Any text serves as a date.
+/// Chooses `count` bugs at random, except those that a simulation cannot catch. `date` is only the seed of the choice,
+/// so it may be any string.
 pub fn of_the_day(date: &str, count: usize) -> Vec<Mutant> {
     let all: Vec<Mutant> = all().filter(|mutant| !mutant.is_masked()).collect();
     let mut rng = SmallRng::seed_from_u64(xxh3_64(date.as_bytes()));

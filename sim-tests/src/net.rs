@@ -268,7 +268,8 @@ impl Net {
         Some(services.cluster.view())
     }
 
-    /// The transport of a server that reaches workers too; `None` if it responds to no calls.
+    /// Returns a transport through which the server `node` reaches workers as well as servers. Returns `None` if the
+    /// server is down or still starting.
     pub(crate) fn transport_to_workers(&self, node: Place) -> Option<Arc<dyn Transport>> {
         let inner = self.lock();
         let station = inner.stations.get(&node)?;
@@ -390,7 +391,8 @@ impl Net {
         }
     }
 
-    /// Sends a message of a node, unless that incarnation has ended.
+    /// Calls `post`, which sends a message of `node`, and wakes the delivery loop. Does nothing if that incarnation has
+    /// ended.
     fn answer(&self, node: Place, incarnation_no: u64, post: impl FnOnce(&mut Inner)) {
         let inner = &mut *self.lock();
         if inner.incarnation_of(node) == Some(incarnation_no) {
@@ -501,11 +503,11 @@ impl Inner {
 
     /// Refuses the call of a client if the node has started but does not serve yet, because it has no socket then.
     fn refuse_if_starting(&mut self, to: Place, incarnation_no: u64, call: u64) {
-        let starts = self
+        let is_starting = self
             .stations
             .get(&to)
-            .is_some_and(|it| it.incarnation_no == incarnation_no && it.services.is_none());
-        if starts {
+            .is_some_and(|station| station.incarnation_no == incarnation_no && station.services.is_none());
+        if is_starting {
             self.refuse(CLIENTS, to, call);
         }
     }

@@ -279,8 +279,8 @@ impl Oracle {
         Self::with(trace, invariants::of_any_run(), Ledger::default())
     }
 
-    /// An oracle for a cluster that was made of another one. `old` has the entries of that one, and
-    /// `founding` is the entry that has made the new one.
+    /// Creates an oracle for a cluster that starts from the data of an earlier one. `old` is the log of the earlier
+    /// cluster, and `founding` is the entry at the position `at` that has created the new one.
     pub(crate) fn of_new_cluster(
         trace: Arc<Trace>,
         old: &[Committed],
@@ -354,7 +354,8 @@ impl Oracle {
         self.commit.notified().await;
     }
 
-    /// Takes a new assignment of a worker.
+    /// Notes that a worker has received an assignment. For a worker, that counts as applying the log up to the index of
+    /// the assignment.
     pub(crate) fn assigned(&self, worker: Incarnation, assignment: &Assignment) {
         let index = assignment.index;
         let state = self.state_at(assignment.index);
@@ -540,15 +541,18 @@ impl Oracle {
         read(&self.lock().events)
     }
 
-    /// Takes an observation of a tailer.
+    /// Checks what a client of the event stream has `seen` against the log of all events.
     pub(crate) fn tailed(&self, seen: &Seen<'_>) {
+        // `observe` takes the lock too, so the log is moved out for the call.
         let log = std::mem::take(&mut self.lock().events);
         self.observe(&Observation::Tailed { seen, log: &log });
         self.lock().events = log;
     }
 
-    /// Notes that the tailers had time to receive this many events.
+    /// Checks that the clients of the event stream have received the first `upto` events, after they had enough time
+    /// for that. `places` has the progress of each client.
     pub(crate) fn tailers_settled(&self, places: &[TailPlace], upto: usize) {
+        // `observe` takes the lock too, so the log is moved out for the call.
         let log = std::mem::take(&mut self.lock().events);
         self.observe(&Observation::TailersSettled { places, upto, log: &log });
         self.lock().events = log;

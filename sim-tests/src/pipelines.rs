@@ -48,7 +48,8 @@ pub(crate) enum Kind {
 }
 
 impl PipelineLoad {
-    /// The load in focus has several clients. Each other load has one client in a quarter of the runs.
+    /// Generates the numbers of clients. The kind `focus` gets two or three. Each other kind gets one in a quarter of
+    /// the runs, and otherwise none.
     pub(crate) fn draw(rng: &mut SmallRng, focus: Kind) -> Self {
         let think_max = Duration::from_millis(700 << rng.random_range(0..3));
         let [steps, locks, secrets, triggers] = [Kind::Steps, Kind::Locks, Kind::Secrets, Kind::Triggers]

@@ -33,7 +33,8 @@ pub enum Buggify {
 }
 
 impl Buggify {
-    /// If any places are active, then the place with this name is one of them.
+    /// Advances the seed until it activates the `buggify!` place with this name. Changes nothing unless the places are
+    /// chosen by a seed.
     pub(crate) fn including(self, name: &str) -> Self {
         let Self::Seeded(mut seed) = self else { return self };
         while activate(name, seed).is_none() {
@@ -43,8 +44,8 @@ impl Buggify {
     }
 }
 
-/// The probability and the random numbers of a place, if it is active. Each place has its own, so that a new place
-/// in the code does not change the others.
+/// Decides whether the `buggify!` place `name` is active in this run. If so, returns the probability that it fires, and
+/// its random number generator. Each place has its own generator, so that adding a place does not change the others.
 fn activate(name: &str, seed: u64) -> Option<(f64, SmallRng)> {
     let mut rng = SmallRng::seed_from_u64(xxh3_64_with_seed(name.as_bytes(), seed));
     let (least, most) = FIRING_ODDS;
@@ -176,7 +177,7 @@ fn take_triggered_ambush(name: &'static str) -> Option<(Place, Ambush)> {
 pub(crate) struct Counting;
 
 impl Counting {
-    /// Starts to count for a run. Replaces any earlier count on this thread.
+    /// Installs the probe for a run on this thread, and clears what an earlier run has left in the thread-locals.
     pub(crate) fn start(buggify: Buggify) -> Self {
         COUNTS.take();
         VERDICTS.take();
@@ -187,7 +188,7 @@ impl Counting {
         Self
     }
 
-    /// Returns the counts.
+    /// Uninstalls the probe and the pending ambushes, and returns what the run has counted.
     pub(crate) fn end(self) -> (Counts, VerdictCounts) {
         probes::install(None);
         remove_all_ambushes();
@@ -217,6 +218,7 @@ impl Probe for RunProbe {
         fires
     }
 
+    /// If an ambush waits for a node to pass the failpoint `name`, returns a hook that injects its fault.
     fn passed(&mut self, name: &'static str) -> Option<FaultHook> {
         let (node, ambush) = take_triggered_ambush(name)?;
         count(name);

@@ -153,7 +153,8 @@ impl Processes {
         Some((longest, Duration::from_micros(left_us)))
     }
 
-    /// Whether a process of another incarnation still runs on this machine, without a grace period.
+    /// Whether another incarnation has left a running process on this machine. Processes with a grace period do not
+    /// count, because they may outlive their node.
     pub(crate) fn has_leftovers(&self, node: Place, incarnation_no: u64) -> bool {
         self.lock().values().any(|process| {
             process.node == node && process.incarnation_no != incarnation_no && process.grace.is_zero()

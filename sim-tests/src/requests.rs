@@ -171,14 +171,15 @@ impl RequestClient {
         }
     }
 
-    /// The position in `asked` and the id of one of the newest stored requests, at random.
+    /// Chooses one of the newest stored requests at random. Returns its position in `asked`, and its id.
     fn choose_recent(&mut self) -> Option<(usize, String)> {
         let newest = self.newest();
         let chosen = self.rng.random_range(0..newest.len().max(1));
         newest.into_iter().nth(chosen)
     }
 
-    /// The position in `asked` and the id of the newest requests that are surely stored. Most others have ended.
+    /// Returns the position in `asked` and the id of each of the newest requests whose creation was acknowledged. Older
+    /// requests have mostly ended.
     fn newest(&self) -> Vec<(usize, String)> {
         let asked = self.requests.asked.borrow();
         let stored = asked.iter().enumerate().filter_map(|(place, asked)| match &asked.start {

@@ -189,7 +189,8 @@ pub fn sweep(sweep: &Sweep, mut tell: impl FnMut(&Report)) -> Summary {
     }
 }
 
-/// The CPU time of this thread. Where Linux does not report it, the time of day.
+/// Returns the CPU time of this thread. If Linux does not report it, returns the real time since the first call
+/// instead.
 fn cpu_time() -> Duration {
     let counted = fs::read_to_string("/proc/thread-self/schedstat").ok();
     let nanos = counted.and_then(|text| text.split_whitespace().next()?.parse().ok());

@@ -106,7 +106,7 @@ impl Trace {
         }
     }
 
-    /// The same for the lines about an observation.
+    /// Adds the lines that describe an observation to the timeline, if the run records one.
     pub(crate) fn narrate(&self, observation: &Observation<'_>) {
         let Some(mut story) = self.story() else { return };
         for line in story.narrator.lines(observation) {

@@ -63,7 +63,8 @@ pub(crate) async fn settle(world: &World, elections: Duration) {
     }
 }
 
-/// Lets a learner vote if no other member may. Operators may have counted on members that never started.
+/// Gives a learner the role `Any` if no member has that role, so that at least one member may vote. The simulated
+/// operators may have left that role only to members that never started.
 async fn keep_one_candidate(world: &World, state: &State) {
     let with_role =
         |role| state.members.present().find(|(_, member)| member.role == role).map(|(node, _)| node);

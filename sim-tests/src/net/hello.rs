@@ -46,7 +46,8 @@ impl Party {
         self.endpoint.newest.min(other.endpoint.newest) < versions::MEMBERS
     }
 
-    /// The content of its hello. A plain one shows less.
+    /// Returns what this node tells about itself in the handshake. On an unencrypted connection (`is_plain`) it sends
+    /// neither its key nor its address, and claims the first version.
     pub(super) fn introduction(&self, is_plain: bool) -> Introduction {
         let identity = self.services.peers.identity();
         if is_plain {
@@ -81,12 +82,13 @@ impl Party {
         Err(format!("node {} admitted node {}, {objection}", self.place, other.place))
     }
 
-    /// Whether this node cannot know the other one yet.
-    fn is_behind(&self, other: &Self, newest: &State) -> bool {
+    /// Whether this node lags behind `committed`, which justifies a refused connection with `other`. That is so if its
+    /// state has an older version or lacks `other`, or if its binary is too old for the cluster.
+    fn is_behind(&self, other: &Self, committed: &State) -> bool {
         let view = self.services.cluster.view();
         let state = view.state();
-        let lacks_member = newest.members.are_known() && state.members.get(NodeId(other.place)).is_none();
-        state.version() < newest.version() || lacks_member || self.endpoint.newest < newest.version()
+        let lacks_member = committed.members.are_known() && state.members.get(NodeId(other.place)).is_none();
+        state.version() < committed.version() || lacks_member || self.endpoint.newest < committed.version()
     }
 }
 
@@ -140,7 +142,7 @@ impl Net {
         self.parties().iter().map(|party| party.introduction(false)).collect()
     }
 
-    /// A node here that would accept a connection of a stranger.
+    /// Returns the first node that would accept a connection from `stranger`, if there is one.
     pub(crate) fn would_admit(&self, stranger: &Introduction) -> Option<Place> {
         let parties = self.parties();
         let admits = |party: &&Party| party.services.peers.admit(stranger).is_ok();

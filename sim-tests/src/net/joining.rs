@@ -26,7 +26,7 @@ pub(crate) enum NotJoined {
 }
 
 impl Net {
-    /// Asks the member at one of the addresses in the token.
+    /// Asks the member at `address` to admit `machine` to the cluster, with the invitation in `token`.
     pub(crate) async fn join(
         &self,
         token: &JoinToken,
@@ -106,7 +106,8 @@ impl Net {
     }
 }
 
-/// Member and machine prove to each other that they know the secret of an invitation.
+/// Checks that the hash which the joining machine has `shown` is the one that the member has `known` for the
+/// invitation. This stands for the exchange in which both prove that they know its secret.
 fn check_secret(known: Result<SecretHash, JoinRefusal>, shown: SecretHash) -> Result<(), JoinRefusal> {
     if known == Ok(shown) {
         return Ok(());

@@ -17,6 +17,7 @@ pub enum Latency {
 }
 
 impl Latency {
+    /// The longest latency that a message can have.
     pub fn most(self) -> Duration {
         Duration::from_millis(match self {
             Self::Lan => 2,

@@ -38,8 +38,9 @@ pub(super) fn check_reply(request: &[u8], reply: &PeerReply, bytes: &[u8], known
     }
 }
 
-/// Checks the content of a call. A released call may have the fields of its first version even if the receiver is
-/// older: a node refuses a call that it does not know, and some callers rely on that.
+/// Fails unless a binary that knows versions up to `known` can read the content of a call. A released call is checked
+/// against at least the version that introduced it: an older node refuses a call that it does not know, and some
+/// callers rely on that.
 fn check_call(root: Root, content: &[u8], known: u32) -> Result<(), String> {
     let released_in =
         SCHEMA.roots.get(&root.to_string()).map(|call| call.since).filter(|since| *since <= RELEASED);
@@ -72,7 +73,8 @@ pub(super) struct Tap {
 }
 
 impl Tap {
-    /// `None` if the receiver has the newest binary.
+    /// Creates a tap for messages of the type `root`, whose receiver knows versions up to `known`. Returns `None` if
+    /// the receiver has the newest binary, because there is nothing to check then.
     pub(super) fn new(root: Root, known: u32) -> Option<Self> {
         let mut frames = Frames::with_limits(0, 4_096);
         frames.trust();

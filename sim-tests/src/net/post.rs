@@ -57,8 +57,10 @@ impl Post {
         }
     }
 
+    /// Sets the rules of a fault. If they replace earlier rules, it delivers the messages that were held or delayed.
     pub(super) fn begin(&mut self, fault: u64, rules: Vec<Rule>) {
-        if self.rules.begin(fault, rules) {
+        let had_rules = self.rules.begin(fault, rules);
+        if had_rules {
             self.release();
         }
     }

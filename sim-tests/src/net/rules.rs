@@ -243,7 +243,7 @@ impl Rules {
 }
 
 impl Rule {
-    /// Makes the round trip between any two of these nodes so much longer.
+    /// Returns the rules that add `longer` to the round trip between any two of `nodes`, half in each direction.
     pub fn round_trips(nodes: &[Place], longer: Duration) -> Vec<Self> {
         let pairs = nodes.iter().flat_map(|from| nodes.iter().map(move |to| (*from, *to)));
         let links = pairs.filter(|(from, to)| from != to);
@@ -255,6 +255,7 @@ impl Rule {
         others.flat_map(|other| [Self::Rate(node, other, bytes), Self::Rate(other, node, bytes)]).collect()
     }
 
+    /// Whether this rule applies to messages between two places, in either direction.
     fn affects(&self, one: Place, other: Place) -> bool {
         match *self {
             Self::Cut(from, to)

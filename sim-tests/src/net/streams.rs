@@ -277,6 +277,7 @@ impl Net {
 }
 
 impl Part {
+    /// The direction of this message: `Call` from the reader to the node, and `Answer` from the node to the reader.
     fn leg(&self) -> Leg {
         match self {
             Self::Taken { .. } | Self::Left => Leg::Call,
@@ -298,6 +299,7 @@ impl Inner {
         !self.lines.contains_key(&call)
     }
 
+    /// Opens the node's end of a stream. Its window, the number of items that may be unread, is a random power of two.
     fn open_writer(&mut self, call: u64) {
         let window = 1 << self.post.rng.random_range(0..=WINDOW_LOG_MAX);
         if let Some(line) = self.lines.get_mut(&call) {

@@ -30,6 +30,7 @@ impl Inner {
     /// Sends a call between nodes, or its reply.
     pub(super) fn send_for_call(&mut self, call: u64, way: Way, parcel: Parcel) {
         self.post.send(way, parcel);
+        // While the message crosses a slow link, the call counts as making progress, and does not time out.
         if let Some(arrival) = self.post.connection_free_at(&way)
             && let Some(Waiting::Peer(waiting)) = self.waiting.get_mut(&call)
         {
@@ -37,6 +38,8 @@ impl Inner {
         }
     }
 
+    /// Returns the time until which a call between nodes, or its reply, crosses a slow link. The caller counts that
+    /// time as progress.
     pub(super) fn moves_until(&self, call: u64) -> Option<Instant> {
         match self.waiting.get(&call)? {
             Waiting::Peer(waiting) => waiting.moves_until,

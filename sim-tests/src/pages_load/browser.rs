@@ -33,6 +33,7 @@ pub(crate) struct Browser {
 }
 
 impl Browser {
+    /// Creates a browser without an open page, and adds a slot for it to the shared list of open pages.
     pub(super) fn new(shared: &Browsers, load: &PagesLoad, seed: u64) -> Self {
         let mut rng = SmallRng::seed_from_u64(seed);
         let is_slow = rng.random_bool(load.slow_odds);

@@ -51,7 +51,7 @@ pub struct PagesLoad {
 }
 
 impl PagesLoad {
-    /// Six runs in ten have no browsers.
+    /// Generates the load of a run. Six runs in ten have no browsers.
     pub(crate) fn draw(seed: u64) -> Self {
         let mut rng = SmallRng::seed_from_u64(seed);
         if rng.random_bool(0.6) {

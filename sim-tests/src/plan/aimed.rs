@@ -8,7 +8,7 @@ use crate::faults::{self, Swarm};
 /// Added to the seed, so that these choices differ from those of the underlying plan.
 const AIMED: u64 = 0xa13e;
 
-/// Changes half of the plans that have faults.
+/// Adds a few faults that aim at rare events to half of the plans. A plan without faults stays as it is.
 pub(super) fn add(mut plan: Plan) -> Plan {
     let mut rng = SmallRng::seed_from_u64(plan.seed ^ AIMED);
     if plan.schedule.is_empty() || rng.random_bool(0.5) {

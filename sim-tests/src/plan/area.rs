@@ -92,7 +92,7 @@ impl Area {
         round.nth(position(seed)).expect("the shares fill a round")
     }
 
-    /// Its number of seeds in each round.
+    /// How many seeds of each round belong to this area. A round is a block of consecutive seeds that covers all areas.
     pub(crate) fn share(self) -> usize {
         match self {
             Self::Scenarios | Self::FaultyScenarios => scenario::NAMES.len(),

@@ -142,7 +142,8 @@ pub(super) fn with_tokens(plan: Plan) -> Plan {
     }
 }
 
-/// Two of five servers are learners, and every second fault is about them.
+/// Changes a plan to five servers, of which two are learners. Every second fault becomes one that partitions the leader
+/// and the learners from the other voters.
 pub(super) fn with_learners(mut plan: Plan) -> Plan {
     for planned in plan.schedule.iter_mut().skip(1).step_by(2) {
         planned.fault = Fault::Read(ReadFault::ReadsBesideLearners);
@@ -184,6 +185,7 @@ fn timing(rng: &mut SmallRng, moment: Moment) -> Timing {
     timing
 }
 
+/// The clients of variables in a narrow plan. They share three variables, and `moment` decides how busy they are.
 fn load(moment: Moment) -> Load {
     let (clients, think_ms) = match moment {
         Moment::Truncation | Moment::Install | Moment::Snapshot | Moment::Clock => (3, 150),
@@ -281,10 +283,12 @@ fn lrps(moment: Moment) -> LrpLoad {
     }
 }
 
-/// Only plans about restarts get an operator who restarts nodes. In all plans, guardians may outlive their nodes.
+/// Chooses the nodes whose guardian is a separate service, and so outlives its node. Only plans about restarts also get
+/// an operator who restarts nodes.
 fn restarts(seed: u64, moment: Moment) -> RestartLoad {
     match moment {
         Moment::Restarts => {
+            // `services` has one bit for each node, so the seed selects an arbitrary subset.
             let services = if seed.is_multiple_of(3) { seed } else { RestartLoad::ALL_NODES };
             RestartLoad { services, operators: 1, think_max: Duration::from_secs(4) }
         }
@@ -296,7 +300,8 @@ fn restarts(seed: u64, moment: Moment) -> RestartLoad {
     }
 }
 
-/// Only plans about updates get this load. A third of them has no faults, and there each update must follow its plan.
+/// Generates the clients that update LRPs, which only plans about updates have. A third of those runs is calm: it has
+/// no faults, and each update must do what its preview has predicted.
 fn rollouts(seed: u64, moment: Moment) -> RolloutLoad {
     if moment != Moment::Updates {
         return RolloutLoad::default();

@@ -18,8 +18,9 @@ use crate::{
     workload::Load,
 };
 
-/// Three servers and three workers, as the packages install them, with no clients but those of a scenario.
-/// At the end one of its backups becomes a new cluster.
+/// Returns the plan that runs the scenario `name` without faults. It has three servers and three workers, set up as the
+/// packages install them. Beside the scenario, only a client that saves backups runs. At the end, one backup is
+/// restored as a new cluster.
 pub(super) fn exact(seed: u64, name: &str) -> Plan {
     let plan = narrow::draw(seed, Moment::Read);
     let cells = CellLoad { zones: 2, memory_mb: 1_000, disk_mb: 1_000, containers: 60 };
@@ -41,7 +42,8 @@ pub(super) fn exact(seed: u64, name: &str) -> Plan {
     }
 }
 
-/// The same cluster under random faults. It takes snapshots often, so that nodes also load their state from those.
+/// Like [`exact`], but with random faults and without backups. Nodes take snapshots often, so that they also load their
+/// state from snapshots.
 pub(super) fn faulty(seed: u64, name: &str) -> Plan {
     let plan = exact(seed, name);
     let narrow = narrow::draw(seed, Moment::Read);

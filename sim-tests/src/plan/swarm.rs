@@ -152,6 +152,8 @@ pub(super) fn draw_background(seed: u64) -> Plan {
     plan
 }
 
+/// Generates the load on variables: the number of clients, the number of variables that they share, and their longest
+/// pause between calls.
 fn load(rng: &mut SmallRng) -> Load {
     Load {
         clients: rng.random_range(2..=6),

@@ -13,8 +13,9 @@ use crate::{
 /// Added to the seed, so that these choices differ from those of the underlying plan.
 const VOLUMES: u64 = 0x701e;
 
-/// Two thirds of the plans are narrow. The others add volumes to a plan that combines everything, except the
-/// loads that need tokens, their own specs, old binaries, new clusters, other members, or cells to themselves.
+/// Generates a plan with clients of volumes. About two thirds are narrow plans, which have few other clients. The rest
+/// adds volumes to a plan with mixed loads, unless that changes the members. The loads of tokens, specs, versions,
+/// backups and updates are always turned off.
 pub(super) fn draw(seed: u64) -> Plan {
     let mut rng = SmallRng::seed_from_u64(seed ^ VOLUMES);
     let combined = if seed.is_multiple_of(3) { Some(swarm::draw_background(seed)) } else { None };

@@ -17,7 +17,7 @@ use crate::{
 /// Added to the seed, so that these choices differ from those of the underlying plan.
 const WORKERS: u64 = 0x3012;
 
-/// A narrow plan. Few workers share the work, so that each fault finds some.
+/// Generates a narrow plan about workers. It has few workers, so that each fault hits one that has work.
 pub(super) fn draw(seed: u64) -> Plan {
     let mut rng = SmallRng::seed_from_u64(seed ^ WORKERS);
     let workers = WorkerLoad {

@@ -24,10 +24,10 @@ pub(crate) fn load(seed: u64, more: Option<(String, String)>) -> Arc<Specs> {
     )
 }
 
-/// The paths and texts of the files.
+/// Returns the path and the content of each spec file.
 ///
-/// The cluster stores both, comments included. So a change of either would give every seed other events, and
-/// two paths keep their old names.
+/// The cluster stores paths and contents, comments included, so changing either changes the events of every seed. That
+/// is why the two `beyond` paths are not named after their sources.
 pub(crate) fn files(seed: u64) -> [(String, String); 4] {
     let drawn = draw(DRAWN, &mut SmallRng::seed_from_u64(seed));
     let drawn_control = draw(DRAWN_CONTROL, &mut SmallRng::seed_from_u64(seed ^ CONTROL));

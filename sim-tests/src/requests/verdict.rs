@@ -29,6 +29,8 @@ pub(crate) fn check(requests: &Requests, oracle: &Oracle, end: &View) {
     }
 }
 
+/// Checks the ids of the `stored` requests against what the client was told. After a success there must be exactly the
+/// returned id, after a rejection none, and after an unknown outcome at most one.
 fn check_request_is_stored(asked: &Asked, stored: &[RequestId]) -> Result<(), String> {
     let holds = match (&asked.start, stored) {
         (Start::Done(told), [id]) => *told == id.to_string(),

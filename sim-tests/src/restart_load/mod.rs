@@ -35,7 +35,8 @@ impl RestartLoad {
     /// The value of `services` that gives every node a guardian service.
     pub(crate) const ALL_NODES: u64 = u64::MAX;
 
-    /// Six runs in ten have such guardians, and one in ten has operators.
+    /// Generates the load of a run. In six runs of ten, all or some guardians are separate services, which outlive
+    /// their nodes. One run in ten has an operator who restarts nodes.
     pub(crate) fn draw(seed: u64) -> Self {
         let mut rng = SmallRng::seed_from_u64(seed);
         let services = match rng.random_range(0..10) {

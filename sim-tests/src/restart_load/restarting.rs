@@ -156,7 +156,7 @@ pub(crate) async fn restart(world: &World, node: Place, how: &Restart) {
     }
 }
 
-/// Stops a node for good, as after SIGTERM, and starts it after a while. Its instances end.
+/// Shuts a node down as SIGTERM does, which ends its instances, and starts it again after `down`.
 pub(crate) async fn leave(world: &World, node: Place, down: Duration) {
     let machines = &world.machines;
     let (Some(incarnation_no), Some(started)) = (machines.incarnation_of(node), Started::of(world, node))

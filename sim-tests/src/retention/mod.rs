@@ -43,7 +43,8 @@ pub struct RetentionLoad {
 }
 
 impl RetentionLoad {
-    /// Half of the runs keep all finished requests.
+    /// Generates the limits on the number and the age of finished requests, and the clients. At least half of the runs
+    /// have no limits.
     pub(crate) fn draw(seed: u64) -> Self {
         let mut rng = SmallRng::seed_from_u64(seed);
         let is_on = rng.random_bool(0.5);
@@ -115,7 +116,7 @@ impl Reader {
         }
     }
 
-    /// Changes one of the settings, to a value that no run reaches.
+    /// Changes the age limit or the size limit of the archive. The new limit is so high that no run reaches it.
     async fn change_setting(&mut self) {
         let (name, value) = match self.rng.random() {
             true => ("archive_days", self.rng.random_range(1..=30)),

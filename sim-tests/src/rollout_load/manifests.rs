@@ -44,7 +44,7 @@ pub(super) fn draw(rng: &mut SmallRng, guid: &str, mark: &str, load: &RolloutLoa
     manifest
 }
 
-/// Generates a manifest with a good version, and rules that such a version always meets.
+/// Generates a manifest whose update always succeeds: its program works, and meets the rules of the update.
 pub(super) fn draw_calm(rng: &mut SmallRng, guid: &str, mark: &str, load: &RolloutLoad) -> Value {
     let (program, health) = good_program(rng, mark);
     let mut manifest = manifest(guid, mark, rng.random_range(0..=load.memory_mb_max), program, health);
@@ -79,12 +79,15 @@ fn good_program(rng: &mut SmallRng, mark: &str) -> (Value, Value) {
     if rng.random_bool(0.3) {
         return (run("serve", &[], mark), Value::Null);
     }
+    // `page` starts to listen after its first argument, in ms. It stops after the second, or never if that is 0.
     (run("page", &[rng.random_range(0..=LATE_MS_MAX), 0], mark), health(rng))
 }
 
 /// The action and the health check of a program that crashes at once or late, never listens, or stops listening.
 fn faulty_program(rng: &mut SmallRng, mark: &str) -> (Value, Value) {
     let late = rng.random_range(1..CRASHES_WITHIN_MS);
+    // The arguments of `work` are its duration in ms and its exit code. Those of `page` are the ms until it listens,
+    // and for how long it listens (0 is for ever).
     match rng.random_range(0..5) {
         0 => (run("quits", &[], mark), Value::Null),
         1 => (run("missing", &[], mark), Value::Null),

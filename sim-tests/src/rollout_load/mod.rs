@@ -237,6 +237,7 @@ impl RolloutClient {
         }
     }
 
+    /// Sometimes makes a call conditional on the version of the LRP that this client has seen last. Calm runs never do.
     fn maybe_conditional(&mut self, guid: &str, call: Call) -> Call {
         let has_condition = !self.load.is_calm && self.rng.random_bool(IF_MATCH_ODDS);
         match self.known.get(guid) {

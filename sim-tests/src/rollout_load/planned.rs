@@ -163,7 +163,8 @@ fn unplaced(state: &State, guid: &ProcessGuid) -> impl Iterator<Item = u32> {
     unplaced.map(|(key, _)| key.index)
 }
 
-/// The healthy ordinary instance of each index.
+/// Returns the running instance of each index of an LRP. It ignores the other records of an index, and omits indexes
+/// whose instance does not run.
 fn instances(state: &State, guid: &ProcessGuid) -> BTreeMap<u32, InstanceKey> {
     let healthy = state.lrps.groups_of(guid).filter_map(|(key, group)| {
         let actual = group.instance.as_ref().filter(|actual| actual.is_running())?;

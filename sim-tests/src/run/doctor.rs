@@ -53,12 +53,14 @@ pub(super) async fn examine(world: &World) {
     }
 }
 
-/// The findings that the simulator does not cause on purpose. Also checks that the doctor finds what faults have left.
+/// Runs the doctor, and returns the findings that the simulator has not caused. Also reports a violation if the doctor
+/// misses a problem that faults have left.
 async fn findings(world: &World) -> Vec<Finding> {
     let statuses = statuses(world).await;
     let now = UtcTime::from_unix_nanos(world.machines.oracle.committed_state().log_time().0);
     let mut found = doctor::findings(&statuses.iter().collect::<Vec<_>>(), now);
     if !statuses.is_empty() {
+        // The doctor must report a wrong clock only if the offset is well above its threshold.
         for problem in left_by_faults(world, 2 * AHEAD_MIN) {
             if found.iter().all(|finding| finding.code != problem) {
                 world.machines.oracle.violated(NAME, format!("it misses {problem:?}, and finds {found:?}"));

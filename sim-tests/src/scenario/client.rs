@@ -56,6 +56,7 @@ impl<'a> Client<'a> {
         let rng = SmallRng::seed_from_u64(cluster.rng.borrow_mut().random());
         let name = case.name();
         let mut variables = cluster.variables.borrow().clone();
+        // A scenario writes `$n` for the name of its case, and `$issuer` for the URL of the identity provider.
         variables.insert("n".to_owned(), name.clone());
         variables.insert("issuer".to_owned(), provider::URL.to_owned());
         Self { cluster, name, rng, variables, headers: HeaderMap::new(), server: None, matched: 0 }

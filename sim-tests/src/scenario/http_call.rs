@@ -13,8 +13,8 @@ use crate::net::{Item, Net, Opened, Place};
 /// The longest wait for a response, and for the end of a stream.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Sends a request, and reads the whole response. A body that is not JSON becomes a string. That of an unfinished
-/// stream ends with `(open)` or `(broken)`.
+/// Sends a request, and reads the whole response. A body that is not JSON becomes a string. If a stream is still open
+/// at the deadline, `(open)` is appended to its body, and `(broken)` if it breaks.
 pub(super) async fn call(net: &Net, node: Place, request: Request<Bytes>) -> anyhow::Result<Response<Value>> {
     let opened =
         net.open(node, request, PATIENCE).await.map_err(|_| anyhow!("node {node} does not respond"))?;

@@ -53,6 +53,7 @@ impl ProcessLog {
         self.lock().iter().filter(is_wanted).map(|entry| entry.words.clone()).collect()
     }
 
+    /// Marks the process with this identity as no longer running. Its entry stays in the log.
     fn end(&self, identity: &str) {
         for entry in self.lock().iter_mut() {
             entry.running.take_if(|running| running == identity);

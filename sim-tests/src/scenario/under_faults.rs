@@ -52,6 +52,7 @@ impl Cluster {
         let _ = timeout(time_of(parts), join_all(cases)).await;
     }
 
+    /// Runs the statements of a case after `delay` without checking their results, and then removes its LRPs.
     async fn play(&self, case: &Case, delay: Duration) {
         sleep(delay).await;
         let mut client = Client::new(self, case);

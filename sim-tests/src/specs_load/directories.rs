@@ -19,8 +19,9 @@ pub(crate) struct Directory {
 }
 
 impl Directories {
-    /// Without seeding all nodes have the same files, and the cluster has no specs until a client pushes
-    /// some. With seeding each node has its own. Panics if the specs are wrong.
+    /// Creates the spec directory of each node. With `load.is_seeded`, each node has files of its own, which it offers
+    /// to a new cluster. Otherwise all nodes have the same specs, and the cluster has none until a client pushes some.
+    /// Panics if the specs are invalid.
     pub(crate) fn new(nodes: u64, specs_seed: u64, load: &SpecLoad, workers: WorkerLoad) -> Self {
         if !load.is_seeded {
             let specs = specs::load(specs_seed, workers.specs());

@@ -19,7 +19,8 @@ const PATH: &str = "marked.yaml";
 const PREFIX: &str = "mark-";
 const NODES_MAX: usize = 3;
 
-/// All files of a version, sorted by path: those of the run, and the marked one.
+/// Returns the files of one version of the specs, sorted by path: the run's common files, and one that is generated
+/// from `mark` and so identifies the version.
 pub(crate) fn files(specs_seed: u64, mark: &str) -> Vec<SpecFile> {
     let marked = (PATH.to_owned(), text(mark));
     let mut files: Vec<SpecFile> = specs::files(specs_seed)

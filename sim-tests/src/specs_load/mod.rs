@@ -60,7 +60,8 @@ pub struct SpecLoad {
 }
 
 impl SpecLoad {
-    /// In a fifth of the runs the nodes give the cluster no specs. Half of the runs have no such clients.
+    /// Generates the load of a run. In a fifth of the runs, nodes do not give their specs to a new cluster. Half of the
+    /// runs have no clients that push specs.
     pub(crate) fn draw(seed: u64) -> Self {
         let mut rng = SmallRng::seed_from_u64(seed);
         let has_clients = rng.random_bool(0.5);

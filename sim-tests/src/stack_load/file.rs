@@ -55,6 +55,7 @@ impl StackFile {
             self.migration =
                 Migration { revision, millis: rng.random_range(100..6_000), fails: mistake == 3 };
         }
+        // Each of these options is toggled with some probability.
         self.is_database_renamed ^= rng.random_bool(0.2);
         self.has_database_spool ^= rng.random_bool(0.25);
         self.has_two_replicas ^= rng.random_bool(0.2);
@@ -103,6 +104,7 @@ impl StackFile {
 impl Service {
     const NEVER_HEALTHY: u32 = 1_000_000;
 
+    /// Returns the definition of this service in the compose file, with `program` as its entrypoint.
     fn keys(self, program: &str) -> Value {
         json!({
             "image": "app:1",

@@ -175,7 +175,7 @@ impl StackClient {
         }
     }
 
-    /// Begins a rollback through the API, so that the leader plans it.
+    /// Begins a rollback as the web UI does: through the API, so that the leader plans it.
     async fn roll_back_in_browser(&mut self, client: &Client) -> Result<(), Error> {
         let mut rollback = ComposeRollback::default();
         let shown = client.compose_project(STACK).await?;

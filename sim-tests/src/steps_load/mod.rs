@@ -23,10 +23,12 @@ use crate::{calls::Call, console, pipelines::PipelineClient};
 /// The request types of the pushed files. Each may start those before it.
 const PUSHED: [&str; 3] = ["part", "whole", "outer"];
 
+/// Generates the path and the YAML of a steps file for each request type in `PUSHED`. Each may start the types before
+/// it.
 pub(crate) fn files(specs_seed: u64) -> Vec<(String, String)> {
     let mut rng = SmallRng::seed_from_u64(specs_seed);
     let is_v5 = false;
-    let file = |(at, name)| (format!("{name}.yaml"), file::draw(&mut rng, &PUSHED[..at], is_v5));
+    let file = |(position, name)| (format!("{name}.yaml"), file::draw(&mut rng, &PUSHED[..position], is_v5));
     PUSHED.iter().enumerate().map(file).collect()
 }
 
@@ -83,7 +85,8 @@ async fn change_retention(client: &mut PipelineClient) {
     }
 }
 
-/// The root of a request with a process that a later incarnation has adopted.
+/// Finds a running process that one incarnation of a node has started and a later one has adopted. Returns the root of
+/// its request.
 fn with_adopted_try(client: &PipelineClient) -> Option<RequestId> {
     let state = client.state();
     client.shared.world.machines.processes.running().into_iter().find_map(|process| {

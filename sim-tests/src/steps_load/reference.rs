@@ -22,8 +22,10 @@ const TRIES: RangeInclusive<usize> = 3..=20;
 /// The variables that generated files set.
 const VARIABLES: [&str; 4] = ["a", "E", "F", "item"];
 
+/// Generates the steps file of a seed, without the keys whose outcome depends on time or on machines.
 pub(crate) fn file(seed: u64) -> File {
-    let mut file = File { name: format!("{PREFIX}{seed}"), ..generator::generate(&mut Dice(seed), false) };
+    let is_calm = false;
+    let mut file = File { name: format!("{PREFIX}{seed}"), ..generator::generate(&mut Dice(seed), is_calm) };
     reduce_options(&mut file.options);
     file.steps.iter_mut().chain(&mut file.finally).for_each(reduce);
     file
@@ -37,6 +39,7 @@ pub(super) fn generate(rng: &mut SmallRng) -> String {
     };
     let seed = iter::repeat_with(|| rng.random()).find(is_small).expect("the seeds do not end");
     let text: String = file(seed).texts().into_values().collect();
+    // Each process gets the seed as its first argument, because the seed decides what the process does.
     text.replace(&format!("run: [{PROGRAM}, "), &format!("run: [{PROGRAM}, '{seed}', "))
 }
 
@@ -68,6 +71,7 @@ fn reduce(step: &mut Step) {
     reduce_options(&mut step.options);
     step.wait = step.wait.map(|wait| wait / SPEED);
     if let Some(each) = &mut step.each {
+        // A step without items runs on every machine. It gets two fixed items instead.
         each.items.get_or_insert(Expression::Range(2));
         // Otherwise timing would decide which items start before a failure.
         if each.fails_fast && !step.continues {
@@ -82,6 +86,8 @@ fn reduce(step: &mut Step) {
     }
 }
 
+/// Removes the options that depend on time or on the cluster: the timeout, the long grace period, secrets, and all
+/// defaults except `dir`.
 fn reduce_options(options: &mut Options) {
     options.timeout = None;
     options.defaults.retain(|key, _| *key == "dir");

@@ -33,8 +33,8 @@ const OMITTED: [&str; 16] = [
     "user",
 ];
 
-/// One line for each command of an entry. It is about the objects that the command names, or else about those that
-/// the entry has changed.
+/// Returns a timeline line for each command of a log entry. The subjects of a line are the objects that its command
+/// names. If it names none, they are the subjects of the `effects` of the entry.
 pub(super) fn of_entry(committed: &Committed, effects: &[Line]) -> Vec<Line> {
     let changed: Vec<String> = effects.iter().flat_map(|line| line.subjects.clone()).collect();
     let commands = committed.commands.iter().zip(&committed.sent);
@@ -102,6 +102,7 @@ impl Summary {
         }
     }
 
+    /// Adds `field=text` to the summary. If the field holds the name of an object, that name also becomes a subject.
     fn add_text(&mut self, field: &str, text: String) {
         if text.is_empty() {
             return;

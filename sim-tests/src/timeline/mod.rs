@@ -61,8 +61,8 @@ impl Line {
         Self { at: Duration::ZERO, topic, subjects, text }
     }
 
-    /// Whether one of the words names a subject of this line. A word with a digit may also be a part of the subject: it
-    /// is an id, or the name of a scenario's case, which the names of that case's objects contain.
+    /// Whether one of `words` is a subject of this line. A word that looks like an id also matches if it is only a part
+    /// of a subject, because the objects of a scenario's case contain the name of that case.
     fn is_about_any(&self, words: &[&str]) -> bool {
         let is_id = |word: &str| word.len() >= 4 && word.starts_with(char::is_alphabetic) && has_digit(word);
         let names = |word: &str, subject: &str| subject == word || (is_id(word) && subject.contains(word));
@@ -79,9 +79,10 @@ impl Timeline {
         self.lines.push(Line { at, ..line });
     }
 
-    /// The faults, nodes and leaders, and the lines about the objects that this text names. If it names none, the
-    /// result has all objects, and the storage of the nodes in the text. For a text about leaders or voters, it has
-    /// the storage of all nodes instead.
+    /// Returns the lines that are relevant to `text`, such as the message of a violation. Lines about faults, nodes and
+    /// leaders are always kept. If `text` names objects, the lines about those are added. Otherwise, if it mentions the
+    /// leader or the voters, the storage lines of all nodes are added. Any other text adds the lines about all objects,
+    /// and the storage lines of the nodes that it names.
     pub fn about(&self, text: &str) -> Self {
         let is_separator = |c: char| !c.is_ascii_alphanumeric() && !"-_.".contains(c);
         let mut words: Vec<&str> = text.split(is_separator).map(|word| word.trim_matches('.')).collect();

@@ -92,6 +92,8 @@ impl RequestNames {
         self.line(key.request, text)
     }
 
+    /// Remembers a new request, and returns the line about its creation. The subjects of its lines are the type of its
+    /// root request, the ids of its ancestors, and its own id.
     fn add(&mut self, created: &Arc<CreateRequest>, parent: Option<RequestId>) -> Line {
         let id = created.id;
         let inherited = parent.and_then(|parent| self.0.get(&parent)).map(|parent| parent.subjects.clone());

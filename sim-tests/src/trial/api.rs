@@ -49,7 +49,8 @@ impl ApiCall {
         Err(format!("{} {} gets no response", self.method, self.path))
     }
 
-    /// Calls the leader once. The caller sees the effect in the state, and otherwise calls again.
+    /// Calls the leader once, and ignores the response. The caller polls the state for the effect, and calls again if
+    /// it is missing.
     pub(super) async fn send_to_leader(&self, world: &World) {
         if let Some(leader) = world.machines.leader() {
             self.attempt(world, leader).await;

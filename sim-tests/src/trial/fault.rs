@@ -39,7 +39,8 @@ pub enum FaultKind {
 }
 
 impl FaultKind {
-    /// Some outages are longer than the default grace period of steps, and some are shorter than a lease.
+    /// The range from which the duration of such a fault is chosen. Some outages are longer than the default grace
+    /// period of steps, and some are shorter than a lease.
     fn duration_ms(self) -> Range<u64> {
         match self {
             Self::Crash | Self::Restart => 1_000..5_000,

@@ -121,7 +121,8 @@ impl TrialRun {
         (result, report.timeline.for_users())
     }
 
-    /// Runs in a world whose servers have just booted.
+    /// Sets up the cluster, runs the work of the trial on it, and stores the result. The servers of `world` must just
+    /// have booted.
     pub(crate) async fn play(&self, world: &World, trace: &Arc<Trace>) {
         let rng = SmallRng::seed_from_u64(self.seed ^ TRIAL);
         let result = match self.run_work(RunContext { world, trace, run: self, rng }).await {

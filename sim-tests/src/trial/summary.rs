@@ -162,6 +162,7 @@ impl TrialSummary {
 }
 
 impl OutageSummary {
+    /// Adds the outage of one run to the running mean and the maximum. A run without an outage is not counted.
     fn add(&mut self, outage: Duration) {
         if outage.is_zero() {
             return;

@@ -172,7 +172,8 @@ pub(crate) fn install(world: &World, node: Place, newest: u32, loss: Loss) {
     world.boot_later(node, REPLACED_WITHIN);
 }
 
-/// Gives a node the choice of its operator about the next version. An old binary has no such call.
+/// Tells a node when to raise the cluster version, as its operator would. Does nothing on an old binary, which lacks
+/// that call.
 pub(crate) async fn choice(world: &World, node: Place, choice: UpgradeChoice) {
     if !has_old_program(world, node) {
         // If its disk has failed, the node stops by itself.

@@ -71,7 +71,8 @@ pub(super) fn lrp(rng: &mut SmallRng, guid: &str, kind: Kind, volume: &str, cell
     manifest
 }
 
-/// Generates a task that mounts a volume. Its annotation is the mark by which `wishes_are_done_once.rs` knows it.
+/// Generates a task that mounts a volume. The invariant in `wishes_are_done_once.rs` identifies the task by its
+/// annotation.
 pub(crate) fn task(rng: &mut SmallRng, volume: &str) -> Value {
     let guid = format!("backup-{}", rng.random::<u64>());
     let millis = rng.random_range(50..2_000).to_string();

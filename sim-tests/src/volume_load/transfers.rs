@@ -58,6 +58,7 @@ impl Transfers for SimTransfers {
         .boxed()
     }
 
+    /// Deletes the data that this node has staged for transfers that are over.
     fn sweep<'a>(
         &'a self,
         is_over: &'a (dyn Fn(u128) -> bool + Sync),

@@ -80,6 +80,7 @@ fn lies(state: &State, liar: Place) -> Vec<HostReport> {
     lies
 }
 
+/// Returns a false report which says that a try has succeeded.
 fn completed(TryId { request, job, try_no, epoch, .. }: TryId) -> HostReport {
     let report = TryReport {
         end: TryEnd::Complete,

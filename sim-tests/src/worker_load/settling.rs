@@ -65,6 +65,7 @@ pub(crate) async fn settle(world: &World, joining: JoinHandle<()>) {
     }
 }
 
+/// Whether a worker is connected, and the cluster regards its current incarnation as available.
 fn is_back(world: &World, state: &State, worker: Place) -> bool {
     let link = world.machines.link(worker).filter(|link| *link.is_connected().borrow());
     let record = state.record(NodeId(worker)).filter(|record| record.is_available());
@@ -95,8 +96,8 @@ fn refresh_known_servers(world: &World, worker: Place) {
     }
 }
 
-/// Removes a worker by force, and gives up its volumes. A pinned instance, or one without another cell, may hold up a
-/// drain for ever.
+/// Removes a worker by force, and gives up its volumes. A drain might never end, because an instance may be pinned to
+/// the worker or fit on no other cell.
 async fn revoke(world: &World, node: NodeId) {
     for through in world.serving() {
         let remove = WorkersCommand::Remove { node, revoke: true, lose_volumes: true };

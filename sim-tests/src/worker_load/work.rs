@@ -94,9 +94,11 @@ fn steps(rng: &mut SmallRng, machine_name: &str) -> Value {
     json!({ "steps": steps })
 }
 
-/// The body that starts a request of `placed.yaml`. `name` is that of some machine.
+/// Generates the body of a call that starts a request of `placed.yaml`. `name` is the name of a machine, and becomes
+/// the arg `host`.
 pub(super) fn request(rng: &mut SmallRng, name: &str) -> Value {
     let mut args = json!({ "role": if rng.random_bool(0.5) { "db" } else { "web" }, "host": name });
+    // Each of the five jobs gets the arguments of a random command, without the name of its program.
     for job in ["a", "b", "c", "d", "e"] {
         args[job] = command(rng)[1..].join(" ").into();
     }
@@ -126,7 +128,7 @@ pub(super) fn lrp(rng: &mut SmallRng, guid: &str, is_system: bool) -> Value {
     manifest
 }
 
-/// Generates a task with a selector. Its annotation is the mark by which `wishes_are_done_once.rs` knows it.
+/// Generates a task with a selector. The invariant in `wishes_are_done_once.rs` identifies the task by its annotation.
 pub(super) fn task(rng: &mut SmallRng) -> Value {
     let guid = mark(rng);
     let ms = rng.random_range(20..1_500).to_string();

@@ -37,7 +37,7 @@ struct Inner {
 }
 
 impl MachineClock {
-    /// Right clocks, for a world that begins at `start`.
+    /// Creates a wall clock and a monotonic clock without any error, for a world that begins at `start`.
     pub(super) fn new(start: Instant) -> Self {
         Self {
             start,
@@ -64,6 +64,7 @@ impl MachineClock {
     /// Sets the rate of the monotonic clock, in thousandths. At 0 it does not advance.
     pub(super) fn set_rate(&self, rate: u32) {
         let inner = &mut *self.lock();
+        // The clock continues from its present reading, so that the new rate does not apply to the past.
         inner.read = inner.monotonic();
         inner.since = Instant::now();
         inner.rate = rate;

@@ -49,7 +49,8 @@ impl Conditions {
     /// Whether an incarnation is healthy, and is not shutting down.
     pub(crate) fn is_working(&self, incarnation: Incarnation) -> bool {
         let record = self.state.record(incarnation.node);
-        let is_current = record.is_some_and(|it| it.incarnation == incarnation && !it.leaving && !it.lost);
+        let is_current =
+            record.is_some_and(|record| record.incarnation == incarnation && !record.leaving && !record.lost);
         is_current && self.healthy.contains(&incarnation)
     }
 
@@ -159,6 +160,7 @@ impl World {
             && machine.clock.has_right_rate()
     }
 
+    /// Returns the time on the wall clocks of the servers, or `None` if they disagree.
     fn common_wall_clock(&self) -> Option<Timestamp> {
         let mut readings = self.machines.net.nodes().map(|node| self.machines.machine(node).clock.wall());
         let first = readings.next()?;

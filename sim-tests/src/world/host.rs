@@ -27,7 +27,8 @@ pub(super) struct Host {
 }
 
 impl Host {
-    /// The seed decides the delays, if the node gets slow.
+    /// Creates the host that runs the `tasks` of a node. `seed` decides the random delays while a fault makes the node
+    /// slow.
     pub(super) fn new(node: Place, tasks: LocalSet, seed: u64) -> Self {
         Self {
             node,

@@ -99,7 +99,7 @@ impl Machine {
         self.identity().clone().expect("the machine is a worker")
     }
 
-    /// Changes the file of a worker, and returns its new content. Panics on a server.
+    /// Changes the stored identity of a worker, and returns the new one. Panics on a server.
     pub(crate) fn change_identity(&self, change: impl FnOnce(&mut WorkerIdentity)) -> WorkerIdentity {
         let mut identity = self.identity();
         let identity = identity.as_mut().expect("the machine is a worker");

@@ -121,7 +121,8 @@ impl Machines {
         Arc::clone(by_place.get(&node).expect("every node has a machine"))
     }
 
-    /// Makes a machine that of a node. Returns `false` if another machine has this id.
+    /// Registers `machine` under the id `node`, as a worker or as a server. Returns `false` if another machine has this
+    /// id.
     pub(super) fn add(&self, node: Place, machine: Arc<Machine>) -> bool {
         let disk = Arc::clone(&machine.disk);
         let is_worker = machine.is_worker();

@@ -109,7 +109,8 @@ pub(super) struct ResolvingTransport {
 }
 
 impl ResolvingTransport {
-    /// `None` if the run does not use names.
+    /// Wraps the transport `inner`, so that `node` resolves a name before each new connection. Returns `None` if the
+    /// run does not simulate the name server.
     pub(super) fn new(machines: &Arc<Machines>, node: Place, inner: &Arc<dyn Transport>) -> Option<Self> {
         let uses_names = machines.names.lock().lookups.is_some();
         if !uses_names {

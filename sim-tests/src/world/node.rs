@@ -339,6 +339,8 @@ impl NodeParts {
         Watcher { node: self.node, incarnation_no: self.incarnation_no, machines: Arc::clone(&self.machines) }
     }
 
+    /// Reports that the node could not start, with the whole chain of causes. The oracle treats that as a violation
+    /// unless a fault explains it.
     fn report_failed_start(&self, error: &(dyn std::error::Error + 'static)) {
         let causes = std::iter::successors(Some(error), |error| error.source());
         let reason = causes.map(ToString::to_string).collect::<Vec<_>>().join(": ");
@@ -559,6 +561,7 @@ struct RandomAuthorities(Arc<SimEntropy>);
 
 impl Authorities for RandomAuthorities {
     fn make(&self, former: Option<&Authority>, now: Timestamp) -> Authority {
+        // Nothing in the simulator parses certificates or keys, so 32 random bytes stand for each.
         let draw = || -> Bytes { (0..4).flat_map(|_| self.0.u64().to_le_bytes()).collect() };
         let certificate = draw();
         Authority {

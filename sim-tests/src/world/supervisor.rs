@@ -142,8 +142,8 @@ impl World {
         self.drop_crashed_tasks();
     }
 
-    /// Drops the tasks of nodes that were struck, for as long as the world exists. Starts nodes again that
-    /// may stop by themselves.
+    /// Drops the tasks of each node that crashes, and restarts those nodes that are marked for a restart. Runs for as
+    /// long as the world exists.
     pub(super) async fn reap_crashed_nodes(self) {
         loop {
             self.machines.struck.notified().await;

@@ -13,7 +13,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The cleaner waits this long for a response.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// Resumes and approves for as long as the world exists.
+/// Resumes every paused request and approves every job that awaits an approval, for as long as the world exists.
 pub(crate) async fn clean(world: World) {
     loop {
         let state = world.machines.oracle.committed_state();

@@ -80,7 +80,8 @@ impl TrialInput {
 }
 
 impl FileKind {
-    /// A file of no known kind counts as a spec, because the linter explains best what it lacks.
+    /// Guesses the kind of a file from its top-level keys. A file of no known kind counts as a spec, because the linter
+    /// explains best what it lacks.
     fn of(path: &Path) -> Result<Self, TrialError> {
         let text = read_text(path)?;
         let keys = top_level_keys(&text);

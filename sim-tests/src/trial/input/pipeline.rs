@@ -192,6 +192,7 @@ impl<'a> Collector<'a> {
         self.missing_outputs.extend(missing.map(|output| (name.to_owned(), Arc::clone(output))));
     }
 
+    /// Remembers `step` if it sleeps for too long to be simulated. A duration that cannot be evaluated here is ignored.
     fn add_sleep(&mut self, step: &Step, duration: &Template) {
         let text = duration.render(&self.scope).ok();
         let wait = text.and_then(|text| Wait::try_from(Arc::from(text)).ok());
@@ -247,14 +248,15 @@ impl<'a> Collector<'a> {
         outputs
     }
 
+    /// Registers a stand-in plugin for `job_type`, unless the type is built in. `sets` has the args that its jobs set.
     fn add_plugin(&mut self, job_type: &Arc<str>, sets: JsonMap) {
         if !self.built_in_types.contains(job_type) {
             self.programs.plugins.entry(Arc::clone(job_type)).or_default().extend(sets);
         }
     }
 
-    /// Renders a selector, and adds machines that match it. `None` also if it reads an item or an output. The stand-in
-    /// file must then list the machines.
+    /// Evaluates the selector of a step, and adds machines that match it to the layout. Returns `None` if there is no
+    /// selector, or if it depends on an item or an output. In the latter case the stand-in file must list the machines.
     fn add_selector(&mut self, labels: Option<&Data>) -> Option<Selector> {
         let selector = labels?.render_selector(&self.scope).ok()?;
         self.layout.add_machines(&selector);

@@ -124,7 +124,8 @@ fn with_mentioned_files(path: &Path) -> Result<Vec<SpecFile>, TrialError> {
     Ok(files.into_iter().collect())
 }
 
-/// Each spec in the same directory with its data, and the names that it defines.
+/// Reads each spec in the directory of `path`, and skips unreadable ones. Returns the names that each defines, and its
+/// files.
 fn neighbours_of(path: &Path) -> Vec<(BTreeSet<String>, Vec<SpecFile>)> {
     let parent = Path::new(".").join(path.parent().unwrap_or(path));
     let entries = fs::read_dir(parent).into_iter().flatten().flatten();
@@ -167,7 +168,7 @@ fn add_mentions(tree: &Tree, names: &mut BTreeSet<String>) {
     }
 }
 
-/// A scalar, or those of a list.
+/// Returns the value of a scalar, or the scalar items of a list.
 fn scalars(tree: &Tree) -> impl Iterator<Item = &str> {
     let items = match &tree.value {
         Value::List(items) => &items[..],

@@ -135,6 +135,8 @@ impl RequestAnalysis<'_> {
     }
 
     fn explain_timeout(&self, request: RequestId, error: &str) -> Finding {
+        // A child request is reported as the step that has started it, unless that is the implicit group of a file with
+        // `finally`.
         let group = self.history.parent(request).filter(|job| self.name(*job) != GUARDED);
         match group {
             Some(job) => self.about_step(FindingKind::TimedOut, job, "timed out", error, RAISE_TIMEOUT),
@@ -175,7 +177,8 @@ impl RequestAnalysis<'_> {
         self.about_step(kind, *job, &format!("{what_happened}, so {consequence}"), error, advice)
     }
 
-    /// The advice for a step that only one machine can run, so that its own retries do not help.
+    /// Returns advice if a step is bound to one machine, so that its own retries do not help. That is the case if it
+    /// has a workspace, or runs on every machine.
     fn advice_for_placement(&self, job: JobRef) -> Option<Advice> {
         let (request, _) = job;
         let workspace = self.frame(request).map(|frame| frame.workspace);
@@ -211,6 +214,7 @@ impl RequestAnalysis<'_> {
         runs_command && is_short && self.fault.is_some_and(FaultKind::spares_processes)
     }
 
+    /// Returns a finding if the failed job belongs to the request of the trial, and its step has `continue_on_error`.
     fn explain_tolerated(&self, failure: &JobFailure) -> Option<Finding> {
         let JobFailure { job, error, .. } = failure;
         let (request, _) = *job;

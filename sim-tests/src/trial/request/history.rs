@@ -195,6 +195,7 @@ impl RequestHistory {
 
     fn record_exit(&mut self, process: &Process, end: Option<End>) {
         self.running.remove(&process.try_id());
+        // A stand-in exits with this code only if it fails by itself, and not because of a fault.
         if end == Some(End::Exited(EXIT_FAILED)) {
             self.causes.entry(process.try_id()).or_insert(FailureCause::Program);
         }
