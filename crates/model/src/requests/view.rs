@@ -131,6 +131,7 @@ impl LiveRequest {
 
 /// The work of a request's owner: tries that are not placed, and all retries that wait.
 impl LiveRequest {
+    /// Whether `owner` owns this request, and has a job of it to run or to retry.
     pub fn has_work_for(&self, owner: Incarnation) -> bool {
         let tally = self.tally();
         let is_paused = self.control.paused.is_some();
@@ -138,7 +139,8 @@ impl LiveRequest {
         self.progress.owner == Some(owner) && (tally.running_on_owner() > 0 || will_retry)
     }
 
-    /// The jobs with work, in the order of the chain.
+    /// Returns the jobs that the owner has to act on, in the order of the chain: those between two tries, and those
+    /// that run on the owner itself.
     pub fn work(&self) -> Vec<JobPlace> {
         self.chain()
             .places()
@@ -196,7 +198,7 @@ impl LiveRequest {
         jobs.filter_map(|(place, (spec, job))| self.awaited(place, spec, job))
     }
 
-    /// `None` if the job does not wait for a decision.
+    /// Describes the approval that a job waits for, or returns `None` if it does not wait for one.
     pub(super) fn awaited<'a>(
         &self,
         place: JobPlace,
@@ -216,7 +218,8 @@ impl LiveRequest {
         ended && !self.is_failing(job)
     }
 
-    /// Whether a running try has to stop under any owner.
+    /// Whether a running try has to stop whichever node owns the request: the request was stopped, or the try is
+    /// overdue.
     fn has_to_stop(&self, job: &Job) -> bool {
         let is_stopped = self.progress.stopped_at.is_some();
         mutant!("overdue-not-passed-on", return is_stopped);
@@ -225,7 +228,7 @@ impl LiveRequest {
 }
 
 impl State {
-    /// The placed ones among the tries of [`Self::running_under`].
+    /// Returns those tries of [`Self::running_under`] that `host` runs because they were placed on it.
     pub fn placed_under(&self, host: Incarnation) -> impl Iterator<Item = RunningTry<'_>> {
         let hands_over = self.hands_over(host);
         let placed = self.requests.placed_on(host.node).filter(move |(runner, ..)| *runner == host);
@@ -248,6 +251,7 @@ impl State {
         runs.then(|| self.running((owner, request, job), self.hands_over(owner)))
     }
 
+    /// Returns the tries that `owner` has to run, from the request `first` on.
     fn running_from(&self, owner: Incarnation, first: RequestId) -> impl Iterator<Item = RunningTry<'_>> {
         let hands_over = self.hands_over(owner);
         let running = self.requests.indexes.running.range((owner, first, FIRST_JOB)..);
@@ -302,7 +306,8 @@ impl LiveRequests {
         })
     }
 
-    /// The wait of one job of an incarnation's requests between two tries.
+    /// Returns until when a job waits for its next try. Returns `None` if it does not wait, or if the wait is not
+    /// indexed under `owner`.
     pub fn retry_wait(&self, owner: Incarnation, request: RequestId, job: JobId) -> Option<RetryWait> {
         let live = self.get(&request)?;
         let (_, row) = live.job(job)?;

@@ -49,7 +49,7 @@ pub enum SecretsEvent {
     KeysChanged(Arc<KeyIds>),
 }
 
-/// Refuses the first name without a secret.
+/// Fails with the first of these names for which no secret exists.
 pub(crate) fn require<'a>(
     secrets: &Secrets,
     mut names: impl Iterator<Item = &'a SecretName>,

@@ -133,7 +133,8 @@ impl Secrets {
         self.iter().filter(|(_, secret)| !ids.contains(&secret.key)).count()
     }
 
-    /// The keys that a member must have at this log time.
+    /// Returns the keys that a member must have at the log time `now`: the current key, and each earlier one that is
+    /// still in use or has been unused for less than [`RETIRED_KEY_KEPT`].
     pub fn needed_keys(&self, now: Timestamp) -> impl Iterator<Item = KeyId> {
         let earlier = self.keys.iter().flat_map(|keys| &keys.earlier);
         let needed =

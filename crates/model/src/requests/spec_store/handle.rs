@@ -50,7 +50,8 @@ pub(crate) fn push(state: &State, at: Timestamp, push: &PushSpecs) -> Decision {
     append(state, at, id, files.collect(), push.by.clone())
 }
 
-/// Whether the files that a push replaces are still those that its sender saw.
+/// Whether the files of `project` are the same in the current version as in `expected`, the version that the sender of
+/// a push saw. Returns false if `expected` has been dropped from the store, because it cannot be compared.
 fn has_only_foreign_changes(store: &SpecStore, expected: Option<SpecsId>, project: Option<&str>) -> bool {
     let seen = expected.and_then(|id| store.version(id)).map(|seen| &**seen);
     let is_dropped = expected.is_some() && seen.is_none();

@@ -89,7 +89,8 @@ impl SpecStore {
         version.files.iter().map(move |file| (&file.path, text(&file.text)))
     }
 
-    /// The files of one project, or of none: each path as it was pushed, and the text.
+    /// Returns the path, as it was pushed, and the text of each file of `project`. `None` selects the files that belong
+    /// to no project.
     pub fn files_of<'a>(
         &'a self,
         version: &'a VersionRecord,
@@ -195,7 +196,7 @@ impl SpecStore {
         Ok(())
     }
 
-    /// Counts the uses of texts, which are not in the rows.
+    /// Inserts the loaded versions again to count how often each text is used. The rows do not store these counts.
     pub(crate) fn finish_load(&mut self) -> Result<(), LoadError> {
         for version in std::mem::take(&mut self.versions).into_iter().map(|(_, version)| version) {
             let number = version.number;

@@ -47,7 +47,8 @@ impl ArgType {
         }
     }
 
-    /// The value in this type. Forms and `spinc` send only strings, so a string may hold any type as JSON.
+    /// Converts a value to this type, or returns `None` if it does not fit. Forms and `spinc` send only strings, so a
+    /// string is parsed as JSON if another type is wanted.
     fn convert(self, value: &JsonText) -> Option<JsonText> {
         match (self, value.to_value()) {
             (Self::String, Value::Number(_) | Value::Bool(_) | Value::Array(_) | Value::Object(_)) => {

@@ -77,7 +77,8 @@ impl Step {
         self.transfers.as_ref().map_or(&[], |transfers| &transfers.inputs)
     }
 
-    /// Passes the artifact of its last try to the steps that need it, however that try has ended.
+    /// Adds the artifact of this step's last try to the outputs in `report`, if another step reads it. It does not
+    /// matter whether the try has succeeded.
     pub(crate) fn pass_on_artifact(&self, report: &mut TryReport) {
         let is_read = self.outputs.contains(ARTIFACT);
         if is_read && let Some(blob) = &report.artifact {
@@ -87,9 +88,11 @@ impl Step {
 }
 
 impl StepRun {
-    /// Each step of `inputs` with its archives, in the order of its items. A step that has not run has none.
+    /// Returns each step that the key `inputs` names, with the blob ids of its artifacts in the order of its items. An
+    /// input step that has not run has no artifacts.
     pub fn inputs(&self) -> impl Iterator<Item = (&Arc<str>, Vec<BlobId>)> {
-        let inputs: &[Arc<str>] = if self.skipped == Ok(false) { self.step.inputs() } else { &[] };
+        let will_run = self.skipped == Ok(false);
+        let inputs: &[Arc<str>] = if will_run { self.step.inputs() } else { &[] };
         inputs.iter().map(|step| {
             let output = self.scope.outputs.get(&*format!("{step}.{ARTIFACT}"));
             (step, output.map(blobs_in).unwrap_or_default())

@@ -85,10 +85,12 @@ struct Quotes {
 }
 
 impl Quotes {
-    /// Whether `json` ends inside a string. It must continue the text of the previous call.
+    /// Whether `json` ends inside a string literal. Scanning resumes where the previous call stopped, so `json` must
+    /// begin with the text of that call.
     fn are_open_after(&mut self, json: &str) -> bool {
         while let Some(byte) = json.as_bytes().get(self.read) {
             self.are_open ^= *byte == b'"';
+            // A backslash escapes the next byte, which may be a quote.
             self.read += if *byte == b'\\' { 2 } else { 1 };
         }
         self.are_open

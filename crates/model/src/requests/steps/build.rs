@@ -89,6 +89,7 @@ impl StepsBuilder {
         Ok(BuildProgress::Done(Box::new(BuiltRequest { request_type, args, chain, policy, specs: None })))
     }
 
+    /// Checks these steps, and the inner steps of each one that is sure to run.
     fn check_all(&mut self, steps: &[Step]) -> Result<(), BuildError> {
         for step in steps {
             let is_sure_to_run = self.check(step).map_err(StepError::in_step(step))?;

@@ -89,7 +89,8 @@ impl StepTry<'_> {
 }
 
 impl StepRun {
-    /// The path of each cache, by its full name.
+    /// Returns the path of each cache by its name. If a name has expressions, the key is a JSON list of the declared
+    /// name and the rendered one.
     ///
     /// # Errors
     /// The expression in a name fails.

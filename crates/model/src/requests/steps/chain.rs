@@ -206,11 +206,13 @@ impl Frame {
         job_type.into()
     }
 
-    /// Whether an expression has its value before any step of this frame has run, and there is time to compute it.
+    /// Whether an expression can be evaluated before any step of this frame has run: all values that it reads are
+    /// known, and enough of the evaluation budget is left.
     pub(super) fn can_evaluate_now(&self, expression: &Expression, scope: &Scope) -> bool {
         !scope.budget.is_low()
             && expression.references().iter().all(|path| match path[0] {
                 "args" => true,
+                // These frames have only one step, so the outputs that it reads come from outside the frame.
                 "steps" => matches!(self.shape, FrameShape::Single | FrameShape::Each { .. }),
                 other => scope.others.contains_key(other),
             })
@@ -218,7 +220,8 @@ impl Frame {
 }
 
 impl Step {
-    /// Whether it is quick to see that these args make its `if` false.
+    /// Whether the step's `if` reads only args, and is false for these. Returns false if the `if` is expensive to
+    /// evaluate.
     pub(crate) fn is_skipped_with(&self, args: &JsonMap) -> bool {
         self.condition.as_ref().is_some_and(|condition| {
             let scope = Scope { args: args.clone(), budget: Budget::quick(), ..Scope::default() };

@@ -53,18 +53,20 @@ impl ImageBuild {
     }
 
     pub fn default_name(request_type: &str, step: &str) -> String {
-        // Long names of both still fit into a reference.
+        // Truncate both names, so that the result fits into an image reference.
         let both = format!("{request_type:.100} {step:.100}").to_ascii_lowercase();
         let words = both.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty());
         Vec::from_iter(words).join("-")
     }
 
+    /// Checks that `name` is a valid repository name in the cluster's image store, without a tag or a digest.
     pub fn check_name(name: &str) -> Result<(), StepError> {
         let image = format!("{}/{name}", Image::STORE).parse::<Image>();
         let is_valid = image.is_ok_and(|image| image.repository == name);
         if is_valid { Ok(()) } else { Err(StepError::BuildName(name.to_owned())) }
     }
 
+    /// Rejects a path that is empty, absolute, or the address of a remote repository.
     pub fn check_path(path: &str) -> Result<(), StepError> {
         if path.is_empty() || path.starts_with('/') || path.starts_with("git@") || path.contains("://") {
             return Err(StepError::BuildPath(path.to_owned()));

@@ -276,9 +276,11 @@ impl Frame {
         }
     }
 
-    /// The item of a job.
+    /// Returns the item that a job of an `each` runs for. In other frames, returns the item of the innermost `each`
+    /// around the frame.
     pub fn item(&self, job: JobPlace) -> Option<&JsonText> {
         match &self.shape {
+            // Job 0 is the `noop` before the items.
             FrameShape::Each { items, .. } => items.get((job.0 as usize).checked_sub(1)?),
             _ => self.item.as_ref(),
         }
@@ -368,7 +370,8 @@ impl Step {
         })
     }
 
-    /// Whether it, or a step inside it, has an image or services. `has_default`: whether its group or file has an image.
+    /// Whether this step or an inner one runs in an image, builds an image, or has services. `has_default` says whether
+    /// it inherits an image from its group or file.
     fn needs_images(&self, has_default: bool) -> bool {
         let has_image = has_default || self.environment.image.is_some();
         match &self.action {
@@ -395,7 +398,8 @@ impl Step {
         format!("{}.{output}", self.output_name()).into()
     }
 
-    /// What it does, in the words of the file.
+    /// Returns the label for the step's action: its key in the spec file, such as `run`, or the job type or request
+    /// type that it calls.
     pub fn called(&self) -> &str {
         match &self.action {
             Action::Script(_) | Action::Program(_) => "run",

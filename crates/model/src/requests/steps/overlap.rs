@@ -79,7 +79,8 @@ impl Frame {
 }
 
 impl Step {
-    /// Who uses the workspace during this step; `None` if nobody does. In a group, the work user outranks containers.
+    /// Returns whether a container or the host's work user accesses the workspace during this step, or `None` if
+    /// neither does. A group counts as the work user if any of its steps does.
     fn workspace_user(&self, inherits_image: bool, is_old_host: bool) -> Option<WorkspaceUser> {
         let has_image = inherits_image || self.environment.image.is_some();
         let is_container = match &self.action {
@@ -90,6 +91,7 @@ impl Step {
             action if action.has_process() => self.called() == CONTAINER_JOB || action.is_build(),
             _ => return None,
         };
+        // On an old host, the work user delivers inputs and caches to the workspace, even for a container.
         let gets_files = !self.inputs().is_empty() || self.caches.values().any(|path| !path.starts_with('/'));
         let needs_work_user = !is_container || (gets_files && is_old_host);
         Some(if needs_work_user { WorkspaceUser::WorkUser } else { WorkspaceUser::Container })

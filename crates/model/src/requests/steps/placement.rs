@@ -97,8 +97,8 @@ impl Frame {
         Ok((needs, sharing))
     }
 
-    /// What a step needs of its host beside a slot. `None` unless the step or its workspace has a key of version 5 or
-    /// later, or a stored image.
+    /// Returns what a step needs from its host in addition to a free slot. Returns `None` unless the step or its
+    /// workspace uses a spec key of version 5 or later, or an image from the cluster's store.
     fn demand(&self, step: &Step, scope: &Scope) -> Option<Demand> {
         let needs_v6 = self.environment.umask.is_some() || step.v6_key().is_some();
         let mut demand = match self.workspace {

@@ -23,7 +23,7 @@ pub struct StepResources {
 }
 
 impl StepResources {
-    /// One of the keys that are set.
+    /// Returns the name of one spec key that these resources set.
     pub(super) fn key(&self) -> &'static str {
         match self {
             Self { memory_mb: 1.., .. } => "memory_mb",
@@ -32,7 +32,8 @@ impl StepResources {
         }
     }
 
-    /// Adds what they need of a host that other steps may share.
+    /// Adds these resources to the requirements for a host. Other steps may share the host, so `peak_mb` is the memory
+    /// of the largest one.
     pub(super) fn add_to(&self, demand: &mut Demand) {
         demand.needs_cell = true;
         demand.peak_mb = demand.peak_mb.max(self.memory_mb);

@@ -80,13 +80,16 @@ pub fn check_network(name: &str) -> Result<(), StepError> {
 }
 
 impl StepRun {
-    /// Takes the place of a try that must not run. Its machine gets nothing but the reason, and reports that.
+    /// Returns an empty placeholder for a try that must not run. The machine that gets it learns only `reason`, and
+    /// reports that as the error.
     pub(crate) fn refused(name: Arc<str>, reason: &StepError) -> Self {
         let (scope, files, workspace, owns_workspace, cache_user) = Default::default();
         let step = Step::new(name, Action::Program(Vec::new()));
         Self { step, skipped: Err(reason.to_string()), scope, files, workspace, owns_workspace, cache_user }
     }
 
+    /// Whether the step is skipped. Evaluates its `if`, unless that was already decided when the try was assigned.
+    ///
     /// # Errors
     /// Its `if` has no boolean value.
     pub fn is_skipped(&self) -> Result<bool, StepError> {
@@ -96,7 +99,8 @@ impl StepRun {
         }
     }
 
-    /// Evaluates a copy; `None` if that takes more than a moment.
+    /// Calls `evaluate` on a copy of this run that has a small evaluation budget. Returns `None` if it exceeds the
+    /// budget.
     pub fn evaluate_if_cheap<T>(&self, evaluate: impl FnOnce(&mut Self) -> T) -> Option<T> {
         let mut run = self.clone();
         run.scope.budget = Budget::quick();
@@ -104,7 +108,8 @@ impl StepRun {
         run.scope.budget.is_within_limit().then_some(result)
     }
 
-    /// The secrets that it needs. Defaults do not count for steps that run no process of the user.
+    /// Returns the secrets that the step needs. Returns `None` if it is skipped or runs no process of the user, even if
+    /// it has inherited secrets as defaults.
     pub fn secret_refs(&self) -> Option<&SecretRefs> {
         let needs_no_secrets = match &self.step.action {
             _ if self.step.has_job_type(COMPOSE_UP) => false,
@@ -118,6 +123,7 @@ impl StepRun {
     /// The network that its container joins, unless an expression fails.
     pub(crate) fn network(&self) -> Option<String> {
         let environment = &self.step.environment;
+        // A cloned scope has a fresh evaluation budget.
         let scope = &self.scope.clone();
         match &self.step.action {
             Action::Script(_) | Action::Program(_) if environment.image.is_some() => {

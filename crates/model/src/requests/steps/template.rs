@@ -100,7 +100,8 @@ impl Template {
         })
     }
 
-    /// Renders it with the strings that `insert` returns. `insert` gets the string so far, and the next expression.
+    /// Renders the template, and replaces each expression with the string that `insert` returns for it. `insert` also
+    /// gets the output so far.
     pub(super) fn render_with(
         &self,
         mut insert: impl FnMut(&str, &Expression) -> Result<String, StepError>,

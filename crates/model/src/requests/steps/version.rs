@@ -115,7 +115,8 @@ impl Step {
         }
     }
 
-    /// Whether it, or a step inside it, has an image of the cluster's store, as far as `scope` tells.
+    /// Whether this step or an inner one uses an image from the cluster's store, judging by the values that `scope`
+    /// already has. `default` is the image of its group or file.
     pub(super) fn has_stored_image(&self, default: Option<&Template>, scope: &Scope) -> bool {
         // Values that are not known yet become empty.
         let render_known =
@@ -126,6 +127,7 @@ impl Step {
         is_stored || self.inner().iter().any(|inner| inner.has_stored_image(inherited, scope))
     }
 
+    /// Returns the first spec key of this step that needs version 6, without those of inner steps.
     pub(super) fn v6_key(&self) -> Option<&'static str> {
         first_set([
             ("cache: ${{ … }}", !self.cache_names.is_empty()),

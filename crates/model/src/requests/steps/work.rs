@@ -204,13 +204,14 @@ impl<'a> StepTry<'a> {
         StepRun { step, skipped, scope, files, workspace, owns_workspace, cache_user }
     }
 
-    /// Evaluates [`Self::is_skipped`] for a worker, which should not get the values and secrets of a skipped step.
-    /// `None` leaves the `if` to the machine that starts the try. Assignments must be quick, so that is the result for
-    /// a server, and for an expensive `if`.
+    /// Decides in advance whether the step is skipped, so that a worker does not get the values and secrets of a
+    /// skipped step. Returns `None` if the machine that starts the try has to evaluate the `if` itself. That is so if
+    /// it is a server, or if the `if` is too expensive for an assignment, which must be quick.
     fn decide_skip_for_worker(&self) -> Option<Result<bool, StepError>> {
         let worker = self.state.workers.get(self.live.runs_on(self.job)?.node)?;
         let condition = match &self.step.condition {
             Some(condition) if worker.newest >= versions::V5 => condition,
+            // Without an `if`, or for a worker before version 5, the decision is always made here.
             _ => return Some(self.is_skipped()),
         };
         let scope = Scope { budget: Budget::quick(), ..self.scope.clone() };
@@ -224,6 +225,7 @@ impl<'a> StepTry<'a> {
         worker.is_none_or(|worker| worker.newest >= version)
     }
 
+    /// Whether the container of this step may own the files of its workspace.
     fn owns_workspace(&self) -> bool {
         let uses_container = self.environment.image.is_some()
             || self.step.called() == CONTAINER_JOB
@@ -336,7 +338,8 @@ impl<'a> StepTry<'a> {
         Ok(environment)
     }
 
-    /// The request whose directory the try shares. Apply fails a step whose workspace is lost.
+    /// Returns the request whose workspace directory this try shares, if any. A lost workspace needs no handling here,
+    /// because the state machine fails such a step.
     fn workspace(&self) -> Option<RequestId> {
         let holder = self.live.workspace_holder()?;
         let host = self.live.host(self.job)?;

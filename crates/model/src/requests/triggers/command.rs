@@ -137,6 +137,7 @@ pub enum TriggerEvent {
 }
 
 impl TriggerCommand {
+    /// Whether the command has a natural key that makes repeats harmless, so that it needs no session.
     pub(crate) fn has_natural_key(&self) -> bool {
         match self {
             Self::Declare { .. } | Self::NoteIncident { .. } => true,

@@ -209,9 +209,9 @@ impl<'a> End<'a> {
         })
     }
 
-    /// Returns the loss of a node whose incident opens now, if that loss has fired no trigger before. A node that has
-    /// shut down counts as lost only if it stays away while pinned work waits for it. A loss that a drain has held back
-    /// counts if it outlasts the hold.
+    /// If `event` opens an incident about a node whose loss has not fired any trigger yet, returns that loss. This
+    /// happens in two cases: the node has shut down and stays away while an instance is pinned to it, or a drain has
+    /// held back its alerts and the node is still lost afterwards.
     fn of_late_loss(state: &State, event: &Event) -> Option<Self> {
         let Event::Trigger(TriggerEvent::Incident { name, reason: Some(_) }) = event else { return None };
         if state.triggers.incidents.contains_key(name) {
@@ -226,7 +226,8 @@ impl<'a> End<'a> {
         counts_as_lost.then(|| lost.with_planned_work(state, occasions::of_node(state, node)))
     }
 
-    /// Returns a pending start for each trigger that this end fires, except those that also follow its cause.
+    /// Returns a pending start for each trigger that this end fires. If another incident has caused this one, leaves
+    /// out the triggers that also fire for that cause.
     fn starts(&self, state: &State) -> Vec<PendingStart> {
         let mut waiting = self.waiting_triggers(state);
         if let Some(cause) = &self.cause
@@ -241,6 +242,7 @@ impl<'a> End<'a> {
             .collect()
     }
 
+    /// Returns the names of the unpaused triggers whose `after` matches this end.
     fn waiting_triggers<'s>(&self, state: &'s State) -> Vec<&'s Arc<str>> {
         let mut names = Vec::new();
         for subject in self.subjects(state) {

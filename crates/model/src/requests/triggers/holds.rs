@@ -53,7 +53,7 @@ pub(crate) fn begin(state: &State, at: Timestamp, node: NodeId, secs: u32) -> Ev
     Event::Trigger(TriggerEvent::AlertsHeld(Arc::new(holds)))
 }
 
-/// Ends the hold of a node; `None` if it has none now.
+/// Returns the event that stops holding back the alerts of a node, or `None` if they are not held back.
 pub(crate) fn end(state: &State, at: Timestamp, node: NodeId) -> Option<Event> {
     let is_held = state.triggers.alerts_held_until(node, at).is_some();
     // A hold of zero seconds ends now.

@@ -65,7 +65,7 @@ pub struct IncidentReason {
 }
 
 impl IncidentReason {
-    /// Truncates long strings.
+    /// Creates a reason, and truncates both strings to `REASON_BYTES_MAX`.
     pub fn new(summary: &str, description: &str) -> Self {
         let truncate = |text: &str| text[..text.floor_char_boundary(REASON_BYTES_MAX)].into();
         Self {
@@ -112,7 +112,7 @@ impl Triggers {
         self.incidents.iter()
     }
 
-    /// Whether the leader has to look for problems.
+    /// Whether the leader has to look for problems: an incident is open, or a trigger waits for a problem or a node.
     pub fn needs_problem_checks(&self) -> bool {
         let has_kind = |kind: &str| {
             let next = self.by_subject.get_next(&(Arc::from(kind), Arc::default()));
@@ -219,7 +219,8 @@ impl IncidentWatch {
     }
 }
 
-/// What the message about the end of an incident says, if its subject is gone instead of back.
+/// Returns the message for an incident that ends without a recovery, because its LRP was removed or stopped, or one of
+/// its nodes is gone. Returns `None` for a real recovery.
 pub(super) fn why_gone(state: &State, name: &str, reason: &IncidentReason) -> Option<String> {
     let summary = &reason.summary;
     if let Some(guid) = name.strip_prefix("lrp/") {

@@ -202,7 +202,8 @@ pub(crate) struct Head {
 }
 
 impl TriggerSource {
-    /// `None` for other triggers, and if this machine lacks the zone.
+    /// Returns the schedule of a cron trigger. Returns `None` for other triggers, and if this machine does not know the
+    /// time zone.
     pub fn schedule(&self) -> Option<Schedule> {
         match self {
             Self::Cron { cron, zone, .. } => Schedule::new(cron, zone).ok(),
@@ -217,7 +218,8 @@ impl Trigger {
         self.last.filter(|last| last.ended.is_none()).map(|last| last.request)
     }
 
-    /// The time at which the scheduler has to act.
+    /// Returns when the scheduler has to act on this trigger. Returns `None` while it is paused, or waits for its
+    /// running request to end.
     fn wakes_at(&self) -> Option<Timestamp> {
         let waits = matches!(self.when, TriggerSource::Cron { overlap: Overlap::Wait, .. })
             && self.running().is_some();

@@ -32,13 +32,14 @@ pub fn of_cluster(state: &State, nodes: &[NodeId]) -> Option<String> {
     nodes.iter().find_map(|node| of_node(state, *node)).or_else(|| restore(state, |_| true))
 }
 
+/// Describes an unfinished restore whose subject passes `is_wanted`, if there is one.
 fn restore(state: &State, is_wanted: impl Fn(&BackupSubject) -> bool) -> Option<String> {
     let mut restores = state.backups.open_jobs().filter(|job| job.kind == BackupJobKind::Restore);
     let job = restores.find(|job| is_wanted(&job.subject))?;
     Some(format!("a restore of {}", job.subject.described()))
 }
 
-/// A message with its occasion.
+/// Appends the planned work that may explain an alert to its message, as in `TEXT, during a drain of node db-1`.
 pub fn mention(text: &str, occasion: Option<String>) -> String {
     match occasion {
         None => text.to_owned(),

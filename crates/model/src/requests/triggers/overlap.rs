@@ -41,7 +41,8 @@ pub(crate) fn overlapped_by_retry(state: &State, policy: &RequestPolicy) -> Opti
     state.triggers.get(schedule_of_retry(state, policy)?)?.running()
 }
 
-/// Returns the schedule whose request this policy retries, if its requests must not overlap.
+/// If `policy` belongs to the retry of a request that a schedule started, and that schedule forbids overlapping
+/// requests, returns the name of the schedule.
 fn schedule_of_retry<'a>(state: &State, policy: &'a RequestPolicy) -> Option<&'a Arc<str>> {
     let is_retried_root = policy.retry_of.is_some() && policy.parent.is_none();
     if !is_retried_root {

@@ -189,7 +189,7 @@ impl Schedule {
         }
     }
 
-    /// A warning if the schedule does not have the intervals that its steps suggest.
+    /// Returns a warning if the schedule does not run at the even intervals that a cron step such as `*/15` suggests.
     pub fn interval_warning(&self) -> Option<String> {
         if let Some(field) = self.overstepped {
             return Some(format!(

@@ -43,7 +43,8 @@ impl Delivery {
 }
 
 impl Trigger {
-    /// Records a call of its webhook. Anybody can call without a proof, so only the newest such call stays.
+    /// Records a delivery to this trigger's webhook. Anybody can send one without knowing the secret, so only the
+    /// newest unauthenticated delivery is kept.
     pub(super) fn note(&mut self, delivery: Delivery) {
         self.deliveries.retain(|earlier| !(earlier.is_unproved() && delivery.is_unproved()));
         self.deliveries.insert(0, delivery);

@@ -178,7 +178,7 @@ impl Evaluation<'_> {
         if holds == is_or { Ok(value) } else { self.value(right, role) }
     }
 
-    /// A chain such as `0 < x <= 5`.
+    /// Evaluates a chain of comparisons such as `0 < x <= 5`, and stops at the first one that is false.
     fn compare(&mut self, first: &Expr<'_>, links: &[(&CompareOpKind, &Expr<'_>)]) -> Result<Value, Fault> {
         let mut a = self.value(first, Role::Operand)?;
         for (operator, next) in links {
@@ -205,7 +205,8 @@ impl Evaluation<'_> {
         truth(&self.value(tree, Role::Condition)?)
     }
 
-    /// An operand of `~`, where an `if` without `else` may add nothing.
+    /// Evaluates an operand of the concatenation operator `~`. An `if` without `else` gives an empty string if its
+    /// condition is false.
     fn text(&mut self, tree: &Expr<'_>) -> Result<String, Fault> {
         match tree {
             Expr::IfExpr(choice) if choice.false_expr.is_none() => {

@@ -203,7 +203,8 @@ fn select(list: &Value, path: &str, args: &[Value], wanted: bool, budget: &Budge
     Ok(if has_field == Some(false) && !args.is_empty() { Value::UNDEFINED } else { kept.into() })
 }
 
-/// The `attribute` of each element.
+/// Returns the keys by which `sort` and `unique` compare the elements of a list: the field that the argument
+/// `attribute` names, or else the element itself.
 fn keys(list: &Value, args: &[Value], budget: &Budget) -> Result<Vec<Value>, Fault> {
     let (options,): (Kwargs,) = from_args(args)?;
     let path = options.peek::<Option<&str>>("attribute")?.unwrap_or_default();

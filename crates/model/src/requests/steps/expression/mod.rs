@@ -178,7 +178,8 @@ impl Expression {
         self.run(scope, Role::Result, value::to_json)
     }
 
-    /// Evaluates it as a part of a string. Null counts as missing, because it would become a word there.
+    /// Evaluates the expression for insertion into a string. Null counts as a missing value, so that it is not inserted
+    /// as a word.
     pub(super) fn text(&self, scope: &Scope) -> Result<String, ExpressionError> {
         self.run(scope, Role::Result, |result| {
             if result.is_none() { Err(Fault::Missing) } else { Ok(value::to_json(result)?.to_plain()) }
@@ -305,7 +306,7 @@ fn word(text: &str) -> &str {
     text.split(|c| !is_in_word(c)).next().unwrap_or_default()
 }
 
-/// The remedy for a name from another system.
+/// Suggests what to write in place of an unknown name, which often comes from another workflow system.
 pub(super) fn instead_of(name: &str) -> String {
     match name {
         "inputs" | "params" | "parameters" | "workflow" | "github" | "vars" | "env" => {

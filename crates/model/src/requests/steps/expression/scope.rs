@@ -44,7 +44,8 @@ impl Scope {
     }
 }
 
-/// The output behind `request.state` or `request.error`, as step and name.
+/// Maps `request.state` and `request.error` to the step and the output that hold their values. Returns `None` for other
+/// paths.
 pub(crate) fn request_outputs<'a>(path: &[&'a str]) -> Option<(&'a str, &'a str)> {
     match path {
         ["request", field @ ("state" | "error"), ..] => Some((GUARDED, field)),

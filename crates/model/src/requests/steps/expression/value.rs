@@ -52,7 +52,8 @@ pub(super) fn fields(value: &Value) -> impl Iterator<Item = (Value, Value)> {
     mapping.and_then(DynObject::try_iter_pairs).into_iter().flatten()
 }
 
-/// Fails for a string that had a secret. The other parts of its list or mapping can be used.
+/// Fails if the value is a string from which a secret was redacted. Does not look into lists and mappings, so that
+/// their other elements stay usable.
 pub(super) fn check_no_secret(value: &Value) -> Result<(), Fault> {
     if value.as_str().is_some_and(|text| text.contains(WITHHELD)) {
         let reason = "the output contains a secret of its step, so it was not stored; give this step the secret itself, or move a value that is not secret to 'env'";
