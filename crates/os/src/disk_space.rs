@@ -18,7 +18,7 @@ pub fn bytes_per_scarce_inode(path: &Path) -> u64 {
     statvfs(path).ok().and_then(|disk| inode_bytes(&disk)).unwrap_or(0)
 }
 
-/// The free inodes, if they run out before the bytes do.
+/// Returns the number of free inodes, if the file system at `path` will run out of inodes before it runs out of bytes.
 pub fn scarce_inodes(path: &Path) -> Option<u64> {
     let disk = statvfs(path).ok()?;
     let bytes_in_free_blocks = disk.f_bavail.saturating_mul(disk.f_frsize);
@@ -46,6 +46,8 @@ impl Space {
         Ok(Self::from_blocks(&fstatvfs(file)?))
     }
 
+    /// Converts the block counts of a file system to bytes. If few inodes are left, they limit the free space, with
+    /// each inode counting for its share of the total size.
     fn from_blocks(disk: &StatVfs) -> Self {
         let [free, total] = [disk.f_bavail, disk.f_blocks].map(|blocks| blocks.saturating_mul(disk.f_frsize));
         let of_inodes = inode_bytes(disk).map_or(u64::MAX, |bytes| bytes.saturating_mul(disk.f_favail));

@@ -166,7 +166,8 @@ impl Dockerfile {
         values_by_line
     }
 
-    /// Names the first instruction that this version of buildah lacks, and the remedy.
+    /// Returns an error message, with a remedy, for the first instruction that this version of buildah does not
+    /// support.
     pub fn too_new_for(&self, version @ (major, minor): (u32, u32)) -> Option<String> {
         self.0.iter().find_map(|Instruction { line, flags, has_heredoc, .. }| {
             // Debian and Ubuntu have removed heredocs from 1.33.

@@ -7,9 +7,10 @@ pub fn trailer(crc: &Crc) -> Vec<u8> {
     format!("capstan crc32 {:08x}\n", crc.sum()).into_bytes()
 }
 
-/// An archive without entries. A cell accepts that only with its checksum.
+/// Returns an archive without entries: two blocks of zeros, and the checksum, without which a cell rejects it.
 pub fn empty() -> Vec<u8> {
     let mut crc = Crc::new();
+    // The checksum covers only the first of the two blocks.
     crc.update(&[0; 512]);
     [vec![0; 1024], trailer(&crc)].concat()
 }

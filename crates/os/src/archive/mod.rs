@@ -77,7 +77,8 @@ struct Totals {
 }
 
 impl Totals {
-    /// Counts an entry before it is written to the disk of this directory.
+    /// Counts an entry of this size before it is written. Fails if the archive exceeds its limits, or if the disk of
+    /// `directory` has no room for the entry.
     fn add(&mut self, bytes: u64, directory: &File) -> Result<(), ArchiveError> {
         self.entries += 1;
         self.bytes = self.bytes.saturating_add(bytes);
@@ -108,12 +109,12 @@ fn open(directory: &File, name: &OsStr, flags: OFlags) -> rustix::io::Result<Fil
     openat(directory, name, flags, Mode::RUSR | Mode::WUSR).map(File::from)
 }
 
-/// Refuses a link that may leave the archive. `..` may only begin a target. Behind a name, which may be another link,
-/// it could lead anywhere.
+/// Rejects a symlink whose target may be outside the archive. `..` is only allowed at the start of the target: after a
+/// name, which may be another symlink, it could lead anywhere.
 fn check_link(link: &Path, target: &Path) -> Result<(), EntryError> {
     let parts = || target.components().filter(|part| *part != Component::CurDir);
-    let up = parts().take_while(|part| *part == Component::ParentDir).count();
-    if up < link.iter().count() && parts().skip(up).all(is_name) {
+    let levels_up = parts().take_while(|part| *part == Component::ParentDir).count();
+    if levels_up < link.iter().count() && parts().skip(levels_up).all(is_name) {
         return Ok(());
     }
     Err(EntryError::LinkLeaves(target.to_owned()))

@@ -40,6 +40,7 @@ impl Unpacker {
     pub fn new(top: &Path) -> io::Result<Self> {
         let hasher = RandomState::new();
         let written = HashMap::new();
+        // The hasher has a random seed, so this gives a random name for temporary files.
         let draft = format!(".capstan-{:016x}", hasher.hash_one(0_u8)).into();
         Ok(Self { top: File::open(top)?, draft, hasher, written })
     }
