@@ -34,7 +34,7 @@ impl SentPage {
         Self { title: page.title.clone(), blocks: page.blocks.iter().map(SentBlock::of).collect() }
     }
 
-    /// Names this version. A browser that shows the same version needs no update.
+    /// Returns a hash of the page's content. A browser that shows a page with the same hash needs no update.
     pub fn version(&self) -> String {
         let mut bytes = self.title.clone().into_bytes();
         for block in &self.blocks {
@@ -79,7 +79,7 @@ impl SentPage {
         Some(Value::Array(steps))
     }
 
-    /// The steps that show `page` in a browser with any other version of it.
+    /// Returns the update steps that replace the whole page in a browser, whichever version it shows.
     pub fn whole(page: &Page) -> Value {
         let content = page.content().into_string();
         let version = Self::of(page).version();
@@ -88,6 +88,7 @@ impl SentPage {
 }
 
 impl SentBlock {
+    /// Hashes a block. For a list, each row and the frame around the rows get separate hashes.
     fn of(block: &Block) -> Self {
         let (frame, rows) = match &block.list {
             None => (hash(&block.markup), Vec::new()),

@@ -197,7 +197,7 @@ fn reorder(items: &[Item], layers: &mut [Vec<usize>], is_forward: bool) {
     }
 }
 
-/// By item: its place in its layer.
+/// Returns the position of each item within its layer, indexed by item.
 fn places(items: usize, layers: &[Vec<usize>]) -> Vec<usize> {
     let mut places = vec![0; items];
     for (place, at) in layers.iter().flat_map(|layer| layer.iter().enumerate()) {
@@ -209,6 +209,8 @@ fn places(items: usize, layers: &[Vec<usize>]) -> Vec<usize> {
 /// Counts the crossings of lines. Two lines cross if their ends have the opposite order of their starts.
 fn crossings(items: &[Item], layers: &[Vec<usize>]) -> usize {
     let places = places(items.len(), layers);
+    // List the end positions of the lines that leave a layer, in the order of their starts. Each inversion in that list
+    // is a crossing.
     let in_layer = |layer: &Vec<usize>| {
         let ends = layer.iter().flat_map(|at| {
             let mut ends: Vec<usize> = items[*at].after.iter().map(|next| places[*next]).collect();

@@ -23,6 +23,8 @@ const KEYS: [(&str, &str); 17] = [
     ("?", "show these keys"),
 ];
 
+/// Renders the hidden dialogs that the script opens, and the popover for its short messages. `data-own` keeps page
+/// updates from changing them.
 pub(super) fn dialogs() -> Markup {
     html! {
         div data-own {
@@ -35,7 +37,7 @@ pub(super) fn dialogs() -> Markup {
     }
 }
 
-/// The question before a call, with the fields that the user fills.
+/// Renders the empty dialog that asks for confirmation and input before an API call. The script fills it in.
 fn question() -> Markup {
     html! {
         dialog id="ask" aria-labelledby="ask-text" {

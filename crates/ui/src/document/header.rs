@@ -77,6 +77,7 @@ pub(super) fn without_context() -> Markup {
     header(current_section, context)
 }
 
+/// Renders the content of the header's menu: further pages, browser settings, and the button to sign in or out.
 fn more(context: Option<&PageContext>) -> Markup {
     html! {
         div {

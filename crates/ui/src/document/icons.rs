@@ -3,7 +3,8 @@
 
 use maud::{Markup, html};
 
-/// `cut` is a line in the colour of the page, and `ring` one in the colour of the state.
+/// Defines the status icons as SVG symbols. The class `cut` draws a line in the colour of the page, and `ring` draws
+/// one in the colour of the state.
 pub(super) fn sprite() -> Markup {
     html! {
         svg width="0" height="0" aria-hidden="true" {

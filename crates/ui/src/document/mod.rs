@@ -60,8 +60,8 @@ pub fn frame() -> String {
     html_document("Capstan", header::without_context(), notices::empty(), main)
 }
 
-/// A page for a caller without the right to see data, such as the reason of a refusal. The script does
-/// not follow it.
+/// Renders a page without cluster data, such as the reason for a refusal, for a caller who may not see that data. The
+/// script does not keep this page up to date.
 pub fn refusal(page: &Page) -> String {
     let title = format!("{} · Capstan", page.title);
     let main = html! { main id="main" tabindex="-1" { (page.content()) } };

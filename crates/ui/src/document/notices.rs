@@ -12,12 +12,13 @@ use crate::{
 };
 
 impl PageContext {
-    /// The step that shows this in an open page. It stays equal until one of the facts changes.
+    /// Returns the update step that refreshes the notices, the lag and the number of problems in an open page. The
+    /// result stays the same until one of these changes.
     pub fn state(&self) -> Value {
-        // The script counts times as soon as they are in the page. So they may begin at zero.
+        // Render the time without a leader as zero, so that the HTML stays the same. The script keeps it up to date.
         let now = self.leaderless_since.unwrap_or(self.now);
         let html = html! { (notices(self, now)) (lag(Some(self))) (findings(Some(self))) };
-        // A script of another version of Capstan loads the page again.
+        // The browser reloads the page if it runs the script of another version of Capstan.
         json!(["state", { "script": assets::script().path, "html": html.into_string() }])
     }
 }

@@ -20,6 +20,8 @@ pub(super) struct ApprovalView<'a> {
 }
 
 impl ApprovalView<'_> {
+    /// Renders the buttons that approve and reject the job, with a warning if a later run has already passed this
+    /// approval.
     pub(super) fn buttons(self) -> Markup {
         let warning = self
             .passed_by

@@ -133,7 +133,7 @@ fn problems(findings: &[Finding]) -> Markup {
     }
 }
 
-/// The page with the objects of a problem, and its name.
+/// Returns the text and the address of a link to the objects that a problem affects.
 fn more_about(problem: Problem) -> Option<(&'static str, String)> {
     match problem {
         Problem::UnplacedInstances => {

@@ -43,7 +43,7 @@ pub struct StackService {
     pub release: Option<u32>,
 }
 
-/// Where a process belongs: to a stack, or else to a domain.
+/// Links to the stack of which a process is a service, or else to the processes of its domain.
 pub(super) fn stack_or_domain_link(domain: &str, service: Option<&StackService>) -> Markup {
     let Some(StackService { service, release }) = service else {
         return html! { "domain " a href={ "/ui/processes?domain=" (encoded(domain)) } { (domain) } };

@@ -86,7 +86,7 @@ pub struct Process {
 }
 
 impl Process {
-    /// The id of a cell, as a link with the name of its machine if that exists.
+    /// Links to the node of a cell, under the name of its machine. Shows the plain cell id if the node does not exist.
     fn cell_link(&self, cell_id: &str) -> Markup {
         let exists =
             |node: &u64| self.names.contains_key(node) || self.cells.iter().any(|cell| cell.node == *node);
@@ -103,6 +103,8 @@ impl Process {
         self.explanation.desired.as_ref().is_some_and(|desired| desired.everywhere)
     }
 
+    /// Whether the process should have this instance. For a process that runs on every cell, the indices are node ids,
+    /// so they cannot be compared with the number of instances.
     fn is_desired(&self, record: &ExplainedRecord) -> bool {
         if self.is_everywhere() {
             return !record.stopping;
@@ -297,7 +299,8 @@ fn facts(shown: &Process, desired: &DesiredLrp) -> Vec<Markup> {
     urls.chain(facts.into_iter().flatten()).collect()
 }
 
-/// The cells that may run it; `None` if all may, without a limit.
+/// Describes on which nodes the process may run, and how many instances each may have. Returns `None` if there is no
+/// restriction.
 fn placement(desired: &ExplainedDesire) -> Option<Markup> {
     let ExplainedDesire { selector, per_cell, everywhere, .. } = desired;
     let selector = selector.to_string();
@@ -314,7 +317,7 @@ fn placement(desired: &ExplainedDesire) -> Option<Markup> {
     })
 }
 
-/// The host names of a route, as routers of Cloud Foundry read it. Other routes are shown as they are.
+/// Lists the host names of a route in the format of Cloud Foundry's routers. Shows any other route as `NAME=JSON`.
 fn route_label(name: &str, json: &str) -> String {
     let value: Value = serde_json::from_str(json).unwrap_or_default();
     let entries = value.as_array().into_iter().flatten();

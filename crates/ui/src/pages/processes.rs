@@ -126,7 +126,7 @@ impl Filter {
         address(path, &parameters)
     }
 
-    /// The views of such a list, and the field for its domain.
+    /// Renders the tabs and the domain search field of the list at `path`, which shows processes or tasks.
     pub(super) fn choices(&self, path: &str) -> Markup {
         let tab = |name, only_problems| Tab {
             name,
@@ -155,7 +155,8 @@ fn top(shown: &Processes) -> Markup {
     }
 }
 
-/// Manifests are files, so only the command line creates processes.
+/// Renders the menu "Create". It only shows commands, because processes are created from manifest files on the command
+/// line.
 fn create_menu() -> Markup {
     html! {
         details.menu id="create" {

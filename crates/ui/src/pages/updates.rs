@@ -41,7 +41,7 @@ pub(super) fn version(number: u32, label: Option<&str>) -> Markup {
     html! { "version " (number) @if let Some(label) = label { " (" (label) ")" } }
 }
 
-/// The failure and the progress, to follow the name of the process.
+/// Describes the failure of an update, if any, and its progress. The text is meant to follow the name of the process.
 pub(super) fn sentence(update: &LrpUpdate, now: UtcTime) -> Markup {
     html! {
         @if let Some(failed) = failure(update) {

@@ -116,7 +116,8 @@ fn row(token: &TokenEntry, now: UtcTime) -> Row {
     Row::new(row_id, markup)
 }
 
-/// The form and, once it was sent, the question with the button that creates the token.
+/// Renders the form for a new token. Once the form was submitted, also renders the confirmation with the button that
+/// creates the token.
 fn new(new: &NewToken, admin_roles: &[String]) -> Markup {
     let is_sent = !new.name.is_empty();
     html! {

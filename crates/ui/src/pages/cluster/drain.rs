@@ -86,9 +86,10 @@ impl Drain {
         }
     }
 
-    /// Whether it is safe to stop the machine.
+    /// Returns a sentence that says whether it is safe to stop the machine.
     fn may_stop(&self, votes: &Votes) -> &'static str {
-        match (votes.can_spare(self.node), self.is_on && self.is_empty()) {
+        let is_drained_and_empty = self.is_on && self.is_empty();
+        match (votes.can_spare(self.node), is_drained_and_empty) {
             (true, true) => "It may be stopped.",
             (true, false) => "It may be stopped as soon as it has no work left.",
             (false, true) => "Do not stop it: the cluster needs its vote.",

@@ -42,7 +42,8 @@ pub(crate) struct ObservedNode<'a> {
 }
 
 impl<'a> ObservedNode<'a> {
-    /// `best` is the status of the node that knows most about the others.
+    /// Combines a node's own status with what the cluster knows about it. `best` is the status of the node that knows
+    /// most about the others.
     pub(crate) fn of(view: &'a NodeView, best: &'a ClusterStatus) -> Self {
         let id = view.id;
         let status = view.status.as_ref();
@@ -61,7 +62,7 @@ impl<'a> ObservedNode<'a> {
         }
     }
 
-    /// Returns the style and the words for its state. `cell` is that of the node, if it has one.
+    /// Returns the style and the words for the node's state. `cell` is the node's cell, if it has one.
     pub(crate) fn state(&self, cell: Option<&CellStatus>) -> (StatusStyle, &'static str) {
         if cell.is_some_and(restarts) {
             return (StatusStyle::Again, "restarts");
@@ -169,6 +170,8 @@ pub(crate) fn cannot_drain(reason: &str) -> Markup {
     Action { refused: Some(reason.to_owned()), ..drain }.button()
 }
 
+/// Renders the button that lets a drained node take work again. `refused` is the reason why the user may not press it,
+/// if any.
 pub(crate) fn undrain(node: u64, name: &str, refused: Option<&String>) -> Markup {
     let ask = format!("Let node {name} take work again? Its present work stays where it is.");
     let path = format!("/cluster/v1/nodes/{node}/undrain");

@@ -18,8 +18,8 @@ pub(super) struct Votes {
 }
 
 impl Votes {
-    /// Counts the voters. `None` if only the leader knows which voters respond: before version 2, nodes do not ask
-    /// each other.
+    /// Counts the voters that respond. Returns `None` if `best` cannot know that: before version 2, nodes do not poll
+    /// each other, so only the leader knows.
     pub(super) fn of(best: &ClusterStatus, views: &[NodeView]) -> Option<Self> {
         let is_known = best.state == Role::Leader || !best.members.is_empty();
         let answered = |id: u64| views.iter().any(|view| view.id == id && view.status.is_some());
@@ -41,7 +41,7 @@ impl Votes {
         self.up.iter().filter(|voter| **voter != node).count() >= self.majority()
     }
 
-    /// The effect of another failure.
+    /// Says how many voters respond, and how many more may fail before the cluster stops taking writes.
     pub(super) fn effect_of_a_failure(&self, has_leader: bool) -> (StatusStyle, String) {
         let up = self.up.len();
         let all = self.all;

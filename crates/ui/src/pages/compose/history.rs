@@ -184,6 +184,8 @@ fn of_site(minutes: &BTreeMap<Minute, Traffic>) -> [Graph<'static>; 3] {
     ]
 }
 
+/// Returns the CPU graph and the memory graph of a service, with the given titles. `minutes` has the millicores and the
+/// MiB that it used in each minute.
 fn of_service<'a>([cpu, memory]: &'a [String; 2], minutes: &BTreeMap<Minute, (u32, u32)>) -> [Graph<'a>; 2] {
     let millicores =
         minutes.iter().map(|(minute, (millicores, _))| (*minute, u64::from(*millicores))).collect();
@@ -194,7 +196,8 @@ fn of_service<'a>([cpu, memory]: &'a [String; 2], minutes: &BTreeMap<Minute, (u3
     ]
 }
 
-/// Says in words what the graphs show, for all two days, the newest first.
+/// Renders a table of the stack's incidents in the last two days, newest first. It includes the periods in which a site
+/// was slow or returned errors.
 pub(super) fn timeline(project: &ComposeProject, history: &StackHistory) -> Markup {
     let mut all: Vec<Happening> = history.incidents.iter().map(of_incident).collect();
     for (site, minutes) in &history.sites {

@@ -85,7 +85,8 @@ pub enum PagePosition {
 }
 
 impl Filters {
-    /// The address of the events that the filters select, at a place.
+    /// Returns the address of the event list with these filters. `place` has the query parameters that select a
+    /// position in the list, such as `before`.
     fn address(&self, place: &[(&str, &str)]) -> String {
         let Self { kinds, request, process, node, at: _ } = self;
         let filters: [(&str, &str); 4] =
@@ -184,7 +185,7 @@ fn position_line(filters: &Filters, found: &EventResults) -> Markup {
     html! { span data-address=[permalink] { (position) } }
 }
 
-/// In place of an empty list.
+/// Explains why the list has no events.
 fn empty_notice(filters: &Filters, found: &EventResults) -> Markup {
     let words = if found.page.next.is_some() {
         "None of the events that were searched matches. Older ones may match."

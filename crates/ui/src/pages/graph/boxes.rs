@@ -35,7 +35,7 @@ pub(super) struct Boxes<'a> {
 }
 
 impl Boxes<'_> {
-    /// A box without others inside.
+    /// Draws a box that has no other boxes inside. Its second line describes its only job, or counts its jobs.
     pub(super) fn step(&self, node: &Node<'_>, id: String, frame: Rectangle) -> Row {
         let room = frame.width - TEXT_LEFT - PADDING;
         let content = html! {
@@ -135,7 +135,8 @@ fn has_subtitle(node: &Node<'_>) -> bool {
     !node.called.is_empty() && node.called != node.name
 }
 
-/// Why a job does not start yet, if the lines before its box do not show it.
+/// Returns why a job has not started yet. Returns `None` for other reasons, such as a wait for earlier jobs, which the
+/// graph's edges already show.
 fn reason(job: &OutlineItem) -> Option<&'static str> {
     match job.waits.as_ref()?.reason {
         WaitReason::Slot => Some("waits for a free slot"),
@@ -148,7 +149,7 @@ fn reason(job: &OutlineItem) -> Option<&'static str> {
     }
 }
 
-/// The second line in a box that stands for several jobs, with a bar.
+/// Draws the second line of a box that stands for several jobs: their counts, and a progress bar that is `room` wide.
 fn of_many(tally: &StateCounts, room: i64) -> Markup {
     let total = tally.total();
     let failed = tally.count(StatusStyle::Bad);

@@ -72,7 +72,7 @@ impl<'a> Graph<'a> {
         graph
     }
 
-    /// The number of elements in each list that has squares.
+    /// Returns the length of each list whose elements are drawn as squares, including nested lists.
     pub(super) fn lists(&self) -> Vec<usize> {
         let mut lengths = Vec::new();
         for node in &self.nodes {
@@ -208,7 +208,8 @@ impl<'a> Node<'a> {
         }
     }
 
-    /// The node of the elements that run the same job type or sequence. That is its title, so `called` stays empty.
+    /// Returns one node for the list elements that run the same job type or sequence. The node is named after that type
+    /// or sequence, so `called` stays empty.
     fn of_kind(steps: Vec<&'a OutlineItem>) -> Self {
         let first = steps[0];
         let job_type_or_sequence = &first.called;
@@ -223,7 +224,8 @@ impl<'a> Node<'a> {
         }
     }
 
-    /// The node of several steps for which there is no room.
+    /// Returns one node, named `N more`, in place of several for which there is no room. Each entry of `merged` has the
+    /// steps of one of them.
     fn of_more(merged: Vec<Vec<&'a OutlineItem>>) -> Self {
         let count = merged.len();
         let has_one_step_per_group = merged.iter().all(|steps| steps.len() == 1);
@@ -245,7 +247,7 @@ impl<'a> Node<'a> {
     }
 }
 
-/// Puts steps with the same key together, in the order of the first ones.
+/// Groups steps by their keys. The groups are in the order in which their keys first appear.
 fn grouped<'a, K: Eq + Hash>(
     steps: Vec<&'a OutlineItem>,
     key: impl Fn(&'a OutlineItem) -> K,

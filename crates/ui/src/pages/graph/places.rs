@@ -168,7 +168,8 @@ fn name_width(node: &Node<'_>) -> i64 {
     text::width(&node.name, NAME).min(NAME_WIDTH_MAX) + times
 }
 
-/// The longest text that may follow the name of a group.
+/// Returns the longest text that may follow the name of a group, to reserve room for it. For a list, it uses the
+/// highest possible value for both counts.
 fn widest_remark(node: &Node<'_>) -> String {
     let count = node.elements.len();
     let called = text::cut(node.called, SMALL, NAME_WIDTH_MAX);

@@ -50,6 +50,8 @@ struct Square<'a> {
 }
 
 impl Field {
+    /// Lays out a grid with one square for every `each` elements. `pitch`, the distance from one square to the next, is
+    /// smaller if there are many.
     pub(super) fn new(elements: usize, each: usize) -> Self {
         let squares = elements.div_ceil(each);
         let pitch = if squares > LARGE_MAX { PITCH } else { LARGE_PITCH };
@@ -148,7 +150,7 @@ impl Elements<'_> {
         }
     }
 
-    /// The names of the first and the last of some elements; `from` is the place of the first.
+    /// Names a range of elements as `FIRST to LAST`. `from` is the position of the first one in its list.
     fn names(&self, steps: &[&OutlineItem], from: usize) -> String {
         let name = |at: usize| title(steps[at], self.is_list.then_some(from + at + 1));
         let last = steps.len() - 1;

@@ -65,7 +65,8 @@ impl StateCounts {
         words.join(", ")
     }
 
-    /// The most urgent status style, or how far the jobs are; `None` without jobs.
+    /// Returns the style of the most urgent job. If all jobs are complete or idle, the style shows their progress.
+    /// Returns `None` if there are no jobs.
     fn style(&self) -> Option<StatusStyle> {
         let has = |style: StatusStyle| self.count(style) > 0;
         let by_urgency = [
@@ -88,7 +89,8 @@ impl StateCounts {
     }
 }
 
-/// The status style of some steps together: that of the most urgent one. They are complete once all are.
+/// Returns the combined style of several steps, which is that of the most urgent one. It is `Good` only if all of them
+/// are complete.
 pub(super) fn style_of(steps: &[&OutlineItem]) -> StatusStyle {
     if steps.iter().all(|step| step.skipped) {
         return StatusStyle::Idle;

@@ -31,7 +31,7 @@ pub(super) fn cut(text: &str, size: i64, width_max: i64) -> Cow<'_, str> {
     Cow::Owned(format!("{}…", text[..end].trim_end()))
 }
 
-/// The width of a character in hundredths of the size.
+/// Estimates the width of a character, as a percentage of the font size.
 fn char_width_percent(char: char) -> i64 {
     match char {
         'f' | 'i' | 'j' | 'l' | 'r' | 't' | 'I' | ' ' | '-' | '.' | ',' | ':' | ';' | '\'' | '/' | '('

@@ -191,7 +191,8 @@ pub(crate) fn runs(lrp: &LrpSummary) -> Markup {
     html! { "runs " (lrp.running) " of " (count(lrp.wanted.into(), "instance")) }
 }
 
-/// Names the newest failed request of a card, and counts the earlier ones. It follows the card's other facts.
+/// Names the newest of the requests that failed to deploy a process, and counts the earlier ones. The text is appended
+/// to the other facts on the process's card.
 fn deployed_by(requests: &[&ListedRequest]) -> Markup {
     let [newest, earlier @ ..] = requests else { return html! {} };
     html! {

@@ -40,8 +40,8 @@ impl Hour {
         self.ended.saturating_sub(self.failed + self.stopped)
     }
 
-    /// The parts of this hour's bar, each with its top and its height. Failures are at the bottom, where they
-    /// can be compared.
+    /// Returns the segments of this hour's stacked bar, each with its style, its top and its height. `highest` is the
+    /// count that fills the full height. Failures are at the bottom, so that they are easy to compare between hours.
     fn parts(&self, highest: u64) -> Vec<(StatusStyle, u64, u64)> {
         let parts = [
             (StatusStyle::Bad, self.failed),

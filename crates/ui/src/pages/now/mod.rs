@@ -229,7 +229,7 @@ fn running(shown: &Now) -> Block {
     table("running", &running.first, shown.now, |table| html! { h2 { "Running" } (table) (rest) })
 }
 
-/// The commands that show the same. `since` is one word.
+/// Renders the commands that show the same as this page. `since` must be a single shell word, because it is not quoted.
 fn commands(since: &str) -> Markup {
     html! {
         p.dim { "The same on the command line:" }

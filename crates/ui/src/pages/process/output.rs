@@ -152,7 +152,7 @@ fn lines(shown: &Process) -> Vec<Line> {
     lines
 }
 
-/// What is missing, and whether more lines will come.
+/// Renders the notes below the output: which output cannot be read, why there are no lines, and whether more will come.
 fn footer(shown: &Process, is_empty: bool) -> Markup {
     let output = &shown.output;
     let is_shown = |record: &&ExplainedRecord| {

@@ -61,7 +61,8 @@ impl InstanceHistory {
         self.of(index).filter(|news| matches!(news.step, InstanceStep::Crashed { .. })).count()
     }
 
-    /// When an index without an instance lost it, or was first wanted. `None` if that was too long ago.
+    /// Returns since when an index has had no instance: the time at which it lost its last one, or was first desired.
+    /// Returns `None` if the history does not reach back that far.
     pub(super) fn down_since(&self, index: u32) -> Option<UtcTime> {
         let has_instance =
             |news: &&InstanceNews| matches!(news.step, InstanceStep::Placed { .. } | InstanceStep::Healthy);
@@ -71,7 +72,8 @@ impl InstanceHistory {
     }
 }
 
-/// A day of an index: a bar while its instance ran, and a mark for each crash of the present version.
+/// Draws the last 24 hours of an index: a bar wherever its instance ran, and a mark for each crash of the current
+/// version.
 pub(super) fn lane(past: &InstanceHistory, record: &ExplainedRecord, now: UtcTime) -> Markup {
     let scale = Scale::until(now);
     let known = scale.place(past.known_since);

@@ -73,7 +73,7 @@ impl View {
 }
 
 impl Address {
-    /// Reads the decoded parameters of a query. Values that no link of the page has count as absent.
+    /// Parses the decoded parameters of a query. Ignores unknown parameters and invalid values.
     pub fn read<'a>(parameters: impl Iterator<Item = (Cow<'a, str>, Cow<'a, str>)>) -> Self {
         let mut address = Self::default();
         for (name, value) in parameters {
@@ -132,7 +132,7 @@ impl Address {
         Self { view: self.view, others: self.others.clone(), ..Self::default() }
     }
 
-    /// The steps of a group from a place on, one after the other.
+    /// Returns the address of the page that lists the steps of `group`, from the position `from` on.
     pub(super) fn to_steps(&self, group: &str, from: usize) -> Self {
         let view = self.view;
         let others = self.others.clone();

@@ -95,6 +95,8 @@ impl Axis {
         self.x_of(self.now)
     }
 
+    /// Returns the x coordinate of `moment`, which is in milliseconds after the start of the axis. Each piece of the
+    /// axis has its own linear scale.
     fn x_of(&self, moment: u64) -> u64 {
         let piece = self.pieces.iter().rev().find(|piece| piece.from <= moment);
         piece.map_or(0, |piece| {
@@ -153,8 +155,9 @@ fn percent(x: u64) -> String {
     format!("{}.{}%", x / 10, x % 10)
 }
 
-/// Returns the time that has `passed` twice: rounded down for the bars of running jobs, and rounded up for the end of
-/// the axis. The steps grow with `unfolded`, the time outside of folds, so both results rarely change.
+/// Rounds the elapsed milliseconds `passed` in two ways: down for the bars of running jobs, and up for the end of the
+/// axis. The rounding gets coarser with `unfolded`, the time outside of folded stretches, so that both results rarely
+/// change.
 fn rounded_now_and_end(passed: u64, unfolded: u64) -> (u64, u64) {
     let step = (unfolded.next_power_of_two() / 16).max(2_000);
     let tick = step / 4;

@@ -127,6 +127,7 @@ impl<'a> Choice<'a> {
         }
     }
 
+    /// Adds the row of a step. If the step is an open group, also adds the rows of its visible steps.
     fn add_step(&mut self, group: Option<&'a OutlineItem>, (at, item): NumberedItem<'a>, level: usize) {
         let number = group.is_some_and(is_list).then_some(at + 1);
         self.lines.push(Line::Step { item, number, level });
@@ -136,7 +137,8 @@ impl<'a> Choice<'a> {
         }
     }
 
-    /// Adds steps until the page is full. The next part begins where this one ends.
+    /// Adds rows for `steps` until the page is full, and records the range that was added. The next page begins at its
+    /// end.
     fn add_part(&mut self, part: StepRange<'a>, steps: &[NumberedItem<'a>]) {
         let mut to = part.from;
         for &(at, item) in steps {
@@ -256,8 +258,8 @@ fn visible_steps_of<'a>(group: &'a OutlineItem, path: &HashSet<&str>) -> Vec<Num
     visible_steps(&group.items, is_list(group), path)
 }
 
-/// The groups among some steps. The elements of a list look alike, so those without a problem open together
-/// or not at all.
+/// Splits the groups among `steps` into bundles that are expanded together. Each group is a bundle of its own, except
+/// in a list: its elements look alike, so those without a problem form one bundle.
 fn bundles<'a>(steps: &[NumberedItem<'a>], is_list: bool, path: &HashSet<&str>) -> Vec<Bundle<'a>> {
     let groups = steps.iter().map(|(_, item)| *item).filter(|item| is_group(item));
     let (single, together): (Vec<_>, Vec<_>) =

@@ -24,7 +24,7 @@ pub struct RemovedRequest {
     pub request_type: Option<String>,
 }
 
-/// Says why there is no request, and finds others.
+/// Renders the page for a request that does not exist. It says why, and offers a search for other requests.
 pub fn gone(gone: &RemovedRequest) -> Page {
     let RemovedRequest { id, created_at, kept_days, is_old, request_type } = gone;
     let wanted = request_type.as_ref().map(|name| format!("type:{}", search_word(name))).unwrap_or_default();

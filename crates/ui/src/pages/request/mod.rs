@@ -163,7 +163,8 @@ pub fn page(shown: &RequestView, address: &Address) -> Page {
     Page { title: title(shown), section: Section::Requests, blocks }
 }
 
-/// The state comes first, because the titles of many tabs are cut.
+/// Returns the title of the browser tab. The state comes first, because browsers truncate titles when many tabs are
+/// open.
 fn title(shown: &RequestView) -> String {
     let (_, state) = head::state(shown);
     let title = shown.request.title.as_ref().map(|title| format!(" {title}")).unwrap_or_default();

@@ -91,7 +91,7 @@ fn top(shown: &RequestView, found: &LocatedJob<'_>, address: &Address) -> Markup
     }
 }
 
-/// Why a job without a wait has no tries.
+/// Explains why a job has no tries although it does not wait for anything.
 fn why_never_ran(shown: &RequestView, job: &str) -> Markup {
     let is_kept = shown.request.jobs.iter().any(|state| state.id == job && state.kept);
     html! {

@@ -169,7 +169,8 @@ fn failure(shown: &RequestView, found: &LocatedJob<'_>, tries: &[&JobTry], addre
     problem(style, "failed", headline, detail.as_deref(), html! {})
 }
 
-/// A failure without a failed job: that of a `noop` around a group, which no author wrote.
+/// Renders the notice for a request that failed although none of its visible jobs did. The failure is then that of a
+/// generated `noop` job around a group.
 fn failed_group(shown: &RequestView) -> Markup {
     let last = shown.tries.iter().rfind(|tried| is_failure(tried));
     let headline = html! { "The request failed" @if let Some(tried) = last { ": " (reason(tried)) } };

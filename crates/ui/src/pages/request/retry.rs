@@ -24,6 +24,8 @@ impl Columns for KeptColumns {
         html! { th { "In the retry" } }
     }
 
+    /// Renders the cell that says what a retry does with a step. For a partly complete group, it counts the jobs that
+    /// are kept and those that run.
     fn cells(&self, step: &OutlineItem) -> Markup {
         let complete = step.counts.get("COMPLETE").copied().unwrap_or(0);
         let total: u32 = step.counts.values().sum();

@@ -75,7 +75,7 @@ pub(super) fn tried(job: &str, try_no: u32, state: &str, from_ms: u64, to_ms: Op
     serde_json::from_value(value).unwrap()
 }
 
-/// A request of ann. `changes` replaces some fields.
+/// Returns a sample request of the user `ann`. The fields of `changes` replace its defaults.
 pub(super) fn detail(state: &str, changes: &Value) -> RequestDetail {
     let mut value = json!({
         "id": "dc05ckj8di16o61bq710", "type": "upgrade-fleet", "user": "ann", "state": state,

@@ -95,6 +95,7 @@ enum Shape {
 impl Shape {
     const ALL: [Self; 3] = [Self::Text, Self::Lines, Self::Json];
 
+    /// Returns the prefix of a form field's name, which says how to parse its value.
     fn prefix(self) -> &'static str {
         match self {
             Self::Text => "arg.",
@@ -386,7 +387,7 @@ fn start_action(form: &Form, args: &BTreeMap<&str, &Value>) -> Action {
     }
 }
 
-/// The fields of the form as parameters.
+/// Encodes the form's values as the query of the page that shows the plan for them.
 fn query(form: &Form) -> String {
     let fields = form.args.iter().filter_map(|arg| {
         let value = arg.value.as_ref()?;

@@ -89,7 +89,8 @@ impl LocatedJob<'_> {
     }
 }
 
-/// The names of jobs by their ids, as [`LocatedJob::name`]. Jobs that no author wrote have none.
+/// Maps job ids to their names, as [`LocatedJob::name`] gives them. Leaves out generated jobs, which are not in the
+/// outline.
 pub(super) fn names<'a>(
     items: &[OutlineItem],
     ids: impl Iterator<Item = &'a str>,

@@ -79,6 +79,8 @@ impl StepTable<'_> {
         blocks
     }
 
+    /// Renders rows as a table of steps. Only the first table of a page shows its head; the class `outside` moves the
+    /// others off the screen.
     fn table(&self, id: &str, rows: Vec<Row>, is_first: bool) -> Block {
         Block::list(id, rows, |rows| {
             html! {
@@ -133,7 +135,8 @@ impl StepTable<'_> {
         self.address.job.as_ref() == Some(&item.id) && !is_group(item)
     }
 
-    /// The page with a group opened or closed. From then on, the address says which groups are open.
+    /// Returns the address of this page with `group` opened if it is closed, and closed if it is open. The address
+    /// lists all open groups explicitly, and drops the open job if that is inside `group`.
     fn toggled(&self, group: &OutlineItem) -> Address {
         let mut open: BTreeSet<String> = self.choice.open.iter().map(|id| (*id).to_owned()).collect();
         if !open.remove(&group.id) {

@@ -85,7 +85,8 @@ pub fn address(find: &str) -> String {
     if find.is_empty() { "/ui/requests".to_owned() } else { format!("/ui/requests?find={}", encoded(find)) }
 }
 
-/// The same list at a cursor.
+/// Returns the address of the request list for the search `find`, with `cursor` as the parameter `name`, such as
+/// `after`.
 fn address_at(find: &str, name: &str, cursor: &str) -> String {
     let address = address(find);
     let separator = if find.is_empty() { '?' } else { '&' };
@@ -169,7 +170,7 @@ fn facts(find: &str, list: &List) -> Vec<Markup> {
     facts
 }
 
-/// The explanation of the field.
+/// Lists the filters that the search field accepts.
 fn filter_help() -> Markup {
     html! {
         p { "The field takes these filters. A request must match all of them." }
