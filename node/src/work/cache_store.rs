@@ -118,12 +118,13 @@ impl CacheStore {
         Ok(())
     }
 
-    /// Deletes the oldest copies as long as the disk lacks room. Only one process at a time may call it.
+    /// Deletes copies of caches, the oldest first, for as long as `lacks_room` returns true. Only one process at a
+    /// time may call it.
     pub(super) fn free(&self, lacks_room: impl Fn() -> bool) -> io::Result<()> {
         let trash = self.directory.join("trash");
         scratch::remove_tree(&trash)?;
         for copy in self.copies()?.iter().rev().take_while(|_| lacks_room()) {
-            // A try may have taken it.
+            // The rename fails if a try has taken this copy in the meantime.
             if fs::rename(&copy.path, &trash).is_ok() {
                 scratch::remove_tree(&trash)?;
             }

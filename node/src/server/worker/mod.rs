@@ -196,7 +196,8 @@ fn link_of(
     })
 }
 
-/// Keeps the addresses of all servers current, for the time when DNS is down.
+/// Starts a task that keeps resolving the host names of all servers, so that the worker has recent addresses if DNS
+/// fails.
 fn follow_names(resolver: Resolver, link: &WorkerLink) {
     let servers = link.servers();
     let addresses =

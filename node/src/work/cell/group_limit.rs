@@ -8,7 +8,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// The smallest limit in bytes; `None` without limits or groups. The files of the machine are below `root`.
+/// Returns the smallest memory limit, in bytes, of the cgroups that contain this process, or `None` if there is none.
+/// `/proc` and the cgroup mounts are read below `root`.
 pub(super) fn memory_bytes(root: &Path) -> Option<u64> {
     let read = |file: &str| fs::read_to_string(root.join(file)).unwrap_or_default();
     let groups = read("proc/self/cgroup");
@@ -51,7 +52,8 @@ impl Mount {
         Some(Self { version, top: paths.next()?.into(), directory: paths.next()?.into() })
     }
 
-    /// The smallest limit from the group of this process up to the top of the mount.
+    /// Returns the smallest memory limit of this process's cgroup and its ancestors, up to the top of this mount.
+    /// `groups` is the content of `/proc/self/cgroup`.
     fn smallest_limit(&self, root: &Path, groups: &str) -> Option<u64> {
         let own = groups.lines().find_map(|line| self.version.group_in(line))?;
         // If the group is not below the top of the mount, only the top shows a limit.
@@ -63,7 +65,8 @@ impl Mount {
 }
 
 impl Version {
-    /// The group in a line of `/proc/self/cgroup`, if that is about memory in this version.
+    /// Returns the cgroup path in a line of `/proc/self/cgroup`, if the line describes the memory controller of this
+    /// cgroup version.
     fn group_in(self, line: &str) -> Option<&Path> {
         let (_hierarchy_id, rest) = line.split_once(':')?;
         let (controllers, path) = rest.split_once(':')?;

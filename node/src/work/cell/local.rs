@@ -496,6 +496,7 @@ impl HostDrivers {
         self.cell.images.as_ref().is_some_and(|images| images.uses_slirp)
     }
 
+    /// Locks the images that are held for instances which may start soon, after dropping empty and expired entries.
     fn held(&self) -> MutexGuard<'_, HeldImages> {
         let mut held = self.held.lock().expect("no holder panics");
         held.retain(|_, (images, since)| !images.is_empty() && since.elapsed() < HELD_FOR_MAX);
@@ -514,7 +515,8 @@ impl HostDrivers {
         self.kept.lock().expect("no holder panics").remove(&guid)
     }
 
-    /// The allocation of an instance or a task that the guardian has kept, or else a new one with these ports.
+    /// Returns the ports and the network of an instance or a task. If the guardian has kept it across a restart of
+    /// the node, it gets its earlier allocation. Otherwise this leases new host ports for `ports` and `needs`.
     fn allocate(
         &self,
         id: InstanceId,

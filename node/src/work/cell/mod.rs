@@ -82,7 +82,8 @@ pub struct CellTools {
 impl CellTools {
     /// The instances and tasks that may have processes on this machine, with or without a record.
     pub(crate) fn running(&self) -> Vec<RunningUnit> {
-        // Read the kept units first. A continued unit becomes tracked before it stops being kept, so none is missed.
+        // A unit that the guardian has kept moves to the tracked units when this node takes it over. It is added
+        // there before it is removed here, so reading the kept units first misses none.
         let kept = self.drivers.kept().into_iter().map(|guid| RunningUnit { guid, name: UnitName::Kept });
         kept.chain(self.shutdown.tracked()).collect()
     }
@@ -163,7 +164,8 @@ pub trait Drivers: Send + Sync {
         ready(Err(io::Error::from(io::ErrorKind::Unsupported).into())).boxed()
     }
 
-    /// The present digest of an image's tag, or its configuration.
+    /// Looks up the digest that an image's tag currently points to, or the image's configuration, depending on the
+    /// query.
     fn resolve_image(
         &self,
         _query: ImageQuery,

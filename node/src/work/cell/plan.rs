@@ -38,7 +38,7 @@ impl Unit {
         }
     }
 
-    /// Names it in the log.
+    /// Returns the tracing span that identifies this instance or task in log lines.
     pub(crate) fn span(&self) -> Span {
         match self {
             Self::Instance { key, .. } => {
@@ -116,7 +116,8 @@ pub(crate) fn plan(
     announce.into_iter().chain(changes).chain(stops).chain(replaced).collect()
 }
 
-/// The kept units that are not assigned to this cell. Empty until the cluster knows the cell.
+/// Returns the instances and tasks that the guardian has kept across a restart, but that are no longer assigned to
+/// this cell. Returns none until the cluster has registered the cell.
 fn replaced(
     status: IncarnationStatus,
     kept: &BTreeSet<u128>,

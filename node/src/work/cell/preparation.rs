@@ -55,7 +55,8 @@ impl Preparations {
         due
     }
 
-    /// Forgets a preparation that has ended. A cancelled one is forgotten already, and a new one may have its id.
+    /// Removes the entry of a preparation that has ended. If it was cancelled, its entry is already gone, and an
+    /// entry with the same id belongs to a newer preparation.
     pub(crate) fn finish(&mut self, ended: &Preparation) {
         if !ended.stop.is_cancelled() {
             self.0.remove(&ended.id);

@@ -118,8 +118,8 @@ impl Reporter {
         self.commit(HostReport::Stopped { key, instance_guid: instance.instance_guid }, || true).await;
     }
 
-    /// Reports the end of a task while it is assigned. In a cluster of an older version, apply would take a later
-    /// report for that of the next task with the same guid.
+    /// Reports the end of a task, and retries only while the task is still assigned to this cell. At an older cluster
+    /// version, the state machine would apply a late report to the next task with the same guid.
     pub(crate) async fn task_ended(&self, guid: &Guid, created_at: Timestamp, outcome: TaskResult) {
         let counter = if outcome.failed { &self.counted.tasks_failed } else { &self.counted.tasks_done };
         counter.increment(1);

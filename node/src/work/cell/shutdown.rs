@@ -59,7 +59,8 @@ impl Shutdown {
 }
 
 impl TrackedRun {
-    /// `run` is ready when the processes of the unit have ended.
+    /// Awaits `run`, which completes when the unit's processes have ended, and then stops tracking the unit for the
+    /// shutdown.
     pub(crate) async fn until<F: Future>(self, run: F) -> F::Output {
         let output = run.await;
         drop(self);

@@ -79,6 +79,8 @@ pub(crate) async fn advance(
     }
 }
 
+/// Installs the received copy of a volume. The result tells whether a restore has set the volume's earlier directory
+/// aside under another name.
 async fn install(
     name: &VolumeName,
     transfer: Transfer,

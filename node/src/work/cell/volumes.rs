@@ -84,7 +84,8 @@ pub(crate) struct VolumeWork {
 }
 
 impl VolumeWork {
-    /// Returns the volumes whose work starts now. Call [`Self::finish`] after each.
+    /// Returns the volumes that this node has to transfer or delete now and is not yet working on, and marks them as
+    /// in progress. Call [`Self::finish`] for each when its work is done.
     pub(crate) fn begin(
         &mut self,
         assignment: &Assignment,

@@ -68,6 +68,8 @@ impl Measurement {
     }
 }
 
+/// Returns the time until the next check of the disk: the time in which a fast writer could fill it up to the
+/// reserve, within the bounds of [`POLL_MS`].
 fn poll_wait(space: Space) -> Duration {
     let wait_ms = space.free.saturating_sub(space.reserve()) / WRITE_BYTES_PER_MS;
     let (shortest_ms, longest_ms) = POLL_MS;
@@ -234,7 +236,8 @@ impl DiskKeeper {
         }
     }
 
-    /// Ends the first culprit that can be ended, and returns its directory.
+    /// Ends one instance, task or try that fills the disk, and returns its directory. It tries those whose files have
+    /// grown most since `before` first.
     fn evict(
         &self,
         now: &Measurement,

@@ -20,6 +20,7 @@ impl DiskKeeper {
         loop {
             let begun = Instant::now();
             self.end_oversized(drivers).await;
+            // Pause longer after a slow measurement, so that measuring many files takes little of the CPU time.
             sleep(POLL_INTERVAL.max(PAUSE_FACTOR * begun.elapsed())).await;
         }
     }

@@ -49,8 +49,9 @@ pub struct DiskKeeper {
 }
 
 impl DiskKeeper {
-    /// Never returns. `is_cell` tells whether the cluster knows the cell of this incarnation.
-    /// `refused` has the bytes that the data directory lacked for the last refused blob.
+    /// Runs the loops that keep the disks from filling up: they delete unused files, and end work that uses too much
+    /// space. Never returns. `is_cell` tells whether the cluster has registered this incarnation as a cell. `refused`
+    /// reports how many bytes the data directory lacked when it last refused a blob.
     pub(crate) async fn run(
         self: Arc<Self>,
         is_cell: impl Fn() -> bool,

@@ -102,7 +102,8 @@ pub(super) fn volume_sizes(directory: &Path, within: Duration) -> Vec<VolumeSize
     on_this_disk.into_iter().chain(on_other_disks).chain([remainder]).collect()
 }
 
-/// Counts what it can read within this time. It follows no symlink below `top`, and stays on one file system.
+/// Measures the directory tree at `top`, and skips entries that it cannot read. If that takes longer than `within`,
+/// returns a partial size. It follows no symlink below `top`, and stays on one file system.
 pub(super) fn size_of(top: &Path, within: Duration) -> TreeSize {
     let mut size = TreeSize::default();
     let mut pending = vec![top.to_owned()];

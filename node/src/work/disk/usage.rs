@@ -15,7 +15,8 @@ use super::{
 const MEASURE_MAX: Duration = Duration::from_secs(3);
 
 impl DiskKeeper {
-    /// Each file system once, that of the data directory first.
+    /// Returns the space on the file systems of the data, work and volume directories, in that order. A file system
+    /// that several of them share is listed once.
     pub(crate) fn disks(&self) -> Vec<DiskSpace> {
         let paths = [&self.data, &self.work, &self.volumes];
         let mut disks = Vec::new();

@@ -111,7 +111,8 @@ fn pipes() -> io::Result<StreamEnds> {
     Ok((vec![stdin_writer, stdout_reader, stderr_reader], [stdin_reader, stdout_writer, stderr_writer]))
 }
 
-/// Opens a pseudoterminal. A container has a terminal of its own, and this one must then be `raw` before the first
+/// Opens a pseudoterminal, and returns its master side with three copies of its slave side for the standard streams.
+/// Set `raw` for a command in a container: it has a terminal of its own, so this one must be raw before the first
 /// input arrives.
 fn terminal(size: TerminalSize, raw: bool) -> io::Result<StreamEnds> {
     let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC;
@@ -139,8 +140,9 @@ fn hang_up_after(mut node: UnixStream, group: unistd::Pid) {
     }
 }
 
-/// Kills all descendants: the children of each killed child come to this subreaper. Processes that it may not
-/// kill, such as those of `sudo`, end with the instance.
+/// Kills all descendants of this process. It is a subreaper, so the children of a killed child become its own
+/// children, and the next round kills them. Processes that it may not kill, such as those of `sudo`, end with the
+/// instance.
 fn kill_children() {
     loop {
         let list = fs::read_to_string("/proc/thread-self/children").unwrap_or_default();

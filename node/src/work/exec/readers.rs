@@ -61,6 +61,8 @@ impl VolumeReader for Session {
         self.unless_closed(async { await_byte(&*self.started().await?, 0).await }).boxed()
     }
 
+    /// Sends the first input byte, which tells the helper to complete its copy, and waits for the second output byte,
+    /// which confirms that.
     fn copy(&self) -> BoxFuture<'_, Result<(), String>> {
         let copy = async {
             let streams = self.started().await?;
@@ -70,6 +72,8 @@ impl VolumeReader for Session {
         self.unless_closed(copy).boxed()
     }
 
+    /// Sends the second input byte, which tells the helper to begin the archive. Returns the archive's offset in the
+    /// output.
     fn release(&self) -> BoxFuture<'_, Result<u64, String>> {
         let release = async {
             let streams = self.started().await?;

@@ -153,7 +153,7 @@ impl SessionTable {
         self.close(number);
     }
 
-    /// Removes a session. Also ends the calls that wait, so that nothing holds the session.
+    /// Removes a session, and cancels the calls that are waiting on it, so that they drop their references to it.
     fn close(&self, number: u128) {
         if let Some(session) = self.lock().remove(&number) {
             session.closed.cancel();

@@ -124,7 +124,9 @@ impl ExecStreams {
 }
 
 impl Input {
-    /// Writes the part of the data that is new. Also returns the stream if it is too full for all of it.
+    /// Writes `input` to the command's standard input without blocking, and skips the bytes that an earlier call has
+    /// already written. If the stream fills up first, it is returned too, so that the caller can wait until it is
+    /// writable.
     fn write(&mut self, input: &ExecInput) -> Result<(ExecAccepted, Option<Arc<Sender>>), ExecError> {
         let gap = ExecError::Offset { given: input.offset, expected: self.offset };
         let already_written = self.offset.checked_sub(input.offset).ok_or(gap)?;
@@ -152,7 +154,8 @@ impl Input {
     }
 }
 
-/// The bytes that a stream has now.
+/// Reads the bytes that are available without blocking, up to [`EXEC_BYTES_MAX`]. Sets `stream` to `None` when it has
+/// ended.
 fn read_available(stream: &mut Option<Receiver>) -> ExecBytes {
     let mut bytes = Vec::with_capacity(EXEC_BYTES_MAX);
     while bytes.len() < EXEC_BYTES_MAX

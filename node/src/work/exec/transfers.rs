@@ -67,6 +67,8 @@ impl HostTransfers {
         user
     }
 
+    /// Opens the session that sends or receives the volume `name`. A receiver passes the name of its `staged`
+    /// directory, and a sender passes `None`.
     fn open_transfer(&self, name: &str, transfer: Transfer, staged: Option<String>) -> Arc<Session> {
         let mode = match staged.as_ref().map(|staged| self.volumes.path(staged)) {
             None => TransferMode::Export,

@@ -10,8 +10,8 @@ use super::{BootTime, Executor};
 /// The delay of a late lease in simulations.
 const LATE: Duration = Duration::from_millis(20);
 
-/// Passes on every new end of the lease, until the store is gone. `lease` is the time since boot on
-/// CLOCK_BOOTTIME.
+/// Passes each renewal of the node's lease to the executor, until the sender is dropped. `lease` holds the time at
+/// which the lease expires, measured on CLOCK_BOOTTIME.
 ///
 /// The call itself sets an expired lease, before the future is polled. So a node runs no jobs before it has a
 /// lease, even if the cluster knows it already.

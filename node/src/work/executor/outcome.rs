@@ -160,8 +160,8 @@ impl Outcome {
         [stdout, stderr].into_iter().flatten().collect()
     }
 
-    /// Whether a report with this limit drops output that no log has. If the guardian has truncated a stream itself, it
-    /// has already written a log.
+    /// Whether the output must be written to a log, because a report with `stream_bytes_max` bytes per stream would
+    /// truncate it. If the guardian has truncated a stream itself, it has already written that log.
     pub fn needs_log(&self, stream_bytes_max: usize) -> bool {
         let streams = [&self.stdout, &self.stderr];
         let exceeds_report = streams.iter().any(|stream| stream.bytes.len() > stream_bytes_max);

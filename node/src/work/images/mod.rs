@@ -165,6 +165,8 @@ impl Images {
     /// Checks that this machine can run containers, and creates the store. The error has the remedy.
     pub(crate) async fn run_trial_container(&self) -> Result<(), ProgramFailed> {
         self.run(capstan_container::trial(self.store.dir.join("trial"), self.uses_slirp), TRIAL_MAX).await?;
+        // Background removals may begin only now, because a starting node ends each process of its guardian that it
+        // does not know.
         self.discard_permit.add_permits(1);
         Ok(())
     }
@@ -208,7 +210,8 @@ impl Images {
         Ok(())
     }
 
-    /// As [`Self::remove`], for the background: one directory at a time.
+    /// Removes a directory as [`Self::remove`] does, but only logs a failure. It is meant for background tasks, and
+    /// removes one directory at a time.
     pub(crate) async fn discard(self: Arc<Self>, dir: PathBuf) {
         let _permit = self.discard_permit.acquire().await;
         if let Err(error) = self.remove(dir).await {

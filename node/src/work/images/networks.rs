@@ -67,7 +67,8 @@ impl WrittenFiles {
 }
 
 impl NetworkFiles {
-    /// Keeps the directory of an earlier incarnation, whose containers may still run.
+    /// Opens the secret directory below `above` that holds the network files. It reuses the directory of an earlier
+    /// incarnation, whose containers may still run.
     pub(super) fn open(above: &Path) -> io::Result<Self> {
         let is_new_node = !above.exists();
         let directory = secret_directory(above)?;

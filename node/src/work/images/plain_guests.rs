@@ -29,8 +29,9 @@ impl PlainGuests {
         self.listed.as_ref().is_none_or(|guests| !guests.is_empty())
     }
 
-    /// Drops the guests that have ended from the list, and stores it. Without a list, all running guests are
-    /// listed. `assignment` must have all work that the node has kept.
+    /// Updates and stores the list of plain guests: the tasks and steps in networks that an older binary may have
+    /// started, and that therefore use no TLS. Guests that have ended are dropped. If there is no list yet, all
+    /// running guests are listed. `assignment` must include all work that the node has kept across its restart.
     pub(super) fn update(&mut self, assignment: &Assignment) -> io::Result<()> {
         let tasks = assignment.tasks.values().filter(|task| task.definition.sandbox.network.is_some());
         let tries =

@@ -31,10 +31,10 @@ pub struct Identity {
 }
 
 impl Environment {
-    /// The variables of a process, including those of its own action in `own`. Those of the network come
-    /// last, so that no definition can replace them. `CAPSTAN_PORT_<container port>`, which Diego does not
-    /// have, is the port to listen on: a host port, unless the instance has its own network. `PORT` is the
-    /// first of these, unless the definition sets it.
+    /// Returns the environment variables of a process, including those of its action in `own`. The network variables
+    /// come last, so that no definition can override them. Among them, `CAPSTAN_PORT_<container port>` names the port
+    /// to listen on: the host port, or the container port if the instance has its own network. Diego does not have
+    /// it. `PORT` names the first such port, unless the definition sets it.
     pub fn of_process(&self, own: &[EnvVar]) -> Vec<(String, String)> {
         let mut variables = self.identity.as_ref().map(Identity::variables).unwrap_or_default();
         variables.extend(self.ports.first().map(|first| ("PORT".to_owned(), self.listen_port(first))));

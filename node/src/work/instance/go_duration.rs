@@ -14,7 +14,7 @@ pub fn format(nanos: i64) -> String {
     }
 }
 
-/// Omits leading units that are zero.
+/// Formats a duration as hours, minutes and seconds, such as `1h2m3.5s`. Omits leading units that are zero.
 fn clock(nanos: u64) -> String {
     let seconds = decimal(nanos % (60 * NANOS_PER_SEC), NANOS_PER_SEC);
     match nanos / NANOS_PER_SEC / 60 {

@@ -138,7 +138,8 @@ impl Monitor<'_> {
         Some(Instant::now() + wait.saturating_sub(passed))
     }
 
-    /// Makes one check outside the pauses of backups. Repeats a failed check if a pause began while it ran.
+    /// Runs one health check, after waiting until no backup has paused a volume. A pause freezes processes, so a
+    /// check that fails is repeated if a pause began while it ran.
     async fn check(&self, driver: &dyn Driver, scope: Scope) -> ActionResult {
         loop {
             let before = tokio::select! {

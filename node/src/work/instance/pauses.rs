@@ -114,8 +114,8 @@ impl Pauses {
         has_start_since(&self.0.borrow().step_started_at, volumes, since)
     }
 
-    /// Waits until no volume is paused, and returns the number of pauses so far. Any pause can fail a health check,
-    /// also that of a service which the instance needs.
+    /// Waits until no volume is paused, and returns the number of pauses so far. It considers all volumes, because a
+    /// health check can also fail when another service that the instance depends on is paused.
     pub(crate) async fn await_no_pause(&self) -> PauseCount {
         let mut states = self.0.subscribe();
         // The wait cannot fail, because `self` keeps the channel open.

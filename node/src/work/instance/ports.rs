@@ -60,7 +60,8 @@ impl HostPorts {
         Self::with_port_probe(address, range, is_free)
     }
 
-    /// The same with another test for a free port, such as that of a simulated machine.
+    /// Creates a pool of the ports in `range` that uses `is_free` to test whether a port is free, for example on a
+    /// simulated machine.
     pub fn with_port_probe(
         address: IpAddr,
         range: RangeInclusive<u16>,
@@ -70,7 +71,8 @@ impl HostPorts {
         Self(Arc::new(Mutex::new(Pool { address, is_free, range, taken: BTreeSet::new(), next, file: None })))
     }
 
-    /// Continues after the last port that was leased with this file.
+    /// Stores the pool's position in the file at `path` from now on. If an earlier run has stored a position there,
+    /// leasing continues from it.
     ///
     /// # Errors
     /// The file cannot be opened or created.

@@ -22,7 +22,9 @@ struct PendingSignals {
 }
 
 impl Readiness {
-    /// If the instance `was_healthy` when its node restarted, nothing is awaited, and nothing will be sent.
+    /// Creates the tracker that sends [`Observation::Running`] once the program has been executed and the health
+    /// check has passed. If the instance `was_healthy` when its node restarted, it waits for neither and sends
+    /// nothing.
     pub(super) fn new(was_healthy: bool, observations: mpsc::UnboundedSender<Observation>) -> Self {
         Self {
             awaited: Mutex::new(PendingSignals { program: !was_healthy, check: !was_healthy }),

@@ -41,7 +41,8 @@ pub(super) async fn cancel_on_stop(
     drain_delay: impl Fn() -> Duration,
 ) -> Infallible {
     stop.cancelled().await;
-    // The steps must know their processes, so that these get SIGTERM and not only SIGKILL.
+    // After a restart of the node, the steps must first reattach to their processes. Otherwise those would get only
+    // SIGKILL, and no SIGTERM.
     scope.replay_ended().await;
     let delay = drain_delay();
     if !delay.is_zero() {

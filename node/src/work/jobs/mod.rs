@@ -189,7 +189,8 @@ impl JobTypes {
         offered.map(|(name, _)| &**name).filter(move |name| can_build || *name != steps::BUILD)
     }
 
-    /// The signature of each type. The caller of plugins bounds the number that run at the same time.
+    /// Returns the signature of each job type, including the unusable ones. It asks all types at once, because the
+    /// code that calls plugins limits how many of them run.
     pub fn signatures(&self) -> BoxFuture<'static, BTreeMap<Arc<str>, JobSignature>> {
         let names: Vec<Arc<str>> = self.types.keys().map(|name| Arc::from(&**name)).collect();
         let signatures = join_all(self.types.values().map(|job_type| job_type.signature()));

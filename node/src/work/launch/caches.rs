@@ -75,8 +75,9 @@ impl CacheUse {
         }
     }
 
-    /// The condition of a copy after this use. `None` if the copy must be dropped, so that a damaged one fails one
-    /// try at most.
+    /// Returns the condition of a cache's copy after a try has used it in this way, or `None` if the copy must be
+    /// dropped. An interrupted try makes the copy suspect. A suspect copy is dropped unless the next try that uses it
+    /// succeeds, so a damaged copy fails at most one try.
     fn condition_after(self, before: CopyCondition) -> Option<CopyCondition> {
         match (self, before) {
             (Self::Unused, _) => Some(before),
@@ -158,7 +159,7 @@ pub(super) fn relative_paths(launch: &JobLaunch) -> impl Iterator<Item = &Arc<st
     launch.caches.iter().flat_map(|caches| caches.paths.values()).filter(|path| !path.starts_with('/'))
 }
 
-/// The caches with absolute paths.
+/// Returns a bind mount for each cache whose path is absolute.
 pub(super) fn mounts(launch: &JobLaunch, scratch: &Path) -> Vec<Bind> {
     let paths = launch.caches.iter().flat_map(|caches| caches.paths.values());
     let mount = |path: &Arc<str>| Bind {
@@ -169,7 +170,8 @@ pub(super) fn mounts(launch: &JobLaunch, scratch: &Path) -> Vec<Bind> {
     paths.filter(|path| path.starts_with('/')).map(mount).collect()
 }
 
-/// Returns the caches that are still of use to the store. A failure is only printed, and does not fail the step.
+/// Puts the caches back into the store, except those that the try may have damaged. A failure is only printed, and
+/// does not fail the step.
 pub(super) fn save(caches: &[TakenCache<'_>], cache_use: CacheUse, masks: &Masks) {
     for cache in caches {
         let condition = cache_use.condition_after(cache.condition);
@@ -265,7 +267,8 @@ fn open_target(top: &File, path: &Path) -> io::Result<(OwnedFd, PathBuf)> {
     Ok((parent, target))
 }
 
-/// Opens or creates a directory below the top. A symlink of a container must not lead out of it.
+/// Opens the directory `path` below `top`, and creates it if needed. It follows no symlinks, because one that a
+/// container has created could lead out of `top`.
 fn open_directory(top: &File, path: &Path) -> io::Result<OwnedFd> {
     let flags = OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let mut directory = OwnedFd::from(top.try_clone()?);

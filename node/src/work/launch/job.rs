@@ -120,9 +120,9 @@ impl JobLaunch {
         StartSpec { program: PROGRAM.to_owned(), args, stdin, ..spec }
     }
 
-    /// Whether a forked launcher can run this try. It cannot with secret files, which the program opens through
-    /// `/proc`, where a forked launcher is closed to it. Caches need tools, which must not get the environment of
-    /// the keeper.
+    /// Whether a launcher that is forked from the keeper can run this try. It cannot provide secret files: the
+    /// program opens them through the launcher's `/proc` entry, and a forked launcher is not dumpable. It cannot
+    /// provide caches either: they need external tools, which must not inherit the keeper's environment.
     fn is_forkable(&self) -> bool {
         self.container.is_none()
             && self.services.is_empty()

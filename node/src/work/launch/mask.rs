@@ -17,7 +17,8 @@ pub struct Masks {
 }
 
 impl Masks {
-    /// Hides each value and each of its lines, also where they are quoted.
+    /// Creates the masks for these secret values. They match each whole value and each of its lines, also in quoted
+    /// or escaped form. Parts shorter than [`BYTES_MIN`] are not masked.
     pub fn new<'a>(values: impl Iterator<Item = &'a [u8]>) -> Self {
         let parts = values.flat_map(|value| {
             let lines = value.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);

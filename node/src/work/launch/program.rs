@@ -195,7 +195,8 @@ impl Program {
         self.flush()
     }
 
-    /// Kills the processes that the ended program has left. Those below a killed one come to this process.
+    /// Kills the processes that the ended program has left. This process is a subreaper, so the children of a killed
+    /// process become its own, and the next round kills them.
     pub(super) fn kill_descendants(&mut self) -> io::Result<()> {
         while self.has_descendants {
             own_children()?.into_iter().try_for_each(|child| kill(child, Signal::SIGKILL))?;
@@ -269,6 +270,8 @@ impl Program {
         Ok(())
     }
 
+    /// Copies the buffered output of `stream` to this process's own stream, with secrets masked. Until the stream
+    /// `has_ended`, bytes that may be the beginning of a secret stay buffered.
     fn write(&mut self, stream: usize, has_ended: bool) -> io::Result<()> {
         let to: &mut dyn Write = if stream == STDOUT { &mut io::stdout() } else { &mut io::stderr() };
         to.write_all(&self.masks.drain_masked(&mut self.held[stream], has_ended))?;

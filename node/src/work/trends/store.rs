@@ -95,6 +95,8 @@ impl TrendStore {
         Ok(())
     }
 
+    /// Writes the `values` of one minute to the ring file at `path`. The slot also stores its minute, so that readers
+    /// can tell it from a slot of an earlier pass through the ring.
     fn put(&self, path: &Path, minute: Minute, values: Values) -> io::Result<()> {
         fs::create_dir_all(&self.0)?;
         let slot: Vec<u8> = [minute].into_iter().chain(values).flat_map(u32::to_le_bytes).collect();

@@ -92,7 +92,8 @@ pub(crate) async fn measure(guardian: InstanceClient, instances: Vec<u128>) -> V
 }
 
 impl Rings {
-    /// Drops the rings of all other instances. Returns the instances that are due.
+    /// Drops the usage history of instances that are not `assigned`. Returns the assigned instances that are due for
+    /// a measurement.
     fn keep_only(&mut self, assigned: &BTreeSet<u128>, now: Duration) -> Vec<u128> {
         self.instances.retain(|guid, _| assigned.contains(guid));
         let is_due = |guid: &u128| self.instances.get(guid).is_none_or(|ring| ring.is_due(now));

@@ -77,7 +77,8 @@ impl ExecutorState {
         }
     }
 
-    /// Keeps the directories of `tries`, and the workspaces if the guardian is the same. Removes all others. Blocks.
+    /// Cleans up the scratch directories after a restart of the node. Keeps those of the inherited `tries`. If the
+    /// guardian has survived the restart, also keeps and registers the workspaces. Removes all others. Blocks.
     pub(super) fn inherit_directories(&self, tries: &BTreeSet<String>, is_same_guardian: bool) {
         let root = scratch::root(self.scratch_parent());
         let Ok(entries) = fs::read_dir(root) else { return };
@@ -122,7 +123,8 @@ impl HostExecutor {
             .collect()
     }
 
-    /// Kills the tries that have this scratch directory or workspace. They fail for this reason. Returns whether there are any.
+    /// Kills the tries whose scratch directory or workspace is `directory`, so that they fail with `reason`. Returns
+    /// whether there were any.
     pub(crate) fn evict(&self, directory: &Path, reason: &str) -> bool {
         let mut tries = self.running_tries();
         tries.retain(|key| {

@@ -142,7 +142,8 @@ impl HostExecutor {
         self.is_service() || self.is_inherited
     }
 
-    /// Makes a guardian of this node alone a service, until this process has executed its binary again.
+    /// Tells a guardian that this node has started itself to act as a service, and so to outlive the node while this
+    /// process executes its binary again.
     pub(crate) async fn await_successor(&self) {
         if !self.is_service() && self.shared.client.await_successor().await.is_ok() {
             self.shared.is_service.store(true, Ordering::SeqCst);
@@ -162,8 +163,8 @@ impl HostExecutor {
         self.shared.begin(incarnation, keeps_instances).await
     }
 
-    /// Ends every process. Waits until a guardian of this node alone has exited, and returns its exit status.
-    /// `None` for a service, and if this was called before.
+    /// Ends every process. If this node has started the guardian itself, waits until the guardian has exited, and
+    /// returns its exit status. Returns `None` if the guardian is a separate service, or if this was called before.
     ///
     /// # Errors
     /// Its exit status cannot be read.

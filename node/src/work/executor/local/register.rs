@@ -138,8 +138,9 @@ impl KnownProcesses {
         self.ended.get(&key).map(|outcome| outcome.output(after)).unwrap_or_default()
     }
 
-    /// Joins the list of the guardian with the outcomes. Omits calls, and ends that were acknowledged
-    /// meanwhile.
+    /// Converts the guardian's list of processes into register entries, and adds the stored outcome to each one that
+    /// has ended. Omits processes that are not tries, and those whose end has been acknowledged since the guardian
+    /// made the list.
     pub(super) fn to_register_entries(&self, entries: Vec<(ProcessKey, ProcessStage)>) -> Vec<RegisterEntry> {
         let tries = entries.into_iter().filter(|(key, _)| matches!(key, ProcessKey::Try(_)));
         let status = |(key, stage)| {

@@ -107,7 +107,7 @@ impl Scope {
         Self { readiness: Some(readiness), ..self }
     }
 
-    /// The same with another source; with the same one if `source` is empty.
+    /// Returns a copy of this scope whose output is logged under `source`. An empty `source` keeps the current one.
     #[must_use]
     pub fn with_log_source(&self, source: &Arc<str>) -> Self {
         let mut scope = self.clone();
@@ -117,7 +117,8 @@ impl Scope {
         scope
     }
 
-    /// The same, but it can also be cancelled alone.
+    /// Returns a scope that is cancelled together with this one, but can also be cancelled alone. If a restarted node
+    /// is continuing the instance, the child tracks the end of its own replay.
     #[must_use]
     pub fn child(&self) -> Self {
         let mut child = Self { cancel: self.cancel.child_token(), ..self.clone() };
@@ -167,14 +168,16 @@ impl Scope {
         self.replays.last().is_some_and(|replay| !replay.initialized())
     }
 
-    /// Waits until the steps of this scope have got all results of earlier incarnations of the node.
+    /// Waits until the replay has ended. After a restart, the node runs the steps of this scope again, and they first
+    /// get the results that they had before the restart. Returns at once if there is no replay.
     pub async fn replay_ended(&self) {
         if let Some(replay) = self.replays.last() {
             replay.wait().await;
         }
     }
 
-    /// Notes that there are no more results of earlier incarnations of the node.
+    /// Ends the replay of this scope and of the scopes around it, because a step has got all its results from before
+    /// the node's restart.
     pub fn end_replay(&self) {
         for replay in &self.replays {
             // Another step may have set it.
@@ -204,7 +207,8 @@ impl Scope {
         }
     }
 
-    /// Adds the held output of a process.
+    /// Appends the output of a process to this scope's buffer. Only the scope of a health check has one; for others
+    /// this does nothing.
     pub fn hold(&self, bytes: &[u8]) {
         if let Some(held) = &self.held {
             held.add(bytes);
@@ -217,8 +221,9 @@ impl Scope {
         self.add(driver, stream, text, Some(name), None);
     }
 
-    /// The same for the lines that report an event.
+    /// Adds the cell's own lines about `event` to the output of the instance.
     pub fn report(&self, driver: &dyn Driver, event: OutputEvent, text: &str) {
+        // A line with a name is not repeated when a restarted node runs its step again.
         let (stream, name) = match event {
             OutputEvent::Created => (Stream::Stdout, Some("created")),
             OutputEvent::Exited { .. } => (Stream::Stdout, Some("exit")),
@@ -249,7 +254,7 @@ impl HeldOutput {
         String::from_utf8_lossy(&self.0.lock().expect("no holder panics")).into_owned()
     }
 
-    /// Drops the oldest bytes beyond [`HELD_BYTES_MAX`].
+    /// Appends `bytes`, and keeps only the newest [`HELD_BYTES_MAX`] bytes.
     fn add(&self, bytes: &[u8]) {
         let mut held = self.0.lock().expect("no holder panics");
         held.extend_from_slice(bytes);

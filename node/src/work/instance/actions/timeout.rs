@@ -30,8 +30,8 @@ pub(super) async fn perform(driver: &dyn Driver, timeout: &Timeout, scope: Scope
     }
 }
 
-/// Ready when the time is over. It counts from the first start of the step, so a restart of the node does not
-/// extend it.
+/// Waits until `limit` has passed since the step first started, so a restart of the node does not extend it. It also
+/// waits until a restarted node has replayed the step's earlier results, because the step may have ended in time.
 async fn wait_for_timeout(driver: &dyn Driver, scope: &Scope, limit: Duration) {
     let passed = scope.since(driver).await;
     tokio::time::sleep(limit.saturating_sub(passed)).await;

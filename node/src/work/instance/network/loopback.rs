@@ -65,22 +65,25 @@ fn message(kind: u16, flags: libc::c_int, body: &[u8]) -> Vec<u8> {
     [&header.concat(), body].concat()
 }
 
-/// "Loopback: up", an `ifinfomsg`; see rtnetlink(7).
+/// Builds the netlink message that brings the loopback interface up: an `ifinfomsg`; see rtnetlink(7).
 fn link_up() -> Vec<u8> {
     let up = u32::try_from(libc::IFF_UP).expect("it is one bit").to_ne_bytes();
-    // The flags, and the mask of the flags to change.
+    // The fields are: family and type (unset), interface index, flags, and the mask of the flags to change.
     [[0; 4], LOOPBACK.to_ne_bytes(), up, up].concat()
 }
 
-/// "Loopback: has this address and no neighbours", an `ifaddrmsg` with two attributes.
+/// Builds the netlink message that adds `address/32` to the loopback interface: an `ifaddrmsg` with two attributes.
 fn loopback_address(address: Ipv4Addr) -> Vec<u8> {
+    // The fields are: family, prefix length, flags, scope, and interface index.
     let subject = [[family(), 32, 0, libc::RT_SCOPE_UNIVERSE], LOOPBACK.to_ne_bytes()].concat();
     let octets = address.octets();
     [subject, attribute(libc::IFA_LOCAL, octets), attribute(libc::IFA_ADDRESS, octets)].concat()
 }
 
-/// `ip route add local default dev lo table REPLY_TABLE`, an `rtmsg`.
+/// Builds the netlink message for `ip route add local default dev lo table REPLY_TABLE`: an `rtmsg` with one
+/// attribute.
 fn local_default_route() -> Vec<u8> {
+    // The fields are: family, both prefix lengths and TOS; table, protocol, scope and type; flags.
     let route =
         [[family(), 0, 0, 0], [REPLY_TABLE, libc::RTPROT_BOOT, libc::RT_SCOPE_HOST, libc::RTN_LOCAL], [0; 4]];
     [route.concat(), attribute(libc::RTA_OIF, LOOPBACK.to_ne_bytes())].concat()
@@ -100,7 +103,8 @@ fn attribute(kind: u16, value: [u8; 4]) -> Vec<u8> {
     [&8_u16.to_ne_bytes()[..], &kind.to_ne_bytes(), &value].concat()
 }
 
-/// The number of the error in an `NLMSG_ERROR`, negative, or zero for an acknowledgement.
+/// Returns the code in a netlink `NLMSG_ERROR` response: a negative errno, or zero for an acknowledgement. Returns
+/// `None` for any other response.
 fn error_in(response: &[u8]) -> Option<i32> {
     let kind = u16::from_ne_bytes(response.get(4..6)?.try_into().ok()?);
     let is_error = i32::from(kind) == libc::NLMSG_ERROR;

@@ -41,8 +41,8 @@ impl Networks {
     }
 }
 
-/// Callers use `address`, which another machine may translate. So relays listen on all addresses, unless
-/// `address` is a loopback.
+/// Returns the address on which a relay listens, given the `address` that callers use. That one may be translated by
+/// NAT and not exist on this machine, so the relay listens on all addresses unless it is a loopback address.
 pub(crate) fn listen_address(address: IpAddr) -> IpAddr {
     match address {
         _ if address.is_loopback() => address,

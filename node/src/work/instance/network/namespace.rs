@@ -22,7 +22,7 @@ impl Namespace {
     /// # Errors
     /// The kernel refuses: this process is not root, or there are too many networks.
     pub fn make() -> io::Result<Self> {
-        // In a new thread, which ends in its network. So nothing can fail on the way back.
+        // A new thread enters the namespace and ends there. So no thread has to switch back, which could fail.
         let made = thread::Builder::new().name("network".to_owned()).spawn(|| {
             unshare(CloneFlags::CLONE_NEWNET)?;
             loopback::raise(ADDRESS)?;

@@ -71,7 +71,7 @@ fn relay(order: &RelayOrder) -> Result<Infallible, RelayFailure> {
     runtime.block_on(serve(listeners, connections_max)).map_err(failed("listening"))
 }
 
-/// Listens on all host ports. Each comes with its port inside.
+/// Listens on all host ports of the order. Returns each listener with the container port that it relays to.
 fn listen(order: &RelayOrder) -> Result<Vec<(TcpListener, u16)>, RelayFailure> {
     let bind_port = |port: &PortMapping| {
         let address = SocketAddr::new(order.listen, port.host);

@@ -84,7 +84,7 @@ impl Contents {
         lease.map(|lease| lease.ports.clone()).unwrap_or_default()
     }
 
-    /// The image of its container, and those with its files.
+    /// Returns the images that this instance needs: those that provide extra files, and the image of its container.
     pub(crate) fn images(&self) -> Vec<String> {
         let Some(container) = &self.container else { return Vec::new() };
         let mut images: Vec<String> = container.extras.images().map(str::to_owned).collect();

@@ -75,7 +75,8 @@ impl CellDirectories {
         self.expire_output(output_age_max, kept.iter().map(|kept| &*kept.output))
     }
 
-    /// Removes the outputs without a younger line, except those of `running` instances. Blocks.
+    /// Removes the output of each instance that has written nothing within `age_max`. The outputs in `running` are
+    /// touched first, so that they stay. Blocks.
     pub(crate) fn expire_output<'a>(
         &self,
         age_max: Duration,
@@ -107,7 +108,8 @@ impl CellDirectories {
     }
 }
 
-/// Marks an output as new. Its instance runs, but may have written nothing for long.
+/// Updates the modification time of the newest file in `output`, so that the output of a running but quiet instance
+/// does not expire.
 fn touch_newest_file(output: &Path) -> io::Result<()> {
     let Some(newest) = entries(output)?.into_iter().max() else { return Ok(()) };
     match File::open(newest) {

@@ -128,7 +128,8 @@ impl HostDriver {
         }
     }
 
-    /// The container, if any, and the user on the machine, for access to files as a user of the instance.
+    /// Returns how a helper accesses files as the instance's `user`: the request to enter the container, if there is
+    /// one, and the host user that the helper runs as.
     fn file_access_for(&self, user: &str) -> Result<(Option<Enter>, Option<String>), DriverError> {
         if self.contents.container.is_none() {
             return Ok((None, self.cell.user(user)?));
@@ -138,8 +139,9 @@ impl HostDriver {
         Ok((Some(enter), work_user))
     }
 
-    /// Runs a process of the cell in the instance, or continues that of the step. Dropping the future kills
-    /// the process only if its scope was cancelled. Otherwise the node restarts, and the process continues.
+    /// Runs one of the cell's own processes in the instance, or reattaches to the one that this step started before a
+    /// restart of the node. Dropping the future kills the process only if the scope was cancelled. Any other drop
+    /// means that the node restarts, and the process must keep running.
     ///
     /// Returns the exit status and the output.
     pub(super) async fn run(&self, spec: InstanceSpec, scope: &Scope) -> Result<(i32, String), DriverError> {
@@ -163,8 +165,8 @@ impl HostDriver {
     }
 }
 
-/// Waits for a permit. A transfer that an earlier incarnation of the node began needs none: it may have ended
-/// long ago, and must not wait for others then.
+/// Waits for a permit to transfer a file. Returns `None` at once while a restarted node replays the step, because
+/// that transfer may have ended long ago, and must not queue behind others.
 async fn permit<'a>(permits: &'a Semaphore, scope: &Scope) -> Option<SemaphorePermit<'a>> {
     if scope.is_replaying() {
         return None;

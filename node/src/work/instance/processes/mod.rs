@@ -180,11 +180,11 @@ impl HostCell {
         }
     }
 
-    /// Leaves all instances to the next incarnation of the node: none ends from now on. Returns when the
-    /// drivers of those that have ended are dropped.
+    /// Leaves all instances to the next incarnation of the node, by blocking every further attempt to end one. It
+    /// first waits until the node has reported the instances that are already ending.
     pub async fn leave(&self) {
         let ends = Arc::clone(&self.ends).write_owned().await;
-        // This keeps the lock for ever.
+        // Ending an instance needs a read lock, so the write lock is never released.
         mem::forget(ends);
     }
 
@@ -239,7 +239,8 @@ impl HostCell {
     }
 }
 
-/// Whether a guardian that is root stays root for this name or number of a user.
+/// Whether `user`, a name or a uid, means root. An empty `user` does, because a guardian that runs as root then stays
+/// root.
 fn is_root(user: &str) -> bool {
     if user.is_empty() {
         return true;

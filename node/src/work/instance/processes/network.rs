@@ -93,7 +93,8 @@ impl HostDriver {
         Ok(end)
     }
 
-    /// Starts the process of the relay, or continues it.
+    /// Starts the relay process with `order`, or reattaches to the one that the guardian has kept, which needs no
+    /// order. Returns a future that resolves with the reason why the relay has ended.
     async fn relay(&self, order: Option<RelayOrder>) -> Result<RelayEnd, DriverError> {
         let spec = self.helper(Subcommand::Relay, &order, None);
         let spec = InstanceSpec { place: ProcessPlacement::Beside, ..spec };
@@ -101,10 +102,13 @@ impl HostDriver {
         Ok(why_ended(started.await?.end).boxed().shared())
     }
 
+    /// Returns the network namespace in which the processes of this instance start, if it has its own.
     pub(super) fn place(&self) -> ProcessPlacement {
         if !self.has_namespace() {
             return ProcessPlacement::Inside { network: None };
         }
+        // If only the guardian has kept the namespace, this passes a path that does not exist, so that no process can
+        // start in another network by mistake.
         let path = self.namespace.get().map_or_else(|| KEPT.into(), Namespace::path);
         ProcessPlacement::Inside { network: Some(path) }
     }

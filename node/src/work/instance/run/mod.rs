@@ -246,8 +246,8 @@ pub(super) fn scope_of(log_source: &Arc<str>, continues: bool) -> Scope {
     if continues { scope.replaying() } else { scope }
 }
 
-/// The first line of the output of an instance or a task. It has no step, because the guardian does not know
-/// the instance yet.
+/// Writes the first line of the output of an instance or a task. The line has no step id, because the guardian does
+/// not know the instance yet.
 pub(super) fn say_creating(driver: &dyn Driver, log_source: &Arc<str>) {
     driver.say(
         &source(log_source),

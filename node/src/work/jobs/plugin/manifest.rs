@@ -46,7 +46,8 @@ pub enum ManifestError {
 }
 
 impl Manifest {
-    /// `create` may set more args than those in `sets`.
+    /// Returns the args that the plugin takes and sets. If it runs a `create` command, that may set more args than
+    /// `sets` lists.
     pub fn signature(&self) -> JobSignature {
         let shared = |names: &[String]| names.iter().map(|name| name.as_str().into()).collect();
         JobSignature::Described {
@@ -56,12 +57,14 @@ impl Manifest {
         }
     }
 
+    /// Parses the JSON that a plugin's `describe` command has printed.
+    ///
     /// # Errors
     /// The output is not such a description.
     pub fn parse(printed: &[u8]) -> Result<Self, ManifestError> {
         let text = text_file::decode(printed)?;
         let wrong = |error| ManifestError::Json(json_error::describe(text.as_bytes(), &error));
-        // Of two fields with one name, the last counts.
+        // Going through a map accepts duplicate fields, of which the last one wins.
         let object: Map<String, Value> = serde_json::from_str(&text).map_err(wrong)?;
         // After an error this parses the text again. It fails for the same reason, and that error has a position.
         Self::deserialize(Value::Object(object)).or_else(|_| serde_json::from_str(&text)).map_err(wrong)

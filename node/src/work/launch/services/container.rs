@@ -44,7 +44,7 @@ impl ServiceContainer {
         Ok(Self { name: launch.name.clone(), launcher, is_idle: launch.idle, tail, reader })
     }
 
-    /// Waits for its end, which is an error with any status.
+    /// Waits until the service's container exits, and returns that as an error, whatever its exit status is.
     pub(super) async fn exit(&mut self) -> ServiceError {
         match self.launcher.wait().await {
             Ok(status) => ServiceError::Exited(self.name.clone(), exit_code(status)),

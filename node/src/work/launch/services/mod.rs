@@ -69,7 +69,7 @@ enum ServiceError {
 }
 
 impl ServiceLaunch {
-    /// `launch` has the settings of the node.
+    /// Combines the definition of a `service` with `launch`, which has the node's settings for its container.
     pub(crate) fn new(mut launch: Launch, service: ServiceRun) -> Self {
         let ServiceRun { command, env, checks, start_timeout, localhost_ports, .. } = service;
         launch.container.args = Some(command).filter(|command| !command.is_empty());

@@ -217,7 +217,8 @@ fn remove_if_there(path: &Path) -> io::Result<()> {
     }
 }
 
-/// The validators of an archive; none if it does not exist.
+/// Returns the stored `ETag` and `Last-Modified` values of a downloaded archive. They are empty if the archive does
+/// not exist, or if they cannot be read.
 fn stored_validators(archive: &Path) -> Validators {
     if !archive.exists() {
         return Validators::default();

@@ -15,8 +15,9 @@ pub(super) struct StabilityTimer {
     since: Option<(Instant, Vec<String>)>,
 }
 
-/// The time for which the instances of an LRP must run: `given` by the spec; else, without a monitor,
-/// [`UNMONITORED`] or half of the time limit.
+/// Returns how long the instances of an LRP must keep running to count as stable. The time `given` in the spec wins.
+/// Otherwise it is zero for an LRP with a monitor. Without a monitor, an instance counts as running as soon as it
+/// starts, so it must last for [`UNMONITORED`], but at most for half of `wait_max`.
 pub(super) fn required_stable_time(
     given: Option<Duration>,
     desired: &DesiredLrp,
@@ -28,7 +29,8 @@ pub(super) fn required_stable_time(
 }
 
 impl StabilityTimer {
-    /// Returns the time for which these instances have run. All of them run now.
+    /// Records that all these `instances` are running, and returns for how long the same ones have been. The time
+    /// restarts from zero when any of them changes.
     pub(super) fn observe(&mut self, instances: &[ActualLrp]) -> Duration {
         let guids: Vec<_> = instances.iter().map(|instance| instance.instance_guid.clone()).collect();
         match &self.since {
