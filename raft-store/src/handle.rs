@@ -72,7 +72,7 @@ pub struct ProposeOptions {
 }
 
 impl ProposeOptions {
-    /// For a client's call. Add its author.
+    /// Returns the options for a proposal on behalf of an API client. The caller should add the author.
     pub fn client() -> Self {
         Self {
             lane: Lane::Client,

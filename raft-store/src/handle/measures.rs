@@ -19,7 +19,8 @@ impl ClusterHandle {
         self.shared.store.space()
     }
 
-    /// The usual time of an fsync of the log, or that of one that hangs; `None` before the first one.
+    /// Returns the average duration of an fsync of the Raft log. While an fsync hangs, returns how long it has taken
+    /// so far. Returns `None` before the first fsync.
     pub fn fsync_time(&self) -> Option<Duration> {
         // Caps the average just below the threshold of a hang, because it stays high long after a hang has ended.
         let usual = self.shared.store.meter().fsync_time();

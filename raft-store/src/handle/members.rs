@@ -139,8 +139,9 @@ impl ClusterHandle {
         }
     }
 
-    /// Resolves once another member has refused this node as removed, and returns its reason. The log of a
-    /// node that was away does not contain its removal, and no member sends that entry any more.
+    /// Resolves once another member has refused this node as removed, and returns its reason. A node that was removed
+    /// while it was offline learns of that only in this way, because no member replicates the log entry of the
+    /// removal to it.
     pub fn refused_as_removed(&self) -> impl Future<Output = String> + Send + use<> {
         let mut removal = self.shared.removal.subscribe();
         async move {

@@ -57,7 +57,8 @@ impl Acknowledgements {
 }
 
 impl TermAcknowledgements {
-    /// The latest send time that a majority of the voters has accepted; `None` if no majority has in this term.
+    /// Returns the latest time such that a majority of the voters has accepted an append that was sent at that time or
+    /// later. The leader always counts as up to date. Returns `None` if no majority has accepted one in this term.
     fn of(&self, quorum: &Quorum<'_>) -> Option<Instant> {
         let now = Instant::now();
         let accepted = |voter: &u64| match NodeId(*voter) {

@@ -42,8 +42,8 @@ impl NodeCore {
         self.cluster_id().is_none() && !self.raft.is_initialized().await.unwrap_or(true)
     }
 
-    /// Whether connections without encryption are still in use. The first call after the cluster has got members
-    /// with keys starts the last [`PLAIN_FOR`] of their use.
+    /// Whether unencrypted connections are still allowed. Once the cluster reaches the version at which members have
+    /// keys, they stay allowed for [`PLAIN_FOR`], counted from the first call that sees that version.
     pub(crate) fn allows_plain(&self) -> bool {
         let has_members_with_keys = self.publisher.view().state().version() >= versions::MEMBERS;
         match self.plain_until.get() {
@@ -177,9 +177,9 @@ impl NodeCore {
         self.incarnation.node
     }
 
-    /// Refuses a known node id with another disk: a wiped voter that returned under its id could vote
-    /// committed data away. The same goes for an older copy of the directory, which shows by its boot count
-    /// until that has been raised often enough.
+    /// Refuses a known node id that returns with another disk, because a wiped voter could help elect a leader that
+    /// lacks committed data. Also refuses an older copy of the data directory. It recognises that copy by its boot
+    /// count, so only until restarts have raised the count above the recorded one.
     pub(crate) fn check_incarnation(
         &self,
         incarnation: Incarnation,
@@ -319,7 +319,8 @@ async fn check_address(shared: &NodeCore, address: &str, key: KeyHash) -> Result
     Ok(())
 }
 
-/// Refuses a new server beyond the limit. Apply does so only from version 4 on.
+/// Refuses a new server if the cluster already has the maximum number of servers. The state machine checks this too,
+/// but only from cluster version 4 on.
 fn check_server_limit(state: &State, invitation: InvitationId, key: KeyHash) -> Result<(), JoinRefusal> {
     if state.members.with_key(key).is_some() {
         return Ok(());

@@ -59,7 +59,9 @@ impl Ballots {
         Ballot { ballots: Arc::clone(self), voter, began: Instant::now() }
     }
 
-    /// Whether this node may send `voter` a pre-vote for the next term.
+    /// Whether this node may send `voter` a pre-vote for the next term. It may not while it backs off from elections,
+    /// while it is casting its own vote for another candidate, or while it still waits for an earlier vote of
+    /// `voter`.
     pub(crate) fn may_send_pre_vote(&self, voter: NodeId) -> bool {
         let inner = self.lock();
         let is_backing_off = inner.no_election_until.is_some_and(|until| Instant::now() < until);

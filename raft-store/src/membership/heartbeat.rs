@@ -134,7 +134,7 @@ impl Heartbeats {
         Self { clock, timing, inner, lease, reports }
     }
 
-    /// Sets the voters that make majorities and medians.
+    /// Sets the voters whose heartbeats count for the majority checksum and for the median of the wall clocks.
     pub(crate) fn set_voters(&self, voters: impl Iterator<Item = NodeId>) {
         let mut inner = self.lock();
         if capstan_model::mutant!("quorum-of-founders") && !inner.voters.is_empty() {
@@ -158,6 +158,7 @@ impl Heartbeats {
         self.reports.send_replace(true);
     }
 
+    /// Waits until [`Self::begin`] has allowed this node to report to the leader.
     async fn begun(&self) {
         capstan_model::mutant!("reported-before-begun", return);
         let begun = self.reports.subscribe().wait_for(|reports| *reports).await.map(drop);

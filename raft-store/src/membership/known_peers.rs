@@ -286,8 +286,9 @@ impl ReportedAddresses {
 }
 
 impl Inner {
-    /// The last address that a node has reported itself: that of its hello, unless State has a later boot of it;
-    /// else that of its record in State; else the one with which it joined.
+    /// Returns the newest address that `node` has reported for itself. It prefers the address in the node's hello,
+    /// unless `state` records a later boot of that node. The next choice is the node's record in `state`, and the
+    /// last is the address with which it joined.
     fn known_address(&self, state: &State, node: NodeId) -> Option<Arc<str>> {
         let record = state.nodes.get(&node);
         let hello_address = self.hellos.get(&node).and_then(|hello| hello.address.as_ref());

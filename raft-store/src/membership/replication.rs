@@ -20,11 +20,11 @@ use crate::{cluster::NodeCore, peer::PeerError};
 pub(crate) struct CommitHistory(VecDeque<(Duration, u64)>);
 
 impl CommitHistory {
+    /// Records the commit index if it has advanced. Of the entries older than `lag_max`, keeps only the newest.
     pub(crate) fn record(&mut self, now: Duration, committed: u64, lag_max: Duration) {
         if self.0.back().is_none_or(|(_, newest)| *newest < committed) {
             self.0.push_back((now, committed));
         }
-        // Keeps only one index that is older than `lag_max`.
         while self.0.get(1).is_some_and(|(at, _)| now.saturating_sub(*at) > lag_max) {
             self.0.pop_front();
         }

@@ -121,7 +121,8 @@ impl Upgrades {
         *lock(&self.left_out) = Some((nodes, Instant::now() + LEFT_OUT_FOR));
     }
 
-    /// This node's report to the leader.
+    /// Returns this node's upgrade report for the leader. It includes the lost nodes that an operator has asked to
+    /// leave out of the upgrade, until that request expires.
     fn own_report(&self) -> UpgradeReadiness {
         let left_out = lock(&self.left_out).clone().filter(|(_, until)| Instant::now() < *until);
         let without = left_out.map(|(nodes, _)| nodes).unwrap_or_default();
