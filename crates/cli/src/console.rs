@@ -107,6 +107,7 @@ impl Console {
     }
 }
 
+/// Writes a line, escaped if it goes to a terminal. A closed pipe is not an error.
 fn write_line(stream: &mut dyn Write, is_terminal: bool, line: impl Display) -> io::Result<()> {
     ignore_closed_pipe(if is_terminal {
         writeln!(stream, "{}", escape::output(&line.to_string()))

@@ -187,7 +187,8 @@ pub(crate) fn conclude(result: Result<(), Failure>, console: &mut Console) -> Ex
     message.exit
 }
 
-/// Replaces the message of a 404 of Diego's API, which must keep Diego's terms.
+/// Replaces the message of a 404 error with `text`. The server cannot send a better one, because Diego's API must keep
+/// Diego's terms.
 pub(crate) fn with_not_found_message(mut error: CallError, text: String) -> CallError {
     if let CallError::Refused { status: 404, message, .. } = &mut error {
         *message = text;
@@ -195,6 +196,7 @@ pub(crate) fn with_not_found_message(mut error: CallError, text: String) -> Call
     error
 }
 
+/// Formats an error with the chain of its causes, separated by colons.
 fn with_sources(error: &CallError) -> String {
     let mut text = error.to_string();
     let mut source = std::error::Error::source(error);

@@ -24,19 +24,23 @@ pub(crate) struct Keys {
 }
 
 impl Keys {
+    /// Configures the terminal to deliver each key at once, without echo or signals, and to mark pasted text. Dropping
+    /// the result restores the terminal.
+    ///
     /// # Errors
     /// Standard input is not a terminal.
     pub(crate) fn of_process() -> io::Result<Self> {
         let before = tcgetattr(stdin())?;
-        let mut single = before.clone();
-        single
+        let mut unbuffered = before.clone();
+        unbuffered
             .local_modes
             .remove(LocalModes::ICANON | LocalModes::ECHO | LocalModes::ISIG | LocalModes::IEXTEN);
         // Keeps carriage returns in pasted text.
-        single.input_modes.remove(InputModes::ICRNL);
-        single.special_codes[SpecialCodeIndex::VMIN] = 1;
-        single.special_codes[SpecialCodeIndex::VTIME] = 0;
-        tcsetattr(stdin(), OptionalActions::Now, &single)?;
+        unbuffered.input_modes.remove(InputModes::ICRNL);
+        // A read returns as soon as one byte has arrived, and never times out.
+        unbuffered.special_codes[SpecialCodeIndex::VMIN] = 1;
+        unbuffered.special_codes[SpecialCodeIndex::VTIME] = 0;
+        tcsetattr(stdin(), OptionalActions::Now, &unbuffered)?;
         stderr().write_all(MARK_PASTES)?;
         Ok(Self { before })
     }

@@ -185,7 +185,8 @@ impl Command {
         }
     }
 
-    /// Whether the command only copies output that may not end. It ends when its reader leaves.
+    /// Whether the command only prints a stream that may be endless. Such a command ends when the reader of its
+    /// standard output closes the pipe.
     fn is_stream(&self) -> bool {
         use lrp::LrpCommand as Lrp;
         use request::RequestCommand as Request;

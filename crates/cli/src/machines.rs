@@ -52,7 +52,7 @@ pub(crate) fn check_matched(unmatched: Option<&str>) -> Result<(), Failure> {
     Err(Failure::new(Exit::NotFound, escape::line(reason), "capstan node ls lists all labels"))
 }
 
-/// The cells of [`COLUMNS`].
+/// Returns the table cells that describe a machine, in the order of [`COLUMNS`].
 pub(crate) fn columns(
     name: Option<&str>,
     kind: Option<MachineKind>,

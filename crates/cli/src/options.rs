@@ -174,8 +174,8 @@ impl CallOptions {
         }
     }
 
-    /// A client of one node that makes one attempt. The node is one of those given, or one that another node
-    /// has named.
+    /// Creates a client that calls only the node at `address`, and does not retry. The address comes from the user or
+    /// from another node.
     pub(crate) fn single_node_client(&self, address: &str) -> Result<Client, Failure> {
         let options = ClientOptions {
             ca: self.trusted_ca()?.or_else(|| self.ca_of_this_machine.clone()),
@@ -199,8 +199,9 @@ impl CallOptions {
         self.authenticated(Client::with_options(vec![address.to_owned()], options)?)
     }
 
-    /// Returns these options with the certificate authority that a node on this machine names. A command that also
-    /// calls the other nodes needs it, because they may require HTTPS even though local nodes do not.
+    /// Returns these options with the cluster's CA, which it fetches from a node on this machine if no CA is
+    /// configured. A command that also calls the other nodes needs the CA, because they may require HTTPS even though
+    /// local nodes do not.
     pub(crate) async fn with_local_node_ca(&self) -> Self {
         let mut options = self.clone();
         if matches!(self.trusted_ca(), Ok(None))
@@ -325,8 +326,8 @@ pub(crate) fn ca_of(stored: &str) -> Ca {
     if stored.starts_with("sha256:") { Ca::Hash(stored.to_owned()) } else { Ca::Pem(stored.into()) }
 }
 
-/// A token without what surrounds it in the output of `capstan token create`, or in an environment file:
-/// `CAPSTAN_TOKEN="ID.SECRET"`.
+/// Extracts the token from a pasted string. That may be the output of `capstan token create`, a line of an environment
+/// file such as `CAPSTAN_TOKEN="ID.SECRET"`, or a `Bearer` header value.
 pub(crate) fn bare_token(text: &str) -> &str {
     let text = text.lines().find_map(|line| line.strip_prefix("TOKEN ")).unwrap_or(text);
     let value = text.rsplit_once('=').map_or(text, |(_, value)| value).trim().trim_matches(['"', '\'']);

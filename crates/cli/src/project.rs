@@ -93,6 +93,7 @@ pub struct Set {
 
 impl Set {
     fn to_update(&self) -> ProjectUpdate {
+        // The user clears a list by passing an empty string.
         let without_empty =
             |values: &Vec<String>| values.iter().filter(|text| !text.is_empty()).cloned().collect();
         let mut update = ProjectUpdate::default();

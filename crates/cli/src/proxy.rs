@@ -50,7 +50,7 @@ pub(crate) async fn run(proxy: &Proxy, options: &CallOptions, console: &mut Cons
     Ok(serve(&listener, &client, |problem| console.note(problem)).await?)
 }
 
-/// Whether a node's URL leads to a listener of this machine.
+/// Whether the URL `node` points at the local address `listener`.
 fn leads_to(node: &str, listener: SocketAddr) -> bool {
     let address = node.split_once("://").map_or(node, |(_, address)| address);
     let Ok(node) = address.replace("localhost:", "127.0.0.1:").parse::<SocketAddr>() else { return false };
@@ -84,7 +84,8 @@ pub(crate) async fn serve(
     }
 }
 
-/// Connects to a node, and copies bytes between it and the program.
+/// Connects to a node, and copies bytes in both directions between the node and `program`, the connection of a local
+/// program that uses the proxy.
 ///
 /// # Errors
 /// No node can be reached. The program gets a 503 then.
@@ -107,6 +108,7 @@ async fn forward(mut program: TcpStream, client: Client) -> Result<(), CallError
 /// Responds to the first HTTP request with 503. Reads the rest of it, because closing with unread bytes resets the
 /// connection.
 async fn refuse(mut program: TcpStream, error: &CallError) -> io::Result<()> {
+    // Waits until the request begins.
     program.read_u8().await?;
     let text = format!("{error}\n");
     let head = format!(

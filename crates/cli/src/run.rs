@@ -181,7 +181,8 @@ pub(crate) async fn run(
     })
 }
 
-/// Whether the command runs under `nohup`. SIGHUP is the lowest bit of the mask.
+/// Whether this process ignores SIGHUP, as under `nohup`. `SigIgn` is the mask of the ignored signals, and SIGHUP is
+/// its lowest bit.
 fn ignores_hangups() -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     let mask =

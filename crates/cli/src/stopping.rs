@@ -22,7 +22,8 @@ pub(crate) async fn finish(wait: StopWait<'_>, console: &mut Console) -> Result<
     conclude(outcome, console)
 }
 
-/// Prints the warnings of a wait, and returns its failure.
+/// Prints the warnings from waiting for processes to stop, and returns how the wait ended. Fails if the stop could not
+/// be confirmed.
 pub(crate) fn conclude(outcome: StopOutcome, console: &mut Console) -> Result<StopResult, Failure> {
     for warning in &outcome.warnings {
         console.note(&format!("warning: {warning}"))?;

@@ -66,7 +66,7 @@ pub(crate) async fn run_with_input(
     run_with_contexts(&Store::default(), input, terminal, &[line, address].concat()).await
 }
 
-/// A place for contexts, which lasts as long as the directory.
+/// Creates an empty context store in a temporary directory. Keep the directory for as long as the store is used.
 pub(crate) fn store() -> (tempfile::TempDir, Store) {
     let directory = tempfile::tempdir().unwrap();
     let store = Store { directory: Some(directory.path().join("capstan")) };
@@ -101,6 +101,7 @@ pub(crate) async fn run_with_contexts(
 struct Lines(&'static str);
 
 impl Read for Lines {
+    /// Reads at most one line for each call, as a terminal does.
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let line = self.0.split_inclusive('\n').next().unwrap_or_default();
         let count = line.len().min(buffer.len());

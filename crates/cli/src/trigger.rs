@@ -152,8 +152,10 @@ fn deliveries(trigger: &TriggerEntry, now: UtcTime) -> Table {
     let mut table = Table::new(&["DELIVERY", "STATUS", "RESULT"]);
     for delivery in &trigger.deliveries {
         let started = delivery.request_id.as_ref().map(|id| format!("started request {id}"));
+        // The server's clock may be ahead, and a delivery must not appear to be in the future.
+        let delivered_at = delivery.at.min(now);
         table.row([
-            Cell::text(ago(delivery.at.min(now), now)),
+            Cell::text(ago(delivered_at, now)),
             Cell::text(delivery.status),
             Cell::maybe(started.or_else(|| delivery.reason.clone())),
         ]);

@@ -29,8 +29,8 @@ pub(super) enum Kind {
 }
 
 impl Kind {
-    /// The kind of name that an argument takes, if any. `path` has the names of the subcommands. `names.fish` lists
-    /// the options too.
+    /// Returns the kind of name that `arg` takes, or `None` if it takes no name. `path` has the names of the
+    /// subcommands that lead to `arg`. An option that is added here must also be listed in `names.fish`.
     pub(super) fn of(path: &[&str], arg: &Arg) -> Option<Self> {
         let value = arg.get_value_names()?.first()?.as_str();
         Some(match (path, arg.get_long(), value) {
@@ -46,7 +46,8 @@ impl Kind {
     }
 }
 
-/// A line for each name with this prefix. There are none if the cluster does not respond in time.
+/// Returns a completion line for each name that starts with `prefix`: the name, then a tab and a description if there
+/// is one. Returns no lines if the cluster does not respond in time.
 pub(super) async fn list(kind: Kind, prefix: &str, options: &CallOptions, store: &Store) -> Vec<String> {
     let names = if kind == Kind::Context {
         let stored = store.read().unwrap_or_default().contexts.into_iter();

@@ -167,7 +167,7 @@ pub(super) async fn run(
 }
 
 impl LogSource {
-    /// A service with one instance.
+    /// Creates the log source of a service that runs as an LRP with one instance.
     fn new(service: String, guid: String, since: Option<UtcTime>) -> Self {
         Self {
             service,
@@ -202,6 +202,7 @@ impl LogSource {
         }
     }
 
+    /// Returns the prefix of a log line: `SERVICE/INDEX`, or just the service if it has a single instance.
     fn label(&self, index: Option<u32>) -> String {
         match index.filter(|index| self.has_several_instances || *index > 0) {
             Some(index) => format!("{}/{index}", self.service),

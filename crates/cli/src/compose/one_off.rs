@@ -93,6 +93,8 @@ impl Invocation {
         if has_separator { &self.words[2..] } else { &self.words[1..] }
     }
 
+    /// Returns the variables of `--env`. A name without `=VALUE` gets its value from the environment of this process,
+    /// and is skipped if it is not set there.
     fn variables(&self) -> impl Iterator<Item = (&str, String)> {
         self.env.iter().filter_map(|given| match given.split_once('=') {
             Some((name, value)) => Some((name, value.to_owned())),
@@ -100,6 +102,7 @@ impl Invocation {
         })
     }
 
+    /// Builds the arguments of the `capstan exec` that runs `command` in an instance of the LRP `guid`.
     fn exec(&self, guid: &str, index: Option<u32>, command: Vec<String>) -> Exec {
         Exec {
             name: guid.to_owned(),

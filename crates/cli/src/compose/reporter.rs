@@ -55,6 +55,7 @@ impl<'a> Reporter<'a> {
         let waited = self.update_progress(format!("{doing} {name}"), done_mib, total_mib, "MiB");
         if waited.is_some_and(|waited| waited >= UPLOAD_LINE_EVERY) {
             self.print(&format!("{name}: {doing}, {} of {}", size(bytes), size(total)));
+            // Restarts the interval until the next line.
             self.since = None;
         }
     }

@@ -42,11 +42,12 @@ impl Context {
         Self { addresses: addresses.collect(), ..Self::default() }
     }
 
-    /// The URL that a URL or a `host:port` stands for, if it is one of this context.
+    /// Finds the URL of this context that matches `address`, which is a URL or a `host:port`.
     pub(crate) fn url_of(&self, address: &str) -> Option<&String> {
         let address = address.trim().trim_end_matches('/');
-        let is_bare = |url: &str| url.split_once("://").is_some_and(|(_, bare)| bare == address);
-        self.addresses.iter().find(|url| *url == address || is_bare(url))
+        let matches_without_scheme =
+            |url: &str| url.split_once("://").is_some_and(|(_, bare)| bare == address);
+        self.addresses.iter().find(|url| *url == address || matches_without_scheme(url))
     }
 }
 
@@ -145,7 +146,8 @@ fn remove(name: &str, store: &Store, output: Output, console: &mut Console) -> R
     Ok(())
 }
 
-/// Says so if the next commands will not call the current context.
+/// Warns if later commands will ignore the current context, because they run inside a workload or because environment
+/// variables override it.
 pub(crate) fn note_overrides(options: &CallOptions, console: &mut Console) -> Result<(), Failure> {
     if runs_inside_workload() {
         console.note("! jobs, tasks and instances ignore the current context: add --context to commands")?;

@@ -121,6 +121,8 @@ impl Store {
     }
 }
 
+/// Creates the directory with access for this user only, and waits for the lock on the contexts. Dropping the returned
+/// file releases the lock.
 fn lock(directory: &Path) -> io::Result<File> {
     DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
     fs::set_permissions(directory, Permissions::from_mode(0o700))?;

@@ -56,7 +56,8 @@ fn copy_access(like: &Metadata, file: &File) -> io::Result<()> {
     file.set_permissions(like.permissions())
 }
 
-/// The name of the file until it is complete. Patterns such as `*.conf` leave it out.
+/// Returns the path under which a file is written until it is complete. The suffix keeps include patterns such as
+/// `*.conf` from matching it.
 fn temporary_path(path: &Path) -> PathBuf {
     let mut part = OsString::from(path);
     part.push(".part");

@@ -100,7 +100,8 @@ pub(super) async fn follow(
     }
 }
 
-/// The present list, also if there is no leader.
+/// Reads the current endpoints. A slightly stale list is accepted, so that this works without a leader. If the node is
+/// too far behind for that, it falls back to a normal read.
 async fn fetch_initial(client: &Client, name: &str) -> Result<EndpointList, CallError> {
     let query = EndpointQuery { max_stale: Some(STALE_MAX), ..EndpointQuery::default() };
     match client.endpoints(name, query).await {
@@ -111,7 +112,8 @@ async fn fetch_initial(client: &Client, name: &str) -> Result<EndpointList, Call
     }
 }
 
-/// Waits for a change, and then a moment for more. Without any, returns the known list after a while.
+/// Waits until the list differs from `known`, and then for [`DEBOUNCE`] to collect further changes. If nothing changes
+/// within [`WAIT`], it returns the unchanged list.
 async fn wait_for_change(
     client: &Client,
     name: &str,

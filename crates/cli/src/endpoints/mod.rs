@@ -83,7 +83,7 @@ pub(crate) async fn run(
 
 const CHOOSE_PORT: &str = "give one of these ports to --port, or leave it out";
 
-/// The problem, if there are healthy instances and none has the wanted port.
+/// Returns an error message if there are healthy instances, but none of them has the wanted port.
 fn wrong_port(wanted: &Endpoints, list: &EndpointList) -> Option<String> {
     let ports: BTreeSet<u16> = list.endpoints.iter().map(|endpoint| endpoint.container_port).collect();
     let port = wanted.port?;
@@ -134,7 +134,7 @@ fn text(
     }
 }
 
-/// One endpoint of each instance: that for the port, or else the first.
+/// Keeps one endpoint of each instance: the one with `port`, or the first one if no port is given.
 fn one_per_instance(mut endpoints: Vec<Endpoint>, port: Option<u16>) -> Vec<Endpoint> {
     endpoints.retain(|endpoint| port.is_none_or(|port| endpoint.container_port == port));
     endpoints

@@ -123,6 +123,7 @@ pub(super) async fn run(ls: Ls, options: &CallOptions, console: &mut Console) ->
 async fn first_event_from(client: &Client, time: UtcTime) -> Result<Option<String>, Failure> {
     let query = EventQuery { at: Some(time), limit: Some(2), ..EventQuery::default() };
     let around = client.past_events(&query, ReadOptions::default()).await?.events;
+    // The page has the newest event first, so the last match is the earliest one.
     Ok(around.into_iter().rfind(|event| is_at_or_after(event, time)).map(|event| event.id))
 }
 

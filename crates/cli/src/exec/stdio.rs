@@ -41,7 +41,7 @@ impl Drop for RawMode {
     }
 }
 
-/// The size of the terminal, or the usual one without a terminal.
+/// Returns the size of the terminal, or 24 rows of 80 columns if there is no terminal.
 pub(super) fn size() -> TerminalSize {
     let size = tcgetwinsize(stdout()).or_else(|_| tcgetwinsize(stdin()));
     let size = size.ok().filter(|size| size.ws_row > 0);

@@ -202,8 +202,8 @@ async fn is_replaced(version: u32, client: &Client) -> bool {
     deployment.is_ok_and(|deployment| matches!(deployment.failure, Some(DeploymentFailure::Replaced)))
 }
 
-/// Builds the manifest of the proxies and its plan. Passed sockets need cluster version 6, also of workers. Without
-/// that, the proxies bind their ports themselves.
+/// Builds the manifest of the proxies, and plans their placement. The node passes listening sockets to the proxies if
+/// the cluster and the chosen workers have version 6. Otherwise the proxies bind their ports themselves.
 async fn plan(
     proxy: &ProxyOptions,
     config: &IngressConfig,

@@ -35,7 +35,7 @@ impl Handshakes {
         if first.mismatches.is_empty() {
             return Ok(first);
         }
-        // A new certificate takes a poll to reach the proxies.
+        // The proxies get a new certificate only at their next poll, so give them time.
         sleep(doctor::LASTS_MIN).await;
         let mut second = Self::check_once(client).await?;
         second.mismatches.retain(|key, _| first.mismatches.contains_key(key));

@@ -67,7 +67,7 @@ impl ReadIngress {
     }
 }
 
-/// The options of `enable` that describe the ingress, as their ids and long names.
+/// Returns the clap id and the long name of each option of `ingress enable` that configures the ingress.
 fn option_names() -> Vec<(String, String)> {
     let command = Enable::augment_args(Command::new("enable"));
     let names = command

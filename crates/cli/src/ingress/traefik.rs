@@ -306,7 +306,8 @@ impl ProxyOptions {
         Ok(file)
     }
 
-    /// Adds the usual cause to the failure of a host process.
+    /// Adds a hint to a failure if the proxy runs as a host process on a port below 1024, which it usually may not
+    /// bind.
     pub(super) fn explain(&self, failure: Failure, config: &IngressConfig) -> Failure {
         if self.program.is_none() || config.http_port.min(config.https_port) >= 1024 {
             return failure;

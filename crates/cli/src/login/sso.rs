@@ -64,7 +64,8 @@ pub(super) async fn sign_in(
     Ok(created?.token)
 }
 
-/// Waits for the HTTP request with this state, and returns its query. Browsers also open connections that stay idle.
+/// Waits for the browser's callback with this `state` parameter, and returns its connection and query string.
+/// Connections are read concurrently, because browsers also open some that stay idle.
 async fn accept_callback(listener: &TcpListener, state: &str) -> io::Result<(TcpStream, String)> {
     let mut open = FuturesUnordered::new();
     loop {

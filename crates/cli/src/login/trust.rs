@@ -67,7 +67,8 @@ pub(super) async fn choose_ca(
     Ok(presented)
 }
 
-/// Checks that a node has the fingerprint that the user has named.
+/// Checks that a TLS handshake with the cluster succeeds. If it fails because the cluster's CA differs from the
+/// fingerprint that the user gave, the error shows both fingerprints.
 pub(super) async fn check(client: &Client, ca: Option<&Ca>) -> Result<(), Failure> {
     let Err(error) = handshake(client).await else { return Ok(()) };
     if let Some(Ca::Hash(expected)) = ca

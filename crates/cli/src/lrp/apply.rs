@@ -104,7 +104,8 @@ async fn plan_all(
     Ok(plans)
 }
 
-/// Adds the LRPs before and after the one that failed to its message.
+/// Extends the message of a failed apply with the LRPs that were applied `before` the failure, and with those `after`
+/// it, which were not.
 fn with_progress_so_far(mut failure: Failure, before: &[GivenLrp], after: &[GivenLrp]) -> Failure {
     if let Failure::Message(message) = &mut failure {
         for (state, lrps) in [("applied", before), ("not applied", after)] {
@@ -113,7 +114,7 @@ fn with_progress_so_far(mut failure: Failure, before: &[GivenLrp], after: &[Give
                 message.text = format!("{}\n  {state}: {}", message.text, guids.join(", "));
             }
         }
-        // This exit code promises that nothing has changed.
+        // `Exit::Unavailable` promises that nothing has changed, which is false once an LRP was applied.
         if message.exit == Exit::Unavailable && !before.is_empty() {
             message.exit = Exit::Unknown;
         }
@@ -205,7 +206,8 @@ fn describe_order(plan: &LrpPlan, rules: &Rules) -> String {
     let word = if plan.replaced.len() == 1 { "index" } else { "indexes" };
     let indexes = format!("{word} {}{more}", shown.join(", "));
     let then = if plan.waits_for_promotion { "; then the update waits for a promotion" } else { "" };
-    if plan.replaces.is_none() {
+    let is_new_lrp = plan.replaces.is_none();
+    if is_new_lrp {
         return format!("{indexes}{then}");
     }
     let pace = if rules.at_once == 1 { "one".to_owned() } else { rules.at_once.to_string() };

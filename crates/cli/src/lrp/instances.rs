@@ -14,8 +14,8 @@ use crate::{
     },
 };
 
-/// Builds the table. It has a version column if `version` knows any. `name` gives the machine of an instance, which
-/// otherwise shows as its cell id.
+/// Builds the table of instances. It has a version column if `version` returns a version for any instance. `name`
+/// returns the name of an instance's machine; if it returns `None`, the cell id is shown.
 pub(super) fn table(
     instances: &[ActualLrp],
     version: &dyn Fn(&ActualLrp) -> Option<u32>,

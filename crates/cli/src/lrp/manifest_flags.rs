@@ -83,7 +83,8 @@ impl GivenLrp {
         &self.manifest.lrp.process_guid
     }
 
-    /// Adds the places in the file to a refusal of the manifest.
+    /// Converts the server's rejection of the manifest to a failure with a next step, and with the positions of the
+    /// offending fields in the file.
     pub(super) fn explain_refusal(&self, error: CallError) -> Failure {
         let lrp = &self.manifest.lrp;
         let next = match (error.status(), error.code()) {

@@ -45,6 +45,7 @@ impl Progress {
         self.shown.as_deref().unwrap_or("no response")
     }
 
+    /// Shows the progress in the bar. Without a bar, it prints a line whenever `state` changes.
     pub(crate) fn show(
         &mut self,
         state: String,
@@ -73,7 +74,7 @@ impl Progress {
         Ok(())
     }
 
-    /// Writes a line beside the progress, but no line twice.
+    /// Prints a line without disturbing the progress bar, unless the same line was printed before.
     pub(crate) fn note_once(&mut self, line: String, console: &mut Console) -> Result<(), Failure> {
         if self.noted.contains(&line) {
             return Ok(());

@@ -44,7 +44,7 @@ struct Format {
 
 impl clap::Args for Format {
     fn augment_args(command: Command) -> Command {
-        // The options of all commands read this value too, so it keeps their type.
+        // The options that all commands share also read this value, so it must parse to an `Output`.
         let formats = PossibleValuesParser::new(["table", "json", "yaml"]);
         let parser = formats.map(|format| if format == "json" { Output::Json } else { Output::Table });
         let output = Arg::new("output").short('o').long("output").value_name("OUTPUT").value_parser(parser);
@@ -161,7 +161,8 @@ pub(super) async fn run(show: &Show, options: &CallOptions, console: &mut Consol
     Ok(())
 }
 
-/// The manifest of the target version, or that of an LRP without versions.
+/// Reads the manifest of the LRP's target version. If the LRP has no versions, it builds a manifest from the desired
+/// LRP.
 async fn target_manifest(client: &Client, guid: &str) -> Result<Extended<LrpManifest>, Failure> {
     match client.lrp_versions(guid, None).await {
         Ok(LrpVersions { update, versions, .. }) => {

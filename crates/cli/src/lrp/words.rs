@@ -76,7 +76,8 @@ pub(super) fn cell_with(selector: &Selector) -> String {
     if selector.is_empty() { "node that is not reserved".to_owned() } else { format!("node with {selector}") }
 }
 
-/// As in `postgres:16 (sha256:4f1d0c9a77b2)`; `None` if the root file system is not an image.
+/// Formats an image with its short digest, as in `postgres:16 (sha256:4f1d0c9a77b2)`. Returns `None` if the root file
+/// system is not an image.
 pub(crate) fn image(rootfs: &str) -> Option<String> {
     let image = Image::from_rootfs(rootfs)?.ok()?;
     let digest = image.digest.as_ref().map(|digest| format!(" ({digest:.DIGEST_CHARS$})"));
@@ -199,11 +200,16 @@ pub(super) fn one_more(one_more: &OneMore) -> String {
     )
 }
 
-/// Whether a cell would take one more instance.
+/// Describes whether a cell would take one more instance, or why it would not.
 pub(super) fn verdict(cell: &CellVerdict) -> String {
     match cell.verdict {
         Verdict::Fits => match cell.score {
-            Some(score) => format!("would take it, score {}.{:02}", score / FULL, score % FULL * 100 / FULL),
+            Some(score) => {
+                // The score is a fixed-point number in which `FULL` stands for 1.
+                let whole = score / FULL;
+                let hundredths = score % FULL * 100 / FULL;
+                format!("would take it, score {whole}.{hundredths:02}")
+            }
             None => "would take it".to_owned(),
         },
         Verdict::Full => format!("has too little {}", cell.lacks.join(", ")),
@@ -244,6 +250,7 @@ pub(super) fn isolation(cells: &[CellVerdict]) -> Vec<String> {
     lines
 }
 
+/// Describes where an instance runs. A record that has a cell but no zone belongs to a cell that no longer exists.
 fn location(record: &ExplainedRecord) -> String {
     let cell = record.cell_id.as_ref().map(|cell| machine(cell, record.cell_name.as_deref()));
     match (cell, &record.zone) {

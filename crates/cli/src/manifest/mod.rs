@@ -145,6 +145,7 @@ impl Manifest {
         self.tree.fields().map(|(name, _)| name)
     }
 
+    /// Removes the top-level fields whose names `wanted` rejects.
     pub(crate) fn keep(&mut self, wanted: impl Fn(&str) -> bool) {
         if let Value::Mapping(members) = &mut self.tree.value {
             members.retain(|(name, _)| wanted(&name.value));
@@ -157,6 +158,8 @@ fn parse_failure(name: &str, error: &ParseError) -> Failure {
     Failure::new(Exit::Usage, located(name, error), next)
 }
 
+/// Formats an error after the file's `name`. The position [`OUTSIDE`] marks a value that came from `--set`, and so has
+/// no line in the file.
 fn located(name: &str, error: &ParseError) -> String {
     match error.at {
         Some(OUTSIDE) => format!("{name} with --set: {}", error.reason),

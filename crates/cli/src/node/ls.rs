@@ -101,7 +101,8 @@ fn machine_row(server: Option<NodeRow>, machine: Machine) -> NodeRow {
     }
 }
 
-/// All servers by id. A new member has not reported yet, and a cluster of version 1 has no members.
+/// Builds a row for each server, by id. It combines `nodes` and `members`, because a new member is not among the nodes
+/// until it reports, and a cluster of version 1 lists no members.
 fn servers(status: &ClusterStatus) -> BTreeMap<u64, NodeRow> {
     let nodes = status.nodes.iter().map(|node| node.id);
     let ids: BTreeSet<u64> = nodes.chain(status.members.iter().map(|member| member.id)).collect();

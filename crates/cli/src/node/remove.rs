@@ -159,8 +159,9 @@ pub(super) async fn run(
     restore_result
 }
 
-/// Names the LRPs that cannot run because their manifests name the removed node. `None` if there are none, or if the
-/// cluster does not respond: the command may have removed the only server that it knows.
+/// Returns a warning about the LRPs that cannot run because they are pinned to the removed node. Returns `None` if
+/// there are none. It also does so if the cluster does not respond, since the removed node may have been the only
+/// server that this command knows.
 async fn still_pinned(node: &NamedNode, client: &Client) -> Option<String> {
     let cell = cell_id(NodeId(node.id));
     let lrps = timeout(PINS_WAIT_MAX, client.desired_lrps(None)).await.ok()?.ok()?;
@@ -206,7 +207,8 @@ async fn will_restore(
     Ok(crate::confirm::ask(&question, Consent { yes: false }, console).is_ok())
 }
 
-/// The failure of a removal. If the others need the vote of the node, the next step names the unreachable ones.
+/// Converts the error of a node removal to a failure with a next step. If too few voters would remain, the next step
+/// names the lost voters to bring back.
 fn removal_failure(error: CallError, status: &ClusterStatus, node: &NamedNode) -> Failure {
     if error.code() == Some("node_has_volumes") {
         let next =
@@ -255,6 +257,7 @@ fn confirm(
     Err(Failure::new(Exit::Refused, format!("node {node} was not removed"), next))
 }
 
+/// Reads one line byte by byte, so that no input after the line is consumed.
 fn read_line(input: &mut dyn Read) -> io::Result<String> {
     let mut line = Vec::new();
     let mut byte = [0];
@@ -307,7 +310,7 @@ fn timeout_failure(node: &NamedNode, left: &str, waited: Duration) -> Failure {
     )
 }
 
-/// The next thing that the node hands over; `None` once it is removed.
+/// Describes what a leaving node has to hand over next. Returns `None` once the node is removed.
 fn next_handover(status: &ClusterStatus, node: &NamedNode) -> Option<String> {
     let member = status.members.iter().find(|member| member.id == node.id)?;
     let requests =

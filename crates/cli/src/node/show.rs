@@ -77,6 +77,8 @@ fn describe(disk: &DiskUsage) -> String {
     format!("the disk of {path}: {free} of {total} are free, and {reserve} must stay free{rows}")
 }
 
+/// Formats one line for each name and amount, the largest amount first. `unit` formats an amount. Each line starts with
+/// a line feed.
 fn largest_first(rows: impl IntoIterator<Item = (String, u64)>, unit: fn(u64) -> String) -> String {
     let mut rows = Vec::from_iter(rows);
     rows.sort_by_key(|(_, amount)| Reverse(*amount));

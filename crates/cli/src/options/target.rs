@@ -81,7 +81,8 @@ impl CallOptions {
             Err(Failure::Message(message)) => Target::Unusable(Message { exit: Exit::Usage, ..message }),
             Err(Failure::Shown(_) | Failure::Io(_)) => unreachable!("reading contexts fails with a message"),
         };
-        // The credentials in variables belong to the usual cluster of this shell, not to the one in the flag.
+        // With `--context`, ignore the credentials in environment variables: they belong to the cluster that this
+        // shell normally uses.
         if self.sources.context == Some(ValueSource::CommandLine) && self.selected_context().is_some() {
             if is_variable(self.sources.token) {
                 self.token = None;

@@ -124,7 +124,8 @@ impl Line {
         text[before.len()..].chars().count()
     }
 
-    /// The text with Unix line endings, and without those at its end, as in a shell's `$(…)`.
+    /// Takes the entered text, converts its line endings to Unix ones, and strips trailing line endings as a shell's
+    /// `$(…)` does.
     fn finish(&mut self) -> PromptInput {
         match String::from_utf8(std::mem::take(&mut self.text)) {
             Ok(text) => {

@@ -53,7 +53,8 @@ pub(super) async fn run(
     options.output.print(&request, format!("{verb} {} of {id}", escape::line(&awaited.name)), console)
 }
 
-/// The waiting job with this name or id, or the only one that waits.
+/// Finds the job to approve or reject: the waiting job whose name or id is `named`, or else the only waiting job. Fails
+/// unless exactly one job matches.
 fn choose<'a>(request: &'a RequestDetail, named: Option<&str>) -> Result<&'a AwaitedApproval, Failure> {
     let matches = |awaited: &&AwaitedApproval| {
         named.is_none_or(|named| awaited.job_id == named || awaited.name == named)

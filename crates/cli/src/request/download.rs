@@ -145,7 +145,7 @@ fn unpack(archive: &Path, target: &Path) -> Result<(), ArchiveError> {
     unpacked
 }
 
-/// Lists the artifacts of a request. A node of 0.3.0 lacks the route, which counts as none.
+/// Lists the artifacts of a request. The list is empty if the node is of release 0.3.0, which lacks the route.
 pub(super) async fn list(client: &Client, id: &str) -> Result<Vec<ArtifactEntry>, Failure> {
     match client.artifacts(id, ReadOptions::default()).await {
         Err(error) if error.is_not_found() => Ok(Vec::new()),

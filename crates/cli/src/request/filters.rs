@@ -35,7 +35,7 @@ pub(super) struct Filters {
 }
 
 impl Filters {
-    /// The filter for a call at `now`.
+    /// Converts the flags to a filter. Relative times such as `--since 2h` count back from `now`.
     pub(super) fn at(self, now: UtcTime) -> RequestFilter {
         RequestFilter {
             kind: self.kind,

@@ -227,7 +227,7 @@ impl Follower<'_> {
         Ok(false)
     }
 
-    /// Says once why nothing happens.
+    /// Prints why the command is waiting, unless it has printed this reason before.
     fn note_wait(&mut self, reason: String, console: &mut Console) -> Result<(), Failure> {
         if !self.waits.contains(&reason) {
             console.note(&reason)?;
@@ -249,6 +249,7 @@ impl Follower<'_> {
             opened => opened?,
         };
         self.tries.insert(key.clone(), Progress::Open);
+        // A reopened stream starts from the beginning, so its lines are counted from zero again.
         self.seen.entry(key.clone()).or_default().rewind();
         let followed = Arc::new(FollowedTry { key, name: job.name.clone(), kind: job.kind.clone() });
         self.streams.push(lines_of(followed, opened));
@@ -373,7 +374,8 @@ impl Follower<'_> {
     }
 }
 
-/// The lines of a try in batches, and then their end.
+/// Turns the output of a try into a stream of batches, each tagged with the try. The last item is `End`, or `Broken`
+/// after an error.
 fn lines_of(
     followed: Arc<FollowedTry>,
     opened: JobOutputStream,

@@ -249,7 +249,7 @@ pub(super) fn show_result(steps: &Steps, entry: &JobLogEntry, console: &mut Cons
     entry.error.lines().try_for_each(|line| show_line("error", line, console))
 }
 
-/// The name of a try, as it stands above its output.
+/// Formats the heading above the output of a try: the job's name, id and type, and the number of the try.
 pub(super) fn head(
     steps: &Steps,
     name: &str,

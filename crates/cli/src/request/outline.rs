@@ -62,6 +62,7 @@ pub(super) async fn read(client: &Client, id: &str) -> Result<Option<Outline>, F
     Ok(Some(Outline { steps, failed }))
 }
 
+/// Reads the outline of a request. Returns `None` if the node responds with 404.
 pub(super) async fn steps(client: &Client, id: &str) -> Result<Option<RequestOutline>, Failure> {
     match client.request_outline(id, ReadOptions::default()).await {
         Ok(steps) => Ok(Some(steps)),
@@ -327,7 +328,8 @@ pub(super) async fn summarize_machines(client: &Client, id: &str) -> Result<Opti
     Ok(Some(format!("machines: {}", counted.collect::<Vec<_>>().join(", "))))
 }
 
-/// The args in which an element differs from the others of its list. Without such args, its name and number.
+/// Names an element of an `each` list after the args in which it differs from the other elements. If there are none, it
+/// uses the step's name and the element's `number`.
 fn element_name(item: &OutlineItem, number: usize) -> String {
     match item.element.values().collect::<Vec<_>>()[..] {
         [] => format!("{} {number}", item.name),
@@ -339,8 +341,8 @@ fn element_name(item: &OutlineItem, number: usize) -> String {
     }
 }
 
-/// The first line of the error of a failed try, or else its exit status. A try also has a status if no process
-/// exited, such as after the loss of its node.
+/// Returns the first line of a failed try's error, or else its exit status. The error comes first because a try has an
+/// exit status even if no process exited, as after the loss of its node.
 fn failure(failed: &JobTry) -> String {
     match failed.error.lines().next() {
         Some(error) if !error.is_empty() => error.to_owned(),

@@ -22,13 +22,15 @@ pub(super) struct SeenLines {
 }
 
 impl SeenLines {
-    /// Counts a line of the current stream, and returns whether it has not been shown yet.
+    /// Counts a line, and returns whether it has not been shown yet. A reopened stream repeats its lines, so a line is
+    /// new only if more lines have been read since the stream was opened than were shown before.
     pub(super) fn is_new(&mut self, line: &JobOutputLine) -> bool {
         let stream = usize::from(line.stream == OutputStream::Stderr);
         let shown = &mut self.shown[stream];
         let read = &mut self.read[stream];
         if line.is_note {
-            // A gap has an unknown number of lines. Repeating some is better than skipping new ones.
+            // A note marks a gap with an unknown number of lines, so all later lines count as new. Repeating some
+            // is better than skipping new ones.
             *shown = *read;
             return true;
         }

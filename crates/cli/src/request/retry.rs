@@ -60,6 +60,8 @@ pub(super) async fn run(retry: Retry, options: &CallOptions, console: &mut Conso
     options.output.suggest(&format!("capstan request wait {}", request.id), console)
 }
 
+/// Returns the warnings to show before a request is retried: it was retried already, or a later run has taken its
+/// place.
 fn warnings(finished: &RequestDetail) -> impl Iterator<Item = String> {
     let id = &finished.id;
     let retried = finished.retried_by.last().map(|earlier| {

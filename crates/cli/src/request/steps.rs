@@ -33,7 +33,8 @@ struct Step {
 }
 
 impl Steps {
-    /// Adds the steps of a request. The outline is empty for an unknown request, and from the nodes of 0.1.0.
+    /// Reads the outline of a request, records its steps, and returns it. The outline is empty if the request is
+    /// unknown, or if the node is of release 0.1.0.
     pub(super) async fn read(&mut self, client: &Client, id: &str) -> Result<RequestOutline, Failure> {
         let outline = match client.request_outline(id, ReadOptions::default()).await {
             Err(error) if error.is_not_found() => RequestOutline::default(),
@@ -96,7 +97,8 @@ impl Steps {
         Ok(())
     }
 
-    /// The escaped name of a job, with its items. The machine of `--everywhere` stands alone.
+    /// Returns the escaped name of a job, followed by the items of the `each` lists around it, as in `deploy[eu]`. For
+    /// a command that runs with `--everywhere`, the item is a machine, and only that is returned.
     pub(super) fn name(&self, job_id: &str, name: &str) -> String {
         let items = self.0.get(job_id).map_or("", |step| &step.items);
         match items.strip_prefix('[').and_then(|items| items.strip_suffix(']')) {
@@ -126,7 +128,8 @@ pub(super) fn show_line(name: &str, line: &str, console: &mut Console) -> Result
     Ok(console.line(format!("{name} {line}"))?)
 }
 
-/// Why no machine can run a step, for the first item of each step that waits for one.
+/// Returns a line for each step that waits for a machine, with the reason why no machine can run it. A step with
+/// several items gets one line, with the reason of its first waiting item.
 pub(super) fn machine_wait_reasons(outline: &[OutlineItem], now: UtcTime) -> Vec<String> {
     let mut reasons = BTreeMap::new();
     let mut unvisited = Vec::from_iter(outline);

@@ -44,8 +44,8 @@ pub(super) fn version_failure(error: CallError) -> Failure {
     read_failure(error).suggesting_if(unknown, "capstan spec ls")
 }
 
-/// Suggests `--project` after a denial. If the caller gave that flag, an earlier check has shown that they may
-/// read.
+/// Converts the error of reading specs, and suggests `--project` after a 403. A caller who gave that flag gets no 403
+/// here, because an earlier check has shown that they may read the project.
 pub(super) fn read_failure(error: CallError) -> Failure {
     let is_denied = error.status() == Some(403);
     let next = "add --project NAME for the specs of a project, or use a token with a role that allows this";

@@ -99,7 +99,7 @@ fn next_step(refusal: &BuildError, graph: &Graph) -> String {
     }
 }
 
-/// Consecutive ids, so that each run of the command shows the same ones.
+/// Returns a generator of consecutive job ids, so that each run of the command shows the same ids.
 fn ids() -> impl FnMut() -> JobId {
     let mut count = 0_u32;
     move || {

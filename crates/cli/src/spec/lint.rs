@@ -95,7 +95,8 @@ fn note_schedules(linted: &LintReport, console: &mut Console) -> Result<(), Fail
     Ok(())
 }
 
-/// The job types of the specs. Without a jobs directory, those of plugins are unknown.
+/// Returns the job types that specs may use. Without a jobs `directory` the plugins are unknown, so any other type is
+/// taken for a plugin.
 pub(crate) async fn job_types(directory: Option<&Path>, tools: &dyn SpecTools) -> Result<JobTypes, Failure> {
     let factory = tools.job_types(directory).await?;
     let others = if directory.is_some() { OtherTypes::None } else { OtherTypes::Plugins };
@@ -103,10 +104,10 @@ pub(crate) async fn job_types(directory: Option<&Path>, tools: &dyn SpecTools) -
 }
 
 impl Lint {
-    /// The sequences to show; `None` for all.
+    /// Returns the sequences whose findings the user has asked for, or `None` to show all findings.
     ///
     /// # Errors
-    /// No file defines one of them.
+    /// A requested sequence is not defined in any file.
     fn shown(&self, linted: &LintReport) -> Result<Option<Vec<Arc<str>>>, Failure> {
         let names = || linted.sequences.iter().map(|sequence| &*sequence.name);
         if let Some(unknown) = self.sequences.iter().find(|given| names().all(|name| name != given.as_str()))

@@ -46,7 +46,7 @@ fn service_of<'a>(guid: &str, stacks: &'a [ComposeProject]) -> Option<(&'a Compo
     })
 }
 
-/// A stack that a release has left half deployed.
+/// Returns an item if a release has left the stack half deployed, and no release is running.
 pub(super) fn mixed(stack: &ComposeProject, now: UtcTime) -> Option<Item> {
     if !stack.mixed || stack.running_release.is_some() {
         return None;
@@ -67,8 +67,8 @@ pub(super) fn mixed(stack: &ComposeProject, now: UtcTime) -> Option<Item> {
     })
 }
 
-/// A stack whose newest release failed recently, for example in a migration. Returns `None` if another item reports that:
-/// the stack is mixed, or `attention` has the service that failed.
+/// Returns an item if the newest release of a stack failed recently, for example in a migration. Returns `None` if
+/// another item covers the failure: the stack is mixed, or `attention` has the service that failed.
 pub(super) fn failed_release(stack: &ComposeProject, attention: &Attention, now: UtcTime) -> Option<Item> {
     let release = stack.record.releases.last()?;
     let failure = release.failure.as_ref()?;
@@ -98,6 +98,7 @@ pub(super) fn failed_release(stack: &ComposeProject, attention: &Attention, now:
     })
 }
 
+/// Whether `attention` already reports a problem of the LRP `guid`.
 fn has_item(attention: &Attention, guid: &str) -> bool {
     attention.updates.iter().any(|(open, _)| open.process_guid == guid)
         || attention.processes.iter().any(|lrp| lrp.process_guid == guid)
@@ -184,7 +185,9 @@ pub(super) fn failure(request: &RequestDetail, now: UtcTime) -> Item {
 pub(super) fn paused(entry: &TriggerEntry, now: UtcTime) -> Option<Item> {
     let pause = entry.paused.as_ref()?;
     let by = if pause.by.is_empty() { String::new() } else { format!(" by {}", pause.by) };
-    Some(trigger(entry, &format!("was paused{by} {}", ago(pause.since.min(now), now)), "resume"))
+    // The server's clock may be ahead, and the pause must not appear to be in the future.
+    let paused_at = pause.since.min(now);
+    Some(trigger(entry, &format!("was paused{by} {}", ago(paused_at, now)), "resume"))
 }
 
 pub(super) fn missed(entry: &TriggerEntry, now: UtcTime) -> Option<Item> {

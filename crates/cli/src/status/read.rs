@@ -79,6 +79,7 @@ async fn unfinished(client: &Client) -> Result<UnfinishedRequests, CallError> {
     Ok(UnfinishedRequests { requests, has_more: page.next.is_some() })
 }
 
+/// Reads the requests that failed recently, except those that were retried or superseded.
 async fn failures(client: &Client, now: UtcTime) -> Result<Failures, CallError> {
     let since = Some(When::Ago(FAILED_WITHIN).from(now));
     let filter =

@@ -153,12 +153,12 @@ impl Report {
     }
 
     pub(super) fn is_healthy(&self) -> bool {
-        // More running requests are not a problem, but more failures may hide one.
+        // A truncated list may hide a problem, unless it only lists unfinished requests.
         let hides_problems = self.truncated.iter().any(|part| *part != Part::Requests);
         self.attention.is_empty() && self.unchecked.is_empty() && !hides_problems
     }
 
-    /// The response of a part. Without one, the part is listed as unchecked.
+    /// Returns the value of a successful `response`. After an error, it records `part` as unchecked and returns `None`.
     fn ok_or_mark_unchecked<T>(&mut self, part: Part, response: Result<T, CallError>) -> Option<T> {
         if let Err(error) = &response {
             self.unchecked.push(UncheckedPart::of(part, error));
@@ -168,7 +168,8 @@ impl Report {
 }
 
 impl UncheckedPart {
-    /// Usual errors get a short reason that several parts can share.
+    /// Describes why `part` could not be checked. Common errors get a short, fixed reason, so that several parts can
+    /// share it.
     fn of(part: Part, error: &CallError) -> Self {
         let message = error.to_string();
         let (reason, next) = match error {

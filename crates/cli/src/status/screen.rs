@@ -44,7 +44,8 @@ impl List<'_> {
         self.is_truncated || self.shown < self.items.len()
     }
 
-    /// Counts its lines on the screen: two for each item, one for its consequences, and one that names the rest.
+    /// Counts the lines that the list takes on the screen: two for each shown item, one more for each that has
+    /// consequences, and one if items are hidden.
     fn lines(&self) -> usize {
         let consequences =
             self.items[..self.shown].iter().filter(|item| !item.consequences.is_empty()).count();
@@ -99,7 +100,7 @@ fn fit_lists(report: &Report, lines_max: usize) -> [List<'_>; 6] {
         List { shown: items.len().min(lines_max), items, is_truncated: report.truncated.contains(&part) }
     });
     while lists.iter().map(List::lines).sum::<usize>() > lines_max {
-        // Of equally long lists, this is the last and least urgent.
+        // Shorten the longest list. On a tie, `max_by_key` picks the last one, which is the least urgent.
         let Some(longest) = lists.iter_mut().filter(|list| list.shown > 0).max_by_key(|list| list.shown)
         else {
             break;
@@ -187,7 +188,7 @@ fn entry(mark: &str, problem: &str, next: &str, console: &Console) -> [String; 2
     [format!("{mark} {}", sentence(problem, console)), format!("  {label} {}", escape::line(next))]
 }
 
-/// A string of users or nodes, escaped. A terminal gets only what fits on one line.
+/// Escapes a string that comes from a user or a node. For a terminal, it also truncates the string to fit on one line.
 fn sentence(text: &str, console: &Console) -> String {
     let line = escape::line(text);
     if !console.terminal.out || line.chars().count() <= SENTENCE_CHARS_MAX {

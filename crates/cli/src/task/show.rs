@@ -53,7 +53,8 @@ pub(super) async fn run(show: &Show, options: &CallOptions, console: &mut Consol
     suggest_logs(&task, console)
 }
 
-/// The cell of a task that has ended, which Diego's API omits. Reads one page of events, if the caller may.
+/// Looks up the cell on which an ended task ran, because Diego's API omits it. Searches only one page of past events,
+/// and returns `None` if the caller may not read them.
 async fn former_cell(client: &Client, guid: &str, created: Option<UtcTime>) -> Option<String> {
     let query = EventQuery { kinds: vec!["task".to_owned()], since: created, ..EventQuery::default() };
     let events = client.past_events(&query, ReadOptions::default()).await.ok()?.events;

@@ -2,7 +2,8 @@
 
 use super::escape;
 
-/// Aligns the values. Escape values of callers and jobs first, as [`or_dash`] does.
+/// Formats names and values as lines with aligned values. It does not escape them, so escape values that come from
+/// users or jobs first, as [`or_dash`] does.
 pub(crate) fn facts<'a>(facts: impl IntoIterator<Item = (&'a str, String)>) -> String {
     let facts: Vec<_> = facts.into_iter().collect();
     let width = facts.iter().map(|(name, _)| name.len()).max().unwrap_or(0) + 2;

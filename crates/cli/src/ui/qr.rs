@@ -8,7 +8,7 @@ use crate::failure::{Exit, Failure};
 const INK: &str = "\x1b[30;107m";
 const RESET: &str = "\x1b[0m";
 
-/// An address as lines for a terminal with colours.
+/// Renders an address as a QR code, black on white, for a terminal that supports colours.
 ///
 /// # Errors
 /// The address is too long.

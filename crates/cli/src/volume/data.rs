@@ -216,7 +216,7 @@ async fn per_instance_volumes(client: &Client, names: &[String]) -> Result<Vec<S
     Ok(companions.into_iter().filter(|name| !names.contains(name)).collect())
 }
 
-/// Names the LRPs that cannot follow a volume, because their manifests name a cell.
+/// Warns of the LRPs that cannot start after their volume has moved, because they are pinned to another cell.
 async fn warn_of_other_cells(volume: &VolumeEntry, client: &Client, console: &mut Console) -> io::Result<()> {
     for guid in &volume.lrps {
         // A failed read is ignored: the move has succeeded, and the caller may lack the permission to read LRPs.
@@ -240,7 +240,7 @@ fn start(kind: VolumeTransferKind, cell: Option<String>) -> VolumeTransferStart 
     VolumeTransferStart::new(kind, cell, rand::random())
 }
 
-/// Whether the archive is a standard stream, which must be no terminal.
+/// Whether `path` is `-`, which stands for standard input or output. Fails if that stream is a terminal.
 fn is_stdio(path: &Path, is_terminal: bool) -> Result<bool, Failure> {
     match path.as_os_str() == "-" {
         true if is_terminal => {

@@ -242,6 +242,7 @@ impl Transfer<'_> {
         }
     }
 
+    /// Sends empty input to all sessions for ever, because a session ends after [`EXEC_IDLE_MAX`] without a call.
     async fn keep_alive(&self) -> Infallible {
         loop {
             sleep(EXEC_IDLE_MAX / 5).await;
@@ -317,6 +318,7 @@ fn read_in_background(mut input: Box<dyn Read + Send>, pieces: mpsc::Sender<io::
     });
 }
 
+/// Writes `piece` on a thread of its own, so that a slow file or pipe does not block the runtime.
 async fn write_in_background(mut file: Arc<File>, piece: Vec<u8>) -> Result<(), Failure> {
     let (done, written) = oneshot::channel();
     thread::spawn(move || done.send(file.write_all(&piece)));

@@ -76,8 +76,8 @@ pub(crate) fn show_labelled(
     Ok(console.line(format!("{label} {text}"))?)
 }
 
-/// Prints a record that is not a line to standard error. If it says that lines are missing, returns the failure
-/// of a command that does not follow the output.
+/// Prints a notice from an output stream to standard error. If the notice says that lines are missing, it returns the
+/// failure with which the command should end unless it follows the output.
 pub(crate) fn show_notice(
     record: &LrpOutputRecord,
     guid: &str,

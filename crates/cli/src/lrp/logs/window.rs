@@ -38,10 +38,10 @@ impl<T> LineWindow<T> {
         None
     }
 
-    /// Takes the lines that it has held back, in their order.
+    /// Removes and returns the lines that were held back for the tail, in the order in which they arrived.
     pub(crate) fn finish(&mut self) -> Vec<T> {
         let mut held_back = Vec::from_iter(std::mem::take(&mut self.kept).into_values().flatten());
-        held_back.sort_by_key(|(place, _)| *place);
+        held_back.sort_by_key(|(line_number, _)| *line_number);
         held_back.into_iter().map(|(_, line)| line).collect()
     }
 }
