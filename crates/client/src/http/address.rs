@@ -46,7 +46,8 @@ pub(super) struct Node<'a> {
 }
 
 impl AddressBook {
-    /// Reads the addresses. `encrypted`: those without a scheme use HTTPS, except on loopback.
+    /// Parses the addresses of the nodes. If `encrypted` is set, an address without a scheme uses HTTPS unless it is on
+    /// loopback.
     pub(super) fn parse(addresses: &[String], encrypted: bool) -> Result<Self, AddressError> {
         let urls = addresses.iter().map(|address| parse(address, encrypted));
         let urls = urls.collect::<Result<Vec<_>, _>>()?;

@@ -51,7 +51,8 @@ impl Client {
         self.call(&call).await?.json()
     }
 
-    /// As [`Client::create_token`], also with a role that looks like a misspelt one of a project.
+    /// Creates a token as [`Client::create_token`] does, but also accepts a role that looks like a misspelt project
+    /// role.
     pub async fn force_token(&self, create: &TokenCreate) -> Result<TokenCreated, CallError> {
         let mut call = self.idempotent_write(Method::POST, TOKENS.to_owned()).with_json(create);
         call.query.push(("force", "true".to_owned()));

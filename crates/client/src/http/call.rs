@@ -254,8 +254,8 @@ impl Client {
         }
     }
 
-    /// Returns once the node is not ready. Calls `/ready` in the middle of each attempt timeout, and decides at its
-    /// end.
+    /// Returns once the node fails a readiness check. In each period of `attempt_timeout`, it calls `/ready` at half
+    /// time, and evaluates the result at the end of the period.
     async fn await_unready(&self, node: Node<'_>) {
         let ready_check = HttpRequest::read("/ready".to_owned(), ReadOptions::default());
         let half = self.options.attempt_timeout / 2;
@@ -338,6 +338,8 @@ impl Attempts {
         self.tried.push(Tried { address, failure });
     }
 
+    /// Records an attempt that got an error response. If the call may have taken effect anyway, it also keeps the
+    /// latest `Location` header, at which the caller can check that.
     pub(super) fn note_refused(&mut self, response: HttpResponse, verdict: Verdict) {
         if verdict == Verdict::MayHaveHappened {
             self.may_have_taken_effect = true;

@@ -43,8 +43,8 @@ impl Client {
         self.call(&HttpRequest::new(Method::POST, path, Repeat::Harmless)).await?.json()
     }
 
-    /// Drains a node, and holds back its alerts for this time or until its undrain. It needs cluster version 7:
-    /// servers of 0.5.0 ignore the time.
+    /// Drains a node, and suppresses its alerts for `hold_alerts` or until it is undrained. This needs cluster version
+    /// 7: servers of 0.5.0 ignore `hold_alerts`.
     pub async fn drain_node_quietly(
         &self,
         node: u64,

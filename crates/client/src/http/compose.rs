@@ -14,7 +14,8 @@ impl Client {
         Ok(list.projects)
     }
 
-    /// The same with the stacks of which `down` has left only the releases.
+    /// Lists the stacks as [`Self::compose_projects`] does, but includes those that `down` has removed and of which
+    /// only the release history is left.
     pub async fn all_compose_projects(&self) -> Result<Vec<ComposeProject>, CallError> {
         let list: ComposeList =
             self.read_json(COMPOSE.to_owned(), vec![("all", "true".to_owned())], linearizable()).await?;
@@ -26,7 +27,8 @@ impl Client {
         self.read_json(stack_path(name)?, Vec::new(), linearizable()).await
     }
 
-    /// Replaces a record. The status is 412 if the stored one has another revision. New releases name `request`.
+    /// Replaces the record of a stack. The status is 412 if the stored record has another revision. `request` is the id
+    /// of the request whose job makes this call; new releases in the record are attributed to it.
     pub async fn put_compose_record(
         &self,
         name: &str,
@@ -38,7 +40,8 @@ impl Client {
         self.call(&call).await.map(drop)
     }
 
-    /// Returns all services to a release at once, unlike [`Self::begin_rollback`]. The status is 412 if the record has another revision.
+    /// Rolls all services back to an earlier release at once, unlike [`Self::begin_rollback`]. The status is 412 if the
+    /// stack's record has another revision.
     pub async fn roll_back_compose_project(
         &self,
         name: &str,

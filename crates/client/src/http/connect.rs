@@ -94,10 +94,11 @@ impl Client {
     }
 }
 
-/// The fingerprint of the certificate that the server at the other end shows for a host, as `sha256:` and its digits.
+/// Starts a TLS handshake for `host` on `stream`, and returns the fingerprint of the server's certificate as `sha256:`
+/// and hexadecimal digits.
 ///
 /// # Errors
-/// The handshake fails before the server has sent one.
+/// The handshake fails before the server has sent a certificate.
 pub async fn presented_certificate(stream: TcpStream, host: &str) -> io::Result<String> {
     let seen = Arc::new(OnceLock::new());
     let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;

@@ -117,7 +117,7 @@ impl CallError {
         }
     }
 
-    /// The stable word of a refusal for programs, such as `no_such_node`.
+    /// The stable, machine-readable error code of a refusal, such as `no_such_node`.
     pub fn code(&self) -> Option<&str> {
         match self {
             Self::Refused { code, .. } => code.as_deref(),

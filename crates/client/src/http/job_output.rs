@@ -42,8 +42,8 @@ impl Client {
         self.open_job_output(id, job, query, None).await
     }
 
-    /// As [`Self::job_output`], for the lines that match a regular expression, and `context` lines on each side of
-    /// them. `tail` counts all these.
+    /// Reads the output of a job as [`Self::job_output`] does, but only the lines that match the regular expression
+    /// `pattern`, and `context` lines before and after each. The `tail` of the query counts both kinds of lines.
     pub async fn search_job_output(
         &self,
         id: &str,

@@ -46,7 +46,8 @@ impl Client {
         self.call(&self.removal_request(node, lost, seen)).await?.json()
     }
 
-    /// The same, although the node has volumes. Their LRPs wait until somebody moves them.
+    /// Removes a node as [`Self::remove_node`] does, even if it has volumes. The LRPs that use those volumes wait until
+    /// somebody moves the volumes.
     pub async fn remove_node_losing_volumes(
         &self,
         node: u64,

@@ -38,7 +38,8 @@ impl Poller {
         is_first || !self.time_left().is_zero()
     }
 
-    /// Awaits one call. Returns `None` if no node can respond now, or none does before the deadline.
+    /// Awaits one API call until the deadline, but gives it at least the longest pause between polls. Returns `None` if
+    /// the call times out or the cluster is unavailable, so that the caller polls again.
     pub async fn read<T>(
         &self,
         call: impl Future<Output = Result<T, CallError>>,

@@ -21,7 +21,8 @@ const NO_REQUEST: Option<&str> = None;
 
 /// A `ticket` is the caller's random name for its lock. `request` is the request whose job makes the call.
 impl Client {
-    /// Takes or renews the lock of a stack, which lasts 15 seconds. The status is 409 while another command has it.
+    /// Takes or renews the lock of a stack for 15 seconds. `ticket` is the caller's random name for its lock, and
+    /// `request` is the request whose job makes the call. The status is 409 while another command holds the lock.
     pub async fn lock_stack(
         &self,
         stack: &str,
@@ -60,7 +61,8 @@ impl Client {
         .await
     }
 
-    /// Passes the lock on to a release, which the cluster then executes to its end.
+    /// Submits a release, which takes over the stack's lock that `ticket` names. The cluster then executes the release
+    /// to its end.
     pub async fn submit_release(
         &self,
         stack: &str,
@@ -111,7 +113,8 @@ impl Client {
         self.call(&call).await.map(drop)
     }
 
-    /// Says that its caller no longer waits for a release. It continues, but the next `up` may supersede it.
+    /// Tells the cluster that the caller has stopped waiting for a release. The release continues, but the next `up`
+    /// may supersede it.
     pub async fn abandon_release(&self, stack: &str, number: u32) -> Result<(), CallError> {
         self.call(&idempotent_request(Method::POST, release_path(stack, number)? + "/abandon", NO_REQUEST))
             .await

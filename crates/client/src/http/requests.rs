@@ -116,7 +116,7 @@ impl Client {
         self.call(&self.idempotent_write(Method::POST, path).with_json(decide)).await?.json()
     }
 
-    /// Plans a request without storing it. The `create` of the job types runs.
+    /// Plans a request without storing it. Planning still calls the `create` operation of each job's type.
     pub async fn dry_run(&self, create: &CreateRequest) -> Result<RequestPlan, CallError> {
         let mut call = HttpRequest::new(Method::POST, "/cluster/v1/requests".to_owned(), Repeat::Harmless);
         call.query.push(("dry_run", "true".to_owned()));

@@ -23,8 +23,8 @@ impl Client {
         self.read_json(path(version)?, Vec::new(), options).await
     }
 
-    /// Replaces the current specs, if `expected` is still their version; `None` expects that there are none.
-    /// Otherwise the status is 412. It is 400 if the new specs have errors.
+    /// Replaces the current specs. The status is 412 unless `expected` is the current version, or is `None` and there
+    /// are no specs. The status is 400 if the new specs have errors.
     pub async fn push_specs(
         &self,
         push: &SpecsPush,

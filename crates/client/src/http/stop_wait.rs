@@ -60,7 +60,8 @@ struct WatchedNode {
 }
 
 impl Client {
-    /// Asks the nodes for the processes that they still stop, although their records are gone.
+    /// Asks the nodes which processes of `subject` they are still stopping. A process can outlive its record in the
+    /// cluster.
     pub async fn stopping(&self, subject: StopSubject<'_>) -> Result<Vec<StoppingWork>, CallError> {
         let path = match subject {
             StopSubject::Node(id) => format!("/cluster/v1/machines/{id}/stopping"),
@@ -72,7 +73,8 @@ impl Client {
 }
 
 impl<'a> StopWait<'a> {
-    /// Notes which nodes respond. The time limit begins now.
+    /// Starts a wait of at most `wait_max` for the processes of `subject` to end. It polls once, to record which nodes
+    /// respond at the start.
     pub async fn begin(client: &'a Client, subject: StopSubject<'a>, wait_max: Duration) -> Self {
         let poller = Poller::new(wait_max);
         let mut wait = Self { client, subject, poller, nodes: BTreeMap::new(), lacks_route: false };
@@ -100,7 +102,8 @@ impl<'a> StopWait<'a> {
         Ok(StopOutcome { failure: Some(failure), ..StopOutcome::default() })
     }
 
-    /// Follows the nodes while the cluster itself waits for their processes, as before it removes a node.
+    /// Polls for ever, to record which nodes respond. Use it while the cluster itself waits for the processes to end,
+    /// as it does before it removes a node.
     pub async fn watch(&mut self) -> Infallible {
         loop {
             sleep(WATCH_INTERVAL).await;

@@ -60,7 +60,8 @@ pub(super) fn config(ca: Option<&Ca>, has_https: bool) -> Result<ClientConfig, S
     Ok(builder.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth())
 }
 
-/// A configuration that refuses every node, and leaves the fingerprints of its first and last certificate in `seen`.
+/// Builds a TLS configuration that rejects every server, but first stores the fingerprints of the first and the last
+/// certificate of its chain in `seen`.
 pub(super) fn recording(seen: Arc<OnceLock<[String; 2]>>) -> ClientConfig {
     let provider = Arc::new(default_provider());
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))

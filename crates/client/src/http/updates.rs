@@ -21,7 +21,8 @@ impl Client {
         self.apply_extended_lrp(&manifest.clone().into(), if_version, None).await
     }
 
-    /// The same for a job. The history of the LRP names the request with this id, and its user.
+    /// Applies a manifest as [`Self::apply_lrp`] does, on behalf of a job of the request with the id `request`. The
+    /// history of the LRP then names that request and its user.
     pub async fn apply_lrp_for(
         &self,
         manifest: &LrpManifest,
@@ -57,7 +58,7 @@ impl Client {
         self.plan_extended_lrp(&manifest.clone().into(), if_version).await
     }
 
-    /// The same with further fields.
+    /// Shows the effect of a manifest as [`Self::plan_lrp`] does, for a manifest with extended fields.
     pub async fn plan_extended_lrp(
         &self,
         manifest: &Extended<LrpManifest>,

@@ -67,10 +67,9 @@ impl Client {
         })
     }
 
-    /// Writes a variable.
-    ///
-    /// After a lost response the client repeats a write without a precondition. With one the outcome stays
-    /// unknown, because a repetition would fail on the first attempt's change. Then read the variable.
+    /// Writes a variable. If a response is lost, the client repeats the write only if it has no precondition: a
+    /// repeated conditional write would fail if the first attempt had succeeded. The outcome of a conditional write is
+    /// then unknown, so read the variable to find out.
     pub async fn put_variable(
         &self,
         name: &str,
@@ -89,7 +88,7 @@ impl Client {
         })
     }
 
-    /// Deletes a variable, and returns the log index of the write. The status is 404 if there is none.
+    /// Deletes a variable, and returns the log index of the write. The status is 404 if there is no such variable.
     pub async fn delete_variable(
         &self,
         name: &str,
