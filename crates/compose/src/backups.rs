@@ -11,7 +11,7 @@ use crate::{Error, Observer, convert::Project};
 /// Refuses `x-capstan.backup` in a cluster that would ignore it.
 pub(crate) fn check_version(project: &Project, version: u32) -> Result<(), Error> {
     let is_declared =
-        project.volumes.values().any(|volume| volume.backup.as_ref().is_some_and(|it| it.declared));
+        project.volumes.values().any(|volume| volume.backup.as_ref().is_some_and(|backup| backup.declared));
     if is_declared && version < versions::V7 {
         let next = "upgrade all servers, and run capstan cluster finalize";
         return Err(Error::refused("x-capstan.backup needs cluster version 7", next));

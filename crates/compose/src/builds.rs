@@ -210,8 +210,8 @@ impl BuildOptions {
     }
 }
 
-/// Finds the most recent image of a service: the one that `pull` or `build` has left for it, or else the one that it
-/// runs, one that other services run, or its newest build.
+/// Finds the most recent image of a service. It prefers the image that `pull` or `build` has recorded for the service,
+/// then the one that the service runs, then one that other services run, and last a build among the `stored` images.
 fn last_image(service: &Service, survey: &Survey, stored: &[ImageEntry]) -> Option<Image> {
     let lrps = survey.lrp(service.guid()).into_iter().chain(&survey.lrps);
     let mut known_rootfs: Vec<&String> = Vec::new();
@@ -225,7 +225,8 @@ fn last_image(service: &Service, survey: &Survey, stored: &[ImageEntry]) -> Opti
     deployed_images.chain(stored_images).find(|image| service.is_own_image(&image.rootfs()))
 }
 
-/// As [`read_tag`], but `None` if only a build can give the image.
+/// Resolves the service's image tag to a digest with [`read_tag`]. Returns `None` if the image must be built: the build
+/// is mandatory, or the registry lacks the image and the service has a build.
 pub(crate) async fn read_unless_built(client: &Client, service: &Service) -> Result<Option<String>, Error> {
     if service.build.as_ref().is_some_and(|build| !build.is_optional) {
         return Ok(None);

@@ -58,8 +58,8 @@ pub(crate) struct Inspector<'a> {
 }
 
 impl ProjectPlan {
-    /// Asks for the user's consent wherever the plan puts data at risk. The caller must hold the stack's lock, because
-    /// another comparison would withdraw the consent to replace data.
+    /// Asks for the user's consent wherever the plan puts data at risk. The caller must hold the stack's lock: if
+    /// another command compared the same volume with its local files, that would withdraw the consent to replace data.
     pub(crate) async fn approve(
         mut self,
         options: &UpOptions,
@@ -72,6 +72,7 @@ impl ProjectPlan {
         self.warn_of_detached(&mut tracker);
         classic::confirm_loss(client, &self.lrps_to_replace(), &mut tracker).await?;
         let approved = Box::pin(self.check_data(options, client, &mut tracker)).await?;
+        // The lock may have expired while the user was answering.
         if tracker.has_asked
             && let Some(lock) = lock
         {
@@ -157,7 +158,8 @@ impl ProjectPlan {
         risks
     }
 
-    /// Whether the new manifest of a service gives up a `VOLUME` of its image. That needs consent even while it is empty.
+    /// Whether the new manifest of a service stops keeping a `VOLUME` of its image. That needs consent even if the
+    /// volume is empty.
     fn drops_image_volume(&self, Risk { lrp, part }: &Risk) -> bool {
         let keeps = |lrp: &DesiredLrpCreate, extras: &Extras| {
             extras.kept_paths(&lrp.volumes, lrp.container.as_ref()).contains(&&*part.mount.path)
@@ -278,14 +280,15 @@ impl ProjectPlan {
 }
 
 impl Survey {
-    /// The running services that would still write to a volume while another one copies and replaces it.
+    /// Returns the running services that write to the volume of a conflict, except the service of that conflict. They
+    /// must stop before the volume's data is copied and replaced.
     pub(crate) fn other_writers(&self, conflicts: &[Risk]) -> Vec<DeployedLrp> {
         let writes = |lrp: &DesiredLrpCreate, risk: &Risk| {
             lrp.process_guid != risk.lrp.process_guid
-                && lrp.volumes.iter().any(|it| it.name == risk.part.mount.volume && !it.read_only)
+                && lrp.volumes.iter().any(|mount| mount.name == risk.part.mount.volume && !mount.read_only)
         };
-        let running = self.lrps.iter().filter(|it| it.lrp.instances > 0);
-        running.filter(|it| conflicts.iter().any(|risk| writes(&it.lrp, risk))).cloned().collect()
+        let running = self.lrps.iter().filter(|deployed| deployed.lrp.instances > 0);
+        running.filter(|deployed| conflicts.iter().any(|risk| writes(&deployed.lrp, risk))).cloned().collect()
     }
 }
 
@@ -377,6 +380,8 @@ impl Inspector<'_> {
             .await
     }
 
+    /// Whether the volume of `risk` can be compared with the local files, which needs a cell that runs one-off
+    /// containers.
     pub(crate) fn can_compare(&self, risk: &Risk) -> bool {
         self.survey
             .used_volume(&risk.part.mount.volume)

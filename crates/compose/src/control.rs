@@ -220,7 +220,8 @@ async fn start_locked(
     with_timeout(targets.timeout, &lrps, client, execution.start(&mut Progress::default(), observer)).await
 }
 
-/// Adds the services that restart when these do. `lrps` is in the order of stopping.
+/// Adds the services that must restart when one of `services` does, also indirectly. `lrps` is in stop order, so in
+/// reverse each service comes after its dependencies, and one pass is enough.
 fn with_followers(mut services: Vec<String>, lrps: &[DeployedLrp]) -> Vec<String> {
     for DeployedLrp { marker, .. } in lrps.iter().rev() {
         if marker.follows.iter().any(|name| services.contains(name)) {
@@ -230,7 +231,8 @@ fn with_followers(mut services: Vec<String>, lrps: &[DeployedLrp]) -> Vec<String
     services
 }
 
-/// Adds the services that these depend on. `lrps` is in the order of stopping.
+/// Adds the direct and indirect dependencies of `services`. `lrps` is in stop order, in which each service comes before
+/// its dependencies, so one pass is enough.
 fn with_dependencies(mut services: Vec<String>, lrps: &[DeployedLrp]) -> Vec<String> {
     for DeployedLrp { marker, .. } in lrps {
         if services.contains(&marker.service) {

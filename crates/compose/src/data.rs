@@ -24,7 +24,8 @@ pub(crate) struct VolumePart {
 }
 
 impl VolumePart {
-    /// Creates a part without local files. `all` has all mounts of its service.
+    /// Creates the volume part of `mount`, without local files. `all` has all mounts of the same service; those below
+    /// `mount` cover paths of it.
     fn without_files(mount: ComposeMount, all: &[ComposeMount]) -> Self {
         let covered = all
             .iter()
@@ -34,7 +35,7 @@ impl VolumePart {
         Self { mount, covered, ..Self::default() }
     }
 
-    /// Whether it brings other local files to the same place.
+    /// Whether this part copies local files to the same volume and subpath as `other`, and those files differ.
     pub(crate) fn changes_files_of(&self, other: &Self) -> bool {
         let is_same_place =
             self.mount.volume == other.mount.volume && self.mount.subpath == other.mount.subpath;
@@ -44,7 +45,7 @@ impl VolumePart {
         self.relative_files() != other.relative_files() || self.image_digest() != other.image_digest()
     }
 
-    /// Its files, with paths that begin at the mount.
+    /// Returns the local files of this part, with paths relative to its mount point.
     fn relative_files(&self) -> Vec<File> {
         let relative =
             |file: &File| File { path: file.path[self.mount.path.len()..].to_owned(), ..file.clone() };
@@ -80,7 +81,11 @@ fn subpath<'a>(extras: &'a Extras, path: &str) -> &'a str {
 
 /// Returns all mounts of a manifest, sorted by path. The volume name is empty except for writable named volumes.
 pub(crate) fn mounts(lrp: &DesiredLrpCreate, extras: &Extras) -> Vec<ComposeMount> {
-    let tmpfs = lrp.container.iter().flat_map(|it| &it.tmpfs).filter_map(|tmpfs| tmpfs.split(':').next());
+    let tmpfs = lrp
+        .container
+        .iter()
+        .flat_map(|container| &container.tmpfs)
+        .filter_map(|tmpfs| tmpfs.split(':').next());
     let mut volume_by_path = BTreeMap::<&str, &str>::new();
     for path in tmpfs {
         volume_by_path.insert(path, "");
@@ -216,7 +221,8 @@ pub(crate) fn parts_to_hide(
     hidden
 }
 
-/// What all LRPs of the stack will mount: the planned ones, and those that stay as they are.
+/// Returns the volume parts that the stack's LRPs will mount after the deployment: those of the `planned` services, and
+/// those of the deployed services that it leaves alone.
 fn parts_after_deployment(planned: &[&Service], survey: &Survey) -> Vec<VolumePart> {
     let mut parts = Vec::new();
     let mut add = |all: Vec<ComposeMount>| {
@@ -236,7 +242,8 @@ fn parts_after_deployment(planned: &[&Service], survey: &Survey) -> Vec<VolumePa
     parts
 }
 
-/// The parts of used volumes that a service could write to so far: its `recorded` mounts, and those of its instances.
+/// Returns the volume parts to which a service may have written before this deployment: its `recorded` mounts of
+/// volumes that have been used, and the volumes of its instances.
 fn earlier_parts(service: &Service, recorded: &[ComposeMount], survey: &Survey) -> Vec<VolumePart> {
     let deployed = survey.lrp(service.guid());
     let mut parts = Vec::new();
@@ -267,7 +274,7 @@ pub(crate) fn parts_lost_by_removal(orphan: &DeployedLrp, survey: &Survey) -> Ve
         .collect()
 }
 
-/// The parts of the volumes of a service's instances. They are lost to it with its LRP.
+/// Returns the parts of a service's per-instance volumes. The service loses access to them when its LRP is removed.
 fn instance_volume_parts(DeployedLrp { lrp, extras, .. }: &DeployedLrp, survey: &Survey) -> Vec<VolumePart> {
     let instance_volumes = survey.instance_volumes(&lrp.process_guid);
     let all_mounts = mounts(lrp, extras);

@@ -162,7 +162,7 @@ impl DeployedLrp {
         self.is_stopped() && self.marker.stopped.is_none()
     }
 
-    /// The command that gives it instances.
+    /// Returns the command that starts this stopped service. `start` works only if `stop` has saved an instance count.
     pub fn how_to_start(&self) -> String {
         let stack = &self.lrp.domain;
         if self.is_scaled_to_zero() {
@@ -190,8 +190,8 @@ impl Marker {
         }
     }
 
-    /// Copies the fields that belong to no release from `present`, the LRP's current marker. Without an LRP, all tasks
-    /// become due.
+    /// Copies the fields that track runtime state, and so are not part of a release, from `present`, the marker of the
+    /// deployed LRP. If there is no such LRP, it marks all tasks to run again.
     pub(crate) fn copy_runtime_state_from(&mut self, present: Option<&Self>) {
         let Some(present) = present else { return self.mark_tasks_due(|_| true) };
         self.tasks.clone_from(&present.tasks);
@@ -199,7 +199,7 @@ impl Marker {
         self.has_other_files = present.has_other_files;
     }
 
-    /// What it waits for before it starts, by dependency.
+    /// Maps each dependency of the service to the condition that it must reach before the service starts.
     pub(crate) fn conditions(&self) -> BTreeMap<String, StartCondition> {
         let condition = |name| match (self.healthy.contains(name), self.healthy_if_possible.contains(name)) {
             (true, _) => StartCondition::Healthy,
@@ -265,9 +265,10 @@ pub(crate) fn in_start_order(manifests: Vec<Extended<LrpManifest>>) -> Vec<(Mark
     ordered
 }
 
-/// Removes and returns the services that no other one depends on, or all of them if each is needed.
+/// Removes and returns the services that no other service depends on. If there are none, it takes all services.
 fn take_without_dependants<T>(services: &mut Vec<T>, marker: fn(&T) -> &Marker) -> Vec<T> {
-    let needed: BTreeSet<String> = services.iter().flat_map(|it| marker(it).depends_on.clone()).collect();
+    let needed: BTreeSet<String> =
+        services.iter().flat_map(|service| marker(service).depends_on.clone()).collect();
     let has_no_dependant = |service: &T| !needed.contains(&marker(service).service);
     // Markers of different runs of `up` can form a cycle. Take all services then, so that callers make progress.
     let is_cycle = !services.iter().any(has_no_dependant);

@@ -390,7 +390,8 @@ async fn clean_up(
     Ok(record::update(client, project, NO_REQUEST, prune).await.map(drop)?)
 }
 
-/// Deletes each task after its processes have ended, so that a repeated command waits for them too.
+/// Cancels the running tasks, and deletes each task once its processes have ended. Deleting it last means that a
+/// repeated `down` still finds the task, and waits for it.
 async fn remove_tasks(
     tasks: &[(String, Task)],
     wait_max: Duration,

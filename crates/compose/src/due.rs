@@ -222,8 +222,8 @@ fn has_old_secrets(service: &Service, secrets: &[SecretEntry]) -> bool {
     secrets.iter().flat_map(|secret| &secret.outdated).any(|old| old.process_guid == service.guid())
 }
 
-/// Lists the task's secrets that have ever changed in the variable [`REVISIONS`], so that a new value changes its
-/// manifest.
+/// Sets the task's environment variable [`REVISIONS`] to the revisions of its secrets, so that a new secret value
+/// changes the task's manifest. Secrets that have never changed are left out.
 fn set_revisions(task: &mut Service, secrets: &[SecretEntry]) {
     let lrp = &mut task.manifest.lrp;
     let changed: Vec<String> = secrets

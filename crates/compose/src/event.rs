@@ -97,7 +97,8 @@ impl Event {
         matches!(self, Self::Waiting(_) | Self::Unreachable)
     }
 
-    /// The event in the stored log of a release. The output of tasks stays on their cells.
+    /// Converts the event to a line for the stored log of a release. Returns `None` for progress events, and for task
+    /// output, which stays on the task's cell.
     pub fn into_release_line(self) -> Option<ReleaseLine> {
         let (kind, text) = match self {
             Self::Finding(finding) => (ReleaseLineKind::Status, finding.lines().join("; ")),
@@ -117,7 +118,7 @@ impl Event {
         Some(ReleaseLine::new(kind, text))
     }
 
-    /// The event in a log; `None` if it only shows progress.
+    /// Formats the event as a log line. Returns `None` if the event only reports progress.
     pub fn line(&self) -> Option<String> {
         Some(escape::line(&match self {
             Self::Finding(finding) => return Some(finding.lines().join("\n")),

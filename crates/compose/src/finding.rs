@@ -67,6 +67,8 @@ impl fmt::Display for Finding {
 }
 
 impl Findings {
+    /// Records a finding, unless it is a duplicate. Each location keeps only its first error, but all its distinct
+    /// notes.
     pub(crate) fn add(&self, finding: Finding) {
         let is_error = finding.next.is_some();
         let text = if is_error { String::new() } else { finding.text.clone() };
@@ -87,7 +89,8 @@ impl Findings {
         self.all.into_inner().values().flat_map(Finding::lines).collect()
     }
 
-    /// Reports all findings, but returns the last error.
+    /// Sends the findings to `observer`, except for the last error, which it returns as the failure. Errors sort after
+    /// notes, so it fails if there is any error.
     pub(crate) fn report(self, observer: &mut dyn Observer) -> Result<(), Error> {
         let mut all = self.all.into_inner();
         let ends_with_error = all.last_key_value().is_some_and(|((is_error, ..), _)| *is_error);

@@ -152,7 +152,7 @@ impl ProjectPlan {
     fn new_writers(&self) -> impl Iterator<Item = &Service> {
         self.actions()
             .map(|(service, _)| service)
-            .filter(|it| !it.is_task && it.manifest.own.instances != Some(0))
+            .filter(|service| !service.is_task && service.manifest.own.instances != Some(0))
     }
 }
 

@@ -248,7 +248,8 @@ impl<'a> OneOffContainer<'a> {
         Ok(())
     }
 
-    /// Marks each service into whose volume this container copies different local files, so the next `up` restarts it.
+    /// Marks the services that share a volume with this container, if the container copies different local files into
+    /// it. The next `up` restarts the marked services.
     async fn mark_services_with_changed_files(&self, observer: &mut dyn Observer) -> Result<(), Error> {
         let own = data::parts(&self.manifest.lrp, &self.manifest.extras, &self.survey);
         let gets_other_files = |part: &VolumePart| own.iter().any(|own| own.changes_files_of(part));

@@ -30,7 +30,8 @@ pub(crate) async fn for_each(
     Ok(())
 }
 
-/// Selects the output of the last run of a task. A cell also keeps that of earlier tasks with the same guid.
+/// Builds a log query that starts at the last `Creating` event of a task. That selects its last run: the cell also
+/// keeps the output of earlier tasks with the same guid.
 pub(crate) async fn query_for_last_run(client: &Client, guid: &str) -> LogQuery {
     let mut query = LogQuery::default();
     let read = for_each(client.task_logs(guid, query), |line| {
@@ -43,8 +44,8 @@ pub(crate) async fn query_for_last_run(client: &Client, guid: &str) -> LogQuery 
     query
 }
 
-/// Returns the last results of `pick` for the lines in the standard error of an instance. It ignores read errors,
-/// because the results only serve as an explanation.
+/// Applies `pick` to each line in the standard error of an instance, and returns its last [`FOUND_LINES`] results. Read
+/// errors are ignored, because the results only help to explain a failure.
 pub(crate) async fn find_in_stderr(
     pick: fn(OutputLine) -> Option<String>,
     client: &Client,
@@ -82,7 +83,8 @@ pub(crate) async fn before_crash(client: &Client, guid: &str, index: u32) -> Vec
     crash_lines
 }
 
-/// The launcher's warning, if the first instance of a version has started without its local files.
+/// Searches the output of instance 0 of `version` for the launcher's warning that it has not copied the local files.
+/// Returns the last such warning.
 pub(crate) async fn find_skipped_copy_warning(client: &Client, guid: &str, version: u32) -> Option<String> {
     let query = LogQuery { stream: Some(Stream::Err), version: Some(version), ..LogQuery::default() };
     let mut found = None;

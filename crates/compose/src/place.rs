@@ -77,7 +77,8 @@ impl Placement {
         }
     }
 
-    /// Puts the first volume of each service without a cell beside the volume of its only instance.
+    /// Handles the services that have no cell yet, but exactly one per-instance volume: places their first named volume
+    /// on the cell of that per-instance volume.
     fn follow_instance_volumes(&mut self, services: &[Service], survey: &Survey) {
         for service in services {
             if self.cell_of(service).is_none()
@@ -152,7 +153,8 @@ pub(crate) fn place(project: &mut Project, survey: &Survey, findings: &Findings)
     placement
 }
 
-/// The cell that the file names, or else that of an unpinned service, or else the emptiest one.
+/// Chooses the stack's home cell: the one that the compose file names, or else the known cell of a service that the
+/// file does not pin, or else the emptiest cell.
 fn home_cell(project: &Project, placement: &Placement, survey: &Survey) -> Option<String> {
     if let Some((chosen, _)) = &project.home {
         return Some(chosen.clone());

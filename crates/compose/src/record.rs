@@ -134,7 +134,7 @@ pub(crate) fn add_deployed_state(record: &mut ComposeRecord, lrps: &[DeployedLrp
     }
 }
 
-/// Adds what the files say about the volumes of a service.
+/// Records the kind and source of each volume that `service` mounts, as the compose files declare them.
 pub(crate) fn declare_volumes(
     record: &mut ComposeRecord,
     project: &Project,
@@ -172,7 +172,8 @@ pub(crate) fn declare_service(record: &mut ComposeRecord, service: &Service, is_
     }
 }
 
-/// Whether these profiles select a service. Without any, all are selected.
+/// Whether the `active` profiles select a service. A service without profiles is always selected, and so is every
+/// service if no profile is active.
 pub(crate) fn is_active(record: &ComposeRecord, service: &str, active: &[String]) -> bool {
     let profiles = record.services.get(service).map_or(&[][..], |service| &service.profiles);
     profiles.is_empty()

@@ -66,7 +66,8 @@ impl Survey {
         Ok(survey)
     }
 
-    /// Whether no command has changed the services or the releases since it was read.
+    /// Whether this survey is still up to date: the stack's running services, stopped services and newest release are
+    /// unchanged.
     pub(crate) async fn is_current(&self, client: &Client, project: &str) -> Result<bool, Error> {
         let now = record::read(client, project).await?;
         let newest = |stack_state: &ComposeProject| {

@@ -27,7 +27,7 @@ pub(crate) struct Build {
     pub(crate) faults: Vec<Finding>,
 }
 
-/// Gives each build also to the services that only name its image.
+/// Copies a build to each service that has none of its own, but uses the image tag that the build produces.
 pub(super) fn share_by_tag(services: &mut [Service]) {
     let builds: Vec<Build> = services.iter().filter_map(|service| service.build.clone()).collect();
     for service in services.iter_mut().filter(|service| service.build.is_none()) {

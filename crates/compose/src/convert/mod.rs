@@ -165,7 +165,7 @@ pub(crate) fn project(loader: &Loader<'_>, document: &Document, is_classic: bool
 }
 
 impl<'a> Converter<'a> {
-    /// Reads the top-level keys. Returns the paths of cells that services may mount.
+    /// Reads the top-level keys. Returns the host paths that services may bind-mount from their cell.
     fn top_level(&self, project: &mut Project) -> Vec<String> {
         let mut directories = mounts::TIME_ZONE_PATHS.map(str::to_owned).to_vec();
         let read = self.read_fields(self.root, |key, field| match key {
@@ -299,7 +299,7 @@ impl<'a> Converter<'a> {
         self.loader.findings.add(finding);
     }
 
-    /// Reads each node, and continues after a finding.
+    /// Calls `read` for each node. An error is recorded as a finding, and does not stop the loop.
     fn read_each<'n>(
         &self,
         nodes: impl IntoIterator<Item = &'n Node>,
@@ -310,7 +310,8 @@ impl<'a> Converter<'a> {
         }
     }
 
-    /// Reads the keys of a mapping that have a value. The specification reserves `x-*` for other tools.
+    /// Calls `read` for each key of a mapping, and records its errors as findings. Skips null values, and the `x-*`
+    /// keys that the Compose specification reserves for other tools.
     fn read_fields<'n>(
         &self,
         node: &'n Node,
@@ -354,7 +355,8 @@ impl Project {
 }
 
 impl Service {
-    /// A service of an earlier release. Its manifest has its pin already.
+    /// Rebuilds a service from the marker and manifest that an earlier release has stored. The service stays pinned to
+    /// the cell in that manifest, if it names one.
     pub(crate) fn of_stored(marker: Marker, manifest: Extended<LrpManifest>, at: KeyLocation) -> Self {
         let cell = manifest.lrp.cell.clone();
         Self {
@@ -398,6 +400,7 @@ impl Service {
         names.map(String::as_str).chain([self.guid()])
     }
 
+    /// Adds a host name for the service in its first network. Tasks get no host names.
     fn add_name(&mut self, name: &str) {
         if !self.is_task
             && let Some(network) = &mut self.manifest.lrp.network
@@ -438,7 +441,8 @@ impl Service {
         Ok(())
     }
 
-    /// Fails if an earlier service on the same cell has one of its fixed ports.
+    /// Fails if this service and one of the `earlier` services run on the same cell, and publish the same fixed host
+    /// port.
     fn check_ports(&self, earlier: &[Self]) -> KeyResult {
         let has_one_cell = |service: &Self| {
             !service.has_replicas() && service.pin != Pin::Any && service.manifest.lrp.selector.is_empty()

@@ -83,7 +83,8 @@ impl Converter<'_> {
         Ok(())
     }
 
-    /// The names of a network in the cluster.
+    /// Returns the names that the cluster uses for the network that the file declares under `key`. An external network
+    /// `STACK_default` gets two, because Capstan names the default network of a stack just `STACK`.
     fn network_names(&self, key: &str, declared: &Node, is_only_network: bool) -> KeyResult<Vec<String>> {
         Ok(match self.name_and_external_flag(declared)? {
             (_, is_external) if is_external && self.is_classic && !is_only_network => {
@@ -136,6 +137,7 @@ impl Converter<'_> {
     /// because connections to it would fail, and otherwise a note.
     fn fixed_address(&self, field: &Node, address: &str) -> Finding {
         let mentions = |node: &Node| usize::from(node.text().is_ok_and(|text| has_address(text, address)));
+        // `field` itself is the first mention.
         if !address.is_empty() && self.root.sum(&mentions) > 1 {
             let text = format!("the cluster chooses all addresses, but the stack relies on {address}");
             return field.at.error(text, "call the service by its name");

@@ -20,7 +20,8 @@ pub(crate) struct Dependency {
 }
 
 impl Service {
-    /// What it waits for before it starts, by dependency.
+    /// Maps each dependency of the service to the condition that it must reach before the service starts. If a
+    /// dependency is listed twice, the stricter condition wins.
     pub(crate) fn conditions(&self) -> BTreeMap<String, StartCondition> {
         let mut conditions = BTreeMap::new();
         for dep in &self.dependencies {
@@ -137,7 +138,8 @@ impl Converter<'_> {
         sorted
     }
 
-    /// Reports one dependency cycle. Each of the services waits for another one of them, so any walk ends in a cycle.
+    /// Reports one dependency cycle. Each service in `waiting` depends on another one in `waiting`, so following the
+    /// dependencies from any of them leads into a cycle.
     fn report_cycle(&self, waiting: &[Service]) {
         let mut walk = Vec::new();
         let mut next = waiting.first();

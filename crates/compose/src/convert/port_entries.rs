@@ -33,7 +33,7 @@ impl Converter<'_> {
     }
 }
 
-/// The port of the proxies, and that of the container.
+/// Parses a TCP route, `PORT` or `INGRESS_PORT:CONTAINER_PORT`, into the ingress port and the container port.
 fn read_route(item: &Node) -> KeyResult<(u16, u16)> {
     let text = item.text()?;
     let (outer, inner) = text.split_once(':').unwrap_or((text, text));

@@ -14,14 +14,16 @@ use crate::{
 const SECRETS_DIR: &str = "/run/secrets/";
 
 impl<'a> Converter<'a> {
-    /// The declaration of a volume, network, secret or config.
+    /// Finds the top-level declaration of `key` in the section `kind`: volumes, networks, secrets or configs. If it is
+    /// missing, the error points at `user`, the node that refers to it.
     pub(super) fn declaration(&self, kind: &str, key: &str, user: &Node) -> KeyResult<&'a Node> {
         self.root.get(kind).and_then(|all| all.entry(key)).ok_or_else(|| {
             user.at.error(format!("{key} is not declared"), format!("add {key} to {kind} at the top level"))
         })
     }
 
-    /// The name that a declaration gives, and whether the stack only uses what exists under that name.
+    /// Returns the explicit name of a declared resource, and whether it is `external`, which means that the stack uses
+    /// it but does not create it. An external resource without a name is named after its key.
     pub(super) fn name_and_external_flag(&self, declared: &Node) -> KeyResult<(Option<String>, bool)> {
         let external = declared.get("external");
         // The old form is `external: {name: …}`.

@@ -41,7 +41,8 @@ const SUGGESTED: &str = "image build command entrypoint environment env_file por
     restart networks secrets configs container_name working_dir profiles deploy read_only mem_limit";
 
 impl Converter<'_> {
-    /// Reads all keys but those that concern other services too.
+    /// Reads the keys of one service into `service`. Skips those that also concern other services, such as volumes and
+    /// networks.
     pub(super) fn read_service(&self, node: &Node, service: &mut Service) -> KeyResult {
         let mut container = Container::default();
         self.read_fields(node, |key, field| {

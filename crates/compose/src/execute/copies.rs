@@ -14,7 +14,8 @@ use crate::{
 };
 
 impl Execution<'_> {
-    /// Stops the other writers of each volume with conflicts, backs it up, and lets the next start overwrite them.
+    /// Prepares the volumes whose data conflicts with local files: stops their other writers, backs each volume up, and
+    /// allows the next start to overwrite the conflicting files.
     pub(super) async fn replace_data(
         &self,
         progress: &mut Progress,

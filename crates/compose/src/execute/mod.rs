@@ -99,8 +99,8 @@ impl Execution<'_> {
         Ok(())
     }
 
-    /// Edits the record of the stack, and returns `None` if it cannot be stored. A full state is only a warning,
-    /// because it must not stop a rollback.
+    /// Edits the record of the stack, and returns `None` if it cannot be stored. If the cluster's state has reached its
+    /// size limit, this only warns, because that must not stop a rollback.
     async fn edit_record<T>(
         &self,
         observer: &mut dyn Observer,
@@ -130,8 +130,8 @@ impl Execution<'_> {
     }
 }
 
-/// Builds the step of a service, without its dependencies. Its deadline is at least `wait_max`, unless `healthy_within`
-/// of an LRP is shorter than the default.
+/// Builds the release step of a service, without its dependencies. The deadline is the service's `healthy_within` or
+/// the default, raised to `wait_max`. An LRP whose `healthy_within` is shorter than the default keeps that deadline.
 pub(crate) fn step(
     service: &str,
     action: ReleaseAction,
@@ -174,7 +174,8 @@ impl Pace {
         Self { began: Instant::now(), round_began: Instant::now() }
     }
 
-    /// Sleeps until the next poll, for at least as long as the last round of calls has taken.
+    /// Sleeps until the next poll. The pause grows with the time waited so far, and is at least as long as the last
+    /// round of API calls took, within fixed bounds.
     pub(crate) async fn pause(&mut self) {
         let pause = (self.began.elapsed() / Self::SHARE).max(self.round_began.elapsed());
         sleep(pause.clamp(Self::PAUSE_MIN, Self::PAUSE_MAX)).await;

@@ -98,8 +98,9 @@ impl Execution<'_> {
 
     /// The time that the stop rules of an LRP give its processes to end.
     async fn grace_period(&self, guid: &str) -> Result<Duration, Error> {
-        let versions =
-            ignore_not_found(self.client.lrp_versions(guid, NEWEST_ONLY).await.map(|it| it.versions))?;
+        let versions = ignore_not_found(
+            self.client.lrp_versions(guid, NEWEST_ONLY).await.map(|history| history.versions),
+        )?;
         let rules = versions.into_iter().find_map(|version| version.manifest.own.stop).unwrap_or_default();
         Ok([rules.after, rules.within].iter().flatten().filter_map(|text| duration(text)).sum())
     }

@@ -262,6 +262,7 @@ impl<'a> Starter<'a> {
             waits.push((watch.reached, self.execution.slow_failure(&step.service, escape::line(&reason))));
         }
         let ready = self.watches.len().saturating_sub(waits.len());
+        // The slowest step is the one that has reached the earliest start condition, or none.
         let slowest = waits.into_iter().min_by_key(|(reached, _)| *reached).map(|(_, wait)| wait);
         if let Some(obstacle) = self.first_crash().or(slowest) {
             self.obstacle = obstacle;

@@ -142,8 +142,9 @@ impl Execution<'_> {
         run
     }
 
-    /// Stores the result of a task in the record. `run.rootfs` is empty if the cluster has forgotten the task. Then a
-    /// matching entry stays, because an earlier attempt may have recorded more details.
+    /// Stores the result of a task in the stack's record. An empty `run.rootfs` means that the cluster has already
+    /// forgotten the task. In that case an entry with the same image and failure is kept, because an earlier attempt
+    /// may have recorded more details.
     async fn record_run(
         &self,
         step: &ReleaseStep,

@@ -51,7 +51,8 @@ impl FailedRelease<'_> {
         Execution { plan: &plan, manifests: &manifests, ..self.execution }.run(progress, observer).await
     }
 
-    /// Waits for running tasks and for starting writers, until their deadlines. Each may be converting data.
+    /// Waits for the failed release's running tasks, and for its services that keep data and are still starting, each
+    /// until its deadline. Any of them may be in the middle of converting data.
     async fn wait_for_data_writers(&self, observer: &mut dyn Observer) -> Result<(), Error> {
         capstan_model::mutant!("undo-does-not-wait", return Ok(()));
         let steps = self.execution.plan.steps.iter().filter(|step| step.service != self.failure.service);
@@ -220,7 +221,7 @@ fn is_unchanged_since_release(
     present: Option<&LrpVersions>,
 ) -> bool {
     let Some(LrpVersions { update, .. }) = present else { return change.is_removed };
-    let Some(left_version) = change.version.or(before.map(|it| it.version)) else { return false };
+    let Some(left_version) = change.version.or(before.map(|earlier| earlier.version)) else { return false };
     let was_reverted = update.failed.as_ref().is_some_and(|failed| failed.version == left_version);
     left_version == update.version || was_reverted
 }

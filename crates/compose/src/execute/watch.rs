@@ -188,8 +188,8 @@ impl Watch {
         self.has_ended || may_recover
     }
 
-    /// Notes any progress, and returns whether there has been none for too long. An active update with a good version
-    /// to revert to never misses it, because the cluster itself ends that update.
+    /// Records any progress of the step, and returns whether it has made none for too long. An active update that has a
+    /// good version to revert to never misses the deadline, because the cluster itself ends that update.
     fn misses_deadline(
         &mut self,
         update: &LrpUpdate,
@@ -270,7 +270,8 @@ impl Watch {
     }
 }
 
-/// A clause about the crashes of an instance, which are a better clue than its health check; empty without any.
+/// Returns a suffix for a message that describes the crashes of an instance, or an empty string if it has not crashed.
+/// Crashes explain a failure better than the health check does.
 fn earlier_crashes(service: &str, record: &ExplainedRecord) -> String {
     if record.crash_count == 0 {
         return String::new();
@@ -299,8 +300,8 @@ async fn check_pin(execution: &Execution<'_>, step: &ReleaseStep) -> Result<(), 
 /// has failed.
 async fn overtaken_error(client: &Client, step: &ReleaseStep, update: &LrpUpdate) -> Result<Error, Error> {
     let versions = client.lrp_versions(&step.guid, NEWEST_ONLY).await?.versions;
-    let winner = versions.iter().find(|it| it.version == update.version && !it.by.is_empty());
-    let winner = winner.map_or_else(|| "it".to_owned(), |it| escape::line(&it.by));
+    let winner = versions.iter().find(|entry| entry.version == update.version && !entry.by.is_empty());
+    let winner = winner.map_or_else(|| "it".to_owned(), |entry| escape::line(&entry.by));
     Ok(Error::overtaken(&step.service, &format!("{winner} has replaced your version")))
 }
 

@@ -124,7 +124,8 @@ impl<R: Read + Seek> ImageArchive<R> {
     }
 }
 
-/// Returns the only image of a list, and fails if there are more or none. Attestations do not count.
+/// Returns the only image of a list, and fails if there are more or none. Attestations, whose OS is `unknown`, do not
+/// count.
 fn single_image(images: &Value) -> io::Result<Value> {
     match &Vec::from_iter(list(images).iter().filter(|image| image["platform"]["os"] != "unknown"))[..] {
         [image] => Ok((*image).clone()),

@@ -48,7 +48,8 @@ impl Builder {
 
     fn command(self, args: &[&str]) -> Command {
         let mut command = Command::new(self.name());
-        // The default format has no `HEALTHCHECK`. Unlike a flag, this also reaches a podman that is called docker.
+        // The default image format of podman and buildah has no `HEALTHCHECK`. Unlike a flag, the variable also works
+        // for a podman that is installed under the name docker.
         command.args(args).env("BUILDAH_FORMAT", "docker").stdin(Stdio::null());
         command
     }

@@ -21,7 +21,8 @@ use crate::Error;
 pub fn read_stream(input: impl Read) -> io::Result<PackedImage> {
     let mut input = BufReader::new(input);
     let mut copy = tempfile::tempfile()?;
-    match input.fill_buf()?.starts_with(&[0x1f, 0x8b]) {
+    let has_gzip_magic = input.fill_buf()?.starts_with(&[0x1f, 0x8b]);
+    match has_gzip_magic {
         true => io::copy(&mut MultiGzDecoder::new(input), &mut copy),
         false => io::copy(&mut input, &mut copy),
     }?;

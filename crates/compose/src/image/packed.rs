@@ -82,18 +82,19 @@ impl PackedImage {
         Ok(Self { dir: private_dir()?, layers: Vec::new(), digest: String::new(), config: Value::Null })
     }
 
-    /// Compresses a tar archive. Returns its hash before that.
+    /// Adds the tar archive that `write` produces as a gzipped layer. Returns the SHA-256 of the uncompressed archive,
+    /// in hex.
     pub(crate) fn add_tar(
         &mut self,
         write: impl FnOnce(&mut dyn Write) -> io::Result<()>,
     ) -> io::Result<String> {
-        let mut hex = String::new();
+        let mut uncompressed_hash = String::new();
         self.add_layer("gzip", |file| {
             let mut gzip = GzEncoder::new(file, Compression::fast());
-            hex = write_and_hash(&mut gzip, write)?;
+            uncompressed_hash = write_and_hash(&mut gzip, write)?;
             gzip.try_finish()
         })?;
-        Ok(hex)
+        Ok(uncompressed_hash)
     }
 
     /// Adds a layer that is compressed already. Returns its hash.

@@ -101,6 +101,8 @@ impl Loader<'_> {
         Ok(service)
     }
 
+    /// Reads and parses a file of an `include` or `extends`, and deducts its size from the budget for imports. Errors
+    /// point at `named`, the key that names the file.
     fn import(&mut self, path: &Path, named: &KeyLocation) -> KeyResult<Node> {
         let text = self.read_text(path, named)?;
         let file = Node::parse(&self.display_path(path), &text)?;

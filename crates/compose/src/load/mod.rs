@@ -234,7 +234,7 @@ impl<'a> Loader<'a> {
         Ok(())
     }
 
-    /// The nearest compose file, and its override file if there is one.
+    /// Finds the compose file in `start` or its nearest ancestor. Returns it with its override file, if there is one.
     fn default_files(&self, start: &Path) -> Vec<PathBuf> {
         let mut candidates = start.ancestors().flat_map(|dir| FILE_NAMES.map(|name| dir.join(name)));
         let Some(file) = candidates.find(|path| self.is_file(path)) else { return Vec::new() };
@@ -287,7 +287,8 @@ impl<'a> Loader<'a> {
         matches!(self.disk.entry(path), Ok(Entry::File { .. }))
     }
 
-    /// The absolute form of a path in a compose file.
+    /// Resolves a path from a compose file against the stack's directory, and expands a leading `~`. A step without
+    /// `HOME` uses `/~` as its home directory.
     pub(crate) fn path(&self, written: &str) -> PathBuf {
         let default_home = if self.is_step { Some("/~") } else { None };
         let home = self.variable("HOME").or(default_home);

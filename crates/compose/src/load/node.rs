@@ -150,7 +150,8 @@ impl Node {
         self.sum(&|node| size_of::<Self>() + node.name.len() + node.text().map_or(0, str::len))
     }
 
-    /// Gives one form to the keys that have two, so that files with different forms can be merged.
+    /// Converts each key that can be written in two forms, such as a list or a mapping, to one of them, so that files
+    /// that use different forms can be merged.
     pub(crate) fn normalize(&mut self) {
         for service in self.children_of("services") {
             service.normalize_keys();
@@ -181,7 +182,8 @@ impl Node {
         }
     }
 
-    /// `NAME=VALUE` for each of the values of an entry.
+    /// Converts an entry of a mapping to list items of the form `NAME=VALUE`, one for each of its values. An entry
+    /// whose value is neither a string nor a list of strings is returned unchanged.
     fn as_items(&self) -> Vec<Self> {
         let name: String = self.name.chars().take(NAME_CHARS_MAX).collect();
         let item = |value: &String| self.with_same_location("", Value::Text(format!("{name}={value}")));

@@ -25,7 +25,8 @@ pub(crate) struct StepFiles {
 }
 
 impl StepFiles {
-    /// The filter for packing the step's files: `Some(true)` if the stack has read `path` or something below it.
+    /// Tells the packer whether to include `path` in the archive of the step's files. Returns `Some(true)` if the
+    /// loader has read `path` or something below it, and otherwise `None`.
     pub(crate) fn select(&self, path: &Path) -> Option<bool> {
         let used = self.used();
         let path = self.top.join(path);
@@ -50,7 +51,7 @@ impl StepFiles {
         Ok(real)
     }
 
-    /// Notes all symlinks on the way to a path.
+    /// Marks all symlinks on the way to `path` as used, including those on the way to their targets.
     fn use_links(&self, path: &Path) -> io::Result<()> {
         for link in path.ancestors().filter(|above| above.is_symlink()) {
             let Some((parent, name)) = link.parent().zip(link.file_name()) else { continue };

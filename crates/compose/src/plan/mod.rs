@@ -166,7 +166,8 @@ impl<'a> LoadedStack<'a> {
         Ok(plan)
     }
 
-    /// The stack as 0.3.0 converted it; empty unless a service may stay in that form.
+    /// Returns the stack in its classic form, which is how release 0.3.0 converted it. Returns an empty project unless
+    /// some deployed service may stay in that form.
     fn classic_form(&self, survey: &Survey) -> Result<Project, Error> {
         let is_carried_over = |lrp: &DeployedLrp| {
             let has_classic_parts = lrp.is_classic || lrp.marker.one_network;
@@ -206,8 +207,9 @@ impl ProjectPlan {
         }
     }
 
-    /// Plans the stop of a deployed service, and with `is_removed` its removal. A global service cannot stop, so it is
-    /// always removed. That happens first if it has ports or routes that others may need.
+    /// Plans to stop a deployed service, and to remove it if `is_removed`. A global service, which runs on every node,
+    /// cannot be scaled to zero, so it is always removed. It joins `stops`, which run first, only if it has ports or
+    /// routes that other services may need.
     fn plan_stop_or_removal(&mut self, outgoing: &DeployedLrp, is_removed: bool) {
         let lrp = &outgoing.lrp;
         let is_global = lrp.everywhere.is_some();

@@ -16,7 +16,7 @@ use crate::{
     survey::Survey,
 };
 
-/// The stored `rootfs` of each tag that the stack uses.
+/// Maps each image tag that the deployed stack uses to its `rootfs` with a digest.
 pub(crate) fn digests(lrps: &[DeployedLrp]) -> BTreeMap<String, String> {
     let task_images = lrps.iter().flat_map(|lrp| lrp.marker.tasks.values()).map(|task| &task.rootfs);
     let lrp_images = lrps.iter().map(|deployed| &deployed.lrp.rootfs);
@@ -33,7 +33,8 @@ pub(crate) fn without_digest(rootfs: &str) -> Option<String> {
     Some(Image::from_rootfs(rootfs)?.ok()?.without_digest().rootfs())
 }
 
-/// The `rootfs` with the digest that the registry has now. The whole manifest could get an earlier one from a cell.
+/// Resolves the service's image tag at the registry, and returns the `rootfs` with the current digest. It plans a
+/// minimal manifest, because the full one could get an older digest from a cell.
 pub(crate) async fn read_tag(client: &Client, service: &Service) -> Result<String, CallError> {
     let DesiredLrpCreate { process_guid, domain, rootfs, everywhere, .. } = service.manifest.lrp.clone();
     let lrp = DesiredLrpCreate { process_guid, domain, rootfs, everywhere, ..DesiredLrpCreate::default() };
@@ -57,8 +58,9 @@ pub(crate) struct Planner<'a> {
 }
 
 impl Planner<'_> {
-    /// Completes a service, and returns the effect of its manifest. The service takes its `classic` form if that is
-    /// deployed, so that an upgrade restarts nothing, or if only that form finds a cell, as on a worker of 0.3.0.
+    /// Completes the manifest of `service`, and returns the cluster's plan for it. `classic` is the same service as
+    /// release 0.3.0 converted it. That form replaces `service` if it is the one deployed, so that an upgrade restarts
+    /// nothing. It also does if only that form finds a cell, as on a worker of 0.3.0.
     pub(crate) async fn add(
         &mut self,
         service: &mut Service,

@@ -48,8 +48,8 @@ impl ProjectPlan {
         Self::of_stored(project, survey, client, observer).await
     }
 
-    /// Plans the release of the manifests in a backup. It runs no task. The markers of the backup say which tasks its
-    /// data has seen.
+    /// Plans a release that deploys the manifests of a backup. The release runs no tasks: the markers in those
+    /// manifests record which tasks had run on the backed-up data.
     pub(crate) async fn of_backup(
         stack: &str,
         manifests: Vec<Extended<LrpManifest>>,

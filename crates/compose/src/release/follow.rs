@@ -87,7 +87,8 @@ impl<'a> Follower<'a> {
         Self { client, stack, progress, shows_task_output: false }
     }
 
-    /// Follows a release that this command has submitted. A signal cancels it. So does a timeout, if it is atomic.
+    /// Follows a release that this command has submitted. A signal cancels the release. A timeout cancels it only if
+    /// `is_atomic`, and otherwise leaves it running.
     pub(super) async fn follow_own(
         &mut self,
         is_atomic: bool,
@@ -239,7 +240,8 @@ impl<'a> Follower<'a> {
     }
 }
 
-/// Says what a failed release has left, before its undo changes that.
+/// Reports which services a failed release has changed, stopped and left alone, and announces the undo of an atomic
+/// release.
 pub(super) fn announce_failure(stack: &str, progress: &ReleaseProgress, observer: &mut dyn Observer) {
     let Some(failure) = &progress.failure else { return };
     let ReleaseProgress { number, changed, stopped, unchanged, .. } = progress;
@@ -255,7 +257,8 @@ pub(super) fn announce_failure(stack: &str, progress: &ReleaseProgress, observer
     }
 }
 
-/// The result of a release that has ended. After a failure it says how to continue, and how to go back.
+/// Reports the result of a release that has ended, and fails unless the release succeeded. After a failure, it tells
+/// the user how to continue or to roll back.
 pub(super) fn report_result(
     stack: &str,
     progress: &ReleaseProgress,

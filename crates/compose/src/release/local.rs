@@ -212,7 +212,8 @@ async fn unless_interrupted(
     }
 }
 
-/// Links the newest release to a request that has found it deployed.
+/// Records the calling request in the stack's newest release. This is for a request that found that release already
+/// deployed.
 async fn link_request_to_newest_release(execution: &Execution<'_>) -> Result<(), Error> {
     let Some(request) = execution.request else { return Ok(()) };
     let noted = record::update(execution.client, execution.stack, Some(request), |stack_state| {

@@ -33,8 +33,8 @@ impl<'a> StackLock<'a> {
         Self { client, stack, operation: StackOperation::Up, ticket: None, has_waited: false }
     }
 
-    /// Takes the lock, and waits up to `wait_max` while another command has it. An urgent operation never waits, and
-    /// ends a running release.
+    /// Takes the stack's lock, and waits up to `wait_max` while another command holds it. An urgent `operation`
+    /// (rollback, stop or down) never waits, and ends a running release.
     pub(crate) async fn acquire(
         client: &'a Client,
         stack: &'a str,
@@ -95,8 +95,8 @@ impl<'a> StackLock<'a> {
         self.ticket.as_deref()
     }
 
-    /// Renews the lock while `work` runs, and frees it afterwards unless a release has it then. The work ends if another
-    /// command takes the stack.
+    /// Renews the lock while `work` runs, and then unlocks the stack, unless a release has taken the lock over. If
+    /// another command takes the lock, `work` is cancelled and this fails.
     pub(crate) async fn hold<T>(&self, work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
         let Some(ticket) = &self.ticket else { return work.await };
         let result = tokio::select! {
@@ -108,7 +108,8 @@ impl<'a> StackLock<'a> {
         result
     }
 
-    /// Fails if the lock has expired, as during a long question, and another command has had the stack since.
+    /// Renews the lock. Fails if it has expired, for example while the user was answering a question, and another
+    /// command has taken it since.
     pub(crate) async fn renew(&self) -> Result<(), Error> {
         let Some(ticket) = &self.ticket else { return Ok(()) };
         let mut renewal = cluster::StackLock::default();

@@ -260,7 +260,8 @@ impl ProjectPlan {
             || !newest.differences(&running).is_empty()
     }
 
-    /// Whether a service gets other rules or dependencies. They belong to no version, but a rollback restores them.
+    /// Whether the plan changes the update rules, the stop rules or the dependencies of a deployed service. Such a
+    /// change creates no new LRP version, but a rollback must still restore the old values.
     fn has_new_rules(&self, service: &Service) -> bool {
         let Some(deployed) = self.survey.lrp(service.guid()) else { return false };
         let Some(effect) = self.effects.get(&service.name) else { return false };

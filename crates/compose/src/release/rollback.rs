@@ -177,7 +177,8 @@ impl PlannedRollback {
         }
     }
 
-    /// Plans again if the stack has changed, as when the lock has ended a release.
+    /// Plans the rollback again if the stack has changed since it was planned, for example because taking the lock has
+    /// ended a running release.
     async fn refreshed(self, client: &Client, observer: &mut dyn Observer) -> Result<Self, Error> {
         let stack = &self.plan.project.name;
         if self.plan.survey.is_current(client, stack).await? {

@@ -16,7 +16,8 @@ pub fn volume_name(name: &str, source: &str, target: &str) -> String {
     renamed(name, source, target, '-')
 }
 
-/// Moves a name from the stack `source` to the stack `target`. `separator` is `-` for volumes and `_` for networks.
+/// Returns the name that a volume or network of the stack `source` gets in the stack `target`. `separator` is `-` for
+/// volumes and `_` for networks.
 fn renamed(name: &str, source: &str, target: &str, separator: char) -> String {
     if source == target {
         return name.to_owned();
@@ -27,7 +28,7 @@ fn renamed(name: &str, source: &str, target: &str, separator: char) -> String {
             return format!("{target}{rest}");
         }
     }
-    // The dot keeps it apart from the names that the stack has generated.
+    // The name lacks the prefix of `source`. The dot keeps such a volume apart from the names that `target` generates.
     if separator == '-' { format!("{target}-from.{name}") } else { format!("{target}_from_{name}") }
 }
 
@@ -37,7 +38,8 @@ fn secret_name(name: &str, source: &str, target: &str) -> String {
 }
 
 impl StackBackup {
-    /// The backup of the stack `source`, as that of `target`.
+    /// Converts this backup of the stack `source` so that it can be restored as the stack `target`. The copy gets its
+    /// own names, and is isolated from the outside.
     pub fn for_stack(mut self, source: &str, target: &str) -> Self {
         if source == target {
             return self;

@@ -161,8 +161,9 @@ impl StackBackup {
         writes
     }
 
-    /// Submits the release of its manifests. The tasks that have run since the backup are due again.
-    /// `stopped` has the guids of the services that the restore has stopped.
+    /// Submits a release that deploys the manifests of this backup. It resets the recorded tasks to those of the
+    /// backup, so tasks that have run since are due again. `stopped` has the guids of the services that the restore has
+    /// stopped.
     pub async fn release(
         &self,
         stack: &str,

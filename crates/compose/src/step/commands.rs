@@ -67,7 +67,7 @@ impl ComposeStep {
         Ok(runtime()?.block_on(run)?)
     }
 
-    /// The release that `rollback` names.
+    /// Returns the release number in the step's `rollback` key, or `None` if the key is missing or just `true`.
     pub(super) fn rollback_target(&self) -> Result<Option<u32>, ComposeStepError> {
         let Some(text) = self.rollback.as_ref().map(plain).filter(|text| text != "true") else {
             return Ok(None);
@@ -77,10 +77,11 @@ impl ComposeStep {
         text.parse().map(Some).map_err(wrong)
     }
 
-    /// Runs `down`. The key `volumes` is the consent.
+    /// Runs `compose down`. A step cannot ask for confirmation, so setting its `volumes` key counts as consent to
+    /// delete the volumes.
     ///
     /// # Errors
-    /// Those of `down`.
+    /// `down` has failed.
     pub fn remove(&self, client: &Client, log: &mut dyn Write) -> Result<(), ComposeStepError> {
         let UpOptions { services, wait_max, request, .. } = self.options();
         let options = DownOptions {

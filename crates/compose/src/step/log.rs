@@ -46,8 +46,9 @@ impl Observer for StepLog<'_> {
         self.answer
     }
 
-    /// Yields the first SIGTERM. A node that hands its work over sends one too. Then this exits the process instead, so
-    /// the release continues, and the next try waits for it.
+    /// Returns a stream that yields the first SIGTERM, which cancels the release. A node that hands over its work also
+    /// sends SIGTERM. In that case the process exits instead, so that the release continues and the step's next try
+    /// waits for it.
     fn signals(&mut self) -> Signals {
         let (Some(client), Ok(mut terminations)) = (self.client.clone(), signal(SignalKind::terminate()))
         else {

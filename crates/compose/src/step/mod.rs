@@ -309,7 +309,7 @@ fn present<'de, D: Deserializer<'de>>(from: D) -> Result<Option<serde_json::Valu
     serde_json::Value::deserialize(from).map(Some)
 }
 
-/// One string counts as a list of it.
+/// Deserializes a list of strings, or a single string as a list of one.
 fn strings<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<String>, D::Error> {
     match serde_json::Value::deserialize(from)? {
         serde_json::Value::String(one) => Ok(vec![one]),

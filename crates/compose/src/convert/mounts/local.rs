@@ -38,14 +38,16 @@ pub(crate) struct LocalVolumes {
 }
 
 impl LocalVolumes {
-    /// Returns the volumes that the mount at `target` may use. Only a service with a single instance can share one of
-    /// `others`. A deployed copy stays a copy if that volume is a leftover of an old release, which nothing uses.
+    /// Returns the volumes of local directories that the service's mount at `target` may use. The volumes in `written`
+    /// are always usable. Those in `others`, which come from other files, profiles or releases, are usable only by a
+    /// service with a single instance.
     pub(super) fn usable_by(&self, service: &Service, target: &str, loader: &Loader<'_>) -> DirVolumes {
         let is_copy = loader.existing.copies.contains(&(service.guid().to_owned(), target.to_owned()));
         let is_single =
             !service.has_replicas() && service.manifest.lrp.selector.is_empty() && service.pin != Pin::Any;
         let is_nested = |dir: &Path| self.written.keys().any(|outer| dir.starts_with(outer));
         let shared = self.others.iter().filter(|(dir, name)| {
+            // A mount that is deployed as a copy does not switch to an unused volume that an old release has left.
             let stays_copy = is_copy && !is_nested(dir) && !loader.existing.written.contains(*name);
             is_single && !stays_copy
         });
@@ -224,7 +226,8 @@ impl LocalMount<'_> {
         if enclosing.name.is_empty() { None } else { Some(&enclosing.name) }
     }
 
-    /// Whether the service can take the volume of a directory that it does not mount itself. If not, this adds a note.
+    /// Whether the service can use the volume that another mount has created for `dir`. That needs a single instance,
+    /// and a stack that is not in the classic form. Otherwise it adds a note that the two mounts are separate.
     fn may_share(&self, dir: &Path) -> bool {
         let lrp = &self.service.manifest.lrp;
         let own = &self.service.manifest.own;
