@@ -291,6 +291,8 @@ impl Comparison {
 }
 
 impl RoundTrips {
+    /// Expresses the median latency of each system as a number of network round trips. `at` says whether the clients
+    /// call the leader or a follower. For etcd, the faster protocol counts.
     fn of(samples: &Samples, at: &'static str, clients: usize, round_trip_ms: f64) -> Self {
         let round_trips = |subject| {
             let p50_ms = median_of(samples, (at, subject, clients), |sample| sample.p50_ms)?;

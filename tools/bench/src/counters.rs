@@ -47,7 +47,8 @@ impl Counters {
         sum
     }
 
-    /// The sum over all nodes. It has context switches if the benchmark has started the nodes.
+    /// Sums the counters of all nodes. The context switches are known only if the benchmark has started the nodes
+    /// itself, because reading them needs the process ids.
     pub(crate) async fn of(cluster: &Cluster) -> Self {
         let nodes = cluster.processes().unwrap_or_default();
         let sum = Self::sum(&cluster.addresses).await;

@@ -38,7 +38,8 @@ pub(crate) fn fsyncs_per_second(directory: &Path, during: Duration) -> anyhow::R
 pub(crate) struct Journal(PathBuf);
 
 impl Journal {
-    /// Returns `None` unless `directory` is on ext4 with an internal journal.
+    /// Finds the statistics file of the journal of the file system that holds `directory`. Returns `None` unless that
+    /// is ext4 with an internal journal.
     pub(crate) fn of(directory: &Path) -> Option<Self> {
         let device = fs::metadata(directory).ok()?.dev();
         let link = fs::read_link(format!("/sys/dev/block/{}:{}", major(device), minor(device))).ok()?;

@@ -114,7 +114,8 @@ impl Clients {
         Self { window, tasks }
     }
 
-    /// Ends the measured time, unless its end is known, and waits for the last responses.
+    /// Ends the measured time at `now`, unless it has a fixed end. Waits for the last responses, and merges the results
+    /// of all clients.
     async fn stop_and_collect(self, now: Instant) -> Measured {
         let to = *self.window.to.get_or_init(|| now);
         let elapsed = to - self.window.from;

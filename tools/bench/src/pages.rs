@@ -155,7 +155,8 @@ async fn start_requests(nodes: &[SocketAddr]) -> anyhow::Result<Vec<String>> {
     Ok(running)
 }
 
-/// The address of an open page. Of four pages, one is the first page, two show requests, and one is another.
+/// Returns the path of the UI page that the simulated browser `number` keeps open. Of four browsers, one shows the home
+/// page, one the list of requests, one a single request, and one some other page.
 fn page_path(number: usize, requests: &[String]) -> String {
     const OTHERS: [&str; 6] = ["processes", "cluster", "events", "variables", "specs", "access"];
     match number % 4 {
@@ -193,6 +194,7 @@ impl OpenPages {
     }
 }
 
+/// Subscribes to the live updates of the UI page at `address`. Returns the socket, and the address for error messages.
 async fn open(node: SocketAddr, address: String) -> anyhow::Result<(TcpStream, String)> {
     let mut socket = TcpStream::connect(node).await?;
     let call = format!("GET /ui/live?page={address} HTTP/1.1\r\nHost: {node}\r\n\r\n");

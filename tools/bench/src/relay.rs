@@ -79,6 +79,7 @@ impl Network {
         let runtime = runtime::Builder::new_current_thread().enable_all().build()?;
         let handle = runtime.handle().clone();
         let (stop, stopped) = oneshot::channel();
+        // The relays run on their own thread, which ends when `stop` is dropped.
         thread::spawn(move || runtime.block_on(stopped));
         let links = Arc::new(Links { args, busy_until: Mutex::default() });
         Ok(Self { links, runtime: handle, _stop: stop })

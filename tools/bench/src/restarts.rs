@@ -161,8 +161,8 @@ async fn restart_all(cluster: &mut GuardedCluster, client: &Client) -> anyhow::R
     Ok(longest)
 }
 
-/// Waits until the cell of a restarted node is back. Returns the time since the node joined, by the times in
-/// the log. `begun` is before the restart.
+/// Waits until a restarted node has taken its instances over again. Returns how long that took after the node had
+/// rejoined, by the timestamps in the log. Restarts and joins before `begun` are ignored.
 async fn wait_for_adoption(client: &Client, node: u64, begun: UtcTime) -> anyhow::Result<Duration> {
     let waits_since = Instant::now();
     loop {

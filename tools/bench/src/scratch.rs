@@ -34,6 +34,7 @@ impl Scratch {
 
 impl Drop for Scratch {
     fn drop(&mut self) {
+        // The removal may fail while a database that closes in the background still writes into the directory.
         for attempt in 1..=ATTEMPTS {
             match fs::remove_dir_all(&self.0) {
                 Ok(()) => return,

@@ -117,7 +117,8 @@ struct Node {
 }
 
 impl Node {
-    /// The present list, or with `after` the next version.
+    /// Fetches this node's list of endpoints, and remembers its version. With `after`, the node waits up to `WAIT` for
+    /// a later version before it responds.
     async fn list(&mut self, after: Option<u64>) -> anyhow::Result<Vec<Endpoint>> {
         let query = after.map(|after| format!("?after={after}&wait={WAIT}")).unwrap_or_default();
         let path = format!("/cluster/v1/endpoints/{GUID}{query}");

@@ -17,7 +17,8 @@ pub(super) fn range(key: &[u8]) -> Bytes {
     framed(&[(KEY, key)])
 }
 
-/// gRPC's frame is a zero byte (not compressed), the length, and the message.
+/// Encodes `fields`, each a tag and its bytes, as a protobuf message in a gRPC frame. The frame is a zero byte (not
+/// compressed), the length in four bytes, and the message.
 fn framed(fields: &[(u8, &[u8])]) -> Bytes {
     let mut message = BytesMut::new();
     for (tag, bytes) in fields {
@@ -32,6 +33,7 @@ fn framed(fields: &[(u8, &[u8])]) -> Bytes {
     frame.freeze()
 }
 
+/// Appends a protobuf varint: seven bits in each byte, lowest first. The high bit says that another byte follows.
 fn put_varint(out: &mut BytesMut, mut number: usize) {
     while number >= 0x80 {
         out.put_u8((number & 0x7f) as u8 | 0x80);

@@ -128,7 +128,8 @@ impl GuardedCluster {
         Ok(fs::rename(&new, &self.program)?)
     }
 
-    /// Restarts a node, and waits until it is ready. Returns the time of [`Node::restart`].
+    /// Restarts a node, and waits until the cluster is ready. Returns how long its guardian took to respond while the
+    /// node was down.
     pub(crate) async fn restart(&mut self, id: u64) -> anyhow::Result<Duration> {
         let node = self.nodes.iter_mut().find(|node| node.id == id).context("there is no such node")?;
         let response_time = node.restart().await?;

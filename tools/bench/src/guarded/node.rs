@@ -89,15 +89,16 @@ impl Drop for Node {
     }
 }
 
-/// Each start has a log of its own.
+/// Starts a server with the configuration file beside its directory `data`. `start` numbers the starts of this node, so
+/// that each has its own log file.
 fn start_server(program: &Path, data: &Path, start: u32) -> anyhow::Result<Process> {
     let config = data.with_extension("toml");
     let log = data.with_extension(format!("{start}.log"));
     Process::start(command(program).args(["server", "--config"]).arg(config), &log)
 }
 
-/// Greets the guardian of a data directory like a node that runs this binary, and leaves. Returns the time
-/// until the response; `None` if no guardian listens.
+/// Connects to the guardian of a data directory as a node with the binary `program` would, and disconnects. Returns how
+/// long the handshake took, or `None` if no guardian listens.
 async fn ping_guardian(program: &Path, data: &Path) -> anyhow::Result<Option<Duration>> {
     let program = program.to_owned();
     let data = data.to_owned();

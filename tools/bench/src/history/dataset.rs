@@ -49,7 +49,8 @@ pub(crate) struct SpreadClock {
 }
 
 impl SpreadClock {
-    /// The clock begins at `start`, and advances by `days` over all `requests`.
+    /// Creates a clock that begins at `start`, and advances by an equal step for each request. After `requests` steps,
+    /// `days` have passed.
     pub(crate) fn over(days: u64, requests: u64, start: Timestamp) -> Self {
         let all = Duration::from_secs(days * 24 * 3_600).as_nanos();
         let step = u64::try_from(all).expect("months are short") / requests.max(1);

@@ -24,6 +24,7 @@ const fn full_page(name: &'static str, path: fn(&Dataset, u32) -> String) -> Que
     Query { name, finds: LIMIT..=LIMIT, is_slow: false, path }
 }
 
+/// A query that need not fill a page. `finds` is the expected number of requests in its response.
 const fn partial_page(
     name: &'static str,
     finds: RangeInclusive<usize>,

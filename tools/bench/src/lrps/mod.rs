@@ -79,8 +79,8 @@ pub(crate) async fn run(args: &LrpsArgs) -> anyhow::Result<()> {
     write_json(args.json.as_deref(), &rows)
 }
 
-/// An LRP without a monitor. Each instance writes its process id to a file in `directory`, named after its
-/// instance guid.
+/// Returns the JSON of an LRP without a monitor. Each instance writes its process id to a file in `directory`, named
+/// after its instance guid, and then sleeps.
 fn desired(guid: &str, instances: usize, directory: &str) -> Bytes {
     let user = if geteuid().is_root() { "root" } else { "anybody" };
     let text = format!("echo $$ > {directory}/$CF_INSTANCE_GUID; exec sleep 100000");

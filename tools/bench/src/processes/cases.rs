@@ -158,7 +158,8 @@ impl Case {
         }
     }
 
-    /// The subject and the script that run the same processes without an orchestrator.
+    /// Returns a shell script that runs the same processes without an orchestrator, and its name in the report. Returns
+    /// `None` if this case has no such baseline.
     fn shell_baseline(self) -> Option<(&'static str, String)> {
         let xargs =
             |count: usize, command: &str| ("xargs -P8", format!("seq {count} | xargs -P8 -n1 {command}"));

@@ -91,7 +91,8 @@ pub(crate) async fn run(args: &ProcessesArgs) -> anyhow::Result<()> {
 }
 
 impl Case {
-    /// Makes a row for each subject. There must be at least one round.
+    /// Makes a row for each measured system, with its median over all `rounds`. The rows of other systems also get the
+    /// ratios of Capstan's medians to theirs. There must be at least one round.
     fn rows(self, rounds: &[Round]) -> Vec<Row> {
         let mut rows: Vec<Row> = Vec::new();
         for (subject_index, &(subject, _)) in rounds[0].iter().enumerate() {

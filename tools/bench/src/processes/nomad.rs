@@ -126,10 +126,10 @@ impl Nomad {
     }
 }
 
-/// Suspends the agent, kills its tasks, and then kills the agent. Tasks would outlive their agent, and a running
-/// agent would restart them.
 impl Drop for Nomad {
+    /// Kills the agent and its tasks, which would otherwise outlive it.
     fn drop(&mut self) {
+        // The agent is suspended first, so that it cannot restart the tasks that are killed here.
         if self.agent.check().and_then(|()| self.agent.signal(Signal::SIGSTOP)).is_ok() {
             for pid in descendants(&self.agent.pid().to_string()).iter().filter_map(|pid| pid.parse().ok()) {
                 // It may have ended.

@@ -124,7 +124,7 @@ fn script_for_each_item() -> String {
     scripts + "  last: [/bin/true, '${{ steps.job.size }}']\n"
 }
 
-/// Each script gets the output of the one before.
+/// Returns a spec with `jobs` script steps. Each step gets the output `size` of the previous one.
 fn scripts(jobs: usize) -> String {
     let steps = (0..jobs).map(|job| {
         let size = job.checked_sub(1).map(|before| format!("${{{{ steps.job{before}.size }}}}"));

@@ -16,7 +16,7 @@ use crate::{process::Process, scratch::Scratch};
 const SCRIPT: &str = "temporal.py";
 const POLL_EVERY: Duration = Duration::from_millis(50);
 
-/// Says what to install, unless everything is there.
+/// Returns a hint about what to install if the Temporal CLI or its Python package is missing.
 pub(super) fn missing() -> Option<&'static str> {
     let works = |program, args: &[&str]| {
         Command::new(program).args(args).output().is_ok_and(|output| output.status.success())

@@ -29,6 +29,8 @@ impl Mark {
 pub(crate) struct Starts(BTreeMap<u32, Vec<SystemTime>>);
 
 impl Starts {
+    /// Reads the marker files in `directory`: one `INDEX-PID` for each start of a server. Returns the indexes that have
+    /// started, each with the times of its crashes.
     pub(crate) fn read(directory: &Path) -> anyhow::Result<Self> {
         let mut starts: BTreeMap<u32, Vec<SystemTime>> = BTreeMap::new();
         for entry in fs::read_dir(directory)? {
@@ -37,6 +39,7 @@ impl Starts {
             let (index, _) = name.split_once('-').context("a mark has no index in its name")?;
             let crashes = starts.entry(index.parse()?).or_default();
             let file = entry.metadata()?;
+            // A server writes to its file only when it crashes.
             if file.len() > 0 {
                 crashes.push(file.modified()?);
             }

@@ -41,8 +41,8 @@ const PORT: u16 = 8080;
 const STALLED_AFTER: Duration = Duration::from_secs(120);
 const POLL_EVERY: Duration = Duration::from_millis(50);
 
-/// The manifest of servers with these arguments, which leave their marks in this directory. Another directory makes
-/// another version.
+/// Returns the manifest of an LRP of test web servers with these `arguments`. They record their starts and crashes in
+/// the directory `marks`. That path is part of the command, so another directory gives another version.
 pub(crate) fn manifest(instances: usize, marks: &Path, arguments: &[&str]) -> anyhow::Result<LrpManifest> {
     let program = env::current_exe()?;
     let program = program.to_str().context("the path of this program is not UTF-8")?;

@@ -128,8 +128,8 @@ impl Caller for ProxyClient {
     }
 }
 
-/// The configuration without the servers. After a reload, the old process responds to each client once more, and
-/// the client connects again.
+/// Returns HAProxy's configuration, without the backend. With `idle-close-on-response`, the old process serves one more
+/// request on each connection after a reload, and only then closes it.
 fn config(address: SocketAddr, retries: Retries) -> String {
     let retries = match retries {
         Retries::None => "retries 0",

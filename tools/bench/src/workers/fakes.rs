@@ -135,6 +135,7 @@ impl Driver for FakeInstance {
         ready(()).boxed()
     }
 
+    /// Counts a start without running anything. The fake process exits with 0 when it gets a signal.
     fn start(&self, _process: Process) -> BoxFuture<'_, Result<RunningProcess, DriverError>> {
         self.starts.instances.fetch_add(1, Ordering::Relaxed);
         let signal = Arc::clone(&self.signal);

@@ -44,6 +44,7 @@ impl Dialer for FaultyDialer {
         let Self(network, dialer) = self;
         let network = network.clone();
         let changes_at_dial = network.changes();
+        // Failures and repairs alternate, so an odd count means that the network is down. A dial then hangs.
         let is_down = changes_at_dial % 2 == 1;
         if is_down {
             return pending().boxed();

@@ -81,7 +81,8 @@ impl<'a> Scenario<'a> {
         Ok(begun.elapsed().as_secs_f64())
     }
 
-    /// The cores that all servers use together, and the memory of the largest one.
+    /// Measures the idle cluster. Returns the CPU cores that all servers use together, and the memory of the largest
+    /// server in MiB.
     pub(super) async fn measure_idle(&self) -> anyhow::Result<(f64, f64)> {
         let before = Counters::sum(&self.cluster.addresses).await;
         let begun = Instant::now();
@@ -129,6 +130,7 @@ impl<'a> Scenario<'a> {
         Ok(begun.elapsed().as_secs_f64())
     }
 
+    /// Runs `capstan cluster doctor`, which must succeed. Returns the seconds that it took.
     pub(super) async fn call_doctor(&self) -> anyhow::Result<f64> {
         let mut doctor = Command::new(self.args.cluster.program()?);
         doctor.args(["cluster", "doctor"]).env("CAPSTAN_ADDR", self.cluster.addresses[0].to_string());
@@ -169,7 +171,8 @@ impl<'a> Scenario<'a> {
         Ok(begun.elapsed().as_secs_f64())
     }
 
-    /// Waits until the leader has had the time to declare any worker lost, and everything runs again.
+    /// Returns the number of instance starts since the count was `starts_before`. It first waits for as long as the
+    /// leader needs to declare a worker lost, and until all workers and instances are back.
     async fn moved_since(&mut self, starts_before: usize) -> anyhow::Result<usize> {
         sleep(Timing::default().workers().lost_after).await;
         self.cluster.wait_for_agreed_leader().await?;
