@@ -18,7 +18,8 @@ struct Plain {
     frames: Vec<Bytes>,
 }
 
-/// The first byte selects the format of the rest: a file, or a [`Plain`] one.
+/// Feeds a backup file to the reader. If the first byte is even, the rest is the file itself. Otherwise it is a
+/// [`Plain`] in postcard, which gets valid compression and checksums first.
 fn run(input: &[u8]) -> Verdict {
     let Some((mode, rest)) = input.split_first() else { return Verdict::Refused };
     if mode & 1 == 0 {

@@ -27,6 +27,7 @@ fn run(input: &[u8]) -> Verdict {
     Verdict::of(true)
 }
 
+/// Checks an archive in pieces of `piece_bytes`. Returns the number of its files, or `None` if it is invalid.
 fn count_files(archive: &[u8], piece_bytes: usize) -> Option<u64> {
     let mut check = ArchiveCheck::default();
     for piece in archive.chunks(piece_bytes) {

@@ -27,6 +27,7 @@ fn run(input: &[u8]) -> Verdict {
     Verdict::of(!whole.notices.is_empty())
 }
 
+/// Encodes a notice as a server-sent event.
 fn frame(Notice { id, name, data }: &Notice) -> String {
     // A line of data may itself end with CR. The reader removes only the CR before LF.
     let data = data.split('\n').map(|line| format!("data: {line}\r\n"));
@@ -37,6 +38,7 @@ fn seeds() -> Vec<Seed> {
     let created =
         "id: 12-3\nevent: desired_lrp_created\ndata: {\"desired_lrp\":{\"process_guid\":\"a\"}}\n\n";
     vec![
+        // The first byte of each seed selects the size of the reads.
         Seed::new("event", format!("\x07{created}")),
         Seed::new("heartbeats", format!("\x00: ping\n\n{created}: ping\n\n")),
         Seed::new("lines-of-data", "\x02id:7-1\r\nevent:b\r\ndata: 1\r\ndata: 2\r\n\r\nid: 8-0\n\ndata: x\n"),

@@ -29,7 +29,8 @@ use crate::{Seed, Target, Verdict};
 
 pub(crate) const TARGET: Target = Target { name: "guardian_frame", run, seeds };
 
-/// The first byte selects the format of the rest and the size of the reads.
+/// The two low bits of the first byte select what the rest is: a stream to the guardian, a stream to the node, the
+/// payload of one message to the node, or a failure report. The other bits are the size of the reads.
 fn run(input: &[u8]) -> Verdict {
     let Some((mode, rest)) = input.split_first() else { return Verdict::Refused };
     let read_size = usize::from(mode >> 2) + 1;

@@ -11,7 +11,8 @@ use crate::{Seed, Target, Verdict};
 
 pub(crate) const TARGET: Target = Target { name: "image_manifest", run, seeds };
 
-/// The lines of the input are a name, a configuration and a manifest, in which `CONFIG` stands for its descriptor.
+/// The input has three lines: the name of an image, its configuration, and its manifest. `CONFIG` in the manifest is
+/// replaced by the descriptor of the configuration, so that mutations keep its digest valid.
 fn run(input: &[u8]) -> Verdict {
     let text = String::from_utf8_lossy(input);
     let [name, config, manifest] = Vec::from_iter(text.splitn(3, '\n'))[..] else { return Verdict::Refused };

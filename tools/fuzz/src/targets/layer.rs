@@ -28,7 +28,8 @@ const LAYER_BYTES_MAX: u64 = 1 << 20;
 const MAGIC: &[u8] = b"ustar";
 const MAGIC_AT: usize = 257;
 
-/// An input with a NUL is a layer. Any other lists entries for [`archive`], so that mutations often change paths.
+/// Unpacks a layer into a temporary directory. An input with a NUL byte is the tar archive itself. Any other input is a
+/// list of entries for [`archive`], in which mutations hit paths more often.
 fn run(input: &[u8]) -> Verdict {
     let blob = with_checksums(if input.contains(&0) { input.to_vec() } else { archive(input) });
     let top = tempfile::tempdir().expect("there is a directory for temporary files");
@@ -70,7 +71,8 @@ fn unpack_below(top: &Path, blob: &[u8]) -> io::Result<Verdict> {
     Ok(Verdict::of(fs::read_dir("/layer")?.next().is_some()))
 }
 
-/// All that an entry could change about a file or a directory.
+/// Returns the metadata and the content of a file or a directory as a string. It covers everything that unpacking an
+/// entry could change.
 fn describe(path: &str) -> io::Result<String> {
     let file = fs::symlink_metadata(path)?;
     let content = if file.is_dir() {

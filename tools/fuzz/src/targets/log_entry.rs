@@ -16,7 +16,8 @@ use crate::{Seed, Target, Verdict};
 
 pub(crate) const TARGET: Target = Target { name: "log_entry", run, seeds };
 
-/// The first byte selects the format of the rest.
+/// The first byte selects the format of the rest: a value of the log store, such a value without its checksum, or an
+/// entry.
 fn run(input: &[u8]) -> Verdict {
     let Some((mode, rest)) = input.split_first() else { return Verdict::Refused };
     Verdict::of(match mode & 3 {

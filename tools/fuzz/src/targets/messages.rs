@@ -71,7 +71,7 @@ pub(crate) fn hello() -> Message {
     Message::Hello(Box::new(Hello { protocol: PROTOCOL, channel: Channel::Forward, identity: identity() }))
 }
 
-/// Its hello on an encrypted connection.
+/// The hello that node 2 sends on an encrypted connection.
 pub(crate) fn hello_2() -> Message {
     Message::Hello2(Box::new(Hello2 {
         protocol: PROTOCOL,

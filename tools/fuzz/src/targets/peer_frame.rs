@@ -80,6 +80,7 @@ fn decode_application_message(PeerMessage::V1(message): &PeerMessage) {
 /// Reads all messages of a stream, `portion` bytes at a time. Also returns the error that ended it.
 fn read(stream: &[u8], portion: usize) -> (Vec<PeerMessage>, ReadError) {
     let mut frames = Frames::default();
+    // A trusted connection accepts frames of the full size.
     frames.trust();
     let mut messages = Vec::new();
     let mut portions = stream.chunks(portion.max(1));

@@ -48,6 +48,7 @@ impl PeerService for FirstNode {
         }
     }
 
+    /// Admits the nodes 1 to 7 as members. Panics if the handshake reports a key that the connection has not shown.
     fn admit(&self, peer: &Introduction) -> Result<(), PeerRefusal> {
         assert!(peer.key.is_none_or(|key| key == KEY), "a key that the connection has not shown");
         let node = peer.identity.node;
@@ -71,6 +72,7 @@ impl PeerService for FirstNode {
     }
 
     fn join(&self, request: JoinRequest) -> BoxFuture<'static, Result<JoinResult, JoinRefusal>> {
+        // The handshake may pass a request on only with the hash of the known token, and with the connection's key.
         assert_eq!((request.hash == messages::join_token().hash(), request.key), (true, KEY));
         let joined = JoinResult {
             cluster: ClusterId(3),

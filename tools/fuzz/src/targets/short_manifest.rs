@@ -30,6 +30,8 @@ fn run(input: &[u8]) -> Verdict {
     Verdict::of(understood.contains(&true))
 }
 
+/// Parses the JSON twice, for its short forms and as a long manifest, and expands the former into the latter. Returns
+/// `None` if a step fails.
 fn read_and_expand<T: DeserializeOwned>(json: &[u8], expand: Expand<T>) -> Option<T> {
     let short = serde_json::from_slice(json).ok()?;
     let mut long = serde_json::from_slice(&without_env_map(json)).ok()?;

@@ -61,6 +61,7 @@ fn check_wait(text: &str) -> bool {
 
 fn check_json(text: &str) -> bool {
     let Ok(value) = JsonText::try_from(Arc::from(text)) else { return false };
+    // These conversions only must not panic.
     drop((value.to_value(), value.elements()));
     if let Some(inner) = value.to_text() {
         assert_eq!(

@@ -139,6 +139,7 @@ impl World {
             assert_eq!(detail.summary.id, summary.id);
             let logs = archive::job_logs(&MemoryRows(&self.rows), summary.id).expect("logs can be read");
             for log in &logs {
+                // Decoding the output only must not panic.
                 drop(log.stdout.text());
                 drop(log.stderr.text());
             }
@@ -319,6 +320,7 @@ pub(crate) fn sample_idempotency() -> Idempotency {
     Idempotency { scope: IdempotencyScope { caller, method, path, key }, body_hash: 0xfeed << 64 }
 }
 
+/// The commands that build the state of [`World::small`]: two nodes, a variable, and four requests in different stages.
 fn scenario() -> Vec<Command> {
     vec![
         Command::FoundCluster { cluster: ClusterId(0xc1) },
