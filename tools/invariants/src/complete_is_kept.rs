@@ -125,8 +125,9 @@ impl CompleteIsKept {
     }
 }
 
-/// Whether a chain that was built again keeps the same jobs. Their places differ, so this compares names. The
-/// new chain must keep no approval, and `noop` jobs do not count.
+/// Whether the jobs that a retry has `kept` in its new `chain` are those that were `complete` in the `old` one.
+/// Positions differ between the chains, so this compares names. Approvals must not be kept, and `noop` jobs are
+/// ignored.
 fn keeps_same_names(
     chain: &ValidChain,
     kept: &BTreeSet<JobPlace>,

@@ -66,7 +66,8 @@ impl Invariant for CrashesBackOff {
     }
 }
 
-/// Whether the entry reports the crash of this record's instance, not that of a copy that evacuates.
+/// Whether this log entry reports a crash of the instance in the record `before`. It does not count if the same entry
+/// makes that instance an evacuating copy.
 fn has_crashed(committed: &Committed, before: &ActualRecord) -> bool {
     let is_reported = committed.commands.iter().any(|(command, reply)| match command {
         Command::Lrp(LrpCommand::Crashed { instance, .. }) => {
@@ -83,7 +84,8 @@ fn has_crashed(committed: &Committed, before: &ActualRecord) -> bool {
     is_reported && !is_evacuated
 }
 
-/// Whether its cell reports this count of crashes, after a restart in place that the rules allow.
+/// Whether the cell reports in this entry that it has restarted the instance itself, with the crash count of the record
+/// `after`. The restart policy must allow that restart.
 fn was_restarted_in_place(committed: &Committed, after: &ActualRecord) -> bool {
     may_restart(after)
         && committed.commands.iter().any(|(command, _)| match command {
@@ -109,7 +111,8 @@ fn may_restart(crashed: &ActualRecord) -> bool {
     Restarts::of(crashed).count_max.is_none_or(|count_max| crashed.crash_count <= count_max)
 }
 
-/// Whether a crash has the right count and time, and the instance waits exactly if it must not restart at once.
+/// Whether the record `after` a crash has the right crash count and time. It must also be in the phase `Crashed` if and
+/// only if the instance may not restart at once.
 fn is_crash_recorded_correctly(now: Timestamp, before: &ActualRecord, after: &ActualRecord) -> bool {
     if before.instance() == after.instance() {
         // The same entry first reports it as healthy and then as crashed.

@@ -113,7 +113,8 @@ impl ExpansionsAreBounded {
         checked.map_err(|violation| format!("request {request}: {violation}"))
     }
 
-    /// Starts the expansions again if the sequence encloses the job before them.
+    /// Handles the retry of `sequence`: forgets the progress of each list of expansions that begins inside that
+    /// sequence.
     fn reset(&mut self, request: RequestId, sequence: SequencePlace) {
         let chain = &self.claims.created(request).chain;
         for expansions in self.requests.get_mut(&request).into_iter().flatten() {
@@ -154,6 +155,8 @@ impl Expansions {
         self.begun_max.get_or_insert(self.complete.len() + self.spec.running_max as usize);
     }
 
+    /// Whether one more expansion may begin: the job before the list is complete, an expansion is left, none has failed
+    /// for good, and fewer than `running_max` run.
     fn could_begin(&self) -> bool {
         let unfinished = self.begun.difference(&self.complete).count();
         let has_unstarted = self.begun.len() < self.spec.expansions.len();
@@ -169,9 +172,11 @@ impl Expansions {
         self.record_complete(job);
     }
 
+    /// Records that a job is complete. It may be the job before the expansions, or the last job of one of them.
     fn record_complete(&mut self, job: JobPlace) {
         self.is_reached |= self.spec.begin == job;
-        let number = self.spec.expansions.iter().position(|one| one.last == job);
-        self.complete.extend(number);
+        if let Some(number) = self.spec.expansions.iter().position(|expansion| expansion.last == job) {
+            self.complete.insert(number);
+        }
     }
 }

@@ -34,7 +34,8 @@ impl Invariant for KeptWorkContinues {
     }
 }
 
-/// Whether the cluster has waited for the announcement of this incarnation.
+/// Whether this entry ends the wait for a restarting node with the announcement of its new incarnation `me`, which
+/// means that the node came back before the wait ran out.
 fn has_returned_in_time(committed: &Committed, me: Incarnation) -> bool {
     committed.events.iter().any(|event| match event {
         Event::Lrp(LrpEvent::Restarted { now: Some(Restart::Over { incarnation, .. }), .. }) => {

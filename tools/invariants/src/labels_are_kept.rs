@@ -91,8 +91,8 @@ fn was_placed_before(committed: &Committed, actual: &ActualRecord, key: &ActualK
     group.zip(actual.instance()).is_some_and(|(group, instance)| group.presence_of(instance).is_some())
 }
 
-/// Whether a machine has the labels that a record needs. A system instance needs those of the target version, and
-/// the node with its index.
+/// Whether the labels of `node` allow an instance there. An LRP with `everywhere` needs a node that matches its current
+/// selector, and whose id is the index. Any other instance needs a node that matches the selector of its own version.
 pub fn may_run(state: &State, key: &ActualKey, actual: &ActualRecord, node: NodeId) -> bool {
     let desired = state.lrps.desired(key.guid.as_str());
     if let Some(everywhere) = desired.and_then(|desired| desired.definition.everywhere.as_ref()) {
@@ -102,7 +102,8 @@ pub fn may_run(state: &State, key: &ActualKey, actual: &ActualRecord, node: Node
     program.is_none_or(|program| matches(state, node, &program.definition.sandbox.selector))
 }
 
-/// Whether an index has used its own volume on this node, in a cluster version in which that holds it there.
+/// Whether an instance is bound to `node`, because it has used a volume of its own there. That rule applies from
+/// cluster version 6 on, and not to system LRPs.
 pub fn has_data_on(state: &State, key: &ActualKey, node: NodeId) -> bool {
     state.version() >= versions::V6
         && state.lrps.desired(key.guid.as_str()).is_some_and(|lrp| !lrp.is_system())
@@ -136,6 +137,7 @@ pub(super) fn matches(state: &State, node: NodeId, selector: &Selector) -> bool 
     };
     let is_reserved = labels.is_some_and(|labels| labels.is_reserved);
     let names_given_label = selector.terms().any(|(key, _)| given(key).is_some());
+    // A reserved node matches only selectors that name a label which an operator has given to it.
     if is_reserved && !names_given_label {
         return false;
     }

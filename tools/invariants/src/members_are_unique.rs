@@ -185,7 +185,8 @@ impl MembersAreUnique {
         }
     }
 
-    /// Records a join token. A command that may be a repeat does not restore the uses that are spent.
+    /// Records how often a join token may be used. If the command may be a repeat of an earlier one, a known token
+    /// keeps its remaining uses.
     fn record_invitation(&mut self, sent: &Sent, id: InvitationId, kind: Kind, uses: u32) {
         if self.record_first_copy(sent) {
             self.uses_left.insert(id, (kind, uses));

@@ -67,7 +67,8 @@ impl Invariant for PausedStartNothing {
 }
 
 impl PausedStartNothing {
-    /// The entry that ends a pause starts every job that could have started during it.
+    /// Checks the entry that resumes `request`. Fails if it leaves a job unstarted that is ready, although the request
+    /// may start jobs and its owner is available.
     fn check_resumed(&self, committed: &Committed, request: RequestId) -> Result<(), String> {
         let Some(jobs) = self.requests.get(&request) else { return Ok(()) };
         let live = committed.after.requests.get(&request);

@@ -72,8 +72,9 @@ impl Invariant for RestartsAreAwaited {
 }
 
 impl RestartsAreAwaited {
-    /// Returns until when the cluster must wait for an incarnation. Several restarts that follow one another get no
-    /// more time than the first.
+    /// Returns until when the cluster must wait for the node of the incarnation `away`. The wait is long if `away` is
+    /// still the node's newest incarnation. Once a later one has joined, it is short, and never extends an earlier
+    /// wait.
     fn end_of_wait(&self, now: Timestamp, away: Incarnation) -> Timestamp {
         if self.newest.get(&away.node) == Some(&away) {
             return now.after(AFTER_ANNOUNCEMENT);

@@ -172,14 +172,15 @@ impl Progress {
     }
 }
 
-/// Fails if the next try is due at another time than the spec requires: `None` without a wait.
+/// Fails unless `retry_at` is `wait` after `now`. If `wait` is zero, it must be `None`.
 fn check_due(retry_at: Option<Timestamp>, now: Timestamp, wait: Duration) -> Result<(), String> {
     let due = (!wait.is_zero()).then(|| now.after(wait));
     judged();
     if retry_at == due { Ok(()) } else { Err(format!("the next try is due at {due:?}")) }
 }
 
-/// The wait that follows `waits` others, cut to whole nanoseconds after each step.
+/// Returns the wait before a retry when `waits` earlier waits have passed. Each of those multiplies it by the backoff
+/// factor, rounded down to whole nanoseconds.
 fn wait_after(waits: u32, wait: Option<&Wait>, backoff: Option<&Backoff>) -> Duration {
     let first = wait.map_or(Duration::ZERO, Wait::duration);
     let Some(Backoff { factor, wait_max }) = backoff else { return first };

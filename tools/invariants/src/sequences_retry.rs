@@ -107,6 +107,7 @@ impl Progress {
         }
         // A failed `noop` does not cause a retry of its sequence.
         let has_failed_for_good = ended.then == AfterTry::Failed && !is_noop;
+        // The flag was set by the preceding event, if that rejected an approval. It applies only to this try.
         let is_rejection = std::mem::take(&mut self.is_rejection);
         if has_failed_for_good && !is_rejection && !self.is_stopped && !self.is_failing(chain, job) {
             let may_retry = |sequence: &SequencePlace| {

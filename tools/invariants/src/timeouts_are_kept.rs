@@ -186,7 +186,8 @@ impl Times {
         Some(started.after(timeout?.duration()).after(self.unowned))
     }
 
-    /// The earliest timeout of its tries, or of its approvals, that has not been recorded as passed.
+    /// Returns the earliest deadline among the approvals of this request if `is_approval`, and otherwise among its
+    /// other tries. Tries that are already marked as overdue, or that their host has not accepted yet, do not count.
     fn earliest(&self, is_approval: bool) -> Option<Timestamp> {
         if self.is_stopped {
             return None;
@@ -199,7 +200,8 @@ impl Times {
 }
 
 impl OverdueTimer {
-    /// Fails if one leader has ignored the same passed timeout for longer than `late_max`.
+    /// Adds up how long the `earliest` deadline has been overdue, and fails if that exceeds `late_max`. The count
+    /// starts again with another deadline or another leader.
     fn record(
         &mut self,
         committed: &Committed,
@@ -208,12 +210,14 @@ impl OverdueTimer {
     ) -> Result<(), String> {
         let due = earliest.map(|(due, _)| due).filter(|due| *due <= now);
         let is_same_delay = due.is_some() && self.due == due && self.term == committed.term;
+        // A long gap between entries counts only in part, because a suspended leader cannot check deadlines.
         let step = now.since(self.now).min(STEP_MAX);
         let counted = if is_same_delay { self.counted + step } else { Duration::ZERO };
         *self = Self { term: committed.term, due, counted, now };
         if counted <= late_max {
             return Ok(());
         }
+        // Without this reset, every following entry would report the same delay.
         self.counted = Duration::ZERO;
         Err(format!(
             "index {}, log time {now:?}: out of time for {counted:?} under one leader: {earliest:?}",

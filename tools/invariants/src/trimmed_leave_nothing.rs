@@ -95,7 +95,8 @@ impl Invariant for TrimmedLeaveNothing {
 }
 
 impl TrimmedLeaveNothing {
-    /// Applies a changed row to `rows` or `numbers`.
+    /// Tracks which keys exist. Keys of the table `ByEnd` go into `numbers`. Keys that contain a request id go into
+    /// `rows`, under that id. The first byte of a key is its table.
     fn apply_row_change(&mut self, row: &RowChange) {
         let (key, is_put) = match row {
             RowChange::Put { key, .. } => (key, true),

@@ -139,7 +139,8 @@ impl UnavailableGetNothing {
         }
     }
 
-    /// Whether the owner of a request has its workspace. Before version 5, that may be anywhere.
+    /// Whether a request has a workspace, and its owner runs on the node of that workspace. Before cluster version 5,
+    /// any node counts.
     fn is_owner_on_workspace_host(&self, committed: &Committed, request: RequestId) -> bool {
         let Some(holder) = self.holders.get(&request) else { return false };
         let host = self.workspaces.get(holder).copied().flatten();

@@ -35,6 +35,7 @@ impl Invariant for WorkersAreForgottenByRule {
     }
 }
 
+/// Whether this entry marks the worker as leaving, which means that an operator has removed it.
 fn is_removed(committed: &Committed, worker: NodeId) -> bool {
     committed.events.iter().any(|event| match event {
         Event::WorkerChanged { node, now: Some(now) } => *node == worker && now.is_leaving,

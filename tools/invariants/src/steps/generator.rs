@@ -36,7 +36,8 @@ struct Visible {
 }
 
 impl Visible {
-    /// Makes the state, outputs and artifacts of an earlier step visible.
+    /// Lets the expressions of later steps refer to the state, the outputs and the artifacts of `ended`, and of the
+    /// steps inside it.
     fn add(&mut self, ended: &Step) {
         for Step { name, action, options, .. } in ended.with_inner() {
             if matches!(action, Action::ComposeJob) {

@@ -155,6 +155,7 @@ impl Interpreter<'_> {
             if is_done || (has_failed && continues_after_failure) {
                 passed.insert(&step.name, ended.at);
             }
+            // A retry of the request reuses this result, and does not run the step again.
             memory.kept = is_done.then(|| ended.clone());
             group.include(&ended, is_done);
             group.outputs.extend(ended.outputs);
@@ -387,7 +388,8 @@ impl Context {
         if start < self.stop { Ok(start) } else { Err(ready.max(self.stop)) }
     }
 
-    /// Delays the completion of a request until its pause is over. After a stop, it ends as stopped instead.
+    /// Delays a successful end until the pause of the request is over. If the request is stopped before that, it ends
+    /// as stopped. Other results stay as they are.
     fn finish_after_pause(&self, ended: StepResult) -> StepResult {
         match self.start_time(ended.at) {
             _ if ended.state != COMPLETE => ended,
@@ -396,7 +398,8 @@ impl Context {
         }
     }
 
-    /// Calls `run` with a timeout, which stops the steps inside and counts as a failure.
+    /// Calls `run` in a context that stops all steps at `deadline`. If the deadline is reached before any other stop,
+    /// the result is a failure.
     fn with_deadline(&self, deadline: Duration, run: impl FnOnce(&Self) -> StepResult) -> StepResult {
         let ended = run(&Self { stop: self.stop.min(deadline), ..self.clone() });
         let has_timed_out = deadline < self.stop && deadline <= ended.at;
@@ -469,7 +472,8 @@ impl StepResult {
         [COMPLETE, SKIPPED].contains(&self.state)
     }
 
-    /// Adds a step to its group, or an item to its list. A stop does not hide a failure.
+    /// Merges the result of a step into that of its group, or the result of an item into that of its list. Unless the
+    /// part `is_done`, the whole counts as stopped, or as failed if any part has failed.
     fn include(&mut self, part: &Self, is_done: bool) {
         self.at = self.at.max(part.at);
         self.artifacts.extend(&part.artifacts);

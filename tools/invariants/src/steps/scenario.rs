@@ -99,7 +99,8 @@ impl Scenario {
         }
     }
 
-    /// For a cluster with latencies. No user interferes, and a try does the same whenever it starts.
+    /// Returns a scenario whose outcome does not depend on timing, for a cluster with latencies. It has no pause and no
+    /// stop, and a try behaves the same whenever it starts.
     pub fn timeless(seed: u64) -> Self {
         Self {
             seed,
