@@ -46,10 +46,13 @@ pub(crate) enum Source {
     Instance(String),
 }
 
-/// The file that a service has at a path, and whether it may write to it. `None` if it ends with the container.
+/// Resolves `path` in the container of a service through the mounts in `spec`. Returns where the file is stored, and
+/// whether the service may write to it. Returns `None` if no mount contains the path, so that the file is lost with the
+/// container.
 pub(crate) fn locate(service: &str, spec: &str, path: &str) -> Option<(Location, bool)> {
     // The first word is the version of the code. Of several mounts that contain the path, the last one wins.
     let mounts = spec.split_whitespace().skip(1).map(|item| item.split_once(':').unwrap_or(("", item)));
+    // The image declares `/data` as a `VOLUME`.
     [("VOLUME", "/data")]
         .into_iter()
         .chain(mounts)
@@ -79,7 +82,7 @@ impl Checkout {
     fn mounts_of(&self, service: &str) -> Vec<&'static str> {
         let index = SERVICES.iter().position(|name| *name == service);
         let mounts = index.map_or([""; 4], |index| self.mounts[index]);
-        // Docker cannot create a mount point in a read-only mount.
+        // `mounts[1]` is the mount at `/a`. Docker cannot create the mount point `/a/sub` in a read-only mount.
         let is_parent_read_only = mounts[1].ends_with(":ro");
         let is_impossible = |mount: &str| is_parent_read_only && mount.ends_with("/a/sub");
         mounts.into_iter().filter(|mount| !mount.is_empty() && !is_impossible(mount)).collect()
@@ -89,7 +92,8 @@ impl Checkout {
         format!("{} {}", self.code, self.mounts_of(service).join(" ")).trim_end().to_owned()
     }
 
-    /// A file that `run` shares with the service, or else `/dev/null`.
+    /// Picks a random path, and returns it if it lies in a writable named volume or local directory, which a `run`
+    /// container shares with the service. Otherwise returns `/dev/null`.
     pub(crate) fn shared_path(&self, service: &str, dice: &mut Dice) -> &'static str {
         let path = dice.pick(&PATHS[..4]);
         match locate(service, &self.spec(service), path) {

@@ -107,7 +107,8 @@ impl Dice {
     }
 }
 
-/// Runs one sequence in the empty directory `top`. Returns how often a mark was found again.
+/// Runs `length` random actions on compose projects in the empty directory `top`. After each action, services append
+/// marks to their files, and the oracle checks that no earlier mark is lost. Returns how often it has found a mark.
 ///
 /// # Errors
 /// A rule is broken. The message lists the actions.

@@ -66,7 +66,7 @@ impl Oracle {
         !self.projects[project].running.is_empty()
     }
 
-    /// A service that has all of `./dir` at `/a`.
+    /// Finds a running service that mounts the local `./dir` at `/a`, and has no other mount that hides a part of it.
     pub(crate) fn service_with_whole_directory(&self, project: &str) -> Option<String> {
         let has_all = |spec: &str| spec.split(' ').any(|item| item == "./dir:/a") && !spec.contains("/a/sub");
         self.projects[project]
@@ -210,7 +210,8 @@ impl Project {
         }
     }
 
-    /// Only `up`, `rollback` and `down` change what runs, and only `up` changes a secret.
+    /// Fails if a service was replaced or stopped by an action that may not deploy, or if it has a new secret that no
+    /// `up` has supplied.
     fn check_services(&self, before: &BTreeMap<String, View>, allowed: &AllowedEffects) -> io::Result<()> {
         for (service, old) in before {
             let new = self.running.get(service);

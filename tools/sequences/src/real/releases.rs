@@ -188,7 +188,8 @@ impl Sequence {
         Ok(child.wait()?.success())
     }
 
-    /// Waits until no release, task or update is running. A first start has no end if its program is broken.
+    /// Waits until no release, task or update is running. It does not wait for `web` if its update has halted, or if it
+    /// has never had a good version: the first start of a broken program never completes.
     fn wait_until_stable(&self) -> io::Result<()> {
         let stack = &self.stack;
         retried(&format!(

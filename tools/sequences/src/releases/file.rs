@@ -70,9 +70,12 @@ impl Service {
 }
 
 impl StackFile {
+    /// The first version of the file: `web`, and two services that each write to a volume of their own.
     pub(super) fn first() -> Self {
-        let writer =
-            |at: usize| Service { volume: Some(VOLUMES[at]), ..Service::new(WRITER_NAMES[at][0], 0) };
+        let writer = |index: usize| Service {
+            volume: Some(VOLUMES[index]),
+            ..Service::new(WRITER_NAMES[index][0], 0)
+        };
         Self {
             writers: [writer(0), writer(1)],
             migration: None,
@@ -96,7 +99,7 @@ impl StackFile {
     pub(super) fn edit(&mut self, dice: &mut Dice) {
         self.version += 1;
         self.web.program = Program::Serves { start_secs: 0 };
-        self.migration.take_if(|it| it.program == Program::Completes { fails: true });
+        self.migration.take_if(|migration| migration.program == Program::Completes { fails: true });
         for _ in 0..=dice.below(3) {
             self.change(dice);
         }
