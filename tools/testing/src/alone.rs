@@ -84,6 +84,7 @@ async fn join(handle: &ClusterHandle, facts: NodeFacts) {
 pub struct FixedEntropy(AtomicU64);
 
 impl Entropy for FixedEntropy {
+    /// Returns the next number of the `splitmix64` generator.
     fn u64(&self) -> u64 {
         const STEP: u64 = 0x9e37_79b9_7f4a_7c15;
         let mut bits = self.0.fetch_add(STEP, Ordering::Relaxed).wrapping_add(STEP);

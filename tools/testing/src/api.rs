@@ -88,6 +88,7 @@ impl FixedKeys {
 impl SecretKeys for FixedKeys {
     fn get(&self, id: KeyId) -> BoxFuture<'static, Result<Key, KeyError>> {
         Box::pin(std::future::ready(
+            // Keys are derived from their numbers, and every node knows the first thousand.
             (0..1_000).map(Self::key).find(|key| key.id() == id).ok_or(KeyError::Missing(id)),
         ))
     }
@@ -247,6 +248,7 @@ impl LogLines for IdleNode {
 
 /// Certificates are one byte long, and each differs from the one before it.
 impl Authorities for IdleNode {
+    /// Returns a fake authority. Its certificate is a single byte, which counts up from that of the `former` one.
     fn make(&self, former: Option<&Authority>, now: Timestamp) -> Authority {
         const MONTH: Duration = Duration::from_secs(30 * 24 * 3_600);
         let number =

@@ -90,7 +90,7 @@ impl MemoryRepositories {
     fn next_id(&self) -> SnapshotId {
         let mut storage = self.lock();
         storage.snapshot_count += 1;
-        // People name a snapshot by its first digits.
+        // The count comes first, so that the short form of the id, its first digits, is unique too.
         let mut id = [0; 32];
         id[..8].copy_from_slice(&storage.snapshot_count.to_le_bytes());
         SnapshotId(id)
@@ -164,7 +164,7 @@ impl Repository for OpenRepository {
 
     fn list(&self, tag: &str) -> RepositoryResult<Vec<Snapshot>> {
         ready(self.with_repository(|repository| {
-            let has_tag = |snapshot: &StoredSnapshot| snapshot.description.tags.iter().any(|it| it == tag);
+            let has_tag = |snapshot: &StoredSnapshot| snapshot.description.tags.iter().any(|own| own == tag);
             let tagged = repository.snapshots.iter().filter(|(_, snapshot)| has_tag(snapshot));
             tagged
                 .map(|(id, snapshot)| Snapshot { id: *id, tags: snapshot.description.tags.clone() })

@@ -14,10 +14,11 @@ impl Imports {
         imports
     }
 
-    /// The uses of a top-level module that is not in a lower layer. `layers` begins with the lowest. Names that are
-    /// not listed form the highest layer, where all may use each other.
+    /// Lists the imports that break the layering: a top-level module may use only modules in lower layers. `layers`
+    /// begins with the lowest. Unlisted modules form the highest layer, and may also use each other.
     pub fn upward(&self, layers: &[&[&str]]) -> Vec<String> {
-        let layer = |name: &str| layers.iter().position(|it| it.contains(&name)).unwrap_or(layers.len());
+        let layer =
+            |name: &str| layers.iter().position(|names| names.contains(&name)).unwrap_or(layers.len());
         self.matching(|module, used| match (module, used) {
             ([from, ..], [to, ..]) => {
                 let is_listed = layer(from) < layers.len();

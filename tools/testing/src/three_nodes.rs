@@ -167,7 +167,7 @@ struct NodeTransport {
 }
 
 impl NodeTransport {
-    /// The station of this node itself. `None` if it is down.
+    /// Returns the node that owns this transport, also while it is starting. Returns `None` if it is down.
     fn local_node(&self) -> Option<RunningNode> {
         let starting = self.starting.clone();
         let starting = starting.map(|service| RunningNode { service, machine: self.machine.clone() });
@@ -302,7 +302,7 @@ impl Cluster {
         Self::down_on(|directory| Ok(Arc::new(RocksDisk::open(directory)?)))
     }
 
-    /// As [`Self::down`], with other disks.
+    /// Creates three nodes that are not running yet. `open_disk` opens the disk in the directory of a node.
     pub fn down_on(open_disk: OpenDisk) -> Self {
         let machine =
             |node: u64| Machine { key: KeyHash([node as u8; 32]), address: format!("node-{node}:1") };
@@ -311,6 +311,7 @@ impl Cluster {
             open_disk,
             directories: [1, 2, 3].map(|node| (node, TempDir::new().expect("a folder"))).into(),
             machines: [1, 2, 3].map(|node| (node, machine(node))).into(),
+            // The three machines have used the keys 1 to 3, so the next new key is 4.
             keys: 3,
             up: BTreeMap::new(),
             clock: Arc::new(TestClock(Instant::now())),
