@@ -6,7 +6,7 @@ use openraft::{Config, ConfigError, SnapshotPolicy};
 
 use crate::timing::Timing;
 
-/// Makes the settings and lets openraft check them.
+/// Builds and validates openraft's configuration.
 pub(crate) fn make(timing: &Timing) -> Result<Arc<Config>, ConfigError> {
     let millis = |duration: Duration| duration.as_millis() as u64;
     let config = Config {
@@ -20,10 +20,11 @@ pub(crate) fn make(timing: &Timing) -> Result<Arc<Config>, ConfigError> {
         quorum_loss_probe_interval: Some((millis(timing.election_max) * 5 / 2).max(1)),
         // By default a restarted leader stands for election without a pre-vote, which can depose its successor.
         enable_leader_restore: Some(false),
-        // A follower whose disk was rolled back gets its entries again, as it would from the next leader. The
-        // default repeats one refused append for ever. Until it has them its vote is unsafe, so sooner is better.
+        // If the disk of a follower was rolled back, send it the lost entries again, as the next leader would. By
+        // default, openraft repeats one refused append for ever. The follower's vote is unsafe until it has the
+        // entries.
         allow_log_reversion: Some(true),
-        // Entries are batches; `snapshot_trigger` counts bytes.
+        // openraft counts entries, but an entry is a batch of any size. So `snapshot_trigger` counts bytes instead.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: timing.log_kept,
         purge_batch_size: 64,

@@ -92,8 +92,8 @@ where
     }
 }
 
-/// As [`spawn_blocking`], for work whose cost users choose, such as expressions. Few run at a time, in order. A panic
-/// continues in the caller.
+/// Like [`spawn_blocking`], for work whose cost depends on user input, such as evaluating expressions. Only a few
+/// computations run at a time, and the others wait in order. A panic continues in the caller.
 pub async fn compute<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     if is_simulated() {
         tokio::task::yield_now().await;
@@ -117,8 +117,8 @@ pub async fn result_of<T>(task: JoinHandle<T>) -> T {
     }
 }
 
-/// Runs long work that borrows from its caller. Another thread takes over the tasks of this one, and also the timers
-/// and sockets, which idle threads of the runtime do not watch.
+/// Runs long blocking work on this thread, so the work may borrow from its caller. Meanwhile another thread takes over
+/// the tasks of this thread, and also the timers and sockets, which idle threads of the runtime do not watch.
 pub(crate) fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
     match Handle::current().runtime_flavor() {
         RuntimeFlavor::MultiThread => tokio::task::block_in_place(work),

@@ -132,8 +132,9 @@ impl Timing {
 
     /// The longest lease that passes [`Self::check`], in whole tenths of a second.
     pub fn lease_max(&self) -> Duration {
-        // 0.9 / 1.1, in whole milliseconds. The two milliseconds allow for fractions that are truncated.
+        // The factor 0.9 / 1.1 allows both clocks to drift by 10 %.
         let silence_ms = self.owner_lost_after.as_millis() * 9 / 11;
+        // The two extra milliseconds make up for the fractions that `as_millis` truncates.
         let others_ms = self.ack_age_max.as_millis() + self.kill.as_millis() + 2;
         let tenths = silence_ms.saturating_sub(others_ms) / 100;
         Duration::from_millis(u64::try_from(tenths * 100).unwrap_or(u64::MAX))

@@ -160,7 +160,7 @@ pub(crate) fn report(step: &StorageChange<'_>) {
     });
 }
 
-/// Reports a sync of the current node. The caller has to use the result in place of `done`.
+/// Reports the start of a sync on the current node. Returns a callback that reports its success and then calls `done`.
 pub(crate) fn syncing(done: SyncDone) -> SyncDone {
     let number = SYNCS.get() + 1;
     SYNCS.set(number);

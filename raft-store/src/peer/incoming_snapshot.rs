@@ -27,10 +27,11 @@ impl IncomingSnapshot {
         Self { store, current: Mutex::new(None) }
     }
 
+    /// Begins to receive the snapshot that `manifest` describes. Abandons an unfinished transfer, if there is one.
     pub(crate) fn begin(&self, id: TransferId, manifest: &Bytes) -> io::Result<()> {
         let mut current = self.lock();
         capstan_model::sometimes!("unfinished snapshot replaced by another", current.is_some());
-        // The old one removes its files when it is dropped, before the new one creates its own.
+        // The old receiver removes its files when it is dropped, before the new receiver creates its own.
         *current = None;
         *current = Some((id, self.store.receive_snapshot(manifest)?));
         Ok(())

@@ -147,7 +147,7 @@ impl PeerNetwork {
         }
     }
 
-    /// Sends an append, and records it if the follower accepts this leader.
+    /// Sends an append. Records an acknowledgement of this leader, unless the follower responds with a higher vote.
     fn call_append(
         &self,
         request: AppendEntriesRequest<TypeConfig>,
@@ -376,7 +376,8 @@ fn to_response(reply: AppendReply, previous: Option<LogId>, last: Option<LogId>)
     result.ok_or_else(|| NetworkError::from_string("a conflict before the first entry").into())
 }
 
-/// Stops waiting for a call before the transport counts it as failed.
+/// Waits for `call` for at most `limit`, which may be shorter than the timeout of the transport. Reports a timeout as a
+/// network error.
 async fn within<A>(
     limit: Duration,
     call: impl Future<Output = Result<A, RPCError<TypeConfig>>>,
@@ -391,7 +392,7 @@ fn rpc_error(error: PeerError) -> RPCError<TypeConfig> {
     }
 }
 
-/// The error for a response of the wrong kind.
+/// Returns the error message for a reply that the caller did not expect: a failure, or a reply of the wrong kind.
 pub(crate) fn unexpected(reply: &PeerReply) -> String {
     match reply {
         PeerReply::Failed(reason) => reason.clone(),

@@ -55,6 +55,8 @@ impl OutgoingSnapshots {
         self.lock().insert(to, Transfer { snapshot, last_step: Instant::now() });
     }
 
+    /// Returns the snapshot that is being sent to the node `to`, if its transfer has this id. Records the time of the
+    /// call as the last step of the transfer.
     fn get(&self, to: NodeId, id: u64) -> Option<SnapshotHandle> {
         let mut transfers = self.lock();
         let transfer = transfers.get_mut(&to).filter(|transfer| transfer.snapshot.transfer_id() == id)?;

@@ -231,7 +231,8 @@ impl From<AppendResult<TypeConfig>> for AppendReply {
 }
 
 impl AppendReply {
-    /// Adds the log ids of the request. `None` for a conflict before the first entry, which cannot exist.
+    /// Converts the reply to openraft's result. `previous` is the log id before the entries of the request, and `last`
+    /// is the one at their end. Returns `None` for a conflict without `previous`, which no correct follower sends.
     pub(crate) fn into_result(
         self,
         previous: Option<LogId>,
@@ -338,6 +339,7 @@ impl From<(type_config::Vote, SnapshotMeta)> for SnapshotSent {
             vote: vote.into(),
             last: meta.last_log_id.map(Into::into),
             membership: (&meta.last_membership).into(),
+            // The wire format has a field for a snapshot id, which is unused.
             id: String::new(),
         }
     }

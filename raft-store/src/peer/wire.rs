@@ -25,7 +25,7 @@ impl Opaque {
 }
 
 impl PeerRequest {
-    /// Its content, if that has no length and fills the rest of the frame.
+    /// Returns the content of an application request. It is encoded without a length, and fills the rest of the frame.
     pub fn trailing_bytes(&mut self) -> Option<&mut Bytes> {
         let Self::Application(Opaque { content, .. }) = self else { return None };
         Some(content)
@@ -33,7 +33,7 @@ impl PeerRequest {
 }
 
 impl PeerReply {
-    /// As [`PeerRequest::trailing_bytes`].
+    /// Returns the content of an application reply, if it is encoded without a length and fills the rest of the frame.
     pub fn trailing_bytes(&mut self) -> Option<&mut Bytes> {
         let Self::Application(Opaque { number, content }) = self else { return None };
         let has_length = Opaque::LARGE_REPLIES.contains(number);

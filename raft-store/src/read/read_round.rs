@@ -125,7 +125,8 @@ impl Rounds {
         Ok(leader.committed)
     }
 
-    /// Confirms an index with a round of heartbeats. Older programs do not respond to questions for their votes.
+    /// Returns the committed index, once a quorum has acknowledged a new heartbeat of this leader. This replaces
+    /// [`Self::count_votes`] at old cluster versions, whose nodes cannot be asked for their votes.
     async fn send_heartbeats(&self) -> Result<u64, RoundError> {
         let leader = Leader::of_this_node(&self.raft).await.ok_or(RoundError::NotLeader)?;
         let quorum = Quorum { leader: self.node, term: leader.vote.term, membership: &leader.membership };
@@ -136,7 +137,8 @@ impl Rounds {
     }
 }
 
-/// Confirms an index on this node, if it leads and needs only the vote of `voter` for that.
+/// Returns the committed index as a read index, if this node leads, `vote` is for this node, and this node and `voter`
+/// form a quorum. In that case, no other voter has to be asked.
 pub(crate) async fn confirmed_by(raft: &Raft, voter: NodeId, vote: GivenVote) -> Option<u64> {
     let leader = Leader::of_this_node(raft).await?;
     let is_confirmed = leader.is_vote_for_self(vote) && leader.has_quorum(NodeId(*raft.node_id()), &[voter]);
@@ -145,7 +147,8 @@ pub(crate) async fn confirmed_by(raft: &Raft, voter: NodeId, vote: GivenVote) ->
 }
 
 impl Leader {
-    /// This node, if it leads.
+    /// Returns the current leader state of this node. Returns `None` unless it leads and has committed an entry in its
+    /// term.
     async fn of_this_node(raft: &Raft) -> Option<Self> {
         let me = *raft.node_id();
         let leader = raft.with_raft_state(move |state| {
@@ -166,7 +169,7 @@ impl Leader {
         leader.await.ok()?
     }
 
-    /// Whether a voter still has this leader as its newest choice.
+    /// Whether a voter's latest vote is for this leader, in this leader's term.
     fn is_vote_for_self(&self, vote: GivenVote) -> bool {
         let is_vote_for_self = vote == self.vote;
         sometimes!("a vote for another leader confirms no read", !is_vote_for_self);

@@ -69,13 +69,14 @@ impl View {
         Ok(Some(value))
     }
 
-    /// Skips rows that are newer than the view, and reads until it has `limit` others or reaches the end.
+    /// Returns up to `limit` rows with `from <= key < to`. Rows that are newer than the view are skipped, so this may
+    /// take several scans.
     fn collect(&self, from: &[u8], to: &[u8], limit: usize, direction: Direction) -> io::Result<Vec<Row>> {
         let mut from = Bytes::copy_from_slice(from);
         let mut to = Bytes::copy_from_slice(to);
-        let mut seen = Vec::new();
-        while seen.len() < limit && from < to {
-            let wanted = limit - seen.len();
+        let mut visible_rows = Vec::new();
+        while visible_rows.len() < limit && from < to {
+            let wanted = limit - visible_rows.len();
             let rows = self.0.generation.engine().scan(&from, &to, wanted, direction)?;
             let is_end = rows.len() < wanted;
             if let Some((last, _)) = rows.last() {
@@ -87,14 +88,14 @@ impl View {
             }
             for row in rows {
                 if self.contains(&row)? {
-                    seen.push(row);
+                    visible_rows.push(row);
                 }
             }
             if is_end {
                 break;
             }
         }
-        Ok(seen)
+        Ok(visible_rows)
     }
 
     /// Returns the result of a read. An error stops the node, and until then the archive looks empty.

@@ -67,8 +67,8 @@ impl ClusterHandle {
         self.backup_with(consistency, async { Vec::new() }).await
     }
 
-    /// As [`Self::backup`], with keys of secrets. It awaits them after the snapshot, so that they are not
-    /// older than its secrets.
+    /// Like [`Self::backup`], but adds the keys that decrypt the secrets. Awaits `keys` only after the snapshot is
+    /// taken, so that the keys are not older than the secrets in the snapshot.
     pub async fn backup_with(
         &self,
         consistency: Consistency,
@@ -91,7 +91,8 @@ impl ClusterHandle {
         Ok(Backup { header, pieces })
     }
 
-    /// The newest snapshot, once it contains the entry at `index`, which this node has applied.
+    /// Returns a snapshot that contains the entry at `index`, and takes one if necessary. This node must have applied
+    /// that entry.
     async fn snapshot_at(&self, index: u64) -> Result<SnapshotHandle, BackupFailure> {
         let store = &self.shared.store;
         let newest = store.newest_snapshot();
@@ -101,6 +102,7 @@ impl ClusterHandle {
         store.prepare_snapshot().await?;
         let raft = &self.shared.raft;
         loop {
+            // Raft ignores the request while it builds another snapshot, so the request is repeated after a timeout.
             raft.trigger().snapshot().await.map_err(|_fatal| ReadError::ShuttingDown)?;
             let wait = raft.wait(Some(REQUEST_AGAIN));
             let is_built =

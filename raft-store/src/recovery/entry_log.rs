@@ -88,6 +88,7 @@ impl ClusterHandle {
     }
 }
 
+/// Appends a sealed record to `bytes`, with its length in front.
 fn put(bytes: &mut Vec<u8>, sealed: &[u8]) {
     let length = u32::try_from(sealed.len()).expect("an entry is smaller than 4 GiB");
     bytes.extend_from_slice(&length.to_le_bytes());
@@ -141,7 +142,7 @@ impl<R: BufRead> Iterator for EntryReader<R> {
     }
 }
 
-/// Reads a length and that many bytes. `None` at the end, also in the middle of them.
+/// Reads a length, and then that many bytes. Returns `None` if the input ends before the record is complete.
 fn read_sealed(input: &mut impl BufRead) -> io::Result<Option<Bytes>> {
     let Some(length) = read(input, LENGTH_BYTES)? else { return Ok(None) };
     let length = u32::from_le_bytes(length.as_slice().try_into().expect("four bytes were read"));
@@ -152,7 +153,7 @@ fn read_sealed(input: &mut impl BufRead) -> io::Result<Option<Bytes>> {
     }
 }
 
-/// `None` if the input is shorter.
+/// Reads exactly `len` bytes. Returns `None` if the input is shorter.
 fn read(input: &mut impl BufRead, len: usize) -> io::Result<Option<Vec<u8>>> {
     let mut bytes = Vec::new();
     input.take(len as u64).read_to_end(&mut bytes)?;

@@ -56,7 +56,8 @@ pub(crate) async fn open(options: &Options, parts: &NodeEnvironment) -> Result<O
     Ok(opened)
 }
 
-/// Opens the data directory. Fetches the snapshot of another member first, if that is necessary.
+/// Opens the data directory. If its state is damaged or lost, fetches the snapshot of another member and opens it
+/// again. If no member sends one, accepts a damaged state that is still usable.
 async fn open_or_fetch_snapshot(
     options: &Options,
     parts: &NodeEnvironment,

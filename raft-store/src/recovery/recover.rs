@@ -293,7 +293,7 @@ async fn replay_log(closed: ClosedStore) -> io::Result<ReplayedState> {
 }
 
 impl ReplayedState {
-    /// Applies the next entry, and counts it if it is not known to be committed.
+    /// Applies the next entry. A committed entry advances `complete_until`; any other entry is counted as uncommitted.
     fn apply_entry(&mut self, entry: &RaftEntry) -> io::Result<()> {
         let logged = to_logged_entry(entry)?;
         apply_to_state(&mut self.state, &logged)?;

@@ -193,8 +193,8 @@ fn open_and_lock_log(disk: &dyn Disk) -> Result<Arc<dyn Engine>, RestoreError> {
     }
 }
 
-/// Whether a directory without a live database belongs to a node. A restore that was cut short leaves a vote
-/// and no entry.
+/// Whether a directory without a live database holds the data of a node. The remains of an interrupted restore, which
+/// are a vote without entries, do not count.
 fn has_data(disk: &dyn Disk, log: &dyn Engine) -> io::Result<bool> {
     let entries = log.scan(&rows::entry_key(0), &rows::entries_end(), 1, Direction::Forward)?;
     if !entries.is_empty() || log.get(rows::PURGED_KEY)?.is_some() {
@@ -204,6 +204,7 @@ fn has_data(disk: &dyn Disk, log: &dyn Engine) -> io::Result<bool> {
     Ok(log.get(rows::VOTE_KEY)?.is_none() && identity_of(disk)?.is_some())
 }
 
+/// Durably stores a vote for `node` in `term`, so that the first leader of the restored cluster gets a higher term.
 fn save_vote(log: &dyn Engine, mut term: u64, node: NodeId) -> io::Result<()> {
     mutant!("vote-not-restored", term = 0);
     let vote = Vote { leader_id: RaftLeaderId::new(term, node.0), committed: false };

@@ -119,7 +119,7 @@ fn live_state(
     load_state(&generation, log, newest_version, accepts_damaged_rows)
 }
 
-/// The newest snapshot that passes a check, if it ends after this entry.
+/// Returns the newest snapshot that ends after the entry `applied` and in which `check` finds no damage.
 fn newest_snapshot_after(
     disk: &Arc<dyn Disk>,
     applied: Option<LogId>,

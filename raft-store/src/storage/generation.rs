@@ -207,7 +207,7 @@ pub(crate) fn copy(
     Ok(generation)
 }
 
-/// Copies a database into a directory with the form of a data directory, where it is the live one.
+/// Copies a database into `directory`, in the layout of a data directory, and makes it the live generation there.
 pub(crate) fn copy_into(generation: &Generation, directory: &str) -> io::Result<()> {
     let disk = &*generation.disk;
     let dir = join(directory, DIRECTORY);

@@ -133,7 +133,7 @@ impl IdentityFile {
         }
     }
 
-    /// Forgets the cluster, so that the next start takes the one in State.
+    /// Durably removes the cluster id from the identity, so that the next start takes the id from the replicated state.
     pub(crate) fn forget_cluster(&self) -> io::Result<()> {
         let mut current = self.lock();
         let free = Identity { cluster: None, ..*current };

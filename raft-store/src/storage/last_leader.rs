@@ -57,6 +57,7 @@ pub(crate) async fn keep(shared: Arc<NodeCore>) {
     }
 }
 
+/// Replaces the file `last_leader`. It needs no sync, because an older version of the file is still true.
 pub(crate) fn write(disk: &dyn Disk, last: LastLeader) -> io::Result<()> {
     let LastLeader { node, at, committed } = last;
     let fresh = format!("{FILE}.new");

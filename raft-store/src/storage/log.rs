@@ -336,7 +336,7 @@ impl LogStore {
 }
 
 impl Tail {
-    /// Adds the committed log id to a write that happens anyway.
+    /// Adds the committed log id to `batch`, unless it is already written. This saves a separate write for it.
     fn put_committed(&mut self, batch: &mut Batch) {
         if let Some(committed) = self.committed
             && self.committed_is_unwritten

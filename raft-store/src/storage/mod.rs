@@ -125,8 +125,8 @@ impl Store {
         runtime::spawn_blocking(move || live.engine().flush()).await.flatten()
     }
 
-    /// Reads rows of the state that were unreadable in a snapshot, because both share most of their files. If
-    /// the state is damaged too, the node stops, and its next start replaces the state.
+    /// Reads a range of the live state after that range was unreadable in a snapshot. The two share most of their
+    /// files, so the state may be damaged too. If it is, the node stops, and its next start replaces the state.
     pub(crate) fn read_again(&self, from: &[u8], to: &[u8], limit: usize) {
         let live = self.live.get();
         // Known damage is not reported again. Otherwise a node that runs on a damaged state, because no other node can
@@ -239,6 +239,7 @@ fn open_state(
     Ok((generation, loaded))
 }
 
+/// Reads the pointer to the live state. Only a node that has never written to its log may lack the pointer.
 fn find_state(disk: &dyn Disk, log: &LogStore) -> Result<GenerationPointer, OpenError> {
     let found = generation::find(disk).map_err(state_read_failed(log, "find the state"))?;
     if found == GenerationPointer::Nothing && !log.is_untouched() {

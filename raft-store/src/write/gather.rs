@@ -34,7 +34,7 @@ pub(crate) struct WaitBackoff {
 }
 
 impl WaitBackoff {
-    /// Whether to skip this wait, which then counts as skipped.
+    /// Returns whether the backoff skips the next wait. If so, uses up one of the remaining skips.
     pub(crate) fn skips_wait(&mut self) -> bool {
         let skips = self.skips_left > 0;
         if skips {

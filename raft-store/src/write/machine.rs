@@ -140,6 +140,8 @@ impl StateMachine {
         View::new(self.state.clone(), Arc::clone(&self.generation), self.parts.health.clone())
     }
 
+    /// Whether applying these entries may take long enough to delay heartbeats, because either the entries or the
+    /// stored requests are large.
     fn may_take_long(&self, entries: &[EntryResponder<TypeConfig>]) -> bool {
         let bytes = entries.iter().map(|(entry, _)| match &entry.payload {
             EntryPayload::Normal(data) => data.0.len(),
@@ -261,7 +263,7 @@ impl StateMachine {
         self.parts.health.fail("apply", &error)
     }
 
-    /// Adds the applied log id to the batch with the rows.
+    /// Adds the applied position to the batch of changed rows, and also the membership if it is not written yet.
     fn put_position(&mut self, batch: &mut Batch) {
         if let Some(log_id) = self.applied {
             let log_flushed_upto = self.parts.flushed.index().map(|flushed| flushed.min(log_id.index()));

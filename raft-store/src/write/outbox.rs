@@ -351,7 +351,8 @@ impl Outbox {
 }
 
 impl Inner {
-    /// The next number of the session, if its window has room for it.
+    /// Allocates the next sequence number of this node's session. Fails if it would be too far ahead of the oldest
+    /// command that still waits for a reply.
     fn allocate_seq(&mut self, lane: Lane) -> Result<u64, ProposeError> {
         let unsettled_max = match lane {
             Lane::Client => CLIENT_WINDOW,

@@ -285,6 +285,8 @@ struct EntryCommands {
 }
 
 impl EntryCommands {
+    /// Whether `batch` may join this entry: the total stays within the limits, and neither has a command so large that
+    /// it needs an entry of its own.
     fn fits(&self, batch: &Batch) -> bool {
         let commands = self.progress.len() + self.client.len() + batch.progress.len() + batch.client.len();
         commands <= BATCH_COMMANDS_MAX

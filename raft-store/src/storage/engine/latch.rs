@@ -84,7 +84,8 @@ struct DamageMarker {
 }
 
 impl LatchedEngine {
-    /// Returns `result`. If it is the first report of damaged data, writes the marker before that.
+    /// Passes `result` through. The first time that a result reports damaged data, writes the damage marker, which
+    /// makes the next start replace the state.
     fn mark_if_damaged<T>(&self, result: io::Result<T>) -> io::Result<T> {
         if let (Err(error), Some(marker)) = (&result, &self.marker)
             && damage::is_damage(error)

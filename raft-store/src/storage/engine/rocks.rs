@@ -262,6 +262,7 @@ struct RocksEngine {
 }
 
 impl RocksEngine {
+    /// Wraps an open database, and starts the thread that runs its syncs.
     fn start(
         db: Arc<DB>,
         kind: EngineKind,
@@ -269,10 +270,10 @@ impl RocksEngine {
         filler: Option<Filler>,
     ) -> io::Result<Self> {
         let (syncs, queue) = mpsc::channel();
-        let flushed = Arc::clone(&db);
+        let flusher_db = Arc::clone(&db);
         let flusher = thread::Builder::new()
             .name(format!("flush-{}", name_of(kind)))
-            .spawn(move || flush_until_closed(&flushed, kind, &queue, filler))?;
+            .spawn(move || flush_until_closed(&flusher_db, kind, &queue, filler))?;
         Ok(Self { db, root, syncs: Some(syncs), flusher: Some(flusher) })
     }
 }
@@ -372,7 +373,7 @@ impl Engine for RocksEngine {
 
     fn write(&self, batch: Batch) -> io::Result<()> {
         let mut changes = WriteBatch::with_capacity_bytes(SMALL_BATCH_BYTES);
-        // A few rows are of different tables, so sorting them gains nothing.
+        // The rows of a small batch belong to different tables, so sorting them gains nothing.
         let is_small = batch.changes.len() <= 16;
         let ordered = if is_small { batch.changes.iter().collect() } else { in_key_order(&batch.changes) };
         for change in ordered {
@@ -418,9 +419,8 @@ impl Drop for RocksEngine {
     }
 }
 
-/// The changes in the order in which RocksDB inserts them fastest: it finds the place of a row from that of
-/// its neighbour. Of several changes of one row, only the last is left. A batch that deletes a range keeps its
-/// order.
+/// Sorts changes by key, because RocksDB inserts a row fastest beside the previous one. Keeps only the last change of
+/// each key. A batch that deletes a range is returned in its original order.
 fn in_key_order(changes: &[Change]) -> Vec<&Change> {
     // Reversed, because the sort is stable and `dedup_by_key` keeps the first change of each key.
     let keyed = changes.iter().rev().map(|change| match change {

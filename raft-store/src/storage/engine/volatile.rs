@@ -180,6 +180,7 @@ impl VolatileDisk {
                 Node::File(content) => content.lose_unsynced(survivors),
                 Node::Folder(directory) => {
                     directory.names.lose_unsynced(survivors);
+                    // An engine that was opened from unsynced files is lost with them.
                     directory.engine.take_if(|store| store.may_vanish);
                     if let Some(store) = &mut directory.engine {
                         store.rows.lose_unsynced(survivors);
@@ -502,7 +503,7 @@ impl Tree {
         Ok(())
     }
 
-    /// The closed engine in a directory, read from its file of rows.
+    /// Loads the checkpoint in a directory as a closed engine. Returns `None` if the directory has no rows file.
     fn load_checkpoint(&mut self, path: &str) -> io::Result<Option<Store>> {
         let is_name_durable = self.directory(path)?.names.durable.contains_key(ROWS_FILE);
         let rows_path = format!("{path}/{ROWS_FILE}");

@@ -32,10 +32,11 @@ impl FlushMark {
         self.lock().truncations
     }
 
-    /// Records a flush. `truncations` is their number when the flush started.
-    pub(super) fn record_flush(&self, index: u64, truncations: u64) {
+    /// Records that the log is durable up to `index`. Ignores the flush if the log was truncated since it started,
+    /// because the flushed entries may have been replaced.
+    pub(super) fn record_flush(&self, index: u64, truncations_at_start: u64) {
         let mut upto = self.lock();
-        if upto.truncations == truncations {
+        if upto.truncations == truncations_at_start {
             upto.index = upto.index.max(Some(index));
         }
     }
@@ -95,7 +96,8 @@ impl LogMeter {
         is_writing.then_some(DiskCall::Write(steps))
     }
 
-    /// Runs a write. On a frozen file system it hangs before any sync does.
+    /// Runs a write, and counts its start and its end, so that `write_steps` is odd meanwhile. This reveals a frozen
+    /// file system, on which a write hangs before any sync does.
     pub(super) fn track_write<T>(&self, write: impl FnOnce() -> T) -> T {
         self.write_steps.fetch_add(1, Ordering::Relaxed);
         let result = write();

@@ -44,8 +44,8 @@ pub(super) struct LastBuilt {
 }
 
 impl SnapshotBuilder {
-    /// Takes the checkpoint. The caller must hold up apply meanwhile. This takes longer, the more was written
-    /// since the last flush of the engine. So call `Store::prepare_snapshot` first, if the snapshot can wait.
+    /// Takes a checkpoint of the state. The caller must not apply entries meanwhile. The time that this takes grows
+    /// with the data written since the last flush, so call `Store::prepare_snapshot` first if the snapshot can wait.
     pub(crate) async fn start(snapshots: Arc<Snapshots>, generation: Arc<Generation>) -> Self {
         let taking = Arc::clone(&snapshots);
         let checkpoint = runtime::spawn_blocking(move || taking.checkpoint(&generation)).await.flatten();

@@ -28,7 +28,7 @@ pub(crate) fn is_damaged(error: &io::Error) -> bool {
 pub(super) struct DamagedSnapshots(Mutex<Vec<(String, u64)>>);
 
 impl DamagedSnapshots {
-    /// Adds a snapshot, unless the error has another cause than damage.
+    /// Records a snapshot as damaged. If `error` does not indicate damage, returns it instead.
     pub(super) fn add(&self, path: String, number: u64, error: io::Error) -> io::Result<()> {
         if !is_damaged(&error) {
             return Err(error);

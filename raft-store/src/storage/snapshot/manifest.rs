@@ -106,8 +106,9 @@ impl Manifest {
     }
 }
 
-/// Measures and hashes the files of a directory. `earlier` are those of another checkpoint of the same open engine,
-/// sorted by name. Their table files are not read again, or each snapshot would read the whole state.
+/// Returns the length and the hash of each file in a directory. `earlier` lists the files of an earlier checkpoint of
+/// the same open engine, sorted by name. Table files never change, so their hashes are taken from that list. Otherwise
+/// each snapshot would read the whole state.
 pub(crate) fn list_files(
     disk: &dyn Disk,
     directory: &str,

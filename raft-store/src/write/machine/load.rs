@@ -70,6 +70,7 @@ impl<'a> LiveRows<'a> {
     fn new(engine: &'a dyn Engine) -> Self {
         Self {
             engine,
+            // Starts after the store's own table, whose rows are not part of the model.
             next: Some(vec![Table::Store as u8 + 1]),
             ready: Vec::new().into_iter(),
             failure: Ok(()),

@@ -20,7 +20,8 @@ pub(crate) fn find_unsupported(engine: &dyn Engine, known: u32) -> io::Result<Op
     Ok(raised.filter(|raised| raised.version > known))
 }
 
-/// Marks the rows with a version that this binary does not know, and returns the error.
+/// Stores that the cluster was raised to a version above `known`, the newest one of this binary, so that the next start
+/// fails at once. Returns the error with which the node stops.
 pub(super) fn mark_unsupported(engine: &dyn Engine, raised: RequiredVersion, known: u32) -> io::Error {
     // A binary that knows only the first cluster version does not write the row.
     if known > versions::FIRST {

@@ -67,6 +67,7 @@ impl Filler {
     }
 }
 
+/// Makes RocksDB switch to its next write-ahead log file by starting a flush. Does not wait for the flush.
 fn switch_files(db: &DB) -> Result<(), rocksdb::Error> {
     let mut options = FlushOptions::default();
     options.set_wait(false);
