@@ -139,7 +139,8 @@ impl Call {
 }
 
 impl Calls {
-    /// `kind` must differ from that of other clients.
+    /// Creates the call history for one kind of client. `kind` is the prefix of its idempotency keys, so it must be
+    /// unique.
     pub(crate) fn new(net: Arc<Net>, oracle: Arc<Oracle>, kind: &'static str) -> Self {
         Self {
             net,
@@ -257,8 +258,8 @@ impl Calls {
         responses.into_iter().nth(chosen)
     }
 
-    /// The outcome that a response shows. If a node itself refuses one copy, this says nothing about copies at
-    /// other nodes.
+    /// Classifies the response to a write. `is_in_doubt` means that another copy of the call has an unknown outcome.
+    /// That copy may have been executed, so a refusal that does not come from the log proves nothing.
     fn outcome(&self, call: &Call, response: &Response<Bytes>, is_in_doubt: bool) -> Outcome {
         match response.status() {
             status if status.is_success() => match index_of(response) {

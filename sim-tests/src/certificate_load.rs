@@ -224,7 +224,8 @@ fn retry(host: &str) -> Call {
     Call::new(Method::POST, format!("/cluster/v1/ingress/certificates/{host}/retry"))
 }
 
-/// One LRP is both the proxy and the sites.
+/// Returns the manifest of one LRP that acts both as the proxy and as the sites of `hosts`. With `is_system` it runs on
+/// every cell, and otherwise it has one instance.
 fn manifest(hosts: &[&str], is_system: bool) -> Value {
     let mut manifest = json!({
         "process_guid": PROXY,

@@ -82,7 +82,8 @@ impl Coverage {
         self.reached.iter().map(|(name, reached)| (*name, *reached))
     }
 
-    /// The places that a sweep of this size must reach, and did not.
+    /// Returns the coverage probes that a sweep of `seeds` seeds must reach, but did not. Only large sweeps must reach
+    /// the rare probes.
     pub fn missed(&self, seeds: u64) -> Vec<&'static str> {
         let is_due = |name: &str| seeds >= RARE_JUDGED_FROM || !RARE.contains(&name);
         self.iter()

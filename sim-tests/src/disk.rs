@@ -167,6 +167,7 @@ struct DiskHandle {
 }
 
 impl DiskHandle {
+    /// Runs `work` on the locked state of the disk. Fails if the node has crashed since this handle was created.
     fn with<T>(&self, work: impl FnOnce(&mut State) -> io::Result<T>) -> io::Result<T> {
         let mut state = self.disk.lock();
         if state.epoch != self.epoch {

@@ -14,7 +14,8 @@ use http::Response;
 
 use crate::calls::Calls;
 
-/// Checks the list of an LRP in a successful response, and returns its index.
+/// Checks the endpoint list in a successful response against the state of the LRP `guid` at the list's log index.
+/// Returns that index, or `None` if the response cannot be parsed.
 pub(crate) fn check(calls: &Calls, guid: &str, response: &Response<Bytes>) -> Option<u64> {
     let Ok(list) = serde_json::from_slice::<EndpointList>(response.body()) else {
         calls.misunderstood("a read of endpoints", response);
@@ -70,7 +71,7 @@ fn wrong_endpoint(state: &State, guid: &str, shown: &[Endpoint]) -> Option<Strin
     None
 }
 
-/// Whether a healthy copy that need not stop has this endpoint.
+/// Whether an instance is running, has not been asked to stop, and has the address and the ports of `endpoint`.
 fn serves(actual: &ActualRecord, endpoint: &Endpoint) -> bool {
     let InstancePhase::Running { net, stopping: None, .. } = &actual.phase else { return false };
     let mut ports =
@@ -78,7 +79,8 @@ fn serves(actual: &ActualRecord, endpoint: &Endpoint) -> bool {
     *net.address == *endpoint.address && ports.any(|port| port == (endpoint.port, endpoint.container_port))
 }
 
-/// The fixed TCP ports that lead from the address of its cell to a live process: the host's, and its own.
+/// Returns the host port and the container port of each fixed TCP port that is not bound to a specific address. An
+/// instance without a running process has none.
 fn fixed_ports(actual: &ActualRecord) -> Vec<(u16, u16)> {
     let is_live = matches!(&actual.phase, InstancePhase::Running { net, .. } if !net.is_idle);
     let ports = actual.bindings.iter().flat_map(|bindings| &bindings.ports);

@@ -58,7 +58,7 @@ pub struct TailLoad {
 }
 
 impl TailLoad {
-    /// Three runs in ten have no tailers.
+    /// Generates the load from a seed. Three runs in ten have no tailers.
     pub(crate) fn draw(seed: u64) -> Self {
         let mut rng = SmallRng::seed_from_u64(seed);
         if rng.random_bool(0.3) {
@@ -109,11 +109,10 @@ impl Tailers {
         *self.stay.borrow()
     }
 
-    /// Pauses, unless all tailers follow to the end.
-    async fn pause(&self, most: Duration) {
-        let mut stay = self.stay.subscribe();
-        // The pause ends after its time, or as soon as the tailers have to follow to the end.
-        let _ = timeout(most, stay.wait_for(|stay| *stay)).await;
+    /// Sleeps for `duration`, but returns as soon as the tailers have to follow their streams to the end.
+    async fn pause(&self, duration: Duration) {
+        let mut must_follow_to_end = self.stay.subscribe();
+        let _ = timeout(duration, must_follow_to_end.wait_for(|is_set| *is_set)).await;
     }
 
     /// Makes all tailers follow streams of these nodes to the end. Waits until each has received all events

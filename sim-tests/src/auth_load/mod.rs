@@ -73,7 +73,7 @@ pub struct AuthLoad {
 }
 
 impl AuthLoad {
-    /// Two runs in three have no such clients.
+    /// Generates the load from a seed. About two runs in three have no auth clients.
     pub(crate) fn draw(seed: u64) -> Self {
         let mut rng = SmallRng::seed_from_u64(seed);
         Self {
@@ -244,7 +244,7 @@ impl AuthClient {
         }
     }
 
-    /// Creates or removes a project, so that the variables change hands.
+    /// Creates or removes a project whose name is a prefix of the variables `auth-N`, which changes their owner.
     async fn change_project(&mut self) {
         let name = if self.rng.random() { "auth" } else { "auth-1" };
         let call = match self.rng.random_range(0..4) {
@@ -265,7 +265,8 @@ impl AuthClient {
         }
     }
 
-    /// Reads with a token. A node that had applied the end of the token before the call must refuse it.
+    /// Reads with a token through a random node. If that node already knew the token as revoked or expired, it must
+    /// respond with 401.
     async fn read(&mut self, token: &IssuedToken) {
         let node = self.shared.calls.any_node(&mut self.rng);
         let path = READS[self.rng.random_range(0..READS.len())];

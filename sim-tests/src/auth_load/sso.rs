@@ -11,6 +11,7 @@ use super::{AuthClient, IssuedToken, RACER_ID_OFFSET};
 use crate::calls::{Answer, Bearer, Call, index_of};
 
 impl AuthClient {
+    /// Changes the issuers while a second client races to exchange an ID token. Then exchanges a token itself.
     pub(super) async fn use_issuer(&mut self) {
         let mut other = self.shared.client(self.id + RACER_ID_OFFSET, self.rng.random());
         tokio::join!(self.change_issuer(), other.exchange());

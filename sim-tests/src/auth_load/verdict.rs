@@ -9,7 +9,7 @@ use crate::{history::callers::Done, oracle::Oracle};
 /// The number of records that one call reads.
 const PAGE: usize = 1_000;
 
-/// Judges the audit in the newest view.
+/// Checks that the audit log in the final view `end` has exactly one record for each accepted command of a caller.
 pub(crate) fn check(oracle: &Oracle, end: &View) {
     let recorded = records(end);
     let done: Vec<Done> = oracle.with_registers(|registers| {

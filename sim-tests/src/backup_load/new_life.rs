@@ -170,7 +170,7 @@ impl RunningCluster {
         Ok(())
     }
 
-    /// Resumes all triggers, and waits until a schedule is due.
+    /// Resumes all paused triggers, and waits for one minute, the interval of the simulated schedules.
     async fn await_schedules(&self, rng: &mut SmallRng) -> Result<(), Broken> {
         let triggers = self.world.machines.oracle.committed_state().triggers;
         for (name, _) in triggers.iter().filter(|(_, trigger)| trigger.paused.is_some()) {

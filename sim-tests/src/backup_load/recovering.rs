@@ -123,8 +123,8 @@ fn index_of(operation: &Operation, registers: &Registers) -> Option<u64> {
     registers.executions(value).iter().find(|execution| execution.done.is_some()).map(|done| done.index)
 }
 
-/// The last known address of the node, if all entries of its log were committed. Otherwise the oracle does
-/// not have the state of the new cluster.
+/// Returns the last known peer address of the node to recover. Returns `None` if the node's log ends with an
+/// uncommitted entry, because the oracle then does not know the state of the recovered cluster.
 fn committed_address(old: &OldCluster<'_>, plan: &RecoveryPlan) -> Option<Arc<str>> {
     let oracle = &old.world.machines.oracle;
     let is_committed = oracle.with_log(|log| {

@@ -80,7 +80,7 @@ impl Saver {
         Self { shared, rng, think_max }
     }
 
-    /// Saves things for as long as it exists.
+    /// Saves a backup, saves later log entries, or copies a disk, at random times until the future is dropped.
     pub(crate) async fn run(mut self) {
         loop {
             tokio::time::sleep(self.rng.random_range(Duration::ZERO..=self.think_max)).await;
@@ -163,8 +163,8 @@ impl Saver {
     }
 }
 
-/// Compares a backup with the log. It must have the entry `index_min`, and `index` comes from the head of the
-/// response.
+/// Checks that a backup file is intact and has exactly the rows that the log produces up to `index`, the index in the
+/// response header. The backup must end at `index`, and not before the acknowledged entry `index_min`.
 fn check(file: &[u8], index: u64, index_min: u64, log: &[Committed]) -> Result<(), Broken> {
     let broken = |error: BackupError| {
         ("a backup that has arrived is intact", format!("{} bytes: {error}", file.len()))

@@ -27,7 +27,7 @@ const REMOVED_WITHIN: Duration = Duration::from_secs(2);
 /// A healed cluster repairs or deletes all blobs within this time.
 const SETTLED_WITHIN: Duration = Duration::from_secs(180);
 
-/// The files that a power cut would leave.
+/// Returns a copy of a node's blob disk with only the data that would survive a power cut.
 fn disk_after_power_cut(world: &World, node: Place) -> Arc<dyn Disk> {
     let disk = SimDisk::new(0);
     disk.restore(world.machines.machine(node).blob_disk.copy());

@@ -60,17 +60,22 @@ pub(super) async fn remove(world: &World, server: Place, image: &ImageId) {
 pub(crate) fn files(name: &str, version: u8) -> ImageFiles {
     let mut files = BTreeMap::<String, Bytes>::new();
     let config = json!({ "os": "linux", "architecture": "amd64", "author": name }).to_string();
-    let [config, base, top] = [config.into_bytes(), vec![0; 200], vec![version; 100]].map(|content| {
-        let file = hex(sha256::of(&content));
-        let size = content.len();
-        files.insert(file.clone(), content.into());
-        json!({ "digest": format!("sha256:{file}"), "size": size })
-    });
+    let config = add_file(&mut files, config.into_bytes());
+    let base = add_file(&mut files, vec![0; 200]);
+    let top = add_file(&mut files, vec![version; 100]);
     files.insert(
         "manifest.json".into(),
         json!({ "config": config, "layers": [base, top] }).to_string().into(),
     );
     Arc::new(move |file: &str| Ok(Arc::new(files[file].clone()) as Arc<dyn BlobSource>))
+}
+
+/// Adds a file under its SHA-256 hash, and returns its descriptor for the image manifest.
+fn add_file(files: &mut BTreeMap<String, Bytes>, content: Vec<u8>) -> serde_json::Value {
+    let file = hex(sha256::of(&content));
+    let size = content.len();
+    files.insert(file.clone(), content.into());
+    json!({ "digest": format!("sha256:{file}"), "size": size })
 }
 
 /// Pushes an image through a server, and checks that its new blobs are durable on a majority.

@@ -76,7 +76,7 @@ impl Nodes {
         Ok(Self { apis, cluster })
     }
 
-    /// Does a little of all work, because the first time needs more instructions.
+    /// Runs a little of each kind of work, because the first run of any code takes more instructions than later ones.
     pub(super) async fn warm_up(&self) -> anyhow::Result<()> {
         for number in 0..WARM_UP_WRITES {
             self.write(number % self.apis.len()).await?;
@@ -111,6 +111,7 @@ impl Nodes {
         Ok(serde_json::from_slice::<spin_cycle::Request>(&response)?.total_jobs)
     }
 
+    /// Sends an HTTP request to the node that `number` selects in turn, and returns the body of a successful response.
     async fn call(&self, number: usize, request: Request<Bytes>) -> anyhow::Result<Bytes> {
         let response = self.apis[number % self.apis.len()].call(request).await;
         let status = response.status();

@@ -29,7 +29,8 @@ impl VolumeCopy {
         builder.into_inner().expect("memory takes all bytes").into()
     }
 
-    /// `None` unless the archive is complete.
+    /// Decodes the first file of a tar archive. Returns `None` if the archive is truncated or damaged, which shows when
+    /// the decoded value encodes to other bytes.
     pub(crate) fn from_archive(bytes: &[u8]) -> Option<Self> {
         let mut json = Vec::new();
         tar::Archive::new(bytes).entries().ok()?.next()?.ok()?.read_to_end(&mut json).ok()?;

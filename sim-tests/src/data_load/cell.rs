@@ -94,7 +94,7 @@ impl SimVolumes {
         }
     }
 
-    /// What this server needs as the leader.
+    /// Returns the tools with which this server runs backup jobs while it is the leader.
     pub(crate) fn backup_tools(&self, cell: &CellTools, transport: Arc<dyn Transport>) -> BackupTools {
         let captures =
             AllCaptures { own: Some(cell.clone()), me: NodeId(self.node), transport: Arc::clone(&transport) };
@@ -105,7 +105,8 @@ impl SimVolumes {
         }
     }
 
-    /// Starts the command of a volume, and returns its session. Some print only half of their archive.
+    /// Simulates the command that dumps a volume, and returns the number of its exec session. As a fault, the command
+    /// sometimes prints only half of the archive.
     pub(super) fn dump(&self) -> u128 {
         let number = self.rng().random();
         let archive = self.begin_copy().to_archive();

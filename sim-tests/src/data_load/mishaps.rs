@@ -68,7 +68,8 @@ impl DataClient {
         Ok(self.client().kill_instance(DATABASE, 0).await?)
     }
 
-    /// Sometimes resets the overruns, which block pauses until a user acts. Meanwhile there must be no pause.
+    /// Allows pauses again after an overrun, which is a pause that reached its time limit. Does so only sometimes, so
+    /// that the run also tests that no pause happens before the reset.
     async fn allow_pauses(&mut self) -> Result<(), Error> {
         if self.rng.random_bool(0.15) {
             self.reset_overruns().await?;
@@ -76,6 +77,7 @@ impl DataClient {
         Ok(())
     }
 
+    /// Clears the overrun of each volume whose pause has reached its time limit, by setting its backup policy again.
     pub(super) async fn reset_overruns(&mut self) -> Result<(), Error> {
         let state = self.state();
         for name in PAUSED_VOLUMES.into_iter().filter(|name| state.backups.has_overrun(name)) {

@@ -98,6 +98,7 @@ impl SessionTable {
 
     fn find(&self, number: u128) -> Result<Arc<Session>, ExecError> {
         let session = self.lock().get(&number).cloned().ok_or(ExecError::NoSession)?;
+        // Restarts the idle timeout of the session.
         session.called.notify_one();
         Ok(session)
     }

@@ -52,7 +52,7 @@ impl Store {
         Self { visible: rows.clone(), durable: rows, has_unsynced_files: !is_durable, ..Self::default() }
     }
 
-    /// Fails if it cannot be opened.
+    /// Fails if a power cut has destroyed the engine's files, so that it cannot be opened.
     pub(super) fn check_files(&self) -> io::Result<()> {
         if self.is_damaged {
             return Err(io::Error::new(
@@ -182,7 +182,7 @@ impl Store {
         self.written += 1;
     }
 
-    /// Makes the batches up to this count durable.
+    /// Makes the first `written` batches that were ever written durable.
     fn sync_to(&mut self, written: u64) {
         for batch in self.take_pending(written) {
             apply_batch(&mut self.durable, batch);

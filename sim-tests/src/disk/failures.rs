@@ -52,7 +52,7 @@ pub(super) struct Failures {
 }
 
 impl Failures {
-    /// A new incarnation of the node uses the same disk.
+    /// Forgets the planned and the past failures when a new incarnation of the node takes over the disk.
     pub(super) fn begin_incarnation(&mut self) {
         self.next_fails.clear();
         self.failed_at = None;
@@ -153,6 +153,7 @@ impl Failures {
         true
     }
 
+    /// Records the time of the first failed change, and returns the OS error with the code `error`.
     fn fail(&mut self, error: i32) -> io::Result<()> {
         self.note_failure();
         self.change_failed_at.get_or_insert_with(Instant::now);

@@ -93,7 +93,7 @@ impl Files {
         Ok(())
     }
 
-    /// Writes the rows of an engine.
+    /// Writes a checkpoint file with the content `encoded`. Caches the decoded `rows`, because decoding is slow.
     pub(super) fn write_rows(&mut self, path: &str, rows: Rows, encoded: Vec<u8>) -> io::Result<()> {
         let file = self.file_or_new(path)?;
         file.content = encoded;
@@ -211,7 +211,8 @@ impl Files {
         Ok(Store::from_checkpoint(rows, is_durable))
     }
 
-    /// The rows in a directory's file, and whether a power cut would keep them.
+    /// Returns the rows of the checkpoint in a directory, and whether they would survive a power cut. Returns `None` if
+    /// the directory has no checkpoint.
     fn checkpoint_in(&mut self, path: &str) -> io::Result<Option<(Rows, bool)>> {
         let rows_path = format!("{path}/{ROWS_FILE}");
         if !self.exists(&rows_path) {

@@ -70,7 +70,7 @@ impl Told {
         kinds.is_empty() || kinds.contains(&self.kind) || (kinds == [OF_DIEGO] && is_diego_event)
     }
 
-    /// Whether a received event is this one.
+    /// Whether a received event has the name of this event and all fields of its data. It may have additional fields.
     pub(crate) fn matches_received(&self, name: &str, data: &Value) -> bool {
         // Under `/v1` events have no time.
         let is_left_out = |key: &str| key == "at" && self.kind == "lrp" && data.get(key).is_none();
@@ -329,6 +329,8 @@ fn task_event(event: &TaskEvent) -> Option<StreamEvent> {
     Some(("task", name, data))
 }
 
+/// Returns the stream event for a volume that an instance has left behind by moving to another cell, if `event` shows
+/// that.
 fn volume_left_event(event: &Event, committed: &Committed) -> Option<StreamEvent> {
     let Event::Volume(VolumeEvent { name, now: Some(now) }) = event else { return None };
     let was_attached = committed.before.volumes.get(name.as_str()).is_some_and(|before| before.is_attached);
